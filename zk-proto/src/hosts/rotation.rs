@@ -33,7 +33,7 @@ pub(crate) struct Rotation {
 impl Rotation {
     /// Makes a random order.
     pub(crate) fn new(servers: &Servers, rng: &mut Rng) -> Self {
-        let stop = |server: &Server| Stop { server: server.clone(), dials: 0, is_silent: false };
+        let stop = |server: &Server| Stop { server: server.clone(), dials: 0, addresses: 1, is_silent: false };
         let mut stops = servers.iter().map(stop).collect::<Vec<_>>();
         rng.shuffle(&mut stops);
         // Any 32 bits will do.
@@ -90,6 +90,22 @@ impl Rotation {
         self.current.map(|index| &self.stops[index].server)
     }
 
+    /// Notes how many addresses the name of the current server has.
+    pub(crate) fn note_addresses(&mut self, count: usize) {
+        if let Some(stop) = self.current.and_then(|index| self.stops.get_mut(index)) {
+            stop.addresses = u16::try_from(count).unwrap_or(u16::MAX).max(1);
+        }
+    }
+
+    /// Returns how many servers a name of the list stands for. If the list has only one name, as
+    /// with a headless service of Kubernetes, each of its addresses counts as a server.
+    pub(crate) fn servers_per_name(&self) -> usize {
+        match self.stops.as_slice() {
+            [only] => usize::from(only.addresses),
+            _ => 1,
+        }
+    }
+
     /// Notes whether the current server failed to answer.
     pub(crate) fn note_silence(&mut self, is_silent: bool) {
         if let Some(stop) = self.current.and_then(|index| self.stops.get_mut(index)) {
@@ -131,14 +147,14 @@ impl Rotation {
         }
     }
 
-    /// Returns the next server to ask whether it is writable. Never the current one; `None` if
-    /// there is no other.
+    /// Returns the next server to ask whether it is writable. Never the current one, unless its
+    /// name stands for several; `None` if there is no other.
     pub(crate) fn peek_probe(&mut self) -> Option<Server> {
         let mut index = self.behind(self.probed);
         if Some(index) == self.current {
             index = self.behind(Some(index));
         }
-        if Some(index) == self.current {
+        if Some(index) == self.current && self.servers_per_name() == 1 {
             return None;
         }
         self.probed = Some(index);
@@ -234,6 +250,8 @@ struct Stop {
     server: Server,
     /// How often it was dialled.
     dials: u32,
+    /// How many addresses its name had when it was last dialled. At least 1.
+    addresses: u16,
     /// Whether it failed to answer when it was last dialled.
     is_silent: bool,
 }

@@ -37,6 +37,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
         attempt.stage = Some(stage);
         match stage {
             Stage::Connect { addresses } => {
+                self.rotation.note_addresses(addresses);
                 attempt.addresses = addresses;
                 attempt.answer_by = None;
             }

@@ -139,6 +139,13 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
     }
 }
 
+/// Orders a server's addresses so that each attempt begins with the next one, also if the name
+/// server returns them in another order each time.
+pub(crate) fn order_for_attempt(addresses: &mut [SocketAddr], server: &Server) {
+    addresses.sort_unstable();
+    addresses.rotate_left(server.first_address(addresses.len()));
+}
+
 /// Addresses that did not answer. For a while, dials try a name's other addresses first.
 #[derive(Debug, Default)]
 pub(crate) struct Silent(Vec<(SocketAddr, Instant)>);
@@ -160,11 +167,8 @@ impl Silent {
         }
     }
 
-    /// Sorts a server's addresses into the order in which to try them: silent ones last, and of
-    /// these the one first whose last try is the longest ago.
-    pub(crate) fn sort(&self, addresses: &mut [SocketAddr], server: &Server, now: Instant) {
-        let first = server.first_address(addresses.len());
-        addresses.rotate_left(first);
+    /// Moves silent addresses behind the others, and the most recently tried one to the end.
+    pub(crate) fn sort(&self, addresses: &mut [SocketAddr], now: Instant) {
         addresses.sort_by_key(|address| {
             let silent = self.0.iter().find(|(known, _)| known == address);
             silent.map(|(_, at)| *at).filter(|at| now.saturating_since(*at) < SILENCE_LIFETIME)
@@ -289,7 +293,7 @@ mod tests {
         silent.note(address(1), at(0));
         let order = |silent: &Silent, now| {
             let mut addresses = [1, 2, 3].map(address);
-            silent.sort(&mut addresses, &Server::new("h", 1), now);
+            silent.sort(&mut addresses, now);
             addresses
         };
 

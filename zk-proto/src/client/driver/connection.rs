@@ -98,15 +98,15 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
                     self.fail(machine, &error, now)
                 }
             },
-            Stage::Open(open) => match open.receive(self.link, machine, io, cx, now) {
-                Ok(is_busy) => {
-                    if open.has_answered {
-                        open.unconfirmed_address.take().into_iter().for_each(|address| silent.forget(address));
-                    }
-                    is_busy
+            Stage::Open(open) => {
+                let received = open.receive(self.link, machine, io, cx, now);
+                // Also after an error: a server closes the connection right after it has answered a
+                // probe.
+                if open.has_answered {
+                    open.unconfirmed_address.take().into_iter().for_each(|address| silent.forget(address));
                 }
-                Err(error) => self.fail(machine, &error, now),
-            },
+                received.unwrap_or_else(|error| self.fail(machine, &error, now))
+            }
         }
     }
 

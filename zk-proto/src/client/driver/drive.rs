@@ -11,7 +11,7 @@ use core::{
 use std::io;
 
 use super::{
-    addresses::{Found, Names, Silent},
+    addresses::{Found, Names, Silent, order_for_attempt},
     connection::{Connection, Stage},
     dial::{DialError, Dialled, look_up, open},
     service::{Service, look_up_service},
@@ -254,6 +254,7 @@ where
         self.names.poll(cx, now);
         let mut is_busy = false;
         let mut look_again = None;
+        let probe = self.probe.as_ref().map(|connection| connection.link);
         for connection in self.link.iter_mut().chain(self.probe.as_deref_mut()) {
             let Stage::Resolving(server) = &connection.stage else { continue };
             let (found, again) = self.names.take(server, now);
@@ -264,7 +265,11 @@ where
                     connection.fail(self.machine, &DialError::NoAddress, now);
                 }
                 Some(Ok(Found { mut addresses, error })) => {
-                    self.silent.sort(&mut addresses, server, now);
+                    order_for_attempt(&mut addresses, server);
+                    // Probes ask each address in turn, because they look for a server that is back.
+                    if Some(connection.link) != probe {
+                        self.silent.sort(&mut addresses, now);
+                    }
                     self.machine.handle_stage(connection.link, Step::Connect { addresses: addresses.len() }, now);
                     let error = error.map(|error| Box::new(DialError::Resolve(error)));
                     let first = addresses.first().copied();

@@ -47,7 +47,11 @@ impl<T, W: Clone> Session<T, W> {
     /// The connected read-only server does not keep a session of the ensemble alive, so a writable
     /// server must be found before the session expires.
     pub(super) fn longest_search_pause(&self) -> Duration {
-        let others = self.rotation.len() - 1;
+        let others = match self.rotation.servers_per_name() {
+            1 => self.rotation.len() - 1,
+            // The session does not know which address it is connected to, so it asks all of them.
+            addresses => addresses,
+        };
         let at_stake = self.identity.as_ref().filter(|identity| identity.global && others > 0);
         let Some(identity) = at_stake else { return Duration::MAX };
         let last_heard = self.last_confirmed.unwrap_or_default();
@@ -70,7 +74,10 @@ impl<T, W: Clone> Session<T, W> {
         let rejections = self.rejections.get_or_insert_with(first);
         rejections.count += 1;
         let rounds = rejections.count / u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
-        let known = rejections.behind.iter().any(|behind| behind.same_place(&server));
+        let addresses = self.rotation.servers_per_name();
+        let known = rejections.behind.iter().any(|behind| {
+            behind.same_place(&server) && behind.first_address(addresses) == server.first_address(addresses)
+        });
         let long = now.saturating_since(rejections.since) >= self.timeout();
         if rounds >= 3 && long && !known && self.probe.is_none() {
             let id = self.new_link();
@@ -90,7 +97,7 @@ impl<T, W: Clone> Session<T, W> {
             Answer::Serving(zxid) if zxid < self.last_zxid => {
                 let Some(rejections) = &mut self.rejections else { return };
                 rejections.behind.push(probe.server);
-                if rejections.behind.len() >= self.rotation.len() {
+                if rejections.behind.len() >= self.rotation.len() * self.rotation.servers_per_name() {
                     self.end(End::Rejected);
                 }
             }

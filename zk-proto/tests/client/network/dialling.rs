@@ -3,10 +3,10 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
 
-use zk_proto::{Server, client::dial};
+use zk_proto::{Server, client::dial, session::State};
 
 use super::{Listener, Network, World, address, connect_error};
-use crate::support::{Task, config};
+use crate::support::{SESSION, Task, config};
 
 const MOMENT: Duration = Duration::from_millis(50);
 const ADDRESSES: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
@@ -108,6 +108,48 @@ fn short_attempts_reach_an_address_that_was_silent_before_and_answers_now() {
 
         let took = connect(&mut world);
         assert!(took <= Duration::from_secs(10), "seed {seed}: {took:?}");
+    }
+}
+
+#[test]
+fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name() {
+    for (seed, count) in (0..40).zip([2, 2, 3, 3].into_iter().cycle()) {
+        let mut config = config();
+        config.read_only = true;
+        let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES[..count])]), config, seed);
+        world.net.state().rotates_addresses = seed % 2 == 0;
+        world.net.set(&ADDRESSES[..1], Listener::WithoutQuorum);
+        world.net.set(&ADDRESSES[1..], Listener::ReadOnly);
+        connect(&mut world);
+
+        world.net.set(&ADDRESSES[..1], Listener::Answering);
+        (0..100).for_each(|_| world.advance(MOMENT));
+
+        let state = world.client().state();
+        assert!(
+            matches!(state, State::Connected { read_only: false, .. }),
+            "seed {seed}: {state:?} after {:?}",
+            world.net.dialled()
+        );
+    }
+}
+
+#[test]
+fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
+    for seed in 0..6 {
+        let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
+        world.net.state().rotates_addresses = seed % 2 == 0;
+        connect(&mut world);
+        cut(&mut world, 0);
+
+        world.net.set(&ADDRESSES[..1], Listener::Behind);
+        world.net.set(&ADDRESSES[1..], Listener::WithoutQuorum);
+        (0..500).for_each(|_| world.advance(4 * MOMENT));
+        assert_eq!(world.client().session(), Some(SESSION), "seed {seed}: two servers may still have the session");
+
+        world.net.set(&ADDRESSES, Listener::Behind);
+        (0..500).for_each(|_| world.advance(4 * MOMENT));
+        assert_eq!(world.client().session(), None, "seed {seed}");
     }
 }
 

@@ -203,7 +203,7 @@ fn a_silent_server_is_given_up() {
 #[test]
 fn a_writable_server_is_looked_for_beside_a_read_only_one() {
     let net = Network::new(&[("h1", &["10.0.0.1:1"]), ("h2", &["10.0.0.1:2"])]);
-    net.state().read_only = true;
+    net.set(&["10.0.0.1:1"], Listener::ReadOnly);
     let mut config = Config::new("h1,h2".parse().unwrap());
     config.read_only = true;
     let mut world = World::new(net, config);

@@ -29,6 +29,12 @@ pub(super) enum Listener {
     Answering,
     /// They open, but nothing is answered.
     Mute,
+    /// They open, and the server is read-only.
+    ReadOnly,
+    /// They are closed in the handshake, because the server has no quorum.
+    WithoutQuorum,
+    /// They are closed in the handshake, because the server has lost its transactions.
+    Behind,
     Refusing,
     /// No packet arrives.
     Unreachable,
@@ -67,8 +73,8 @@ pub(super) struct State {
     pub(super) connections: Vec<Rc<RefCell<Connection>>>,
     /// The most bytes of one read or write.
     pub(super) at_once: usize,
-    /// Whether the servers are read-only, except those on port 2.
-    pub(super) read_only: bool,
+    /// Whether each lookup begins with the next address, as round-robin name servers do.
+    pub(super) rotates_addresses: bool,
     /// The deadlines that the client's timer was set to.
     pub(super) deadlines: Vec<Instant>,
     /// The data of all nodes.
@@ -107,7 +113,7 @@ impl Network {
             dialled: Vec::new(),
             connections: Vec::new(),
             at_once: usize::MAX,
-            read_only: false,
+            rotates_addresses: false,
             deadlines: Vec::new(),
             data: "hello".into(),
             closed_sessions: 0,
@@ -166,18 +172,27 @@ impl Network {
         for connection in &state.connections {
             let connection = &mut *connection.borrow_mut();
             let address = connection.address.unwrap();
-            if let Some(Listener::Mute | Listener::Unreachable) = state.listeners.get(&address) {
-                continue;
-            }
-            if connection.to_server.starts_with(b"isro") {
+            let listener = state.listeners.get(&address).copied().unwrap_or(Listener::Answering);
+            let final_text = match (listener, &connection.to_server[..]) {
+                (Listener::Mute | Listener::Unreachable, _) | (_, []) => continue,
+                (Listener::Behind, b"srvr") => Some("Zxid: 0x0\nMode: standalone\n"),
+                (Listener::WithoutQuorum, b"srvr") => {
+                    Some("This ZooKeeper instance is not currently serving requests\n")
+                }
+                (Listener::Behind | Listener::WithoutQuorum, _) => Some(""),
+                (Listener::ReadOnly, b"isro") => Some("ro"),
+                (_, b"isro") => Some("rw"),
+                _ => None,
+            };
+            if let Some(text) = final_text {
                 connection.to_server.clear();
-                connection.to_client.extend_from_slice(b"rw");
+                connection.to_client.extend_from_slice(text.as_bytes());
                 connection.is_closed_by_server = true;
             }
             while let Some(frame) = split_frame(&mut connection.to_server, 1 << 20).unwrap() {
                 is_busy = true;
                 if !std::mem::replace(&mut connection.has_session, true) {
-                    let read_only = state.read_only && address.port() != 2;
+                    let read_only = matches!(listener, Listener::ReadOnly);
                     connection.send(|out| out.put(&connect_response(read_only)));
                     continue;
                 }
@@ -218,7 +233,7 @@ impl Io for Network {
         assert!(!connection.is_closed_by_client);
         let count = match self.state().listeners.get(&connection.address?)? {
             Listener::Unreachable => 3,
-            Listener::Answering | Listener::Mute | Listener::Refusing => 0,
+            _ => 0,
         };
         Some(Delivery { unacknowledged: count * 12, retransmissions: count, last_acknowledged: TIMEOUT / 3 })
     }
@@ -230,7 +245,10 @@ impl Io for Network {
             state.now + state.lookup_time
         };
         poll_fn(|_| if self.now() >= found { Poll::Ready(()) } else { Poll::Pending }).await;
-        self.state().names.get(host).cloned().ok_or_else(|| io::Error::other("no such host"))
+        let state = &mut *self.state();
+        let addresses = state.names.get_mut(host).ok_or_else(|| io::Error::other("no such host"))?;
+        addresses.rotate_left(usize::from(state.rotates_addresses));
+        Ok(addresses.clone())
     }
 
     async fn resolve_service(&self, name: &str) -> io::Result<Vec<Server>> {
@@ -242,7 +260,11 @@ impl Io for Network {
         poll_fn(move |_| {
             let mut state = self.state();
             match state.listeners.get(&address).copied().unwrap_or(Listener::Answering) {
-                Listener::Answering | Listener::Mute => {
+                Listener::Answering
+                | Listener::Mute
+                | Listener::ReadOnly
+                | Listener::WithoutQuorum
+                | Listener::Behind => {
                     let connection = Connection { address: Some(address), ..Connection::default() };
                     let connection = Rc::new(RefCell::new(connection));
                     state.connections.push(connection.clone());
