@@ -75,7 +75,10 @@ mod value;
 mod walk;
 
 use support::{
-    attempts, cleanup, futures, guid, observable, parents, pause, persistent_map::PersistentMap, protected, retry,
+    cleanup, futures, guid, observable, parents,
+    persistent_map::PersistentMap,
+    protected,
+    retry::{self, attempts, pause},
     session,
 };
 

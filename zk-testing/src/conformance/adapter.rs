@@ -4,7 +4,7 @@ use std::{future::Future, pin::Pin};
 
 use zk_proto::client::{Driver, Runtime};
 
-use super::faulty_io::IoFault;
+use super::faults::faulty_io::IoFault;
 
 /// How an adapter's clients are driven, and how futures run beside them.
 pub trait Adapter: Send + Sync + 'static {

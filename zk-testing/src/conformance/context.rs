@@ -20,14 +20,16 @@ use zk_proto::{
 use super::{
     Line, Spawned,
     adapter::{Adapter, AdapterWithIo},
-    faulty_io::IoFault,
+    faults::faulty_io::IoFault,
     in_time,
-    own_server::{OwnServer, Settings},
-    secure::{Clients, SecureServer},
+    servers::{
+        own_server::{OwnServer, Settings},
+        secure::{Clients, SecureServer},
+        words,
+    },
     setting::{Kind, Setting},
     table::Running,
     waiting::{limited, wait_until},
-    words,
 };
 use crate::{
     Authority, Identity, TestServer,

@@ -47,33 +47,31 @@
 mod adapter;
 mod clock;
 mod context;
-mod faulty_io;
-mod hostile;
-mod line;
-mod lost_replies;
+mod faults;
 mod macros;
 mod need;
-mod own_server;
 pub mod process;
 #[doc(hidden)]
 pub mod scenarios;
-mod secure;
+mod servers;
 mod setting;
 mod spawned;
 mod suite;
 mod table;
-mod tampering_proxy;
 mod waiting;
-mod words;
 
 pub use adapter::{Adapter, AdapterWithIo};
 pub use clock::{pause, within};
 pub use context::TestContext;
-pub use faulty_io::{FaultyIo, IoFault};
-pub use line::Line;
-pub use lost_replies::losing_replies;
-pub use own_server::{OwnServer, Settings};
-pub use secure::{Clients, SecureServer};
+pub use faults::{
+    faulty_io::{FaultyIo, IoFault},
+    line::Line,
+    lost_replies::losing_replies,
+};
+pub use servers::{
+    own_server::{OwnServer, Settings},
+    secure::{Clients, SecureServer},
+};
 pub use setting::Setting;
 pub use spawned::Spawned;
 pub use suite::Suite;

@@ -1,17 +1,23 @@
 //! Settings for servers, and the start of servers with them.
 
-use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use super::java::Java;
-use super::kerberos::Kdc;
-use super::peers::Peers;
-use super::plan::{Member, Plan, Role};
-use super::ports::free_port;
-use super::quorum::Ensemble;
-use super::server::Server;
+use super::{
+    kerberos::Kdc,
+    launch::{
+        java::Java,
+        plan::{Member, Plan, Role},
+        ports::free_port,
+    },
+    peers::Peers,
+    quorum::Ensemble,
+    server::Server,
+};
 
 /// How often a start is tried on other ports when another process has taken one.
 const PORT_TRIES: usize = 5;

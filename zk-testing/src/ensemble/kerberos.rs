@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
+use super::launch::{
     files::Files,
     ports::{free_port, loopback},
     process::Process,

@@ -39,17 +39,11 @@
 //! was not running at that moment stays.
 
 mod builder;
-mod files;
-mod java;
 mod kerberos;
-mod line;
+mod launch;
 mod mode;
 mod nodes;
 mod peers;
-mod pieces;
-mod plan;
-mod ports;
-mod process;
 mod proxy;
 mod quorum;
 mod server;
@@ -60,8 +54,7 @@ pub use builder::Builder;
 pub use kerberos::Kdc;
 pub use mode::Mode;
 pub use peers::Peers;
-pub use pieces::Pieces;
-pub use proxy::{Direction, Proxy};
+pub use proxy::{Direction, Proxy, pieces::Pieces};
 pub use quorum::Ensemble;
 pub use server::Server;
 pub use shared::shared;

@@ -6,13 +6,16 @@
 //! it listens, and another's to an address on which proxies for this direction listen. No traffic
 //! between members can avoid the proxies.
 
-use std::collections::BTreeMap;
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+};
 
-use super::plan::Member;
-use super::ports::loopback;
-use super::proxy::{Direction, Proxy};
+use super::{
+    launch::{plan::Member, ports::loopback},
+    proxy::{Direction, Proxy},
+};
 
 /// The proxies between the members of an [`Ensemble`](super::Ensemble) that was built with
 /// [`proxied_peers`](super::Builder::proxied_peers). Members are counted from 0.

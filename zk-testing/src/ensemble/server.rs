@@ -1,21 +1,20 @@
 //! A single ZooKeeper server, which tests can stop, halt and start again.
 
-use std::fmt;
-use std::io;
-use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::{
+    fmt, io,
+    net::{SocketAddr, TcpStream},
+    path::PathBuf,
+    sync::{Mutex, MutexGuard, PoisonError},
+    thread,
+    time::{Duration, Instant},
+};
 
-use super::builder::Builder;
-use super::files::Files;
-use super::java::Java;
-use super::mode::{Answer, Mode};
-use super::plan::Plan;
-use super::ports::loopback;
-use super::process::Process;
-use super::wire;
+use super::{
+    builder::Builder,
+    launch::{files::Files, java::Java, plan::Plan, ports::loopback, process::Process},
+    mode::{Answer, Mode},
+    wire,
+};
 
 /// How long a server may take from its start to its first answer, on a very slow machine.
 pub(super) const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -350,7 +349,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::ensemble::plan::Role;
+    use crate::ensemble::launch::plan::Role;
 
     #[test]
     fn a_taken_port_is_told_from_other_failures() {

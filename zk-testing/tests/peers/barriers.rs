@@ -6,9 +6,12 @@ use zk_blocking::{
     recipes::{Barrier, DoubleBarrier, DoubleBarrierLayout},
 };
 
-use crate::{
+use crate::support::{
     context::TestContext,
-    languages::Library::{self, Curator, Kazoo},
+    languages::{
+        Library,
+        Library::{Curator, Kazoo},
+    },
     polled_future::{PolledFuture, block_on},
 };
 

@@ -5,7 +5,7 @@ use zk_blocking::{
     recipes::{ElectionLayout, LeaderLatch, LeaderObserver, Observed},
 };
 
-use crate::{context::TestContext, languages::Library, peer::Peer, polled_future::block_on};
+use crate::support::{context::TestContext, languages::Library, peer::Peer, polled_future::block_on};
 
 /// An election recipe of another library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use zk_blocking::{
     recipes::{Group, GroupLayout, GroupView, Members},
 };
 
-use crate::{context::TestContext, languages::Library, polled_future::block_on};
+use crate::support::{context::TestContext, languages::Library, polled_future::block_on};
 
 fn group(client: &Client, layout: GroupLayout) -> Group {
     Group::new(client, "/g").unwrap().layout(layout)

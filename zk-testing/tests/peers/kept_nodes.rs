@@ -5,7 +5,7 @@ use zk_blocking::{
     recipes::{KeptNode, KeptState},
 };
 
-use crate::{context::TestContext, languages::Library, polled_future::block_on};
+use crate::support::{context::TestContext, languages::Library, polled_future::block_on};
 
 #[test]
 fn our_client_recreates_the_node_when_curators_session_ends() {

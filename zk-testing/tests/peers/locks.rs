@@ -8,7 +8,7 @@ use zk_blocking::{
     recipes::{Lock, LockGuard, LockLayout, revoke},
 };
 
-use crate::{
+use crate::support::{
     context::TestContext,
     polled_future::{PolledFuture, block_on},
 };

@@ -10,21 +10,16 @@
 #![cfg(unix)]
 
 mod barriers;
-mod context;
 mod elections;
-mod exclusion;
 mod groups;
 mod kept_nodes;
-mod languages;
 mod locks;
 mod names;
 mod numbers;
-mod peer;
-mod polled_future;
-mod process;
 mod queues;
 mod rw_locks;
 mod semaphores;
 mod services;
+mod support;
 mod time_leases;
 mod values;

@@ -3,9 +3,12 @@
 
 use zk_blocking::{Client, Wait};
 
-use crate::{
+use crate::support::{
     context::TestContext,
-    languages::Library::{self, Curator, Kazoo},
+    languages::{
+        Library,
+        Library::{Curator, Kazoo},
+    },
 };
 
 /// Parts of names and data that differ each time: `9` stands for a digit, `x` for a hexadecimal

@@ -6,9 +6,12 @@ use zk_blocking::{
     recipes::{AtomicNumber, NumberLayout, Outcome, Reason},
 };
 
-use crate::{
+use crate::support::{
     context::TestContext,
-    languages::Library::{self, Curator, Kazoo},
+    languages::{
+        Library,
+        Library::{Curator, Kazoo},
+    },
     polled_future::block_on,
 };
 

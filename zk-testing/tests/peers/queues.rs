@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use zk_blocking::recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue, QueueLayout, Taken};
 
-use crate::{
+use crate::support::{
     context::TestContext,
     polled_future::{PolledFuture, block_on},
 };

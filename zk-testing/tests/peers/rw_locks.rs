@@ -8,9 +8,10 @@ use zk_blocking::{
     recipes::{LockGuard, RwLock, RwLockLayout, WriteGuard},
 };
 
-use crate::{
+use crate::support::{
     context::TestContext,
-    exclusion::{self, Acquisition, Contender, acquire_by_peer, assert_exclusion},
+    exclusion,
+    exclusion::{Acquisition, Contender, acquire_by_peer, assert_exclusion},
     languages::Library,
     peer::Peer,
     polled_future::{PolledFuture, block_on},

@@ -5,7 +5,7 @@ use zk_blocking::{
     recipes::discovery::{Discovery, ServiceDirectory, ServiceInstance, ServiceType, ServiceView, UriSpec},
 };
 
-use crate::{context::TestContext, languages::Library, polled_future::block_on};
+use crate::support::{context::TestContext, languages::Library, polled_future::block_on};
 
 fn discovery(client: &Client) -> Discovery {
     Discovery::new(client, "/s").unwrap()

@@ -7,7 +7,7 @@ use zk_blocking::{
     recipes::{Leased, TimeLease},
 };
 
-use crate::{context::TestContext, languages::Library, polled_future::block_on};
+use crate::support::{context::TestContext, languages::Library, polled_future::block_on};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

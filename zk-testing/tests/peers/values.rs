@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use zk_blocking::recipes::{Count, SharedValue, Utf8, ValueCodec};
 
-use crate::{context::TestContext, polled_future::block_on};
+use crate::support::{context::TestContext, polled_future::block_on};
 
 /// Waits until our client shows a value.
 #[track_caller]

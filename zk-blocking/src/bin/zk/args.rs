@@ -13,11 +13,15 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::{
     commands::{
-        acl, admin, completion, copy, create, diff, digest, doctor, edit, elect, ephemerals, export, find, import,
-        list, lock, log, mirror, multi, quota, read, reconfig, remove, server, shell, snapshot, usage, wait, watch,
+        completion,
+        coordination::{elect, lock, wait, watch},
+        nodes::{acl, create, digest, edit, multi, read, remove},
+        servers::{admin, doctor, log, reconfig, server, snapshot},
+        shell,
+        trees::{copy, diff, ephemerals, export, find, import, list, mirror, quota, usage},
     },
-    escape,
     failure::Failure,
+    output::escape,
     text,
     tls_options::TlsOptions,
 };

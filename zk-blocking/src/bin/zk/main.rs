@@ -3,38 +3,24 @@
 //! `zk --help` is the documentation. [`args`] parses the command line. Each file in [`commands`]
 //! contains related commands, with their options and help. They share the other files: [`session`]
 //! opens and closes the session, [`output`] prints text or JSON, [`failure`] defines the exit
-//! codes, and [`walk`] reads trees. Begin reading at [`session::run`].
+//! codes, and [`tree`] reads and writes trees. Begin reading at [`session::run`].
 
 mod args;
-mod bulk;
-mod change;
 mod child;
 mod commands;
-mod compare;
 mod connection;
 mod credentials;
-mod data;
-mod deletion;
 mod doctor;
-mod escape;
-mod export_file;
 mod failure;
 mod input;
 mod interrupt;
-mod json;
-mod node_path;
 mod output;
 mod platform;
-mod progress;
-mod rebase;
 mod server_files;
 mod session;
 mod text;
 mod tls_options;
-mod walk;
-mod window;
-mod words;
-mod writer;
+mod tree;
 
 use std::process::ExitCode;
 

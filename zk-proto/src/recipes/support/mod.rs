@@ -23,7 +23,7 @@
 //! | must see everything written so far | [`behind_sync`](session::behind_sync) |
 //! | must not be applied twice, and leaves a node | [`write_once`](session::write_once) |
 //! | creates an ephemeral node with a unique name | [`protected::create`] |
-//! | changes a node that others change too | [`RetryLoop`](attempts::RetryLoop) |
+//! | changes a node that others change too | [`RetryLoop`](retry::attempts::RetryLoop) |
 //! | needs a parent that may be missing | [`ensure_container`](parents::ensure_container) |
 //!
 //! # When something is dropped
@@ -36,16 +36,14 @@
 //! A task runs by [`client.spawn`](crate::client::Client::spawn) and publishes what it finds in an
 //! [`Observable`](observable::Observable), which handles wait on. It ends when the last handle was
 //! dropped, or by [`wait_for_close`](session::wait_for_close). After an error of the server, it
-//! waits for a [`DoublingPause`](pause::DoublingPause).
+//! waits for a [`DoublingPause`](retry::pause::DoublingPause).
 
-pub(super) mod attempts;
 pub(super) mod cleanup;
 pub(super) mod futures;
 pub(super) mod guid;
 pub(super) mod observable;
 pub(super) mod outcome;
 pub(super) mod parents;
-pub(super) mod pause;
 pub(super) mod persistent_map;
 pub(super) mod protected;
 pub(super) mod retry;

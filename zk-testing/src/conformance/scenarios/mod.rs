@@ -2,66 +2,19 @@
 //! [`TestContext`](super::TestContext), named after the behaviour that it checks. The table in
 //! `table.rs` lists them all.
 
-pub mod addresses;
-pub mod auth;
-pub mod barriers;
-pub mod bulk_writes;
-pub mod bulk_writes_in_memory;
-pub mod ceiling;
-pub mod children_caches;
-pub mod chroot;
-pub mod create;
-pub mod dropping;
-pub mod elections;
-pub mod errors;
-pub mod expiry;
-pub mod failover;
-pub mod groups;
-pub mod handover;
-pub mod hooks;
-pub mod keeper_in_memory;
-pub mod kept_nodes;
-pub mod large_replies;
-pub mod lifecycle;
-pub mod load;
-pub mod locks;
-pub mod locks_in_memory;
-pub mod maps;
-pub mod metrics;
-pub mod multi;
-pub mod multi_locks;
-pub mod names;
-pub mod node_caches;
-pub mod nodes;
-pub mod numbers;
-pub mod old_servers;
-pub mod outage;
-pub mod partitions;
-pub mod paused;
-pub mod persistent;
-pub mod protocol_violations;
-pub mod queues;
-pub mod read_only;
-pub mod reconfig;
-pub mod reconnect;
-pub mod releases;
-pub mod rw_locks;
-pub mod sasl;
-pub mod semaphores;
-pub mod servers;
-pub mod services;
-pub mod silence;
-pub mod stats;
-pub mod time_leases;
-pub mod tls;
-pub mod transactions;
-pub mod tree_caches;
-pub mod tree_caches_in_memory;
-pub mod tree_walks;
-pub mod tree_walks_in_memory;
-pub mod trees;
-pub mod values;
-pub mod watch_cleanup;
-pub mod watches;
-pub mod work_queues;
-pub mod work_queues_in_memory;
+mod caching;
+mod connections;
+mod coordination;
+mod ensembles;
+mod membership;
+mod operations;
+mod security;
+mod sessions;
+mod shared_data;
+mod watching;
+
+// The table and the names of tests leave the folders out.
+pub use self::{
+    caching::*, connections::*, coordination::*, ensembles::*, membership::*, operations::*, security::*, sessions::*,
+    shared_data::*, watching::*,
+};

@@ -10,9 +10,10 @@ use zk_blocking::{
     },
 };
 
-use crate::{
+use crate::support::{
     context::TestContext,
-    exclusion::{self, Contender, acquire_by_peer, assert_exclusion},
+    exclusion,
+    exclusion::{Contender, acquire_by_peer, assert_exclusion},
 };
 
 /// The library and node names that a contender uses.

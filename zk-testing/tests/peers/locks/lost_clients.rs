@@ -3,7 +3,7 @@
 use zk_blocking::{Wait, recipes::LockLayout};
 
 use super::{acquire, contenders, lock};
-use crate::{context::TestContext, languages::Library, polled_future::block_on};
+use crate::support::{context::TestContext, languages::Library, polled_future::block_on};
 
 /// Returns the layout that is compatible with a library, and the request by which its peers
 /// acquire.

@@ -6,7 +6,7 @@ use zk_blocking::{
     recipes::{Delivery, IdQueue, Put, Settled, WorkLayout, WorkQueue},
 };
 
-use crate::{
+use crate::support::{
     context::TestContext,
     languages::Library,
     polled_future::{PolledFuture, block_on},

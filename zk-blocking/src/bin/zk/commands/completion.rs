@@ -16,11 +16,13 @@ use zk_blocking::{Client, Error, Wait};
 
 use crate::{
     args::{Cli, Options},
-    escape,
     failure::Failure,
-    node_path::NodePath,
+    input::{
+        node_path::NodePath,
+        words::{last_word, words},
+    },
+    output::escape,
     session,
-    words::{last_word, words},
 };
 
 const USE: &str = "\

@@ -1,33 +1,9 @@
 //! The commands. Each file contains related commands, with their options and help.
 
-pub(crate) mod acl;
-pub(crate) mod admin;
 pub(crate) mod completion;
-pub(crate) mod copy;
-pub(crate) mod create;
-pub(crate) mod diff;
-pub(crate) mod digest;
-pub(crate) mod doctor;
-pub(crate) mod edit;
-pub(crate) mod elect;
-pub(crate) mod ephemerals;
-pub(crate) mod export;
-pub(crate) mod find;
-pub(crate) mod hold;
-pub(crate) mod import;
-pub(crate) mod list;
-pub(crate) mod lock;
-pub(crate) mod log;
-pub(crate) mod mirror;
-pub(crate) mod multi;
-pub(crate) mod quota;
-pub(crate) mod read;
-pub(crate) mod reconfig;
-pub(crate) mod remove;
-pub(crate) mod server;
+pub(crate) mod coordination;
+pub(crate) mod nodes;
+pub(crate) mod servers;
 pub(crate) mod shell;
 mod shell_completer;
-pub(crate) mod snapshot;
-pub(crate) mod usage;
-pub(crate) mod wait;
-pub(crate) mod watch;
+pub(crate) mod trees;

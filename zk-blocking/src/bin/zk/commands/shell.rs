@@ -11,14 +11,14 @@ use rustyline::{CompletionType, Config, Editor, error::ReadlineError, history::F
 
 use super::shell_completer::ShellCompleter;
 use crate::{
-    args::{self, Cli, Command, Options},
+    args,
+    args::{Cli, Command, Options},
     failure::{About, Exit, Failure},
-    input::Source,
+    input::{Source, node_path, node_path::resolve, words::words},
     interrupt,
-    node_path::{self, resolve},
     output::Output,
-    session::{self, Session},
-    words::words,
+    session,
+    session::Session,
 };
 
 const HELP: &str = "\
@@ -88,7 +88,7 @@ fn run_interactive(session: &Session, options: &Options) -> Result<(), Failure> 
         _ = editor.load_history(file);
     }
     loop {
-        let line = match editor.readline(&format!("{}> ", crate::escape::line(&node_path::current_node()))) {
+        let line = match editor.readline(&format!("{}> ", crate::output::escape::line(&node_path::current_node()))) {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => continue,
             Err(ReadlineError::Eof) => return Ok(()),

@@ -9,8 +9,10 @@ use zk_blocking::Client;
 use super::completion::candidates;
 use crate::{
     args::Cli,
-    node_path,
-    words::{last_word, quoted},
+    input::{
+        node_path,
+        words::{last_word, quoted},
+    },
 };
 
 /// The shell's own commands.

@@ -1,0 +1,77 @@
+//! Creates a tree from a file: `import`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+use zk_blocking::path;
+
+use crate::{
+    args::Options,
+    failure::{About, Failure},
+    input::{Source, node_path::NodePath},
+    output::{note, progress::Progress},
+    session,
+    tree::{
+        export_file,
+        export_file::Entry,
+        rebase::join_path,
+        writer::{MASKED_ACL, Node, WriteOptions, Writer, has_masked_users},
+    },
+};
+
+/// Create the nodes of a file that "zk export" has printed
+///
+/// The exported node gets the path PATH, and the parent of PATH must exist. Access control lists in
+/// the file are applied. A node that exists already is a conflict, unless --overwrite is given. An
+/// import that fails keeps the nodes that it has written before. The root, "/", always exists, and
+/// keeps its data without --overwrite.
+#[derive(Args, Debug)]
+pub(crate) struct Import {
+    /// The new path of the exported node
+    path: NodePath,
+
+    /// The file; standard input if it is "-" or left out
+    #[arg(value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    file: Option<PathBuf>,
+
+    #[command(flatten)]
+    write: WriteOptions,
+}
+
+impl Import {
+    pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
+        const USAGE: &str = "the path comes before the file: zk import /PATH FILE";
+        if let Err(error) = path::validate(&self.path) {
+            return Err(Failure::usage(format_args!("{error}; {USAGE}")).about(&self.path));
+        }
+        let is_named = self.file.is_some();
+        let source = Source::new(self.file);
+        if !is_named && source.is_terminal() {
+            return Err(Failure::usage(format_args!("no file; {USAGE}")));
+        }
+        // Checks the whole file before writing anything, unless it is a pipe, which can be read
+        // only once.
+        if source.is_regular_file() {
+            export_file::read(source.open()?, |_| Ok(())).about(&source)?;
+        }
+        session::run(options, |session| {
+            let mut progress = Progress::new("importing");
+            let mut writer = Writer::new(session, self.write);
+            let write = |Entry { path, data, acl }: Entry| {
+                progress.step();
+                if acl.as_deref().is_some_and(has_masked_users) && !self.write.no_acl {
+                    note(format_args!("zk: {path}: {MASKED_ACL}"));
+                }
+                writer.write(Node { path: join_path(&self.path, &path), data, acl, may_have_children: true })
+            };
+            let read = export_file::read(source.open()?, write);
+            let written = match read {
+                Ok(()) => writer.finish()?,
+                Err(failure) => return Err(writer.finish_after(failure.about(&source))),
+            };
+            drop(progress);
+            session.output.result_in_json(|| json!({ "path": &*self.path, "written": written }))
+        })
+    }
+}

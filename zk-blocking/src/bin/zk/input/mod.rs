@@ -1,0 +1,225 @@
+//! Reads text from files and standard input.
+//!
+//! Editors and shells save text as UTF-8 with a byte-order mark, or as UTF-16, and end lines by CR
+//! LF. [`Input`] converts all of these to UTF-8. Data of nodes is read elsewhere, unchanged.
+//!
+//! The modules below parse particular inputs: data, paths and command lines.
+
+pub(crate) mod data;
+pub(crate) mod node_path;
+pub(crate) mod words;
+
+use std::{
+    fmt,
+    fs::File,
+    io::{self, BufReader, IsTerminal, Read},
+    path::PathBuf,
+};
+
+use crate::failure::{About, Exit, Failure};
+
+/// A file, or standard input.
+#[derive(Clone, Debug)]
+pub(crate) struct Source(Option<PathBuf>);
+
+impl Source {
+    /// Creates a source. `None` and "-" mean standard input.
+    pub(crate) fn new(file: Option<PathBuf>) -> Self {
+        Self(file.filter(|file| file.as_os_str() != "-"))
+    }
+
+    /// Opens the source, to read it as UTF-8.
+    pub(crate) fn open(&self) -> Result<Input<Box<dyn Read>>, Failure> {
+        let raw: Box<dyn Read> = match &self.0 {
+            Some(path) => Box::new(BufReader::new(File::open(path).about(self)?)),
+            None => Box::new(BufReader::new(io::stdin())),
+        };
+        Input::new(raw).about(self)
+    }
+
+    /// Reads all lines, without their line ends, with their numbers.
+    pub(crate) fn lines(&self) -> Result<Vec<(usize, String)>, Failure> {
+        let lines = (1..).zip(self.byte_lines()?);
+        let text = |(number, line)| match String::from_utf8(line) {
+            Ok(line) => Ok((number, line)),
+            Err(_) => {
+                let message = "this is neither UTF-8 nor UTF-16: save the file as UTF-8";
+                Err(Failure::new(Exit::Usage, message).about(self.line(number)))
+            }
+        };
+        lines.map(text).collect()
+    }
+
+    /// As [`lines`](Self::lines), for lines that may contain any bytes.
+    pub(crate) fn byte_lines(&self) -> Result<Vec<Vec<u8>>, Failure> {
+        let mut text = Vec::new();
+        self.open()?.read_to_end(&mut text).about(self)?;
+        if text.last() == Some(&b'\n') {
+            text.pop();
+        }
+        if text.is_empty() {
+            return Ok(Vec::new());
+        }
+        let lines = text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+        Ok(lines.map(<[u8]>::to_vec).collect())
+    }
+
+    /// Describes a line of the source, for messages.
+    pub(crate) fn line(&self, number: usize) -> String {
+        format!("{self}, line {number}")
+    }
+
+    /// Returns whether the source is a terminal.
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.0.is_none() && io::stdin().is_terminal()
+    }
+
+    /// Returns whether the source can be read more than once.
+    pub(crate) fn is_regular_file(&self) -> bool {
+        self.0.as_ref().is_some_and(|path| path.is_file())
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Some(path) => write!(f, "{}", path.display()),
+            None => f.write_str("standard input"),
+        }
+    }
+}
+
+/// Converts UTF-8 or UTF-16 to UTF-8 without a byte-order mark. Leaves other bytes unchanged.
+pub(crate) struct Input<R> {
+    raw: R,
+    encoding: Encoding,
+    /// Converted text, and how many of its bytes were read.
+    decoded: Vec<u8>,
+    read_position: usize,
+    /// The first half of a surrogate pair, whose second half was not read yet.
+    high_surrogate: Option<u16>,
+    /// The first byte of a code unit, whose second byte was not read yet.
+    odd_byte: Option<u8>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Encoding {
+    Utf8,
+    Utf16Le,
+    Utf16Be,
+}
+
+impl<R: Read> Input<R> {
+    /// Reads the first bytes, and detects the encoding.
+    fn new(mut raw: R) -> io::Result<Self> {
+        let mut start = Vec::new();
+        raw.by_ref().take(4).read_to_end(&mut start)?;
+        let (encoding, mark) = match start[..] {
+            [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => {
+                return Err(io::Error::other("this is UTF-32: save the file as UTF-8"));
+            }
+            [0xef, 0xbb, 0xbf, ..] => (Encoding::Utf8, 3),
+            [0xff, 0xfe, ..] => (Encoding::Utf16Le, 2),
+            [0xfe, 0xff, ..] => (Encoding::Utf16Be, 2),
+            // No text that is read here has a zero as its first or second character.
+            [first, 0, ..] if first != 0 => (Encoding::Utf16Le, 0),
+            [0, second, ..] if second != 0 => (Encoding::Utf16Be, 0),
+            _ => (Encoding::Utf8, 0),
+        };
+        let mut input =
+            Self { raw, encoding, decoded: Vec::new(), read_position: 0, high_surrogate: None, odd_byte: None };
+        input.decode(&start[mark..]);
+        Ok(input)
+    }
+
+    fn decode(&mut self, bytes: &[u8]) {
+        let unit_of = match self.encoding {
+            Encoding::Utf8 => return self.decoded.extend_from_slice(bytes),
+            Encoding::Utf16Le => u16::from_le_bytes,
+            Encoding::Utf16Be => u16::from_be_bytes,
+        };
+        for byte in bytes {
+            let Some(first) = self.odd_byte.take() else {
+                self.odd_byte = Some(*byte);
+                continue;
+            };
+            let unit = unit_of([first, *byte]);
+            if let (None, 0xd800..=0xdbff) = (self.high_surrogate, unit) {
+                self.high_surrogate = Some(unit);
+                continue;
+            }
+            let units = self.high_surrogate.take().into_iter().chain([unit]);
+            for character in char::decode_utf16(units) {
+                let character = character.unwrap_or(char::REPLACEMENT_CHARACTER);
+                self.decoded.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+            }
+        }
+    }
+}
+
+impl<R: Read> Read for Input<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.read_position == self.decoded.len() {
+            if self.encoding == Encoding::Utf8 && !self.decoded.is_empty() {
+                self.decoded = Vec::new();
+                self.read_position = 0;
+            }
+            if self.encoding == Encoding::Utf8 {
+                return self.raw.read(buffer);
+            }
+            self.decoded.clear();
+            self.read_position = 0;
+            let mut raw = [0; 4096];
+            let count = self.raw.read(&mut raw)?;
+            if count == 0 {
+                if self.odd_byte.is_some() || self.high_surrogate.is_some() {
+                    return Err(io::Error::other("the text in UTF-16 ends in the middle of a character"));
+                }
+                return Ok(0);
+            }
+            self.decode(&raw[..count]);
+        }
+        let count = buffer.len().min(self.decoded.len() - self.read_position);
+        buffer[..count].copy_from_slice(&self.decoded[self.read_position..][..count]);
+        self.read_position += count;
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(bytes: &[u8]) -> Vec<u8> {
+        let mut text = Vec::new();
+        Input::new(bytes).unwrap().read_to_end(&mut text).unwrap();
+        text
+    }
+
+    #[test]
+    fn text_is_the_same_in_every_encoding() {
+        for text in ["", "a", "ab", "größe\r\n😀 and more\n"] {
+            let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for bytes in [
+                text.as_bytes().to_vec(),
+                [b"\xef\xbb\xbf", text.as_bytes()].concat(),
+                [b"\xff\xfe", &little[..]].concat(),
+                [b"\xfe\xff", &big[..]].concat(),
+                little,
+                big,
+            ] {
+                assert_eq!(read(&bytes), text.as_bytes(), "{bytes:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn binary_data_passes_unchanged_and_truncated_utf_16_is_an_error() {
+        assert_eq!(read(b"caf\xe9\xff"), b"caf\xe9\xff");
+        assert!(Input::new(&b"\xff\xfe\0\0a\0\0\0"[..]).is_err());
+        for cut in [&b"\xff\xfea\0b"[..], b"\xff\xfea\0\x3d\xd8"] {
+            assert!(Input::new(cut).unwrap().read_to_end(&mut Vec::new()).is_err());
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Reads, compares, writes and deletes trees. A copy reads nodes with [`walk`], translates their
+//! paths with [`rebase`], and passes them to a [`writer`].
+
+pub(crate) mod bulk;
+pub(crate) mod compare;
+pub(crate) mod deletion;
+pub(crate) mod export_file;
+pub(crate) mod rebase;
+pub(crate) mod walk;
+pub(crate) mod window;
+pub(crate) mod writer;

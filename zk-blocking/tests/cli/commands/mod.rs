@@ -1,0 +1,14 @@
+//! What each command does and prints.
+
+mod admin;
+mod doctor;
+mod editing;
+mod events;
+mod holding;
+mod mirroring;
+mod nodes;
+mod running;
+mod searching;
+mod transactions;
+mod trees;
+mod waiting;

@@ -1,0 +1,6 @@
+//! Authentication, permissions and TLS.
+
+mod access;
+mod credentials;
+mod forbidden_nodes;
+mod tls;

@@ -1,0 +1,142 @@
+//! Repeats a write until its result is known, within the limits of a [`RetryPolicy`].
+
+use core::{future::Future, time::Duration};
+
+use super::RetryPolicy;
+use crate::{
+    Instant,
+    client::{Client, Error},
+    recipes::support::{
+        outcome::{Outcome, Reason},
+        session::ErrorClass,
+    },
+};
+
+/// The result of an attempt to write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Attempt<T = ()> {
+    Applied(T),
+    /// Another client has written first.
+    Conflict,
+    /// Not applied, for reasons other than another client's write.
+    Retry,
+    /// The time limit has passed, and nothing was changed.
+    TimedOut,
+    Unknown,
+}
+
+/// The attempts of one operation.
+#[derive(Debug)]
+pub(crate) struct RetryLoop<'a> {
+    client: &'a Client,
+    policy: RetryPolicy,
+    begun: Instant,
+    failures: u32,
+}
+
+impl<'a> RetryLoop<'a> {
+    /// Starts the first attempt.
+    ///
+    /// # Errors
+    ///
+    /// When the client has ended, and the policy needs its clock.
+    pub(crate) async fn begin(client: &'a Client, policy: RetryPolicy) -> Result<Self, Error> {
+        if policy.deadline.is_some() {
+            // Have the driver read its clock: in an idle client, the last time may be old.
+            client.sleep(Duration::ZERO).await?;
+        }
+        Ok(Self { client, policy, begun: client.driver_time(), failures: 0 })
+    }
+
+    fn spent(&self) -> Duration {
+        self.client.driver_time().saturating_since(self.begun)
+    }
+
+    /// Returns how long a request may still take.
+    pub(crate) fn limit(&self) -> Option<Duration> {
+        self.policy.deadline.map(|limit| limit.saturating_sub(self.spent()))
+    }
+
+    /// Counts a failed attempt and pauses. Returns false when there is to be no other.
+    ///
+    /// # Errors
+    ///
+    /// When the client has ended.
+    pub(crate) async fn backoff(&mut self) -> Result<bool, Error> {
+        self.failures = self.failures.saturating_add(1);
+        let mut random = [0; 8];
+        self.client.fill_random(&mut random);
+        match self.policy.pause(self.failures, self.spent(), u64::from_be_bytes(random)) {
+            Some(Duration::ZERO) => Ok(true),
+            Some(pause) => self.client.sleep(pause).await.map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    /// Runs a step that can be repeated, in any session, until it succeeds. Returns `None` when the
+    /// time limit has passed.
+    ///
+    /// # Errors
+    ///
+    /// Errors of the step that have nothing to do with connections and sessions, and when the
+    /// client has ended.
+    pub(crate) async fn repeat<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        mut step: impl FnMut() -> F,
+    ) -> Result<Option<T>, Error> {
+        loop {
+            let error = match self.in_time(step()).await {
+                Err(error) => error,
+                done => return done,
+            };
+            if ErrorClass::of(&error) == ErrorClass::Definite {
+                return Err(error);
+            }
+            // If there will be no other session, this fails.
+            if self.in_time(self.client.connected()).await?.is_none() {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Runs a step. Returns `None` when the time limit passes before it is done.
+    ///
+    /// # Errors
+    ///
+    /// Those of the step, and when the client has ended.
+    pub(crate) async fn in_time<T>(&self, step: impl Future<Output = Result<T, Error>>) -> Result<Option<T>, Error> {
+        let Some(limit) = self.limit() else { return step.await.map(Some) };
+        match self.client.timeout(limit, step).await {
+            Ok(result) => result.map(Some),
+            Err(Error::TimedOut { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Waits for the next session, after the one of an attempt has ended before anything was
+    /// applied. Returns the result of that attempt.
+    ///
+    /// # Errors
+    ///
+    /// When the client has ended.
+    pub(crate) async fn next_session<T>(&self) -> Result<Attempt<T>, Error> {
+        let connected = self.in_time(self.client.connected()).await?;
+        Ok(if connected.is_some() { Attempt::Retry } else { Attempt::TimedOut })
+    }
+
+    /// Returns the outcome of the operation after this attempt, or `None` when there is to be
+    /// another attempt, before which it pauses.
+    ///
+    /// # Errors
+    ///
+    /// When the client has ended.
+    pub(crate) async fn conclude<T>(&mut self, attempt: Attempt<T>) -> Result<Option<Outcome<T>>, Error> {
+        Ok(match attempt {
+            Attempt::Applied(result) => Some(Outcome::Applied(result)),
+            Attempt::Unknown => Some(Outcome::Unknown),
+            Attempt::Retry => None,
+            Attempt::Conflict if self.backoff().await? => None,
+            Attempt::Conflict | Attempt::TimedOut => Some(Outcome::NotApplied(Reason::GaveUp)),
+        })
+    }
+}

@@ -1,0 +1,163 @@
+//! How often to retry, and how long to wait in between.
+//!
+//! [`attempts`] repeats a write by such a policy. Background tasks never give up, and use
+//! [`pause`].
+
+pub(crate) mod attempts;
+pub(crate) mod pause;
+
+use core::time::Duration;
+
+/// When to retry an operation that failed because another client has written first: how often,
+/// after which pauses, and for how long in total.
+///
+/// It is a pure rule: the same arguments give the same [`pause`](Self::pause), and time and
+/// randomness are arguments. Create it by [`never`](Self::never), [`fixed`](Self::fixed) or
+/// [`exponential`](Self::exponential). The last two retry for ever, unless they get a number of
+/// [`attempts`](Self::attempts) or a [`deadline`](Self::deadline).
+///
+/// ```
+/// use std::time::Duration;
+/// # use zk_proto::recipes::RetryPolicy;
+///
+/// let (first, longest) = (Duration::from_millis(10), Duration::from_secs(1));
+/// let policy = RetryPolicy::exponential(first, longest).attempts(8);
+/// let (no_time, chance) = (Duration::ZERO, u64::MAX / 2);
+/// assert_eq!(policy.pause(1, no_time, chance), Some(Duration::ZERO));
+/// assert!(policy.pause(7, no_time, chance).is_some());
+/// assert_eq!(policy.pause(8, no_time, chance), None);
+/// ```
+///
+/// Lost connections do not count as attempts: the client reconnects by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct RetryPolicy {
+    pauses: Pauses,
+    /// `None` for no limit.
+    attempts: Option<u32>,
+    pub(super) deadline: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Pauses {
+    Fixed(Duration),
+    Exponential { base: Duration, cap: Duration },
+}
+
+/// Retries for ever, with pauses that grow from 10 ms to 1 s.
+impl Default for RetryPolicy {
+    fn default() -> Self {
+        Self::exponential(Duration::from_millis(10), Duration::from_secs(1))
+    }
+}
+
+impl RetryPolicy {
+    /// Makes one attempt and no other.
+    pub const fn never() -> Self {
+        Self::fixed(Duration::ZERO).attempts(1)
+    }
+
+    /// Pauses for the same time before each retry.
+    pub const fn fixed(pause: Duration) -> Self {
+        Self { pauses: Pauses::Fixed(pause), attempts: None, deadline: None }
+    }
+
+    /// Makes the second attempt without a pause. Before the third, pauses for a random part of
+    /// `base`, and then of twice, four times, eight times as much, up to `cap`. So competing
+    /// clients drift apart.
+    pub const fn exponential(base: Duration, cap: Duration) -> Self {
+        Self { pauses: Pauses::Exponential { base, cap }, attempts: None, deadline: None }
+    }
+
+    /// Limits the number of attempts, including the first.
+    pub const fn attempts(mut self, attempts: u32) -> Self {
+        self.attempts = Some(attempts);
+        self
+    }
+
+    /// Limits the total time, including lost connections. No attempt starts later.
+    pub const fn deadline(mut self, limit: Duration) -> Self {
+        self.deadline = Some(limit);
+        self
+    }
+
+    /// Returns how long to pause before the next attempt, or `None` to give up. `failures` is the
+    /// number of failed attempts, at least one, and `elapsed` the time since the first one started.
+    pub fn pause(&self, failures: u32, elapsed: Duration, random: u64) -> Option<Duration> {
+        if self.attempts.is_some_and(|attempts| failures >= attempts) {
+            return None;
+        }
+        let pause = match self.pauses {
+            Pauses::Fixed(pause) => pause,
+            Pauses::Exponential { base, cap } => match failures.checked_sub(2) {
+                None => Duration::ZERO,
+                Some(doublings) => part(window(base, doublings).min(cap), random),
+            },
+        };
+        let is_in_time = self.deadline.is_none_or(|limit| elapsed.saturating_add(pause) < limit);
+        is_in_time.then_some(pause)
+    }
+}
+
+fn window(base: Duration, doublings: u32) -> Duration {
+    2_u32.checked_pow(doublings).map_or(Duration::MAX, |factor| base.saturating_mul(factor))
+}
+
+/// Returns a random part of a duration, from zero to nearly all of it.
+fn part(whole: Duration, random: u64) -> Duration {
+    // 64 bits of nanoseconds are 584 years, which is long enough for any delay.
+    let nanos = u64::try_from(whole.as_nanos()).unwrap_or(u64::MAX);
+    let part = (u128::from(nanos) * u128::from(random)) >> 64;
+    Duration::from_nanos(u64::try_from(part).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    /// Nearly the whole window.
+    const ALL: u64 = u64::MAX;
+
+    #[test]
+    fn each_policy_pauses_and_gives_up_as_documented() {
+        let exponential = RetryPolicy::exponential(ms(10), ms(1_000));
+        let table = [
+            (RetryPolicy::never(), 1, ms(0), ALL, None),
+            (RetryPolicy::fixed(ms(7)), 1, ms(0), 0, Some(ms(7))),
+            (RetryPolicy::fixed(ms(7)), u32::MAX, Duration::MAX, 0, Some(ms(7))),
+            (RetryPolicy::fixed(ms(7)).attempts(3), 2, ms(0), 0, Some(ms(7))),
+            (RetryPolicy::fixed(ms(7)).attempts(3), 3, ms(0), 0, None),
+            (RetryPolicy::fixed(ms(7)).deadline(ms(100)), 1, ms(92), 0, Some(ms(7))),
+            (RetryPolicy::fixed(ms(7)).deadline(ms(100)), 1, ms(93), 0, None),
+            (exponential, 1, ms(0), ALL, Some(ms(0))),
+            (exponential, 2, ms(0), 1 << 63, Some(ms(5))),
+            (exponential, 3, ms(0), 1 << 63, Some(ms(10))),
+            (exponential, 4, ms(0), 1 << 62, Some(ms(10))),
+            (exponential, 20, ms(0), 1 << 63, Some(ms(500))),
+            (exponential, u32::MAX, ms(0), 1 << 63, Some(ms(500))),
+            (exponential, 20, ms(0), 0, Some(ms(0))),
+            (exponential.deadline(ms(400)), 20, ms(0), 1 << 63, None),
+            (exponential.attempts(0), 1, ms(0), 0, None),
+        ];
+        for (policy, failures, elapsed, random, expected) in table {
+            assert_eq!(policy.pause(failures, elapsed, random), expected, "{policy:?} behind {failures} failures");
+        }
+    }
+
+    #[test]
+    fn no_pause_is_longer_than_the_cap_and_none_overflows() {
+        let policies =
+            [RetryPolicy::exponential(ms(3), ms(40)), RetryPolicy::exponential(Duration::MAX, Duration::MAX)];
+        for policy in policies {
+            for failures in 1..200 {
+                for random in [0, 1, ALL / 3, ALL] {
+                    let pause = policy.pause(failures, ms(0), random).expect("it goes on for ever");
+                    assert!(policy.pauses != policies[0].pauses || pause <= ms(40), "{pause:?}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Peers that are not servers: closed ports, silent listeners, black holes.
+
+use std::{
+    io,
+    net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
+    os::fd::OwnedFd,
+    thread,
+    time::Duration,
+};
+
+use rustix::net;
+
+/// A port that refuses connections until this is dropped.
+pub(crate) struct ClosedPort(OwnedFd);
+
+impl ClosedPort {
+    pub(crate) fn new() -> Self {
+        let socket = net::socket(net::AddressFamily::INET, net::SocketType::STREAM, None).unwrap();
+        net::bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
+        Self(socket)
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        net::getsockname(&self.0).unwrap().try_into().unwrap()
+    }
+}
+
+fn listen() -> (TcpListener, SocketAddr) {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let address = listener.local_addr().unwrap();
+    (listener, address)
+}
+
+/// Starts a listener that closes every connection at once.
+pub(crate) fn closing_listener() -> SocketAddr {
+    let (listener, address) = listen();
+    thread::spawn(move || listener.incoming().for_each(drop));
+    address
+}
+
+/// A listener that never reads from its connections or writes to them.
+pub(crate) struct SilentListener(TcpListener);
+
+impl SilentListener {
+    pub(crate) fn new() -> Self {
+        // The system completes connections without an `accept`.
+        Self(listen().0)
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.0.local_addr().unwrap()
+    }
+}
+
+/// An address that does not answer, so that only a timeout detects it: a listener with a full
+/// queue. The system drops further connection attempts.
+pub(crate) struct BlackHole {
+    listener: TcpListener,
+    _queued: Vec<TcpStream>,
+}
+
+impl BlackHole {
+    const MOST_QUEUED: usize = 64;
+    const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
+
+    pub(crate) fn new() -> Self {
+        let (listener, address) = listen();
+        net::listen(&listener, 0).unwrap();
+        let mut queued = Vec::new();
+        loop {
+            assert!(queued.len() < Self::MOST_QUEUED, "the system queues more connections than it was told to");
+            match TcpStream::connect_timeout(&address, Self::PROBE_TIMEOUT) {
+                Ok(stream) => queued.push(stream),
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => break,
+                Err(error) => panic!("no black hole can be had here: {error}"),
+            }
+        }
+        Self { listener, _queued: queued }
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.listener.local_addr().unwrap()
+    }
+}
+
+/// Listens at the IPv6 loopback address, and forwards all connections to a server.
+///
+/// Fails on a machine without IPv6, unless the environment variable `ZK_TESTING_NO_IPV6` is set.
+/// Then it prints a note and listens at the IPv4 loopback address.
+pub(crate) fn ipv6(server: SocketAddr) -> SocketAddr {
+    let listener = match TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) {
+        Ok(listener) => listener,
+        Err(_) if std::env::var_os("ZK_TESTING_NO_IPV6").is_some() => {
+            eprintln!("there is no IPv6 here, as ZK_TESTING_NO_IPV6 says: this is IPv4");
+            listen().0
+        }
+        Err(error) => panic!("[::1] cannot be bound ({error}); where that is as it should be, set ZK_TESTING_NO_IPV6"),
+    };
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let Ok(server) = TcpStream::connect(server) else { continue };
+            forward(client.try_clone().unwrap(), server.try_clone().unwrap());
+            forward(server, client);
+        }
+    });
+    address
+}
+
+fn forward(mut from: TcpStream, mut to: TcpStream) {
+    _ = to.set_nodelay(true);
+    thread::spawn(move || {
+        // Either peer may close its connection at any time; the other one is then closed too.
+        _ = io::copy(&mut from, &mut to);
+        _ = to.shutdown(Shutdown::Write);
+    });
+}

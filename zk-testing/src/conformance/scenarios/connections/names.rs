@@ -1,0 +1,62 @@
+//! Host names with several addresses.
+
+use crate::{
+    conformance::{
+        TestContext,
+        faults::hostile::{BlackHole, ClosedPort, SilentListener},
+        in_time,
+    },
+    ensemble::Proxy,
+};
+
+const NAME: &str = "zk.example:1";
+
+pub async fn a_name_works_if_one_of_its_addresses_does(context: TestContext) {
+    let (one, other) = (ClosedPort::new(), ClosedPort::new());
+
+    let client = context.resolving_to(NAME, [one.address(), other.address(), context.address()]);
+
+    in_time(client.connected()).await.unwrap();
+    let server = client.server().unwrap();
+    assert_eq!((server.to_string(), server.attempt), (NAME.to_string(), 0), "the next address is tried at once");
+    in_time(client.close()).await;
+}
+
+pub async fn clients_spread_over_the_addresses_of_a_name(context: TestContext) {
+    let proxies = [context.proxy(), context.proxy(), context.proxy()];
+    let addresses = proxies.each_ref().map(Proxy::address);
+
+    let clients: Vec<_> = (0..45).map(|_| context.resolving_to(NAME, addresses)).collect();
+    for client in &clients {
+        in_time(client.connected()).await.unwrap();
+    }
+
+    let counts = proxies.each_ref().map(Proxy::connections);
+    // If all clients began with the same address, it would have all of them.
+    assert!(counts.iter().all(|count| *count >= 2), "{counts:?}");
+}
+
+pub async fn an_unreachable_address_is_skipped_quickly(context: TestContext) {
+    let black_hole = BlackHole::new();
+
+    for _ in 0..4 {
+        let client = context.resolving_to(NAME, [black_hole.address(), context.address()]);
+        in_time(client.connected()).await.unwrap();
+
+        assert_eq!(client.server().unwrap().attempt, 0, "the next address is tried beside it");
+        in_time(client.close()).await;
+    }
+}
+
+pub async fn an_address_that_did_not_answer_is_not_tried_first_again(context: TestContext) {
+    let silent = SilentListener::new();
+
+    for _ in 0..4 {
+        // This connection opens, so the client does not try the next address beside it.
+        let client = context.resolving_to(NAME, [silent.address(), context.address()]);
+        in_time(client.connected()).await.unwrap();
+
+        assert!(client.server().unwrap().attempt <= 1);
+        in_time(client.close()).await;
+    }
+}

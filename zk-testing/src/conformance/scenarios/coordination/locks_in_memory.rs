@@ -1,0 +1,161 @@
+//! The cost of a lock with a thousand waiters, counted by a server that only this scenario uses.
+
+use std::{
+    collections::BTreeMap,
+    future::{Future, poll_fn},
+    pin::Pin,
+    slice,
+    task::Poll,
+};
+
+use zk_proto::{
+    client::{Client, Error},
+    code::OpCode,
+    recipes::{Lock, LockGuard},
+};
+
+use crate::{
+    TestServer,
+    conformance::{TestContext, in_time, servers::words::monitored},
+};
+
+const CLIENTS: usize = 10;
+const CONTENDERS: usize = 1_000;
+
+/// The number of hand-overs that are counted one by one, of the longest queue and of the shortest.
+const COUNTED: usize = 20;
+
+type Waiting = Pin<Box<dyn Future<Output = Result<LockGuard, Error>> + Send>>;
+
+pub async fn a_released_lock_wakes_one_of_a_thousand_and_costs_no_more_than_with_a_few(context: TestContext) {
+    let server = context.test_server();
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        clients.push(context.connect(&server.address().to_string()).await);
+    }
+    let mut held = in_time(Lock::new(&clients[0], "/lock").unwrap().acquire()).await.unwrap();
+    // In this order, no two neighbours in the queue belong to one session, which would share its
+    // watches.
+    let mut waiting: Vec<Waiting> = Vec::new();
+    for number in 1..CONTENDERS {
+        let client = &clients[number % CLIENTS];
+        let lock = Lock::new(client, "/lock").unwrap();
+        let mut newcomer: Waiting = Box::pin(async move { lock.acquire().await });
+        while server.children("/lock").unwrap().len() <= number {
+            poll_waiters(slice::from_mut(&mut newcomer)).await;
+            in_time(client.sync("/")).await.unwrap();
+        }
+        waiting.push(newcomer);
+    }
+    wait_until_all_watch(&server, &clients, &mut waiting).await;
+    assert_eq!(watched(&server), expected_watches(&server), "each watches the node ahead, and the first its own");
+
+    let mut costs = Vec::new();
+    while !waiting.is_empty() {
+        let before = Traffic::of(&server);
+        in_time(held.release()).await.unwrap();
+        held = next_holder(&mut waiting).await;
+        wait_until_all_watch(&server, &clients, &mut waiting).await;
+        costs.push(Traffic::of(&server).since(&before));
+        if costs.len() == COUNTED {
+            // The waiters in the middle give up. They delete their nodes in the background.
+            waiting.drain(COUNTED..);
+        }
+    }
+    in_time(held.release()).await.unwrap();
+    assert_eq!(server.children("/lock").unwrap(), [""; 0]);
+
+    let once = BTreeMap::from([(OpCode::Delete, 1), (OpCode::GetChildren2, 1), (OpCode::GetData, 1)]);
+    for (number, cost) in costs.iter().enumerate().filter(|(number, _)| *number != COUNTED) {
+        assert_eq!(
+            cost.requests, once,
+            "hand-over {number}: given back, looked at by the next alone, watched over by it"
+        );
+        // The frames are replies, and an event for the next holder and one for the former.
+        assert!((4..=5).contains(&cost.sent), "hand-over {number}: {} frames sent", cost.sent);
+    }
+    assert!(costs.len() >= 2 * COUNTED, "{} hand-overs", costs.len());
+}
+
+/// Waits until the next waiter holds the lock.
+async fn next_holder(waiting: &mut Vec<Waiting>) -> LockGuard {
+    let one = poll_fn(|cx| {
+        for place in 0..waiting.len() {
+            if let Poll::Ready(held) = waiting[place].as_mut().poll(cx) {
+                drop(waiting.remove(place));
+                return Poll::Ready(held.unwrap());
+            }
+        }
+        Poll::Pending
+    });
+    in_time(one).await
+}
+
+/// Waits until every contender has set its watch, which is its last request.
+async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiting: &mut [Waiting]) {
+    loop {
+        for client in clients {
+            in_time(client.sync("/")).await.unwrap();
+        }
+        poll_waiters(waiting).await;
+        if (server.children("/lock").unwrap().len(), server.watches().len()) == (waiting.len() + 1, waiting.len() + 1) {
+            return;
+        }
+    }
+}
+
+/// Polls all waiters, none of which may acquire the lock.
+async fn poll_waiters(waiting: &mut [Waiting]) {
+    poll_fn(|cx| {
+        for waiting in waiting.iter_mut() {
+            assert!(waiting.as_mut().poll(cx).is_pending(), "two hold the lock");
+        }
+        Poll::Ready(())
+    })
+    .await;
+}
+
+/// Returns the names of the watched nodes, sorted by their numbers.
+fn watched(server: &TestServer) -> Vec<String> {
+    let watches = server.watches();
+    sorted_by_number(
+        watches.iter().map(|watch| watch.path.strip_prefix("/lock/").expect("nothing else is watched").to_string()),
+    )
+}
+
+/// Returns the names of the nodes that the contenders must watch: the first its own, the others the
+/// node ahead.
+fn expected_watches(server: &TestServer) -> Vec<String> {
+    let mut line = sorted_by_number(server.children("/lock").unwrap());
+    line.pop();
+    line.insert(0, line[0].clone());
+    line
+}
+
+fn sorted_by_number(names: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut names: Vec<String> = names.into_iter().collect();
+    names.sort_unstable_by_key(|name| name[name.len() - 10..].to_string());
+    names
+}
+
+/// The frames that a server has received and sent, without pings and the requests by which this
+/// scenario waits.
+struct Traffic {
+    requests: BTreeMap<OpCode, u64>,
+    sent: u64,
+}
+
+impl Traffic {
+    fn of(server: &TestServer) -> Self {
+        let mut requests = server.requests();
+        let sent = u64::try_from(monitored(server.address(), "zk_packets_sent")).unwrap();
+        let aside: u64 = [OpCode::Ping, OpCode::Sync].iter().filter_map(|op| requests.remove(op)).sum();
+        Self { requests, sent: sent - aside }
+    }
+
+    fn since(self, before: &Self) -> Self {
+        let more = |(op, count)| (op, count - before.requests.get(&op).copied().unwrap_or_default());
+        let requests = self.requests.into_iter().map(more).filter(|(_, count)| *count > 0).collect();
+        Self { requests, sent: self.sent - before.sent }
+    }
+}

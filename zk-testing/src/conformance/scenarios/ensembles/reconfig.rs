@@ -1,0 +1,44 @@
+//! Ensembles that change their members, and the node with their configuration.
+
+use zk_proto::{
+    AuthInfo, Zxid, code::ErrorCode, path::CONFIG_NODE, request::GetConfig, session::WatchedEventKind::NodeDataChanged,
+};
+
+use crate::{
+    conformance::{TestContext, error_code, in_time, next_event, received_events, servers::own_server::SUPER_DIGEST},
+    ensemble::{Builder, Ensemble},
+};
+
+fn reconfigurable() -> Ensemble {
+    let settings = Builder::new().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
+    settings.start_ensemble(3).unwrap()
+}
+
+pub async fn a_removed_member_disappears_from_the_configuration(context: TestContext) {
+    let ensemble = reconfigurable();
+    let client = context.connect(&format!("{}/below", ensemble.connect_string())).await;
+    let (config, stat, mut watcher) = client.get_config().watch().await.unwrap();
+    let config = String::from_utf8(config.to_vec()).unwrap();
+    assert_eq!(config.lines().filter(|line| line.starts_with("server.")).count(), 3, "{config}");
+    assert_eq!(stat.data_length as usize, config.len());
+    assert_eq!(error_code(client.reconfig().leaving("3").await), ErrorCode::NoAuth);
+    assert_eq!(received_events(&mut watcher), []);
+
+    // The member that leaves is neither the leader nor the server of this client, which would have
+    // to reconnect.
+    let leader = ensemble.leader().unwrap();
+    let own = ensemble.servers().iter().position(|server| server.port() == client.server().unwrap().port).unwrap();
+    let leaves = (0..3).find(|index| ![leader, own].contains(index)).unwrap();
+    in_time(client.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
+    let stale = client.reconfig().leaving("1").from_config(Zxid(1)).await;
+    assert_eq!(error_code(stale), ErrorCode::BadVersion);
+    let number = (leaves + 1).to_string();
+    let (changed, _) = in_time(client.reconfig().leaving(&number)).await.unwrap();
+
+    assert_eq!(next_event(&mut watcher).await, (NodeDataChanged, CONFIG_NODE.to_string()));
+    let changed = String::from_utf8(changed.to_vec()).unwrap();
+    assert!(!changed.contains(&format!("server.{number}=")), "{changed}");
+    assert_eq!(changed.lines().filter(|line| line.starts_with("server.")).count(), 2, "{changed}");
+    let read = client.request(GetConfig).await.unwrap();
+    assert_eq!(read.data.as_deref(), Some(changed.as_bytes()));
+}

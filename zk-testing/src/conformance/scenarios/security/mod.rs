@@ -1,0 +1,5 @@
+//! Authentication and encryption.
+
+pub mod auth;
+pub mod sasl;
+pub mod tls;

@@ -1,0 +1,164 @@
+//! SASL with DIGEST-MD5: authentication on every connection, before all requests, and wrong
+//! passwords.
+
+use std::sync::Arc;
+
+use zk_proto::{
+    AuthInfo,
+    acl::Perms,
+    client::{Builder, Error},
+    code::ErrorCode,
+    record::Acl,
+    sasl::DigestMd5,
+    session::{AuthFailure, End, Sent, State, WatchedEventKind},
+};
+
+use crate::conformance::{
+    Settings, TestContext,
+    context::AdapterRuntime,
+    error_code, in_time, next_event,
+    servers::own_server::{ODD_PASSWORD, ODD_USER},
+    wait_for_resume, wait_for_state,
+};
+
+fn bob(context: &TestContext, servers: &str) -> Builder<AdapterRuntime> {
+    context.builder(servers).sasl(Arc::new(DigestMd5::new("bob", "secret")))
+}
+
+/// Servers before 3.5.9 close the connection without a reason.
+fn is_refused(error: &Error) -> bool {
+    [AuthFailure::Refused(ErrorCode::AuthFailed), AuthFailure::HungUp].map(Error::from).contains(error)
+}
+
+pub async fn a_client_with_the_right_password_is_authenticated(context: TestContext) {
+    let server = context.server_with(Settings::Sasl);
+    let servers = server.connect_string();
+    let bob = in_time(bob(&context, &servers).connect()).await.unwrap();
+    let nobody = context.connect(&servers).await;
+
+    bob.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
+    bob.create("/ours", b"").acl(&[Acl::sasl(Perms::READ, "bob"), Acl::digest(Perms::ALL, "ann:hash")]).await.unwrap();
+
+    assert_eq!(bob.get_data("/mine").await.unwrap().0, "secret");
+    assert_eq!(bob.get_acl("/mine").await.unwrap().0, [Acl::sasl(Perms::ALL, "bob")]);
+    assert_eq!(error_code(nobody.get_data("/mine").await), ErrorCode::NoAuth);
+    assert!(bob.get_data("/ours").await.is_ok());
+    assert_eq!(error_code(bob.set_data("/ours", b"").await), ErrorCode::NoAuth);
+    let infos = bob.who_am_i().await;
+    // Servers before 3.7 do not support `whoAmI`.
+    assert!(infos.is_err() || infos.unwrap().iter().any(|info| info.user.as_deref() == Some("bob")));
+}
+
+pub async fn a_client_with_a_wrong_password_is_refused_with_the_reason(context: TestContext) {
+    let server = context.server_with(Settings::Sasl);
+    let servers = server.connect_string();
+    // Not with bob's password: real servers take an unknown user for the last known one.
+    for login in [DigestMd5::new("bob", "wrong"), DigestMd5::new("nobody", "nothing")] {
+        let error = in_time(context.builder(&servers).sasl(Arc::new(login)).connect()).await.unwrap_err();
+
+        assert!(is_refused(&error), "{error:?}");
+        let text = "session ended: authentication failed: the server refused SASL authentication";
+        assert!(error.to_string().starts_with(text), "{error}");
+    }
+    let misled = DigestMd5::new("bob", "secret").realm("another");
+    let error = in_time(context.builder(&servers).sasl(Arc::new(misled)).connect()).await.unwrap_err();
+    assert!(error.to_string().contains("the server does not offer the realm"), "{error}");
+}
+
+pub async fn requests_of_a_refused_client_are_not_sent(context: TestContext) {
+    let server = context.server_with(Settings::Sasl);
+    let login = DigestMd5::new("bob", "wrong");
+    let client = context.builder(&server.connect_string()).sasl(Arc::new(login)).connect_lazy();
+
+    let error = in_time(client.create("/node", b"")).await.unwrap_err();
+
+    assert_eq!(error, Error::Ended { end: End::AuthFailed, sent: Sent::No });
+    assert!(client.auth_failure().is_some_and(|failure| is_refused(&failure.into())));
+    assert_eq!(client.state(), State::Ended(End::AuthFailed));
+}
+
+pub async fn a_client_with_sasl_refuses_a_server_without_it(context: TestContext) {
+    let error = in_time(bob(&context, &context.servers()).connect()).await.unwrap_err();
+
+    assert_eq!(error, AuthFailure::NoToken.into());
+}
+
+pub async fn every_connection_is_authenticated_before_credentials_watches_and_requests(context: TestContext) {
+    let server = context.server_with(Settings::SaslRequired);
+    let proxy = context.proxy_to(server.address());
+    let client =
+        in_time(bob(&context, &proxy.connect_string()).auth(AuthInfo::digest("ann", "1")).connect()).await.unwrap();
+    let other = in_time(bob(&context, &server.connect_string()).connect()).await.unwrap();
+    client.create("/mine", b"").acl(&[Acl::sasl(Perms::ALL, "bob")]).await.unwrap();
+    let mut states = client.states();
+
+    for _ in 0..3 {
+        let (_, _, mut watcher) = client.get_data("/mine").watch().await.unwrap();
+        proxy.cut();
+        let read = in_time(client.get_data("/mine").resend()).await;
+        assert!(read.is_ok(), "{read:?}");
+        wait_for_resume(&mut states).await;
+
+        other.set_data("/mine", b"new").await.unwrap();
+
+        assert_eq!(next_event(&mut watcher).await, (WatchedEventKind::NodeDataChanged, "/mine".to_owned()));
+    }
+    let acl = [Acl::creator(Perms::ALL)];
+    client.create("/both", b"").acl(&acl).await.unwrap();
+    let (stored, _) = client.get_acl("/both").await.unwrap();
+    let schemes: Vec<_> = stored.iter().filter_map(|acl| acl.id.scheme.as_deref()).collect();
+    assert!(schemes.contains(&"sasl") && schemes.contains(&"digest"), "{stored:?}");
+}
+
+pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestContext) {
+    let server = context.server_with(Settings::SaslRequired);
+    let servers = server.connect_string();
+    let by_digest = context.builder(&servers).auth(AuthInfo::digest("bob", "secret")).connect_lazy();
+    let by_nothing = context.builder(&servers).connect_lazy();
+    for client in [by_digest, by_nothing] {
+        let mut states = client.states();
+
+        let error = in_time(client.create("/node", b"")).await.unwrap_err();
+
+        assert!(
+            matches!(error, Error::Ended { end: End::AuthFailed, .. })
+                || error == Error::Server(ErrorCode::SessionClosedRequireSaslAuth),
+            "{error:?}"
+        );
+        wait_for_state(&mut states, |state| *state == State::Ended(End::AuthFailed)).await;
+        assert_eq!(client.auth_failure(), Some(AuthFailure::Required));
+    }
+
+    let error = in_time(context.builder(&servers).connect()).await.unwrap_err();
+    assert_eq!(error, AuthFailure::Required.into(), "it is known before the first request");
+
+    let wrong = DigestMd5::new("bob", "wrong");
+    let error = in_time(context.builder(&servers).sasl(Arc::new(wrong)).connect()).await.unwrap_err();
+    assert_eq!(error, AuthFailure::Refused(ErrorCode::SessionClosedRequireSaslAuth).into());
+    let welcome = in_time(bob(&context, &servers).connect()).await.unwrap();
+    welcome.create("/node", b"").await.unwrap();
+}
+
+pub async fn names_and_passwords_may_contain_quotes_and_non_ascii_text(context: TestContext) {
+    let server = context.server_with(Settings::Sasl);
+    let login = DigestMd5::new(ODD_USER, ODD_PASSWORD);
+
+    let client = in_time(context.builder(&server.connect_string()).sasl(Arc::new(login)).connect()).await.unwrap();
+
+    client.create("/mine", b"").acl(&Acl::creator_all()).await.unwrap();
+    assert_eq!(client.get_acl("/mine").await.unwrap().0, [Acl::sasl(Perms::ALL, ODD_USER)]);
+}
+
+pub async fn a_session_is_resumed_with_sasl(context: TestContext) {
+    let server = context.server_with(Settings::SaslRequired);
+    let servers = server.connect_string();
+    let first = in_time(bob(&context, &servers).connect()).await.unwrap();
+    first.create("/own", b"").ephemeral().await.unwrap();
+    let session = first.session();
+    let credentials = first.detach().unwrap();
+
+    let second = in_time(bob(&context, &servers).resume(credentials).connect()).await.unwrap();
+
+    assert_eq!(second.session(), session);
+    assert!(second.exists("/own").await.unwrap().is_some());
+}

@@ -1,0 +1,212 @@
+//! TLS: which peers are trusted, and that a TLS connection behaves like any other.
+
+use std::{net::TcpListener, time::Duration};
+
+use zk_proto::{
+    acl::Perms,
+    client::Error,
+    code::ErrorCode,
+    record::{Acl, ClientInfo},
+    session::WatchedEventKind,
+    tls::Tls,
+};
+
+use crate::{
+    Authority, Identity,
+    conformance::{
+        Clients, SecureServer, TestContext, error_code, in_time, is_connected, is_suspended, next_event,
+        scenarios::connections::large_replies, wait_for_state,
+    },
+    ensemble::{Direction, Pieces},
+};
+
+/// The names of the servers in these scenarios.
+const HERE: [&str; 2] = ["127.0.0.1", "localhost"];
+
+fn server(context: &TestContext, clients: Clients) -> SecureServer {
+    context.secure_server(clients, |authority| authority.issue(HERE))
+}
+
+/// Tries to connect, and returns the reason for the failure.
+async fn failure(context: &TestContext, servers: &str, tls: Option<Tls>) -> String {
+    loop {
+        let mut builder = context.builder(servers).connect_timeout(Duration::from_millis(700));
+        if let Some(tls) = tls.clone() {
+            builder = builder.tls(tls);
+        }
+        match in_time(builder.connect()).await {
+            Ok(_) => panic!("{servers} was trusted"),
+            // A server that has just started is slow at its first handshake.
+            Err(Error::Connect(failure)) if failure.to_string().contains("no answer yet") => {}
+            Err(error @ Error::Connect(_)) => return error.to_string(),
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+pub async fn server_and_client_authenticate_by_certificates(context: TestContext) {
+    let server = server(&context, Clients::Certified);
+    let tls = server.trusting_as("alice");
+
+    let client = in_time(context.builder(&server.address().to_string()).tls(tls).connect()).await.unwrap();
+    client.create("/secret", b"x").await.unwrap();
+    assert_eq!(client.get_data("/secret").await.unwrap().0, "x");
+
+    let who = client.who_am_i().await.unwrap();
+    let id = |info: &ClientInfo| (info.auth_scheme.as_deref() == Some("x509")).then(|| info.user.clone().unwrap());
+    assert_eq!(who.iter().find_map(id).as_deref(), Some("CN=alice"), "{who:?}");
+    let mine = [Acl::new(Perms::ALL, "x509", "CN=alice")];
+    client.create("/mine", b"").acl(&mine).await.unwrap();
+    client.set_data("/mine", b"still mine").await.unwrap();
+    client.create("/ours", b"").acl(&[Acl::creator(Perms::ALL)]).await.unwrap();
+    assert_eq!(client.get_acl("/ours").await.unwrap().0, mine, "the creator is the certificate's subject");
+    let bob = server.trusting_as("bob");
+    let other = in_time(context.builder(&server.address().to_string()).tls(bob).connect()).await.unwrap();
+    for path in ["/mine", "/ours"] {
+        assert_eq!(error_code(other.get_data(path).await), ErrorCode::NoAuth, "{path}");
+    }
+}
+
+pub async fn a_client_without_a_certificate_is_anonymous_where_none_is_required(context: TestContext) {
+    let server = server(&context, Clients::Invited);
+    let servers = server.address().to_string();
+    let nobody = in_time(context.builder(&servers).tls(server.trusting().build().unwrap()).connect()).await.unwrap();
+    let alice = in_time(context.builder(&servers).tls(server.trusting_as("alice")).connect()).await.unwrap();
+
+    alice.create("/mine", b"").acl(&[Acl::creator(Perms::ALL)]).await.unwrap();
+    assert_eq!(error_code(nobody.get_data("/mine").await), ErrorCode::NoAuth);
+    assert_eq!(error_code(nobody.create("/theirs", b"").acl(&[Acl::creator(Perms::ALL)]).await), ErrorCode::InvalidAcl);
+
+    let stranger = Authority::new("another authority").issue(["alice"]);
+    let stranger = server.trusting().identity(&stranger.certificates, &stranger.key).build().unwrap();
+    failure(&context, &servers, Some(stranger)).await;
+}
+
+pub async fn a_server_with_an_invalid_certificate_is_refused(context: TestContext) {
+    let honest = server(&context, Clients::Anybody);
+    let servers = honest.address().to_string();
+    let revoking = honest.trusting().revocations(honest.authority.revoke([&honest.identity]));
+    let other = Tls::builder().roots(Authority::new("another authority").pem());
+    for (builder, expected) in [(other, "UnknownIssuer"), (revoking, "Revoked")] {
+        let failure = failure(&context, &servers, Some(builder.build().unwrap())).await;
+        assert!(failure.contains(expected), "{failure}");
+    }
+
+    let elsewhere: fn(&Authority) -> Identity = |authority| authority.issue(["elsewhere.example.com"]);
+    let expired: fn(&Authority) -> Identity = |authority| authority.issue_expired(HERE);
+    for (certify, expected) in [(elsewhere, "not valid for name"), (expired, "expired")] {
+        let server = context.secure_server(Clients::Anybody, certify);
+        let trusting = server.trusting().build().unwrap();
+        let failure = failure(&context, &server.address().to_string(), Some(trusting)).await;
+        assert!(failure.contains(expected), "{failure}");
+    }
+}
+
+pub async fn a_client_without_a_certificate_is_refused_where_one_is_required(context: TestContext) {
+    let server = server(&context, Clients::Certified);
+    let servers = server.address().to_string();
+    let stranger = Authority::new("another authority").issue(["alice"]);
+    let strange = server.trusting().identity(&stranger.certificates, &stranger.key);
+
+    for builder in [server.trusting(), strange] {
+        let failure = failure(&context, &servers, Some(builder.build().unwrap())).await;
+        // With TLS 1.3 the refusal comes when the client takes the handshake for complete, and some
+        // servers close without a reason.
+        assert!(failure.contains("TLS: ") || failure.contains("closed") || failure.contains("reset"), "{failure}");
+    }
+}
+
+pub async fn tls_connections_are_replaced_with_their_watches(context: TestContext) {
+    let server = server(&context, Clients::Certified);
+    let proxy = context.proxy_to(server.address());
+    let tls = server.trusting_as("alice");
+    let client = in_time(context.builder(&proxy.connect_string()).tls(tls.clone()).connect()).await.unwrap();
+    let other = in_time(context.builder(&server.address().to_string()).tls(tls).connect()).await.unwrap();
+    let session = client.session();
+    client.create("/watched", b"").await.unwrap();
+    for round in 0..3 {
+        let (_, _, mut watcher) = client.get_data("/watched").watch().await.unwrap();
+        let mut states = client.states();
+        proxy.black_hole(Direction::Both);
+        proxy.cut();
+        wait_for_state(&mut states, is_suspended).await;
+
+        other.set_data("/watched", format!("{round}").as_bytes()).await.unwrap();
+        proxy.allow().unwrap();
+
+        assert_eq!(next_event(&mut watcher).await, (WatchedEventKind::NodeDataChanged, "/watched".to_owned()));
+        wait_for_state(&mut states, is_connected).await;
+    }
+    assert_eq!(client.session(), session);
+}
+
+pub async fn large_data_goes_through_tls_in_pieces_of_any_size(context: TestContext) {
+    let server = server(&context, Clients::Anybody);
+    let proxy = context.proxy_to(server.address());
+    proxy.set_pieces(Pieces::Random(7));
+    let tls = server.trusting().build().unwrap();
+    // So many small pieces take long on a busy machine.
+    let patient = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(40));
+    let client = in_time(patient.tls(tls).connect()).await.unwrap();
+    let data: Vec<u8> = (0..900_000_u32).map(|byte| (byte % 251) as u8).collect();
+
+    in_time(client.create("/large", &data[..])).await.unwrap();
+    let reads: Vec<_> = (0..4).map(|_| client.get_data("/large").send()).collect();
+
+    for read in reads {
+        assert!(in_time(read).await.unwrap().0 == data, "the data has changed on its way");
+    }
+}
+
+pub async fn a_reply_above_the_limit_fails_its_request_alone_behind_tls(context: TestContext) {
+    let server = server(&context, Clients::Anybody);
+    let builder = context.builder(&server.address().to_string()).tls(server.trusting().build().unwrap());
+    let client = in_time(builder.limits(large_replies::limits()).connect()).await.unwrap();
+    large_replies::fails_alone(&client).await;
+}
+
+pub async fn plain_text_and_tls_are_told_apart_by_clear_errors(context: TestContext) {
+    let server = server(&context, Clients::Anybody);
+    let trusting = server.trusting().build().unwrap();
+
+    let by_tls = failure(&context, &context.address().to_string(), Some(trusting)).await;
+    assert!(by_tls.contains("TLS"), "{by_tls}");
+    // The server decides what to do with a greeting that is not TLS.
+    failure(&context, &server.address().to_string(), None).await;
+    let unasked = failure(&context, &format!("tls://{},tcp://127.0.0.1:1", server.address()), None).await;
+    assert!(unasked.contains("not configured for it"), "{unasked}");
+    // With no other server left, the client does not wait.
+    let waiting = context.builder(&format!("tls://{}", server.address())).connect_timeout(Duration::MAX).connect();
+    let unasked = in_time(waiting).await.unwrap_err().to_string();
+    assert!(unasked.contains("not configured for it"), "{unasked}");
+}
+
+pub async fn a_client_with_tls_uses_plain_text_for_servers_listed_without_it(context: TestContext) {
+    let server = server(&context, Clients::Anybody);
+    let tls = server.trusting().build().unwrap();
+
+    let plain = context.below(&format!("tcp://{}", context.address()));
+    let client = in_time(context.builder(&plain).tls(tls.clone()).connect()).await.unwrap();
+    client.create("/plain", b"").await.unwrap();
+
+    // An ensemble that moves to TLS: the client uses for each server the protocol that the list
+    // names.
+    let both = format!("tls://{},tcp://127.0.0.1:1", server.address());
+    let client = in_time(context.builder(&both).tls(tls).connect()).await.unwrap();
+    client.create("/secure", b"").await.unwrap();
+}
+
+pub async fn an_endless_tls_handshake_is_given_up(context: TestContext) {
+    // This server accepts connections, and sends nothing.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let tls = Tls::builder().roots(Authority::new("the test's authority").pem()).build().unwrap();
+    let servers = listener.local_addr().unwrap().to_string();
+
+    let builder = context.builder(&servers).tls(tls).link_timeout(Duration::from_millis(100));
+    let error = in_time(builder.connect_timeout(Duration::from_millis(600)).connect()).await.unwrap_err();
+
+    assert!(matches!(error, Error::Connect(_)), "{error}");
+    listener.set_nonblocking(true).unwrap();
+    let attempts = std::iter::from_fn(|| listener.accept().ok()).count();
+    assert!(attempts > 1, "the first attempt was not given up: {error}");
+}

@@ -1,0 +1,102 @@
+//! Clients that connect, with and without a server.
+
+use std::{
+    future::Future,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll, Wake, Waker},
+    thread::{self, Thread},
+    time::Duration,
+};
+
+use zk_proto::{client::Error, session::State};
+
+use crate::conformance::{
+    TestContext,
+    faults::hostile::{ClosedPort, SilentListener, closing_listener},
+    in_time, received_events,
+};
+
+pub async fn a_failure_to_connect_names_each_server_and_its_cause(context: TestContext) {
+    let closed = ClosedPort::new();
+    let silent = SilentListener::new();
+    let servers = format!("{},{},{},name.invalid:1", closed.address(), silent.address(), closing_listener());
+    let limit = Duration::from_millis(1500);
+
+    let settings = context.builder(&servers).link_timeout(Duration::from_millis(100)).connect_timeout(limit);
+    let error = in_time(settings.connect()).await.unwrap_err();
+
+    let Error::Connect(failure) = &error else { panic!("{error:?}") };
+    assert_eq!(failure.waited, limit);
+    let causes: Vec<&str> = failure.servers.iter().map(|(_, cause)| cause.as_deref().unwrap_or("none")).collect();
+    assert!(causes[0].contains("refused"), "{error}");
+    assert!(causes[1].contains("no answer in time"), "{error}");
+    assert!(causes[2].contains("closed") || causes[2].contains("reset"), "{error}");
+    assert!(causes[3].contains("does not resolve") || causes[3].contains("no answer in time"), "{error}");
+    for (server, _) in &failure.servers {
+        assert!(error.to_string().contains(&server.to_string()), "{error}");
+    }
+}
+
+pub async fn a_lazy_client_takes_requests_before_there_is_a_server(context: TestContext) {
+    let server = context.server();
+    server.stop();
+    let client = context.builder(&server.connect_string()).connect_lazy();
+    let created = client.create("/node", b"").send();
+    let (_, mut watcher) = {
+        assert_eq!((client.state(), client.session()), (State::Connecting, None));
+        server.start_again();
+        in_time(client.exists("/later").watch()).await.unwrap()
+    };
+
+    in_time(created).await.unwrap();
+    in_time(client.connected()).await.unwrap();
+    assert!(client.session().is_some());
+    client.create("/later", b"").await.unwrap();
+    assert_eq!(received_events(&mut watcher).len(), 1);
+}
+
+pub async fn one_server_of_many_is_enough(context: TestContext) {
+    let closed = ClosedPort::new();
+    for _ in 0..5 {
+        let client = context.connect(&format!("{},{}", closed.address(), context.servers())).await;
+        client.exists("/").await.unwrap();
+        assert_ne!(client.server().unwrap().port, closed.address().port());
+    }
+}
+
+pub async fn a_request_is_made_from_any_thread_and_runtime(context: TestContext) {
+    let client = context.client().await;
+
+    let threads: Vec<_> = (0..4)
+        .map(|number| {
+            let client = client.clone();
+            thread::spawn(move || block_on(async { client.create(&format!("/{number}"), b"").await }))
+        })
+        .collect();
+    for thread in threads {
+        thread.join().unwrap().unwrap();
+    }
+
+    assert_eq!(client.get_children("/").await.unwrap().0.to_sorted(), ["0", "1", "2", "3"]);
+}
+
+/// Runs a future on this thread, without a runtime.
+fn block_on<F: Future>(future: F) -> F::Output {
+    struct Unpark(Thread);
+
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let mut future = pin!(future);
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => thread::park(),
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! A server for one scenario, which may break it.
+
+use std::net::SocketAddr;
+
+use super::words;
+use crate::{TestServer, conformance::setting::Kind, ensemble, server::ReadOnly, test_server};
+
+/// Settings of a server for one scenario.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Settings {
+    /// The settings of the shared server.
+    Default,
+    /// A tick of 100 ms, so that the server grants session timeouts of 200 ms.
+    ShortTick,
+    /// A super user, with the password `test`.
+    SuperUser,
+    /// Serves only clients that have authenticated by digest.
+    DigestRequired,
+    /// SASL with DIGEST-MD5, for `bob` with the password `secret`, and for a user with a name that
+    /// needs quoting.
+    Sasl,
+    /// As `Sasl`, but serves only clients that have authenticated.
+    SaslRequired,
+    /// No TTL nodes.
+    WithoutExtendedTypes,
+    /// Enforced quotas.
+    QuotasEnforced,
+}
+
+/// A server of the same kind as the scenario's shared one.
+#[derive(Debug)]
+pub enum OwnServer {
+    /// A server in memory.
+    Memory(TestServer),
+    /// A real server, as a child process.
+    Real(Box<ensemble::Server>),
+}
+
+/// The digest of the password `test`.
+pub(crate) const SUPER_DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+/// A user name and a password with characters that need quoting, or are outside of ASCII.
+pub(crate) const ODD_USER: &str = "günther";
+pub(crate) const ODD_PASSWORD: &str = "x \"y\" \\z, a=b; пароль";
+const USERS: [(&str, &str); 2] = [("bob", "secret"), (ODD_USER, ODD_PASSWORD)];
+
+fn with_users(builder: test_server::Builder) -> test_server::Builder {
+    USERS.into_iter().fold(builder, |builder, (user, password)| builder.sasl_user(user, password))
+}
+
+const SHORT_TICK: std::time::Duration = std::time::Duration::from_millis(100);
+
+impl OwnServer {
+    pub(in crate::conformance) fn start(kind: Kind, settings: Settings) -> Self {
+        match kind {
+            Kind::Memory(version) => {
+                let builder = TestServer::builder().version(version);
+                let builder = match settings {
+                    Settings::Default => builder,
+                    Settings::ShortTick => builder.tick_time(SHORT_TICK),
+                    Settings::SuperUser => builder.super_digest(SUPER_DIGEST),
+                    Settings::DigestRequired => builder.required_auth(["digest"]),
+                    Settings::Sasl => with_users(builder),
+                    Settings::SaslRequired => with_users(builder).required_sasl(),
+                    Settings::WithoutExtendedTypes => builder.options(|options| options.extended_types = false),
+                    Settings::QuotasEnforced => builder.options(|options| options.enforce_quota = true),
+                };
+                Self::Memory(builder.start().unwrap())
+            }
+            Kind::Real => {
+                let builder = ensemble::Builder::new();
+                let builder = match settings {
+                    Settings::Default => builder,
+                    Settings::ShortTick => builder.tick_time(SHORT_TICK),
+                    Settings::SuperUser => builder.super_digest(SUPER_DIGEST),
+                    Settings::DigestRequired => {
+                        builder.property("enforce.auth.enabled", "true").property("enforce.auth.schemes", "digest")
+                    }
+                    Settings::Sasl => builder.digest_md5(USERS),
+                    Settings::SaslRequired => builder.digest_md5(USERS).required_sasl(),
+                    Settings::WithoutExtendedTypes => builder.property("extendedTypesEnabled", "false"),
+                    Settings::QuotasEnforced => builder.property("enforceQuota", "true"),
+                };
+                Self::Real(Box::new(builder.start().unwrap()))
+            }
+        }
+    }
+
+    /// Returns the address for clients.
+    pub fn address(&self) -> SocketAddr {
+        match self {
+            Self::Memory(server) => server.address(),
+            Self::Real(server) => server.address(),
+        }
+    }
+
+    /// Returns [`address`](Self::address) as a connect string.
+    pub fn connect_string(&self) -> String {
+        self.address().to_string()
+    }
+
+    /// Returns one of the server's own metrics.
+    pub fn monitored(&self, key: &str) -> i64 {
+        words::monitored(self.address(), key)
+    }
+
+    /// Kills the server. It keeps all answered writes, and sessions do not expire while it is down.
+    ///
+    /// Meanwhile, a server in memory closes new connections at once, where the host of a real
+    /// server would refuse them.
+    pub fn kill(&self) {
+        match self {
+            Self::Memory(server) => {
+                server.refuse_connections(true);
+                server.set_read_only(Some(ReadOnly::NoSessions));
+                // A paused server must run again to close connections.
+                server.resume();
+            }
+            Self::Real(server) => server.kill().unwrap(),
+        }
+    }
+
+    /// Shuts the server down, as an administrator would.
+    pub fn stop(&self) {
+        match self {
+            Self::Memory(_) => self.kill(),
+            Self::Real(server) => server.stop().unwrap(),
+        }
+    }
+
+    /// Starts the server again with all its data. It serves clients when this returns.
+    pub fn start_again(&self) {
+        match self {
+            Self::Memory(server) => {
+                server.set_read_only(None);
+                server.refuse_connections(false);
+            }
+            Self::Real(server) => server.start_again().unwrap(),
+        }
+    }
+
+    /// Pauses the server. Its connections stay open and silent.
+    pub fn pause(&self) {
+        match self {
+            Self::Memory(server) => server.pause(),
+            Self::Real(server) => server.pause().unwrap(),
+        }
+    }
+
+    /// Resumes a paused server.
+    pub fn resume(&self) {
+        match self {
+            Self::Memory(server) => server.resume(),
+            Self::Real(server) => server.resume().unwrap(),
+        }
+    }
+}

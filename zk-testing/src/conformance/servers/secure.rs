@@ -1,0 +1,108 @@
+//! Servers that speak TLS.
+
+use std::{
+    fs,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::atomic::{AtomicUsize, Ordering},
+};
+
+use zk_proto::tls::{Tls, TlsBuilder};
+
+use crate::{
+    Authority, Identity, TestServer,
+    conformance::{TestContext, setting::Kind},
+    ensemble,
+};
+
+/// Whether clients must show a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clients {
+    /// The server does not ask for a certificate.
+    Anybody,
+    /// The server asks for a certificate of its authority, and accepts clients without one.
+    Invited,
+    /// The server requires a certificate of its authority.
+    Certified,
+}
+
+/// A server that speaks TLS, with the authority that issued its certificate. Dropping this ends the
+/// server and deletes its files.
+pub struct SecureServer {
+    /// The authority that clients must trust.
+    pub authority: Authority,
+    /// The server's certificate.
+    pub identity: Identity,
+    kind: SecureKind,
+    directory: PathBuf,
+}
+
+enum SecureKind {
+    Memory(TestServer),
+    Real(Box<ensemble::Server>),
+}
+
+impl SecureServer {
+    pub(crate) fn start(context: &TestContext, clients: Clients, certify: impl FnOnce(&Authority) -> Identity) -> Self {
+        static DIRECTORIES: AtomicUsize = AtomicUsize::new(0);
+        let number = DIRECTORIES.fetch_add(1, Ordering::Relaxed);
+        let directory = std::env::temp_dir().join(format!("zk-secure-{}-{number}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        let authority = Authority::new("the test's authority");
+        let identity = certify(&authority);
+        let kind = match context.kind() {
+            Kind::Memory(version) => {
+                let builder = TestServer::builder().version(version);
+                let builder = match clients {
+                    Clients::Anybody => builder.tls(&identity),
+                    Clients::Invited => builder.tls_with_certificates(&identity, &authority.pem()),
+                    Clients::Certified => builder.mutual_tls(&identity, &authority.pem()),
+                };
+                SecureKind::Memory(builder.start().unwrap())
+            }
+            Kind::Real => {
+                let (keys, trusted) = (directory.join("keys.pem"), directory.join("trusted.pem"));
+                fs::write(&keys, identity.key_store()).unwrap();
+                fs::write(&trusted, authority.pem()).unwrap();
+                let demand = match clients {
+                    Clients::Anybody => "none",
+                    Clients::Invited => "want",
+                    Clients::Certified => "need",
+                };
+                let builder = ensemble::Builder::new().tls(keys, trusted).property("ssl.clientAuth", demand);
+                SecureKind::Real(Box::new(builder.start().unwrap()))
+            }
+        };
+        Self { authority, identity, kind, directory }
+    }
+
+    /// Returns the address for TLS clients.
+    pub fn address(&self) -> SocketAddr {
+        match &self.kind {
+            SecureKind::Memory(server) => server.address(),
+            SecureKind::Real(server) => server.secure_address().expect("it was started with TLS"),
+        }
+    }
+
+    /// Returns a TLS configuration builder that trusts this server.
+    pub fn trusting(&self) -> TlsBuilder {
+        Tls::builder().roots(self.authority.pem())
+    }
+
+    /// Returns a TLS configuration that trusts this server, and presents a certificate for `name`.
+    pub fn trusting_as(&self, name: &str) -> Tls {
+        let own = self.authority.issue([name]);
+        self.trusting().identity(&own.certificates, &own.key).build().unwrap()
+    }
+
+    /// Returns whether this is a real server.
+    pub fn is_real(&self) -> bool {
+        matches!(self.kind, SecureKind::Real(_))
+    }
+}
+
+impl Drop for SecureServer {
+    fn drop(&mut self) {
+        _ = fs::remove_dir_all(&self.directory);
+    }
+}

@@ -1,0 +1,8 @@
+//! Starts the process of a server: [`plan`] computes its configuration, [`files`] writes it,
+//! [`java`] builds the command line, and [`process`] runs it.
+
+pub(super) mod files;
+pub(super) mod java;
+pub(super) mod plan;
+pub(super) mod ports;
+pub(super) mod process;

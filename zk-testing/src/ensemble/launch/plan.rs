@@ -1,0 +1,171 @@
+//! The contents of a server's files, and its command line.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Write as _,
+    io,
+    path::{Path, absolute},
+};
+
+use super::ports::{free_port, loopback};
+use crate::ensemble::{builder::Builder, peers::way};
+
+/// The settings that determine a server's files and command line.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    settings: Builder,
+    role: Role,
+    secure_port: Option<u16>,
+}
+
+impl Plan {
+    pub(crate) fn new(settings: &Builder, role: Role) -> io::Result<Self> {
+        let mut settings = settings.clone();
+        let mut secure_port = None;
+        if let Some(tls) = &mut settings.tls {
+            secure_port = Some(free_port()?);
+            // The server runs in another directory.
+            tls.key_store = absolute(&tls.key_store)?;
+            tls.trust_store = absolute(&tls.trust_store)?;
+        }
+        Ok(Self { settings, role, secure_port })
+    }
+
+    pub(crate) fn client_port(&self) -> u16 {
+        match &self.role {
+            Role::Standalone { client_port } => *client_port,
+            Role::Member { own, members, .. } => members[*own].client_port,
+        }
+    }
+
+    pub(crate) fn secure_port(&self) -> Option<u16> {
+        self.secure_port
+    }
+
+    pub(crate) fn is_standalone(&self) -> bool {
+        matches!(self.role, Role::Standalone { .. })
+    }
+
+    pub(crate) fn is_before_3_5(&self) -> bool {
+        matches!(self.role, Role::Member { is_before_3_5: true, .. })
+    }
+
+    pub(crate) fn env(&self) -> &[(String, String)] {
+        &self.settings.env
+    }
+
+    /// Returns the JAAS login configuration, if there is one. [`Self::system_properties`] name its
+    /// file to the server.
+    pub(crate) fn jaas(&self) -> Option<&str> {
+        self.settings.jaas.as_deref()
+    }
+
+    /// Returns the content of the file `myid`, which only members of an ensemble have.
+    pub(crate) fn my_id(&self) -> Option<String> {
+        match &self.role {
+            Role::Standalone { .. } => None,
+            Role::Member { own, members, .. } => Some(members[*own].id.to_string()),
+        }
+    }
+
+    /// Returns the host names as this server must resolve them, in the format of `/etc/hosts`.
+    pub(crate) fn hosts(&self) -> Option<String> {
+        match &self.role {
+            Role::Member { own, members, .. } if self.settings.are_peers_proxied => {
+                let address = |other| if other == *own { loopback(0).ip() } else { way(*own, other) };
+                let line = |(index, member): (usize, &Member)| format!("{} {}\n", address(index), member.name());
+                Some(members.iter().enumerate().map(line).chain(["127.0.0.1 localhost\n".to_owned()]).collect())
+            }
+            Role::Member { .. } | Role::Standalone { .. } => None,
+        }
+    }
+
+    pub(crate) fn system_properties(&self, jaas: &Path, hosts: &Path) -> BTreeMap<String, String> {
+        let mut properties = self.settings.system_properties.clone();
+        if self.hosts().is_some() {
+            properties.insert("jdk.net.hosts.file".to_owned(), hosts.display().to_string());
+        }
+        if self.settings.jaas.is_some() {
+            properties.insert("java.security.auth.login.config".to_owned(), jaas.display().to_string());
+        }
+        properties
+    }
+
+    /// Returns the content of `zoo.cfg`.
+    pub(crate) fn configuration(&self, data: &Path) -> String {
+        let mut properties = self.settings.properties.clone();
+        let mut set = |key: &str, value: String| properties.insert(key.to_owned(), value);
+        set("dataDir", data.display().to_string());
+        if let (Some(tls), Some(port)) = (&self.settings.tls, self.secure_port) {
+            set("secureClientPort", port.to_string());
+            set("secureClientPortAddress", loopback(port).ip().to_string());
+            set("ssl.keyStore.location", tls.key_store.display().to_string());
+            set("ssl.trustStore.location", tls.trust_store.display().to_string());
+        }
+        match &self.role {
+            Role::Standalone { client_port } => {
+                set("clientPort", client_port.to_string());
+                set("clientPortAddress", loopback(*client_port).ip().to_string());
+            }
+            Role::Member { own, members, is_before_3_5: true } => {
+                let client = loopback(members[*own].client_port);
+                set("clientPort", client.port().to_string());
+                set("clientPortAddress", client.ip().to_string());
+                for member @ Member { id, quorum_port, election_port, .. } in members {
+                    let host = if self.settings.are_peers_proxied { member.name() } else { client.ip().to_string() };
+                    set(&format!("server.{id}"), format!("{host}:{quorum_port}:{election_port}"));
+                }
+            }
+            Role::Member { members, is_before_3_5: false, .. } => {
+                // Otherwise an ensemble with one member would run as a single server.
+                set("standaloneEnabled", "false".to_owned());
+                for member @ Member { id, client_port, quorum_port, election_port } in members {
+                    // With the client's address in it, the node with the configuration tells
+                    // clients where to connect.
+                    let client = loopback(*client_port);
+                    let host = if self.settings.are_peers_proxied { member.name() } else { client.ip().to_string() };
+                    set(&format!("server.{id}"), format!("{host}:{quorum_port}:{election_port}:participant;{client}"));
+                }
+            }
+        }
+        let mut text = String::new();
+        for (key, value) in properties {
+            writeln!(text, "{key}={value}").expect("a string takes any text");
+        }
+        text
+    }
+}
+
+/// The role of a server.
+#[derive(Clone, Debug)]
+pub(crate) enum Role {
+    Standalone {
+        client_port: u16,
+    },
+    Member {
+        own: usize,
+        members: Vec<Member>,
+        /// Whether the server reads the addresses of clients and members in separate settings.
+        is_before_3_5: bool,
+    },
+}
+
+/// A member of an ensemble, as the other members know it.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    id: usize,
+    client_port: u16,
+    pub(crate) quorum_port: u16,
+    pub(crate) election_port: u16,
+}
+
+impl Member {
+    pub(crate) fn new(id: usize) -> io::Result<Self> {
+        Ok(Self { id, client_port: free_port()?, quorum_port: free_port()?, election_port: free_port()? })
+    }
+
+    /// Returns its host name. Each member resolves it to another address.
+    fn name(&self) -> String {
+        format!("member-{}", self.id)
+    }
+}

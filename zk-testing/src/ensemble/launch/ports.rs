@@ -1,0 +1,46 @@
+//! Ports that stay reserved while a server is down.
+//!
+//! When asked for a free port, the system gives one from the range that outgoing connections also
+//! use for their own end. Such a port may be taken when a killed server needs it again. Worse, a
+//! client that keeps connecting to the closed port may get that same port for its own end, and
+//! connect to itself. So ports come from the range below, 15000 to 31999, at random: with default
+//! settings, the system never gives these out.
+//!
+//! Among test processes, each port is reserved by a UDP socket of the same number, which no other
+//! process can bind until this one ends. Otherwise a server that fails to get its port could be
+//! mistaken for running, because the server of another test answers there. A program without this
+//! convention can still take the port first. Then the start is tried again on other ports.
+
+use std::collections::hash_map::RandomState;
+use std::hash::{BuildHasher, Hasher};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::sync::{Mutex, PoisonError};
+
+const FIRST: u16 = 15_000;
+const COUNT: u16 = 17_000;
+
+/// The sockets that reserve the ports of this process. They stay open, because each server may
+/// start again.
+static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+
+/// Returns a port of the loopback address on which no process listens.
+pub(crate) fn free_port() -> io::Result<u16> {
+    for _ in 0..COUNT {
+        let random = RandomState::new().build_hasher().finish() % u64::from(COUNT);
+        let port = FIRST + u16::try_from(random).expect("the remainder is below COUNT");
+        if let (Ok(reservation), Ok(_)) = (UdpSocket::bind(loopback(port)), TcpListener::bind(loopback(port))) {
+            RESERVED.lock().unwrap_or_else(PoisonError::into_inner).push(reservation);
+            return Ok(port);
+        }
+    }
+    Err(io::Error::new(
+        io::ErrorKind::AddrNotAvailable,
+        format!("no free port found from {FIRST} to {}", FIRST + COUNT - 1),
+    ))
+}
+
+/// Returns the address on which servers and proxies listen.
+pub(crate) fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::from((Ipv4Addr::LOCALHOST, port))
+}

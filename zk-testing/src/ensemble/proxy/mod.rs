@@ -1,0 +1,182 @@
+//! A TCP proxy in front of a server, with network faults on demand.
+//!
+//! It has a listening port, which it closes to refuse connections, and a [`Line`], which forwards
+//! the connections that it has accepted.
+//!
+//! [`relay`] copies the bytes of its connections, in [`pieces`] of a chosen size.
+
+pub(super) mod pieces;
+pub(super) mod relay;
+
+use std::{
+    io,
+    net::{SocketAddr, TcpListener, TcpStream},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::{self, JoinHandle},
+};
+
+use self::{pieces::Pieces, relay::Line};
+use super::launch::ports::{free_port, loopback};
+
+/// How often a listener tries to open its port when another process has taken it.
+const PORT_TRIES: usize = 5;
+
+/// A TCP proxy in front of one server. Dropping it closes all of its connections.
+#[derive(Debug)]
+pub struct Proxy {
+    address: SocketAddr,
+    line: Arc<Line>,
+    listening: Mutex<Option<Listening>>,
+}
+
+/// A direction through a [`Proxy`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From clients to the server.
+    ToServer,
+    /// From the server to clients.
+    ToClient,
+    /// Both directions.
+    Both,
+}
+
+impl Proxy {
+    /// Starts a proxy in front of a server's [`address`](super::Server::address).
+    ///
+    /// # Errors
+    ///
+    /// Fails when no port is free.
+    pub fn start(target: SocketAddr) -> io::Result<Self> {
+        let line = Arc::new(Line::new(target));
+        let mut tries = 1;
+        loop {
+            let address = loopback(free_port()?);
+            match Listening::start(address, &line) {
+                Ok(listening) => return Ok(Self { address, line, listening: Mutex::new(Some(listening)) }),
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < PORT_TRIES => tries += 1,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Starts a proxy at a given address.
+    pub(super) fn start_at(address: SocketAddr, target: SocketAddr) -> io::Result<Self> {
+        let line = Arc::new(Line::new(target));
+        let listening = Listening::start(address, &line)?;
+        Ok(Self { address, line, listening: Mutex::new(Some(listening)) })
+    }
+
+    /// Returns the address for clients.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Returns [`address`](Self::address) as a connect string.
+    pub fn connect_string(&self) -> String {
+        self.address.to_string()
+    }
+
+    /// Returns the port for clients.
+    pub fn port(&self) -> u16 {
+        self.address.port()
+    }
+
+    /// Returns the number of connections.
+    pub fn connections(&self) -> usize {
+        self.line.connections()
+    }
+
+    /// Closes all connections. New ones are still accepted.
+    pub fn cut(&self) {
+        self.line.cut();
+    }
+
+    /// Refuses new connections, as a host does when no process listens on the port. Present ones
+    /// stay.
+    pub fn refuse(&self) {
+        *self.listening() = None;
+    }
+
+    /// Holds back everything in this direction, on present and future connections. New connections
+    /// are still accepted.
+    ///
+    /// Nothing is lost: the bytes, and the ends of connections, arrive after
+    /// [`allow`](Self::allow).
+    pub fn black_hole(&self, direction: Direction) {
+        self.line.close_gates(direction);
+    }
+
+    /// Ends [`refuse`](Self::refuse) and [`black_hole`](Self::black_hole).
+    ///
+    /// # Errors
+    ///
+    /// Fails when another process has taken the port meanwhile.
+    pub fn allow(&self) -> io::Result<()> {
+        self.line.open_gates();
+        let mut listening = self.listening();
+        if listening.is_none() {
+            *listening = Some(Listening::start(self.address, &self.line)?);
+        }
+        Ok(())
+    }
+
+    /// Sets how bytes are divided, for all future connections.
+    pub fn set_pieces(&self, pieces: Pieces) {
+        self.line.set_pieces(pieces);
+    }
+
+    fn listening(&self) -> MutexGuard<'_, Option<Listening>> {
+        self.listening.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.refuse();
+        self.cut();
+    }
+}
+
+/// The open port. Dropping this closes it, so that it can be opened again.
+#[derive(Debug)]
+struct Listening {
+    address: SocketAddr,
+    is_over: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Listening {
+    fn start(address: SocketAddr, line: &Arc<Line>) -> io::Result<Self> {
+        let listener = TcpListener::bind(address)?;
+        let is_over = Arc::new(AtomicBool::new(false));
+        let accept = {
+            let (is_over, line) = (Arc::clone(&is_over), Arc::clone(line));
+            move || {
+                for client in listener.incoming() {
+                    if is_over.load(Ordering::Relaxed) {
+                        return;
+                    }
+                    // If the server cannot be reached, the client's connection is closed.
+                    let _ = client.and_then(|client| line.connect(client));
+                }
+            }
+        };
+        Ok(Self { address, is_over, thread: Some(thread::spawn(accept)) })
+    }
+}
+
+impl Drop for Listening {
+    fn drop(&mut self) {
+        self.is_over.store(true, Ordering::Relaxed);
+        // The thread waits in `accept`, and checks after each connection whether it must end.
+        if TcpStream::connect(self.address).is_ok() {
+            if let Some(thread) = self.thread.take() {
+                // The thread does not panic. If it did, the port would be closed all the same.
+                let _ = thread.join();
+            }
+        }
+    }
+}

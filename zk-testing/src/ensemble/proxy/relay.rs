@@ -1,0 +1,207 @@
+//! The connections through a proxy, and the gates that can hold them up.
+//!
+//! A connection has two sockets and two threads, each of which copies in one direction. Each
+//! direction has a gate between the read and the write. While it is closed the bytes wait, first
+//! here, then in the buffers of the sockets, as they would for a network that loses every packet.
+//! When it opens, all of them go on. The end of a connection, orderly or not, waits at the gate
+//! like any byte.
+//!
+//! A piece that was read at once is written at once, unless [`Pieces`] are set.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Read},
+    net::{Shutdown, SocketAddr, TcpStream},
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    thread,
+    time::Duration,
+};
+
+use super::{Direction, pieces::Pieces};
+
+const DIAL_PATIENCE: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(crate) struct Line {
+    target: SocketAddr,
+    state: Mutex<State>,
+    /// Notified when a gate opens or a connection ends.
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    to_server: Gate,
+    to_client: Gate,
+    pieces: Pieces,
+    connections: BTreeMap<u64, Connection>,
+    last_id: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Gate {
+    #[default]
+    Open,
+    Closed,
+}
+
+/// A connection that must be closed when the proxy cuts all connections.
+#[derive(Debug)]
+struct Connection {
+    client: TcpStream,
+    server: TcpStream,
+    /// The number of directions that have ended.
+    ended: usize,
+}
+
+/// The state that a thread needs to copy in one direction.
+struct Way {
+    id: u64,
+    direction: Direction,
+    from: TcpStream,
+    to: TcpStream,
+}
+
+impl Line {
+    pub(crate) fn new(target: SocketAddr) -> Self {
+        Self { target, state: Mutex::default(), changed: Condvar::new() }
+    }
+
+    pub(crate) fn connections(&self) -> usize {
+        self.state().connections.len()
+    }
+
+    /// Connects a client with the server. Closes the client if the server cannot be reached.
+    pub(crate) fn connect(self: &Arc<Self>, client: TcpStream) -> io::Result<()> {
+        let server = TcpStream::connect_timeout(&self.target, DIAL_PATIENCE)?;
+        client.set_nodelay(true)?;
+        server.set_nodelay(true)?;
+        let (from_client, to_client) = (client.try_clone()?, client.try_clone()?);
+        let (from_server, to_server) = (server.try_clone()?, server.try_clone()?);
+        let id = {
+            let mut state = self.state();
+            state.last_id += 1;
+            let id = state.last_id;
+            state.connections.insert(id, Connection { client, server, ended: 0 });
+            id
+        };
+        for way in [
+            Way { id, direction: Direction::ToServer, from: from_client, to: to_server },
+            Way { id, direction: Direction::ToClient, from: from_server, to: to_client },
+        ] {
+            let line = Arc::clone(self);
+            thread::spawn(move || line.copy(way));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn cut(&self) {
+        for connection in std::mem::take(&mut self.state().connections).into_values() {
+            connection.close();
+        }
+        self.changed.notify_all();
+    }
+
+    pub(crate) fn close_gates(&self, direction: Direction) {
+        self.set_gates(direction, Gate::Closed);
+    }
+
+    pub(crate) fn open_gates(&self) {
+        self.set_gates(Direction::Both, Gate::Open);
+        self.changed.notify_all();
+    }
+
+    pub(crate) fn set_pieces(&self, pieces: Pieces) {
+        self.state().pieces = pieces;
+    }
+
+    fn set_gates(&self, direction: Direction, gate: Gate) {
+        let mut state = self.state();
+        match direction {
+            Direction::ToServer => state.to_server = gate,
+            Direction::ToClient => state.to_client = gate,
+            Direction::Both => {
+                state.to_server = gate;
+                state.to_client = gate;
+            }
+        }
+    }
+
+    /// Copies until the sender ends, and forwards the end. A failure closes the connection in both
+    /// directions, when both gates are open.
+    fn copy(&self, mut way: Way) {
+        let is_over = match self.copy_all(&mut way).and_then(|()| way.to.shutdown(Shutdown::Write)) {
+            Ok(()) => self.count_end(way.id),
+            Err(_) => {
+                self.wait(way.id, Direction::Both);
+                true
+            }
+        };
+        if is_over {
+            self.close(way.id);
+        }
+    }
+
+    fn copy_all(&self, way: &mut Way) -> io::Result<()> {
+        let mut buffer = [0; 1 << 14];
+        let mut cutter = self.state().pieces.cutter(way.id, way.direction);
+        loop {
+            let outcome = way.from.read(&mut buffer);
+            self.wait(way.id, way.direction);
+            match outcome? {
+                0 => return Ok(()),
+                len => cutter.write_all(&mut way.to, &buffer[..len])?,
+            }
+        }
+    }
+
+    /// Waits until the gates of `direction` are open or the connection is closed.
+    fn wait(&self, id: u64, direction: Direction) {
+        let mut state = self.state();
+        while state.connections.contains_key(&id) && state.gate(direction) == Gate::Closed {
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    /// Counts the end of one direction. Returns whether the other one had ended before.
+    fn count_end(&self, id: u64) -> bool {
+        match self.state().connections.get_mut(&id) {
+            Some(connection) => {
+                connection.ended += 1;
+                connection.ended == 2
+            }
+            None => false,
+        }
+    }
+
+    fn close(&self, id: u64) {
+        if let Some(connection) = self.state().connections.remove(&id) {
+            connection.close();
+        }
+        self.changed.notify_all();
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn gate(&self, direction: Direction) -> Gate {
+        match direction {
+            Direction::ToServer => self.to_server,
+            Direction::ToClient => self.to_client,
+            Direction::Both if self.to_server == Gate::Open => self.to_client,
+            Direction::Both => Gate::Closed,
+        }
+    }
+}
+
+impl Connection {
+    /// Closes both sockets, which also wakes the threads that read them.
+    fn close(&self) {
+        // Fails if the other side has closed the socket, and then nothing is left to do.
+        let _ = self.client.shutdown(Shutdown::Both);
+        let _ = self.server.shutdown(Shutdown::Both);
+    }
+}

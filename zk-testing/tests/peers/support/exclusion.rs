@@ -1,0 +1,119 @@
+//! Checks which contenders wait for which, when several libraries compete for a lock or a lease.
+
+use std::{
+    fmt::{self, Debug, Display},
+    future::Future,
+};
+
+use zk_blocking::Client;
+
+use super::{
+    context::TestContext,
+    peer::{Peer, PeerRequest},
+    polled_future::{PolledFuture, block_on},
+};
+
+/// A lock or lease that a contender holds, with the way to release it.
+pub(crate) struct Held(Box<dyn FnOnce()>);
+
+/// A request for a lock or lease.
+pub(crate) enum Acquisition {
+    Ours(PolledFuture<Held>),
+    Theirs(PeerRequest, Held),
+}
+
+/// Requests the lock or lease at a path, as one client.
+pub(crate) type Contender = Box<dyn Fn(&str) -> Acquisition>;
+
+impl Debug for Held {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Release").finish_non_exhaustive()
+    }
+}
+
+impl Held {
+    pub(crate) fn release(self) {
+        (self.0)();
+    }
+}
+
+/// Lets our client acquire a lock or lease, and release it later.
+pub(crate) fn acquire_by_client<T, R, E: Debug>(
+    client: &Client,
+    acquire: impl Future<Output = T> + 'static,
+    release: impl FnOnce(T) -> R + 'static,
+) -> Acquisition
+where
+    T: 'static,
+    R: Future<Output = Result<(), E>>,
+{
+    let had = async move {
+        let held = acquire.await;
+        Held(Box::new(move || block_on(release(held)).expect("the server takes it back")))
+    };
+    Acquisition::Ours(PolledFuture::new(client, had))
+}
+
+/// Lets a peer acquire a lock or lease with one request, and release it with another.
+pub(crate) fn acquire_by_peer(peer: &Peer, acquire: &str, release: String) -> Acquisition {
+    let owner = peer.clone();
+    Acquisition::Theirs(peer.start_request(acquire), Held(Box::new(move || _ = owner.request(&release))))
+}
+
+impl Acquisition {
+    #[track_caller]
+    pub(crate) fn is_waiting(&mut self) -> bool {
+        match self {
+            Self::Ours(future) => future.is_waiting(),
+            Self::Theirs(request, _) => request.is_waiting(),
+        }
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_waiting(&mut self) {
+        match self {
+            Self::Ours(future) => future.assert_waiting(),
+            Self::Theirs(request, _) => request.assert_waiting(),
+        }
+    }
+
+    /// Waits until it is acquired.
+    #[track_caller]
+    pub(crate) fn acquired(self) -> Held {
+        match self {
+            Self::Ours(future) => future.finish(),
+            Self::Theirs(request, release) => {
+                assert_eq!(request.answer(), "held");
+                release
+            }
+        }
+    }
+}
+
+/// Lets one contender of each kind hold a lock while a second one requests it, and asserts that the
+/// second one waits exactly if `waits_for(challenger, holder)` returns true.
+#[track_caller]
+pub(crate) fn assert_exclusion<K: Copy + Display>(
+    kinds: &[K],
+    contender: impl Fn(&TestContext, K) -> Contender,
+    waits_for: impl Fn(K, K) -> bool,
+) {
+    let context = TestContext::new();
+    let contenders = || kinds.iter().map(|kind| (*kind, contender(&context, *kind))).collect::<Vec<_>>();
+    let (holders, challengers) = (contenders(), contenders());
+    let mut wrong = Vec::new();
+    for (i, (holder, has)) in holders.iter().enumerate() {
+        for (j, (challenger, wants)) in challengers.iter().enumerate() {
+            let path = format!("/contest-{i}-{j}");
+            let held = has(&path).acquired();
+            let mut wanting = wants(&path);
+            let is_waiting = wanting.is_waiting();
+            if is_waiting != waits_for(*challenger, *holder) {
+                wrong.push(format!("{challenger} {} for {holder}", if is_waiting { "waits" } else { "does not wait" }));
+            }
+            held.release();
+            wanting.acquired().release();
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}

@@ -1,0 +1,75 @@
+//! Futures of our client, which the test polls.
+
+use std::{
+    fmt::Debug,
+    future::Future,
+    pin::Pin,
+    task::{Context, Poll, Waker},
+};
+
+use zk_blocking::{Client, Wait};
+
+use super::process::TIMEOUT;
+
+/// More requests than any recipe makes one after another before it waits.
+const MAX_REQUESTS: usize = 12;
+
+/// Waits for a future of our client. Panics if it takes too long.
+#[track_caller]
+pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
+    match future.wait_timeout(TIMEOUT) {
+        Ok(output) => output,
+        Err(_) => panic!("our client takes longer than {TIMEOUT:?}"),
+    }
+}
+
+/// A future of our client that may have to wait for another client. It makes progress only while the
+/// test polls it.
+pub(crate) struct PolledFuture<T> {
+    client: Client,
+    state: State<T>,
+}
+
+enum State<T> {
+    Pending(Pin<Box<dyn Future<Output = T>>>),
+    Done(T),
+}
+
+impl<T: Debug> PolledFuture<T> {
+    /// Creates it. Nothing is polled, so nothing is sent yet.
+    pub(crate) fn new(client: &Client, future: impl Future<Output = T> + 'static) -> Self {
+        Self { client: client.clone(), state: State::Pending(Box::pin(future)) }
+    }
+
+    /// Polls until the future is done or waits for an event. Returns whether it waits.
+    #[track_caller]
+    pub(crate) fn is_waiting(&mut self) -> bool {
+        for _ in 0..MAX_REQUESTS {
+            let State::Pending(future) = &mut self.state else { return false };
+            match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                // This reply comes behind the replies to all that the future has sent.
+                Poll::Pending => block_on(self.client.sync("/").into_future()).expect("the server answers"),
+                Poll::Ready(output) => self.state = State::Done(output),
+            }
+        }
+        true
+    }
+
+    /// Polls until the future waits for an event. Panics if it ends instead.
+    #[track_caller]
+    pub(crate) fn assert_waiting(&mut self) {
+        if !self.is_waiting() {
+            let State::Done(output) = &self.state else { unreachable!("it does not wait") };
+            panic!("our client does not wait: {output:?}");
+        }
+    }
+
+    /// Waits until the future ends.
+    #[track_caller]
+    pub(crate) fn finish(self) -> T {
+        match self.state {
+            State::Pending(future) => block_on(future),
+            State::Done(output) => output,
+        }
+    }
+}
