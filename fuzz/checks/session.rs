@@ -8,11 +8,11 @@
 #[allow(dead_code, unused_imports, reason = "the tests use other parts of it")]
 mod worlds;
 
-use worlds::{Dice, Manners, World};
+use worlds::{Rng, ServerBehaviour, World};
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
     let Some((&first, told)) = data.split_first() else { return };
-    let manners = if first % 4 == 0 { Manners::Hostile } else { Manners::Honest };
-    World::new(Dice::told(told), manners).run();
+    let behaviour = if first % 4 == 0 { ServerBehaviour::Hostile } else { ServerBehaviour::Honest };
+    World::new(Rng::from_input(told), behaviour).run();
 }

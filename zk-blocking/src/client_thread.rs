@@ -52,7 +52,7 @@ mod leader {
 /// The driver of a client, and the state by which threads pass the lead on.
 pub(crate) struct ClientThread {
     /// The thread that holds the lock leads. `None` when the client has ended.
-    turner: Mutex<Option<Turner>>,
+    event_loop: Mutex<Option<EventLoop>>,
     leader: AtomicU8,
     /// Whether a caller has led since the background thread last checked.
     has_caller_led: AtomicBool,
@@ -63,7 +63,7 @@ pub(crate) struct ClientThread {
     background: OnceLock<Thread>,
 }
 
-struct Turner {
+struct EventLoop {
     poll: Poll,
     events: Events,
     driver: MioDriver,
@@ -74,7 +74,7 @@ impl ClientThread {
     pub(crate) fn start(driver: Driver, drive: impl FnOnce(Driver, MioIo) -> Driving) -> io::Result<()> {
         let poll = Poll::new()?;
         let client_thread = Arc::new(Self {
-            turner: Mutex::new(None),
+            event_loop: Mutex::new(None),
             leader: AtomicU8::new(leader::NONE),
             has_caller_led: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
@@ -84,27 +84,27 @@ impl ClientThread {
         });
         let waker = Waker::from(client_thread.clone());
         let driver = MioDriver::driven_by(poll.registry(), SOCKETS, waker, |io| drive(driver, io))?;
-        let turner = Turner { poll, events: Events::with_capacity(64), driver };
-        thread::Builder::new().name("zk-client".into()).spawn(move || client_thread.run(turner))?;
+        let event_loop = EventLoop { poll, events: Events::with_capacity(64), driver };
+        thread::Builder::new().name("zk-client".into()).spawn(move || client_thread.run(event_loop))?;
         Ok(())
     }
 
     /// Waits for the lead.
-    fn lead(&self) -> MutexGuard<'_, Option<Turner>> {
-        self.turner.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lead(&self) -> MutexGuard<'_, Option<EventLoop>> {
+        self.event_loop.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The loop of the background thread.
-    fn run(&self, turner: Turner) {
+    fn run(&self, event_loop: EventLoop) {
         _ = self.background.set(thread::current());
-        *self.lead() = Some(turner);
+        *self.lead() = Some(event_loop);
         loop {
             while self.has_caller_led.swap(false, SeqCst) || self.waiting.load(SeqCst) > 0 {
                 thread::park_timeout(PAUSE);
             }
-            let mut turner = self.lead();
-            self.turn_until(&mut turner, None, || self.has_caller_led.load(SeqCst));
-            if turner.is_none() {
+            let mut event_loop = self.lead();
+            self.turn_until(&mut event_loop, None, || self.has_caller_led.load(SeqCst));
+            if event_loop.is_none() {
                 return;
             }
         }
@@ -120,13 +120,13 @@ impl ClientThread {
         }
         self.waiting.fetch_add(1, SeqCst);
         self.interrupt();
-        let mut turner = self.lead();
+        let mut event_loop = self.lead();
         self.waiting.fetch_sub(1, SeqCst);
         self.has_caller_led.store(true, SeqCst);
-        self.turn_until(&mut turner, deadline, is_over);
+        self.turn_until(&mut event_loop, deadline, is_over);
         // The background thread may have looked meanwhile.
         self.has_caller_led.store(true, SeqCst);
-        drop(turner);
+        drop(event_loop);
         if !is_done() || (self.unanswered)() > 0 {
             self.call_background();
         }
@@ -134,13 +134,13 @@ impl ClientThread {
 
     /// Turns the driver, and sleeps until there is more to do. Returns when `is_done` returns true
     /// or the client has ended.
-    fn turn_until(&self, turner: &mut Option<Turner>, deadline: Option<Instant>, is_done: impl Fn() -> bool) {
-        while let Some(Turner { poll, events, driver }) = turner {
+    fn turn_until(&self, event_loop: &mut Option<EventLoop>, deadline: Option<Instant>, is_done: impl Fn() -> bool) {
+        while let Some(EventLoop { poll, events, driver }) = event_loop {
             self.leader.store(leader::AWAKE, SeqCst);
             // Only a caller's waker can panic here. The panic ends the client, but not the thread
             // that happens to lead.
             if catch_unwind(AssertUnwindSafe(|| driver.turn())).unwrap_or(Some(End::Closed)).is_some() {
-                *turner = None;
+                *event_loop = None;
                 return;
             }
             if self.leader.swap(leader::ASLEEP, SeqCst) == leader::CALLED {

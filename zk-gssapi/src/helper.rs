@@ -174,12 +174,12 @@ mod tests {
     fn dropping_the_future_cancels_a_job_that_has_not_started() {
         let helper = Arc::new(Helper::default());
         let (sender, receiver) = mpsc::channel::<()>();
-        let (told, hear) = mpsc::channel();
+        let (signal, signals) = mpsc::channel();
         let first = helper.run(move || receiver.recv().is_ok());
-        drop(helper.run(move || told.send(()).unwrap()));
+        drop(helper.run(move || signal.send(()).unwrap()));
         sender.send(()).unwrap();
         assert_eq!(wait(first), Some(true));
         assert_eq!(wait(helper.run(|| ())), Some(()));
-        assert!(hear.recv().is_err());
+        assert!(signals.recv().is_err());
     }
 }

@@ -22,7 +22,7 @@ fn the_error_of_a_lost_session_names_its_cause() {
     world.dial();
     let mut write = Task::new(client.set_data("/a", b"new"));
     assert!(write.is_pending());
-    world.greet(SESSION, Duration::ZERO);
+    world.accept_session(SESSION, Duration::ZERO);
 
     let error = write.result().unwrap_err();
     assert!(matches!(error, Error::Ended { .. }));

@@ -141,8 +141,8 @@ fn no_changed_byte_of_a_log_goes_unnoticed() {
             let mut changed = whole.clone();
             changed[at] ^= 1 << (at % 8);
             let (items, end) = log(&changed);
-            let is_told = end.is_err() || items.iter().any(|item| matches!(item, LogItem::Damaged(_)));
-            assert!(is_told, "byte {at} of {release}");
+            let is_reported = end.is_err() || items.iter().any(|item| matches!(item, LogItem::Damaged(_)));
+            assert!(is_reported, "byte {at} of {release}");
             let intact = items.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
             let before = boundaries[1..].iter().filter(|end| **end <= at).count();
             assert!(intact >= before, "byte {at} of {release}: {intact} records of {before}");

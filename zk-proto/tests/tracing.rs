@@ -31,14 +31,14 @@ use support::{Nothing, SESSION, Task, World, config, data};
 /// Records each event as a line, and calls the client in between.
 #[derive(Clone, Default)]
 struct Listener {
-    told: Arc<Mutex<Vec<String>>>,
+    reported: Arc<Mutex<Vec<String>>>,
     spans: Arc<Mutex<Vec<String>>>,
     client: Arc<Mutex<Option<Client>>>,
 }
 
 impl Listener {
     fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.told.lock().unwrap())
+        std::mem::take(&mut self.reported.lock().unwrap())
     }
 
     fn look_at_client(&self) {
@@ -57,7 +57,7 @@ impl Subscriber for Listener {
         self.look_at_client();
         let mut line = Line(event.metadata().level().to_string());
         event.record(&mut line);
-        self.told.lock().unwrap().push(line.0);
+        self.reported.lock().unwrap().push(line.0);
     }
 
     fn new_span(&self, attributes: &span::Attributes<'_>) -> span::Id {
@@ -108,13 +108,13 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         *listener.client.lock().unwrap() = Some(client.clone());
         world.dial();
         world.cut();
-        world.greeting = None;
+        world.handshake = None;
         assert_eq!(
             listener.take(),
             ["WARN could not connect session=0x0 server=h1:2181 cause=\"connection closed or refused\""]
         );
         world.dial();
-        world.greet(SESSION, Duration::from_secs(9));
+        world.accept_session(SESSION, Duration::from_secs(9));
         world.answer(&Nothing);
         assert_eq!(
             listener.take(),
@@ -156,11 +156,12 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         );
 
         world.advance(Duration::from_secs(9));
-        let told = listener.take();
+        let reported = listener.take();
         assert!(
-            told[0].starts_with("WARN connection lost session=0x77 cause=connection closed or refused valid_for_ms=")
+            reported[0]
+                .starts_with("WARN connection lost session=0x77 cause=connection closed or refused valid_for_ms=")
         );
-        assert!(told.contains(&"WARN the session may have expired session=0x77".to_string()), "{told:?}");
+        assert!(reported.contains(&"WARN the session may have expired session=0x77".to_string()), "{reported:?}");
         *listener.client.lock().unwrap() = None;
         drop((client, world));
         assert_eq!(listener.take().last().map(String::as_str), Some("INFO session closed session=0x77"));

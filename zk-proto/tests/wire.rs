@@ -46,7 +46,7 @@ fn every_record_survives_any_value_in_any_field() {
 
 #[test]
 fn every_record_survives_any_values_in_all_fields() {
-    let mut dice = Dice(1);
+    let mut rng = Rng(1);
     for sample in samples() {
         let leaves = leaves(&sample);
         for _ in 0..20 {
@@ -55,7 +55,7 @@ fn every_record_survives_any_values_in_all_fields() {
                 let before = changed.clone();
                 // An outer vector may have been removed or shortened.
                 let Some(value) = find_mut(&mut changed, leaf) else { continue };
-                *value = dice.choose(replacements(value));
+                *value = rng.choose(replacements(value));
                 if !fits(&sample, &changed, leaf) {
                     changed = before;
                 }
@@ -447,9 +447,9 @@ fn at_mut<'a>(value: &'a mut Value, place: &[usize]) -> &'a mut Value {
 }
 
 /// SplitMix64: random enough, and the same in every run.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn choose<T>(&mut self, mut options: Vec<T>) -> T {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use zk_testing::ensemble::{Builder, Ensemble, Mode};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn an_ensemble_elects_another_leader_when_one_is_killed() -> io::Result<()> {
@@ -15,12 +15,12 @@ fn an_ensemble_elects_another_leader_when_one_is_killed() -> io::Result<()> {
     ensemble.server(first).create_node("/kept")?;
 
     ensemble.server(first).kill()?;
-    let second = ensemble.wait_quorum(PATIENCE)?;
+    let second = ensemble.wait_quorum(TIME_LIMIT)?;
     assert_ne!(second, first);
     assert!(ensemble.server(second).node_exists("/kept")?);
 
     ensemble.start_again(&[first])?;
-    assert_eq!(ensemble.wait_quorum(PATIENCE)?, second, "a leader stays one");
+    assert_eq!(ensemble.wait_quorum(TIME_LIMIT)?, second, "a leader stays one");
     assert_eq!(ensemble.server(first).mode()?, Some(Mode::Follower));
     assert_eq!(ensemble.servers().len(), 3);
     assert_eq!(ensemble.connect_string().split(',').count(), 3);
@@ -33,11 +33,11 @@ fn an_ensemble_elects_another_leader_when_one_is_paused() -> io::Result<()> {
     let first = ensemble.leader().expect("a quorum has a leader");
 
     ensemble.server(first).pause()?;
-    let second = ensemble.wait_quorum(PATIENCE)?;
+    let second = ensemble.wait_quorum(TIME_LIMIT)?;
     assert_ne!(second, first);
 
     ensemble.server(first).resume()?;
-    assert_eq!(ensemble.wait_quorum(PATIENCE)?, second);
+    assert_eq!(ensemble.wait_quorum(TIME_LIMIT)?, second);
     Ok(())
 }
 
@@ -48,13 +48,13 @@ fn a_minority_serves_read_only_clients_if_told_so() -> io::Result<()> {
 
     ensemble.server(1).kill()?;
     ensemble.server(2).kill()?;
-    ensemble.server(0).wait_mode(Mode::ReadOnly, PATIENCE)?;
+    ensemble.server(0).wait_mode(Mode::ReadOnly, TIME_LIMIT)?;
     assert_eq!(ensemble.server(0).four_letter("isro")?, "ro");
     assert!(ensemble.server(0).create_node("/refused").is_err());
     assert_eq!(ensemble.leader(), None);
 
     ensemble.start_again(&[1])?;
-    ensemble.wait_quorum(PATIENCE)?;
+    ensemble.wait_quorum(TIME_LIMIT)?;
     assert_eq!(ensemble.server(0).four_letter("isro")?, "rw");
     Ok(())
 }
@@ -68,7 +68,7 @@ fn a_whole_ensemble_comes_back_with_its_data() -> io::Result<()> {
         server.stop()?;
     }
     ensemble.start_again(&[0, 1, 2])?;
-    ensemble.wait_quorum(PATIENCE)?;
+    ensemble.wait_quorum(TIME_LIMIT)?;
 
     assert!(ensemble.servers().iter().map(|server| server.node_exists("/kept")).all(|kept| matches!(kept, Ok(true))));
     Ok(())
@@ -95,7 +95,7 @@ fn a_follower_that_does_not_hear_its_leader_stops_serving_until_it_does() -> io:
     let deaf = (first + 1) % 3;
 
     peers.silence(first, deaf);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIME_LIMIT;
     // While the server changes its state, it may not answer.
     while !matches!(ensemble.server(deaf).mode(), Ok(None)) {
         assert!(Instant::now() < deadline, "it still serves");
@@ -104,7 +104,7 @@ fn a_follower_that_does_not_hear_its_leader_stops_serving_until_it_does() -> io:
     ensemble.server(first).create_node("/without-it")?;
     peers.heal()?;
 
-    assert_eq!(ensemble.wait_quorum(PATIENCE)?, first);
+    assert_eq!(ensemble.wait_quorum(TIME_LIMIT)?, first);
     assert!(ensemble.server(deaf).node_exists("/without-it")?);
     Ok(())
 }
@@ -119,7 +119,7 @@ fn a_member_without_connections_to_the_others_does_not_serve() -> io::Result<()>
 
     peers.sever(lonely, first);
     peers.sever(lonely, (first + 2) % 3);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIME_LIMIT;
     while !matches!(ensemble.server(lonely).mode(), Ok(None)) {
         assert!(Instant::now() < deadline, "it still serves");
         thread::sleep(Duration::from_millis(50));
@@ -127,7 +127,7 @@ fn a_member_without_connections_to_the_others_does_not_serve() -> io::Result<()>
     ensemble.server(first).create_node("/without-it")?;
     peers.heal()?;
 
-    assert_eq!(ensemble.wait_quorum(PATIENCE)?, first);
+    assert_eq!(ensemble.wait_quorum(TIME_LIMIT)?, first);
     assert!(ensemble.server(lonely).node_exists("/without-it")?);
     Ok(())
 }

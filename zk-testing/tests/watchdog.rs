@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use zk_testing::ensemble::shared;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_server_ends_when_its_process_is_killed() -> io::Result<()> {
@@ -93,7 +93,7 @@ impl Started {
     }
 
     fn wait_until_gone(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIME_LIMIT;
         while self.is_there() || self.runs() || !self.is_clean() {
             assert!(Instant::now() < deadline, "the server at {} is still there", self.address);
             thread::sleep(Duration::from_millis(50));

@@ -54,20 +54,20 @@ pub async fn run<C: Client>(order: Order) {
             reads(&client, SMALL, order.warm_up(), WINDOW).await;
             let measure = Measure::begin();
             reads(&client, SMALL, order.operations, WINDOW).await;
-            measure.tell_per_operation(order.operations);
+            measure.print_per_operation(order.operations);
         }
         Workload::Writes => {
             writes(&client, SMALL, &SMALL_DATA, order.warm_up(), WINDOW).await;
             let measure = Measure::begin();
             writes(&client, SMALL, &SMALL_DATA, order.operations, WINDOW).await;
-            measure.tell_per_operation(order.operations);
+            measure.print_per_operation(order.operations);
         }
         Workload::Crowd => crowd(&client, &order).await,
         Workload::BigReads | Workload::TlsBigReads => {
             reads(&client, BIG, order.warm_up(), BIG_WINDOW).await;
             let measure = Measure::begin();
             reads(&client, BIG, order.operations, BIG_WINDOW).await;
-            measure.tell_per_megabyte(order.operations * BIG_BYTES);
+            measure.print_per_megabyte(order.operations * BIG_BYTES);
         }
         Workload::BigReadsKept => big_reads_kept(&client, &order).await,
         Workload::BigWrites | Workload::TlsBigWrites => {
@@ -75,7 +75,7 @@ pub async fn run<C: Client>(order: Order) {
             writes(&client, BIG, data, order.warm_up(), BIG_WINDOW).await;
             let measure = Measure::begin();
             writes(&client, BIG, data, order.operations, BIG_WINDOW).await;
-            measure.tell_per_megabyte(order.operations * BIG_BYTES);
+            measure.print_per_megabyte(order.operations * BIG_BYTES);
         }
         Workload::Watches => watching::watches(&client, &order).await,
         Workload::Rewatch => watching::rewatch(&client, &order).await,
@@ -99,8 +99,8 @@ async fn one_by_one<C: Client>(client: &C, order: &Order) {
         client.read(SMALL).await;
         latencies.note(began.elapsed());
     }
-    measure.tell_per_operation(order.operations);
-    latencies.tell();
+    measure.print_per_operation(order.operations);
+    latencies.print_metric();
 }
 
 async fn crowd<C: Client>(client: &C, order: &Order) {
@@ -126,8 +126,8 @@ async fn crowd<C: Client>(client: &C, order: &Order) {
     all(client, order.warm_up()).await;
     let measure = Measure::begin();
     let latencies = all(client, order.operations).await;
-    measure.tell_per_operation(order.operations);
-    latencies.tell();
+    measure.print_per_operation(order.operations);
+    latencies.print_metric();
 }
 
 async fn big_reads_kept<C: Client>(client: &C, order: &Order) {
@@ -135,7 +135,7 @@ async fn big_reads_kept<C: Client>(client: &C, order: &Order) {
     let mut kept = Vec::with_capacity(order.operations);
     let call = || client.start_read(BIG);
     windowed::<C, _, _>(order.operations, BIG_WINDOW, call, |data| kept.push(data)).await;
-    measure.tell_per_megabyte(order.operations * BIG_BYTES);
+    measure.print_per_megabyte(order.operations * BIG_BYTES);
     assert!(kept.iter().all(|data| data.as_ref().len() == BIG_BYTES), "a payload is short");
 }
 

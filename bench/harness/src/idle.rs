@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{Client, IDLE_TIMEOUT_MS, Order, PINGS, cpu_time, raise_file_limit, resident_bytes, tell, thread_count};
+use crate::{
+    Client, IDLE_TIMEOUT_MS, Order, PINGS, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count,
+};
 
 /// How long they are measured.
 const TIME: Duration = Duration::from_secs(5);
@@ -20,13 +22,13 @@ pub(crate) async fn run<C: Client>(order: &Order) {
     C::sleep(TIME).await;
     let cpu = cpu_time() - began;
     let pings = pings(&clients[0]).await - pings_before;
-    tell("cpu_us_per_ping", cpu.as_secs_f64() * 1e6 / pings);
-    tell("cpu_ms_per_s", cpu.as_secs_f64() * 1e3 / TIME.as_secs_f64());
-    tell("bytes_per_session", (resident_bytes() - before) as f64 / order.operations as f64);
-    tell("threads", thread_count());
+    print_metric("cpu_us_per_ping", cpu.as_secs_f64() * 1e6 / pings);
+    print_metric("cpu_ms_per_s", cpu.as_secs_f64() * 1e3 / TIME.as_secs_f64());
+    print_metric("bytes_per_session", (resident_bytes() - before) as f64 / order.operations as f64);
+    print_metric("threads", thread_count());
 }
 
 async fn pings<C: Client>(client: &C) -> f64 {
-    let told = client.read(PINGS).await;
-    str::from_utf8(told.as_ref()).ok().and_then(|text| text.parse().ok()).expect("the server counts")
+    let reported = client.read(PINGS).await;
+    str::from_utf8(reported.as_ref()).ok().and_then(|text| text.parse().ok()).expect("the server counts")
 }

@@ -12,7 +12,7 @@ mod system;
 mod watching;
 
 pub use client::{Client, run};
-pub use measure::{Latencies, Measure, Sampled, tell};
+pub use measure::{Latencies, Measure, Sampled, print_metric};
 pub use order::{Order, Workload};
 pub use system::{cpu_time, raise_file_limit, resident_bytes, thread_count};
 

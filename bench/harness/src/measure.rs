@@ -8,7 +8,7 @@ use std::{
 use crate::system::cpu_time;
 
 /// Prints one result for the runner.
-pub fn tell(name: &str, value: impl Display) {
+pub fn print_metric(name: &str, value: impl Display) {
     println!("{name} {value}");
 }
 
@@ -31,18 +31,18 @@ impl Measure {
     }
 
     /// Ends the measurement, and prints the cost of an operation.
-    pub fn tell_per_operation(self, operations: usize) {
+    pub fn print_per_operation(self, operations: usize) {
         let (cpu, wall) = self.end();
-        tell("cpu_us_per_op", cpu.as_secs_f64() * 1e6 / operations as f64);
-        tell("ops_per_s", operations as f64 / wall.as_secs_f64());
+        print_metric("cpu_us_per_op", cpu.as_secs_f64() * 1e6 / operations as f64);
+        print_metric("ops_per_s", operations as f64 / wall.as_secs_f64());
     }
 
     /// Ends the measurement, and prints the cost of a megabyte of payload.
-    pub fn tell_per_megabyte(self, bytes: usize) {
+    pub fn print_per_megabyte(self, bytes: usize) {
         let (cpu, wall) = self.end();
         let megabytes = bytes as f64 / 1e6;
-        tell("cpu_us_per_mb", cpu.as_secs_f64() * 1e6 / megabytes);
-        tell("mb_per_s", megabytes / wall.as_secs_f64());
+        print_metric("cpu_us_per_mb", cpu.as_secs_f64() * 1e6 / megabytes);
+        print_metric("mb_per_s", megabytes / wall.as_secs_f64());
     }
 }
 
@@ -67,12 +67,12 @@ impl Latencies {
     }
 
     /// Prints the percentiles.
-    pub fn tell(mut self) {
+    pub fn print_metric(mut self) {
         self.0.sort_unstable();
         for (name, share) in [("p50_us", 0.5), ("p90_us", 0.9), ("p99_us", 0.99), ("p999_us", 0.999)] {
             let index = (self.0.len() as f64 * share) as usize;
             let latency = self.0.get(index.min(self.0.len().saturating_sub(1)));
-            tell(name, latency.copied().unwrap_or_default().as_secs_f64() * 1e6);
+            print_metric(name, latency.copied().unwrap_or_default().as_secs_f64() * 1e6);
         }
     }
 }

@@ -8,11 +8,11 @@ use std::{
 };
 
 use crate::{
-    Client, DROP, FIRE, Measure, Order, REWATCHED, WINDOW, client::windowed, resident_bytes, tell, watched_path,
+    Client, DROP, FIRE, Measure, Order, REWATCHED, WINDOW, client::windowed, print_metric, resident_bytes, watched_path,
 };
 
 /// A client that has not set its watches again after this time never will.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REWATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a connection works before it is cut.
 const LASTING: Duration = Duration::from_secs(3);
@@ -26,17 +26,17 @@ pub(crate) async fn watches<C: Client>(client: &C, order: &Order) {
     let measure = Measure::begin();
     let watchers = set(client, &paths).await;
     let (cpu, _) = measure.end();
-    tell("register_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    tell("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
+    print_metric("register_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
+    print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
 
-    give_up_after(Duration::from_secs(30), || tell("events", 0));
+    give_up_after(Duration::from_secs(30), || print_metric("events", 0));
     let measure = Measure::begin();
     client.start_write(FIRE, b"").await;
     let events = C::all_fired(watchers).await;
     let (cpu, wall) = measure.end();
-    tell("event_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    tell("events_per_s", order.operations as f64 / wall.as_secs_f64());
-    tell("events", events);
+    print_metric("event_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
+    print_metric("events_per_s", order.operations as f64 / wall.as_secs_f64());
+    print_metric("events", events);
 }
 
 pub(crate) async fn rewatch<C: Client>(client: &C, order: &Order) {
@@ -44,30 +44,30 @@ pub(crate) async fn rewatch<C: Client>(client: &C, order: &Order) {
     let watchers = set(client, &paths).await;
     // Some clients reconnect at once only after a connection that has lasted for a while.
     C::sleep(LASTING).await;
-    give_up_after(PATIENCE + PATIENCE / 2, || {
-        tell("rewatch_ms", f64::NAN);
-        tell("events", 0);
+    give_up_after(REWATCH_TIMEOUT + REWATCH_TIMEOUT / 2, || {
+        print_metric("rewatch_ms", f64::NAN);
+        print_metric("events", 0);
     });
     let measure = Measure::begin();
     client.start_write(DROP, b"").await;
     let began = Instant::now();
     let time = loop {
         C::sleep(PAUSE).await;
-        let told = client.read(REWATCHED).await;
-        let time = str::from_utf8(told.as_ref()).ok().and_then(|text| text.parse::<f64>().ok());
-        if time.is_some() || began.elapsed() > PATIENCE {
+        let reported = client.read(REWATCHED).await;
+        let time = str::from_utf8(reported.as_ref()).ok().and_then(|text| text.parse::<f64>().ok());
+        if time.is_some() || began.elapsed() > REWATCH_TIMEOUT {
             break time;
         }
     };
     let (cpu, _) = measure.end();
     let Some(time) = time else {
-        tell("rewatch_ms", f64::NAN);
-        return tell("events", 0);
+        print_metric("rewatch_ms", f64::NAN);
+        return print_metric("events", 0);
     };
-    tell("rewatch_ms", time);
-    tell("rewatch_cpu_ms", cpu.as_secs_f64() * 1e3);
+    print_metric("rewatch_ms", time);
+    print_metric("rewatch_cpu_ms", cpu.as_secs_f64() * 1e3);
     client.start_write(FIRE, b"").await;
-    tell("events", C::all_fired(watchers).await);
+    print_metric("events", C::all_fired(watchers).await);
 }
 
 fn paths(order: &Order) -> Vec<String> {
@@ -84,10 +84,10 @@ async fn set<C: Client>(client: &C, paths: &[String]) -> Vec<C::Watcher> {
 }
 
 /// Ends the program after some time, because some clients wait for ever.
-fn give_up_after(time: Duration, tell: impl FnOnce() + Send + 'static) {
+fn give_up_after(time: Duration, print_metric: impl FnOnce() + Send + 'static) {
     thread::spawn(move || {
         thread::sleep(time);
-        tell();
+        print_metric();
         _ = std::io::stdout().flush();
         exit(0);
     });

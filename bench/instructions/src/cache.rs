@@ -18,7 +18,7 @@ use zk_proto::{
 
 use crate::{
     codec::{DATA, body, framed, header},
-    through_memory::greet,
+    through_memory::handshake,
 };
 
 const ROOT: &str = "/bench/tree";
@@ -26,7 +26,7 @@ const ROOT: &str = "/bench/tree";
 /// Fills a cache with a node and so many children.
 pub(crate) fn cache_nodes(iterations: usize) {
     let (client, mut driver): (Client, Driver) = Builder::new("server").expect("a good name").build([7; 32]);
-    let link = greet(&mut driver);
+    let link = handshake(&mut driver);
     let server = Server::new(iterations);
     let cache = TreeCache::new(&client, ROOT).expect("a good path");
     let mut synced = pin!(cache.synced());

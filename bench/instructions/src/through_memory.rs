@@ -90,7 +90,7 @@ fn connected() -> (Session<usize>, LinkId) {
     let mut config = Config::from(servers);
     config.limits = limits();
     let mut session = Session::new(config, [7; 32]);
-    let link = greet(&mut session);
+    let link = handshake(&mut session);
     while session.poll_event().is_some() {}
     (session, link)
 }
@@ -109,18 +109,18 @@ pub(crate) fn client_writes(iterations: usize) {
 
 /// Runs the client as a task on an executor that does nothing.
 fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Client) -> ResponseFuture<T>) {
-    struct Nobody;
+    struct NoopWaker;
 
-    impl Wake for Nobody {
+    impl Wake for NoopWaker {
         fn wake(self: Arc<Self>) {}
     }
 
     let (client, mut driver): (Client, Driver) =
         Builder::new("server").expect("a good name").limits(limits()).build([7; 32]);
-    let link = greet(&mut driver);
+    let link = handshake(&mut driver);
     let mut server = Server::new(reply);
     let mut input = BytesMut::new();
-    let waker = Waker::from(Arc::new(Nobody));
+    let waker = Waker::from(Arc::new(NoopWaker));
     let cx = &mut Context::from_waker(&waker);
     let mut calls = VecDeque::with_capacity(window);
     for _ in 0..iterations.div_ceil(window) {
@@ -139,7 +139,7 @@ fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Clie
     }
 }
 
-pub(crate) fn greet(machine: &mut impl Machine) -> LinkId {
+pub(crate) fn handshake(machine: &mut impl Machine) -> LinkId {
     machine.handle_timeout(Instant::ORIGIN);
     let Wants::Link { id, .. } = machine.wants() else { panic!("a new session wants a link") };
     machine.handle_connected(id, Instant::ORIGIN);

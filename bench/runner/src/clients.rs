@@ -171,8 +171,8 @@ pub(crate) fn make(command: &mut Command) -> Result<(), String> {
     if output.status.success() {
         return Ok(());
     }
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{name}: {}", complaint.lines().find(|line| line.contains("error")).unwrap_or("failed")))
+    let error_text = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{name}: {}", error_text.lines().find(|line| line.contains("error")).unwrap_or("failed")))
 }
 
 fn c() -> Result<Vec<String>, String> {

@@ -17,7 +17,7 @@ use crate::{
     clients::{Client, Pace, binaries, make},
     options::Options,
     plan::Plan,
-    round::{Told, arguments, run},
+    round::{Samples, arguments, run},
     servers::Server,
 };
 
@@ -25,7 +25,7 @@ use crate::{
 const INSTRUCTIONS_SCALE: f64 = 0.1;
 
 /// Counts for each client that supports this workload.
-pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Outcome<Vec<(String, Told)>> {
+pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Outcome<Vec<(String, Samples)>> {
     if !matches!(plan.workload, Workload::OneByOne | Workload::Reads | Workload::Writes | Workload::Crowd) {
         return Ok(Vec::new());
     }
@@ -33,10 +33,10 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
     let mut results = Vec::new();
     for client in clients.iter().filter(|client| client.does(plan.workload)) {
         eprintln!("{} {} counts", plan.name, client.name);
-        let mut told = Told::new();
+        let mut reported = Samples::new();
         let mut note = |name: &str, count: Option<f64>| {
             if let Some(count) = count {
-                told.entry(name.to_owned()).or_default().push(count);
+                reported.entry(name.to_owned()).or_default().push(count);
             }
         };
         let at = |scale| Options { scale: options.scale * scale, ..options_of(options) };
@@ -46,7 +46,7 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
         if client.pace != Pace::Slow && client.name != "java" {
             note("instructions_per_op", difference(plan, client, &at(INSTRUCTIONS_SCALE), &instructions)?);
         }
-        results.push((client.name.clone(), told));
+        results.push((client.name.clone(), reported));
     }
     Ok(results)
 }
@@ -83,29 +83,29 @@ fn difference(
 
 fn system_calls(words: &[String]) -> Outcome<Option<f64>> {
     let report = report("strace");
-    let told = run(Command::new("strace").args(["-f", "-c", "-o"]).arg(&report).args(words))?;
+    let reported = run(Command::new("strace").args(["-f", "-c", "-o"]).arg(&report).args(words))?;
     let report = take(&report)?;
     let total = report.lines().rev().find(|line| line.ends_with("total"));
     let calls = total.and_then(|line| line.split_whitespace().nth(3)?.parse().ok());
-    Ok(calls.filter(|_| !told.is_empty()))
+    Ok(calls.filter(|_| !reported.is_empty()))
 }
 
 fn allocations(words: &[String], shim: &Path) -> Outcome<Option<f64>> {
     let report = report("allocations");
     let mut command = Command::new(&words[0]);
-    let told = run(command.args(&words[1..]).env("LD_PRELOAD", shim).env("BENCH_ALLOCATIONS", &report))?;
+    let reported = run(command.args(&words[1..]).env("LD_PRELOAD", shim).env("BENCH_ALLOCATIONS", &report))?;
     let report = take(&report)?;
-    Ok(report.trim().parse().ok().filter(|_| !told.is_empty()))
+    Ok(report.trim().parse().ok().filter(|_| !reported.is_empty()))
 }
 
 fn instructions(words: &[String]) -> Outcome<Option<f64>> {
     let report = report("callgrind");
     let mut command = Command::new("valgrind");
     command.arg("--tool=callgrind").arg(format!("--callgrind-out-file={}", report.display())).args(words);
-    let told = run(&mut command)?;
+    let reported = run(&mut command)?;
     let report = take(&report)?;
     let total = report.lines().find_map(|line| line.strip_prefix("totals: ").or(line.strip_prefix("summary: ")));
-    Ok(total.and_then(|count| count.trim().parse().ok()).filter(|_| !told.is_empty()))
+    Ok(total.and_then(|count| count.trim().parse().ok()).filter(|_| !reported.is_empty()))
 }
 
 fn report(name: &str) -> PathBuf {

@@ -28,16 +28,16 @@ const QUIET: Duration = Duration::from_secs(8);
 pub(crate) fn run(command: &mut Command, server: &Server) -> Outcome<Vec<(String, f64)>> {
     let mut client = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let mut output = BufReader::new(client.stdout.take().ok_or("it is piped")?);
-    let mut told = String::new();
-    output.read_line(&mut told)?;
+    let mut reported = String::new();
+    output.read_line(&mut reported)?;
     let mut measured = Vec::new();
-    if told.starts_with("filled") {
+    if reported.starts_with("filled") {
         server.stop()?;
         server.start_again()?;
         measured = settle(server)?;
     }
     drop(client.stdin.take());
-    output.read_to_string(&mut told)?;
+    output.read_to_string(&mut reported)?;
     if !client.wait()?.success() {
         eprintln!("  failed");
         return Ok(Vec::new());
@@ -51,7 +51,7 @@ pub(crate) fn run(command: &mut Command, server: &Server) -> Outcome<Vec<(String
             *value -= idle;
         }
     }
-    measured.extend(numbers(&told));
+    measured.extend(numbers(&reported));
     Ok(measured)
 }
 

@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use serde_json::{Map, Value, json};
 
-use crate::{Outcome, clients::FLOOR, round::Told};
+use crate::{Outcome, clients::FLOOR, round::Samples};
 
 #[derive(Default)]
 pub(crate) struct Results {
     pub(crate) machine: String,
     pub(crate) missing: Vec<String>,
     /// By workload, then by client in the order in which they were run.
-    rows: BTreeMap<String, Vec<(String, Told)>>,
+    rows: BTreeMap<String, Vec<(String, Samples)>>,
 }
 
 /// The median of some values, with the lowest and the highest.
@@ -24,26 +24,26 @@ pub(crate) struct Spread {
 
 impl Results {
     /// Replaces the results of these clients.
-    pub(crate) fn take(&mut self, workload: &str, measured: Vec<(String, Told)>) {
-        for (client, told) in measured {
+    pub(crate) fn take(&mut self, workload: &str, measured: Vec<(String, Samples)>) {
+        for (client, reported) in measured {
             let row = self.rows.entry(workload.to_owned()).or_default();
             match row.iter_mut().find(|(name, _)| *name == client) {
                 // Counts are not measured each time, so earlier ones stay.
-                Some((_, old)) if !told.is_empty() => {
-                    old.retain(|name, _| name.ends_with("_per_op") && !told.contains_key(name));
-                    old.extend(told);
+                Some((_, old)) if !reported.is_empty() => {
+                    old.retain(|name, _| name.ends_with("_per_op") && !reported.contains_key(name));
+                    old.extend(reported);
                 }
                 Some((_, old)) => old.clear(),
-                None => row.push((client, told)),
+                None => row.push((client, reported)),
             }
         }
     }
 
     /// Adds counts.
-    pub(crate) fn add(&mut self, workload: &str, client: &str, counts: Told) {
+    pub(crate) fn add(&mut self, workload: &str, client: &str, counts: Samples) {
         let row = self.rows.entry(workload.to_owned()).or_default();
-        if let Some((_, told)) = row.iter_mut().find(|(name, _)| name == client) {
-            told.extend(counts);
+        if let Some((_, reported)) = row.iter_mut().find(|(name, _)| name == client) {
+            reported.extend(counts);
         }
     }
 
@@ -54,8 +54,8 @@ impl Results {
 
     /// Returns a metric of a client, if it was measured.
     pub(crate) fn spread(&self, workload: &str, client: &str, metric: &str) -> Option<Spread> {
-        let (_, told) = self.rows.get(workload)?.iter().find(|(name, _)| name == client)?;
-        let mut values: Vec<f64> = told.get(metric)?.iter().copied().filter(|value| value.is_finite()).collect();
+        let (_, reported) = self.rows.get(workload)?.iter().find(|(name, _)| name == client)?;
+        let mut values: Vec<f64> = reported.get(metric)?.iter().copied().filter(|value| value.is_finite()).collect();
         values.sort_by(f64::total_cmp);
         let (least, most) = (*values.first()?, *values.last()?);
         let (low, high) = (values[(values.len() - 1) / 2], values[values.len() / 2]);
@@ -88,11 +88,11 @@ impl Results {
             rows: BTreeMap::new(),
         };
         for (workload, clients) in value["workloads"].as_object().into_iter().flatten() {
-            let row = clients.as_object().into_iter().flatten().map(|(client, told)| {
-                let told = told.as_object().into_iter().flatten();
+            let row = clients.as_object().into_iter().flatten().map(|(client, reported)| {
+                let reported = reported.as_object().into_iter().flatten();
                 let numbers =
                     |values: &Value| values.as_array().into_iter().flatten().filter_map(Value::as_f64).collect();
-                (client.clone(), told.map(|(metric, values)| (metric.clone(), numbers(values))).collect())
+                (client.clone(), reported.map(|(metric, values)| (metric.clone(), numbers(values))).collect())
             });
             results.rows.insert(workload.clone(), row.collect());
         }
@@ -104,7 +104,8 @@ impl Results {
             .rows
             .iter()
             .map(|(workload, row)| {
-                let row: Map<String, Value> = row.iter().map(|(client, told)| (client.clone(), json!(told))).collect();
+                let row: Map<String, Value> =
+                    row.iter().map(|(client, reported)| (client.clone(), json!(reported))).collect();
                 (workload.clone(), Value::Object(row))
             })
             .collect();

@@ -17,15 +17,16 @@ use crate::{
 };
 
 /// The numbers that a client has printed, by name, one for each round.
-pub(crate) type Told = BTreeMap<String, Vec<f64>>;
+pub(crate) type Samples = BTreeMap<String, Vec<f64>>;
 
 /// A client that takes longer than this in one run is stopped, in seconds.
 const LIMIT_S: &str = "120";
 
 /// Runs every client once in each round. The order rotates from round to round.
-pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Outcome<Vec<(String, Told)>> {
+pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Outcome<Vec<(String, Samples)>> {
     let clients: Vec<&Client> = clients.iter().filter(|client| client.does(plan.workload)).collect();
-    let mut results: Vec<(String, Told)> = clients.iter().map(|client| (client.name.clone(), Told::new())).collect();
+    let mut results: Vec<(String, Samples)> =
+        clients.iter().map(|client| (client.name.clone(), Samples::new())).collect();
     let has_tree = matches!(plan.workload, Workload::Tree | Workload::Reconnect);
     let tree = if has_tree { plan.operations(Pace::Fast, options) } else { 0 };
     let real = if options.is_real { Some(Server::start_real(tree)?) } else { None };
@@ -38,11 +39,11 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
             let mut command = Command::new("timeout");
             command.arg(LIMIT_S).args(words(plan, client)).args(arguments(plan, client, server, options, 1));
             eprintln!("{} {} {}/{}", plan.name, client.name, round + 1, options.rounds);
-            let told = match server {
+            let reported = match server {
                 Server::Real(server) if plan.workload == Workload::Reconnect => reconnect::run(&mut command, server)?,
                 _ => run(&mut command)?,
             };
-            for (name, value) in told {
+            for (name, value) in reported {
                 results[index].1.entry(name).or_default().push(value);
             }
         }
@@ -72,8 +73,8 @@ pub(crate) fn arguments(plan: &Plan, client: &Client, server: &Server, options: 
 }
 
 /// Reads the numbers that a client has printed.
-pub(crate) fn numbers(told: &str) -> Vec<(String, f64)> {
-    let pairs = told.lines().filter_map(|line| line.split_once(' '));
+pub(crate) fn numbers(reported: &str) -> Vec<(String, f64)> {
+    let pairs = reported.lines().filter_map(|line| line.split_once(' '));
     pairs.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect()
 }
 
@@ -83,8 +84,8 @@ pub(crate) fn run(command: &mut Command) -> Outcome<Vec<(String, f64)>> {
     command.env("BENCH_CERTIFICATE", certificate).env("BENCH_DELAY_MS", DELAY.as_millis().to_string());
     let output = command.stdin(Stdio::null()).stderr(Stdio::piped()).output()?;
     if !output.status.success() {
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        eprintln!("  {}: {}", output.status, complaint.lines().next().unwrap_or_default());
+        let error_text = String::from_utf8_lossy(&output.stderr);
+        eprintln!("  {}: {}", output.status, error_text.lines().next().unwrap_or_default());
         return Ok(Vec::new());
     }
     Ok(numbers(&String::from_utf8(output.stdout)?))

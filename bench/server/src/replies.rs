@@ -30,7 +30,7 @@ pub(crate) enum Next {
 
 pub(crate) struct Conversation<'a> {
     state: &'a State,
-    is_greeted: bool,
+    has_session: bool,
     watches: Vec<Vec<u8>>,
     stat: [u8; 68],
 }
@@ -42,14 +42,14 @@ impl<'a> Conversation<'a> {
         stat[7] = 1;
         stat[15] = 1;
         stat[55] = 100;
-        Self { state, is_greeted: false, watches: Vec::new(), stat }
+        Self { state, has_session: false, watches: Vec::new(), stat }
     }
 
     /// Answers one frame.
     pub(crate) fn answer(&mut self, frame: &[u8], output: &mut Vec<u8>) -> Next {
-        if !self.is_greeted {
-            self.is_greeted = true;
-            return self.greet(frame, output);
+        if !self.has_session {
+            self.has_session = true;
+            return self.handshake(frame, output);
         }
         let mut input = Input(frame);
         let (xid, op) = (input.int(), input.int());
@@ -89,7 +89,7 @@ impl<'a> Conversation<'a> {
     }
 
     /// Grants the requested timeout, and resumes the session if there is one.
-    fn greet(&self, frame: &[u8], output: &mut Vec<u8>) -> Next {
+    fn handshake(&self, frame: &[u8], output: &mut Vec<u8>) -> Next {
         let mut input = Input(frame);
         input.skip(12);
         let timeout = input.int();
@@ -129,17 +129,17 @@ impl<'a> Conversation<'a> {
         if input.0.first() == Some(&1) {
             self.watches.push(path.to_vec());
         }
-        let told;
+        let reported;
         let data: &[u8] = match path {
             path if path == BIG.as_bytes() => &[b'y'; BIG_BYTES],
             path if path == REWATCHED.as_bytes() => {
                 let time = self.state.rewatched();
-                told = time.map_or(String::new(), |time| (time.as_secs_f64() * 1e3).to_string());
-                told.as_bytes()
+                reported = time.map_or(String::new(), |time| (time.as_secs_f64() * 1e3).to_string());
+                reported.as_bytes()
             }
             path if path == PINGS.as_bytes() => {
-                told = self.state.pings.load(Relaxed).to_string();
-                told.as_bytes()
+                reported = self.state.pings.load(Relaxed).to_string();
+                reported.as_bytes()
             }
             _ => &SMALL_DATA,
         };

@@ -17,14 +17,14 @@ use zk_proto::{
 };
 use zk_testing::server::{self, ConnectionId, Options, Server};
 
-use super::worlds::{Dice, Ledger, Open, Read};
+use super::worlds::{Ledger, Open, Read, Rng};
 
 const PATHS: [&str; 6] = ["/a", "/b", "/a/x", "/a/y", "/b/z", "/e"];
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
-    let mut world = World::new(Dice::told(data));
-    while world.dice.left() > 0 {
+    let mut world = World::new(Rng::from_input(data));
+    while world.rng.left() > 0 {
         world.step();
     }
     world.heal();
@@ -33,7 +33,7 @@ pub fn check(data: &[u8]) {
 }
 
 struct World {
-    dice: Dice,
+    rng: Rng,
     session: Session<u32, u32>,
     server: Server,
     link: Option<Link>,
@@ -55,20 +55,20 @@ struct Link {
 }
 
 impl World {
-    fn new(mut dice: Dice) -> Self {
+    fn new(mut rng: Rng) -> Self {
         let mut config = Config::from("a,b".parse::<ConnectString>().expect("two servers"));
         config.session_timeout = Duration::from_secs(9);
-        config.limits.events = dice.choose(&[1, 4096]);
-        config.limits.bundled_reads = dice.choose(&[1, 2, 128]);
-        config.limits.helping_bytes = dice.choose(&[1, 100_000]);
-        config.limits.in_flight_requests = dice.choose(&[1, 3, 1000]);
-        config.limits.watch_chunk_bytes = dice.choose(&[1, 60, 100_000]);
+        config.limits.events = rng.choose(&[1, 4096]);
+        config.limits.bundled_reads = rng.choose(&[1, 2, 128]);
+        config.limits.helping_bytes = rng.choose(&[1, 100_000]);
+        config.limits.in_flight_requests = rng.choose(&[1, 3, 1000]);
+        config.limits.watch_chunk_bytes = rng.choose(&[1, 60, 100_000]);
         let mut options = Options::default();
-        options.version = dice.choose(&[server::Version::V3_8, server::Version::V3_9]);
+        options.version = rng.choose(&[server::Version::V3_8, server::Version::V3_9]);
         Self {
-            session: Session::new(config, dice.seed()),
+            session: Session::new(config, rng.seed()),
             server: Server::new(options, 7),
-            dice,
+            rng,
             link: None,
             ledger: Ledger::new(true),
             now: Instant::ORIGIN,
@@ -77,7 +77,7 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.dice.below(16) {
+        match self.rng.below(16) {
             0..5 => self.ask(),
             5 => self.give_up(),
             6 => self.write(),
@@ -87,14 +87,14 @@ impl World {
             11 | 12 => self.turn(),
             13 => self.wait(),
             14 => self.other_writes(),
-            _ => self.trouble(),
+            _ => self.inject_fault(),
         }
         self.dial();
     }
 
     fn ask(&mut self) {
-        let path = self.dice.choose(&PATHS);
-        match self.dice.below(12) {
+        let path = self.rng.choose(&PATHS);
+        match self.rng.below(12) {
             0 => self.submit(&Create2::new(path, path.as_bytes()), None),
             1 => self.submit(&Create2::new(path, path.as_bytes()).mode(CreateMode::Ephemeral), None),
             2 => self.submit(&Delete { path, version: Version::Any }, None),
@@ -137,7 +137,7 @@ impl World {
         if watches.is_empty() {
             return;
         }
-        let (name, id) = self.dice.choose(&watches);
+        let (name, id) = self.rng.choose(&watches);
         if let Some(handle) = self.session.unwatch(id) {
             assert_eq!(handle, name);
             self.ledger.gave_up(name);
@@ -172,7 +172,7 @@ impl World {
     }
 
     fn carry_up(&mut self) {
-        let most = self.dice.choose(&[1, 7, 100, usize::MAX]);
+        let most = self.rng.choose(&[1, 7, 100, usize::MAX]);
         let Some(link) = &mut self.link else { return };
         let piece = link.up.split_to(most.min(link.up.len()));
         link.heard.unsplit(piece);
@@ -181,7 +181,7 @@ impl World {
     }
 
     fn carry_down(&mut self) {
-        let most = self.dice.choose(&[1, 7, 100, usize::MAX]);
+        let most = self.rng.choose(&[1, 7, 100, usize::MAX]);
         let Some(link) = &mut self.link else { return };
         let piece = link.down.split_to(most.min(link.down.len()));
         link.input.unsplit(piece);
@@ -220,13 +220,13 @@ impl World {
                     assert_eq!(node.data.as_deref(), Some(path.as_bytes()), "what was read from {path}");
                 }
             }
-            self.ledger.told(event);
+            self.ledger.on_event(event);
         }
         self.ledger.drained();
     }
 
     fn wait(&mut self) {
-        let millis = self.dice.choose(&[0, 1, 50, 1000, 3000, 12_000]);
+        let millis = self.rng.choose(&[0, 1, 50, 1000, 3000, 12_000]);
         self.pass(Duration::from_millis(millis));
     }
 
@@ -248,8 +248,8 @@ impl World {
         }
         self.collect();
         if let Some(link) = &mut self.link {
-            let said = link.down.split();
-            link.input.unsplit(said);
+            let outgoing = link.down.split();
+            link.input.unsplit(outgoing);
             self.session.handle_input(link.id, &mut link.input, self.now);
         }
         self.collect();
@@ -258,12 +258,12 @@ impl World {
 
     /// Lets another client change a node.
     fn other_writes(&mut self) {
-        let path = self.dice.choose(&PATHS);
+        let path = self.rng.choose(&PATHS);
         let name = || Some(Text::from(path));
         let data = || Some(path.as_bytes().to_vec().into());
         let mut input = BytesMut::new();
         put(&mut input, None, &ConnectRequest { timeout_ms: 10_000, read_only: Some(false), ..Default::default() });
-        match self.dice.below(3) {
+        match self.rng.below(3) {
             0 => {
                 let (acl, mode) = (Some(Acl::open()), CreateMode::Persistent);
                 put(&mut input, Some(OpCode::Create), &CreateRequest { path: name(), data: data(), acl, mode });
@@ -278,8 +278,8 @@ impl World {
         self.server.handle_disconnected(connection);
     }
 
-    fn trouble(&mut self) {
-        match self.dice.below(7) {
+    fn inject_fault(&mut self) {
+        match self.rng.below(7) {
             0..3 => self.break_link(),
             3 => self.server.cut_all(),
             4 => self.server.restart(self.now),

@@ -118,8 +118,8 @@ fn pem(text: &[u8]) {
         let Err(error) = builder.build() else { continue };
         let message = format!("{error} {error:?}");
         let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
-        let is_told =
+        let is_repeated =
             |run: &[u8]| run.iter().all(is_word) && str::from_utf8(run).is_ok_and(|run| message.contains(run));
-        assert!(!text.windows(REPEATED_BYTES).any(is_told), "{message:?} repeats its text");
+        assert!(!text.windows(REPEATED_BYTES).any(is_repeated), "{message:?} repeats its text");
     }
 }

@@ -94,7 +94,7 @@ const DATA: &[&[u8]] = &[
 ];
 
 /// Longer than any limit of a recipe below.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIME_LIMIT: Duration = Duration::from_secs(600);
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
@@ -272,7 +272,7 @@ impl World {
         let mut future = pin!(future);
         let begin = self.now;
         let mut cx = Context::from_waker(Waker::noop());
-        while self.now.saturating_since(begin) < PATIENCE {
+        while self.now.saturating_since(begin) < TIME_LIMIT {
             if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
                 return output;
             }

@@ -23,28 +23,28 @@ const OUTPUT_BYTES: usize = 2 << 20;
 /// Checks one input.
 pub fn check(data: &[u8]) {
     let Some((&first, mut rest)) = data.split_first() else { return };
-    let mut crowd = Crowd::new(if first % 2 == 0 { Version::V3_8 } else { Version::V3_9 });
+    let mut connections = Connections::new(if first % 2 == 0 { Version::V3_8 } else { Version::V3_9 });
     while let Some((&[how, len], after)) = rest.split_first_chunk::<2>() {
         let (piece, after) = after.split_at(usize::from(len).min(after.len()));
         rest = after;
         match (piece.is_empty(), how & 0x80) {
-            (true, 0) => crowd.hang_up(how),
-            (true, _) => crowd.wait(Duration::from_millis(u64::from(how & 0x7F) * 100)),
-            (false, 0) => crowd.say(how, &framed(piece)),
-            (false, _) => crowd.say(how, piece),
+            (true, 0) => connections.hang_up(how),
+            (true, _) => connections.wait(Duration::from_millis(u64::from(how & 0x7F) * 100)),
+            (false, 0) => connections.say(how, &framed(piece)),
+            (false, _) => connections.say(how, piece),
         }
     }
-    crowd.assert_well();
+    connections.assert_well();
 }
 
 /// Four connections to one server.
-struct Crowd {
+struct Connections {
     server: Server,
     now: Instant,
     members: [Option<(ConnectionId, BytesMut)>; 4],
 }
 
-impl Crowd {
+impl Connections {
     fn new(version: Version) -> Self {
         let mut options = Options::default();
         options.version = version;

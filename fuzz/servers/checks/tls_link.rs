@@ -91,7 +91,7 @@ impl World {
                 (self.down, self.input) = Default::default();
                 self.link = Some((id, self.is_certified.then(server)));
                 self.machine.handle_connected(id, self.now);
-                self.hear();
+                self.receive();
             }
             Wants::Link { .. } => {}
             Wants::Offline | Wants::Nothing(_) => self.link = None,
@@ -109,7 +109,7 @@ impl World {
             Some((_, None)) => self.down.extend_from_slice(bytes),
             None => {}
         }
-        self.hear();
+        self.receive();
     }
 
     /// Changes a bit of what is on its way.
@@ -127,11 +127,11 @@ impl World {
         let piece = self.down.split_to(most.min(self.down.len()));
         self.input.unsplit(piece);
         self.machine.handle_input(id, &mut self.input, self.now);
-        self.hear();
+        self.receive();
     }
 
     /// Lets the server have what the client says, and collects its answer.
-    fn hear(&mut self) {
+    fn receive(&mut self) {
         let Some((id, tls)) = &mut self.link else { return };
         let mut said = 0;
         while let Some(mut transmit) = self.machine.poll_transmit(*id, self.now) {

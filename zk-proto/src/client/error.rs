@@ -61,7 +61,7 @@ pub enum Error {
     /// The session has ended. If it was lost, the message names the probable cause, unless other
     /// clients of this process have lost sessions for other reasons.
     /// [`Client::last_loss`](super::Client::last_loss) returns the full report of one client.
-    #[error("session {end}; {sent}{}", WhyLost(*end, latest_loss::cause(*end)))]
+    #[error("session {end}; {sent}{}", LossHint(*end, latest_loss::cause(*end)))]
     Ended {
         /// How it ended.
         end: End,
@@ -226,7 +226,7 @@ impl From<ConnectStringError> for Error {
 
 /// The client got no session within its time limit. Lists what went wrong with each server.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no session within {waited:?}: {}{}", Causes(servers), InShort(cause.as_ref(), *is_certain))]
+#[error("no session within {waited:?}: {}{}", Causes(servers), ShortCause(cause.as_ref(), *is_certain))]
 #[non_exhaustive]
 pub struct ConnectFailure {
     /// How long the client tried.
@@ -242,9 +242,9 @@ pub struct ConnectFailure {
 }
 
 /// The end of a message: the cause in a few words.
-struct InShort<'a>(Option<&'a LossCause>, bool);
+struct ShortCause<'a>(Option<&'a LossCause>, bool);
 
-impl core::fmt::Display for InShort<'_> {
+impl core::fmt::Display for ShortCause<'_> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let Self(cause, is_certain) = self;
         let Some(cause) = cause else { return Ok(()) };
@@ -253,14 +253,14 @@ impl core::fmt::Display for InShort<'_> {
 }
 
 /// The end of the message about a lost session: the probable cause, or where to find it.
-struct WhyLost(End, Option<LossCause>);
+struct LossHint(End, Option<LossCause>);
 
-impl core::fmt::Display for WhyLost {
+impl core::fmt::Display for LossHint {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Self(End::Closed | End::AuthFailed, _) => Ok(()),
             Self(End::Expired | End::Rejected, None) => f.write_str("; `Client::last_loss` returns the cause"),
-            Self(End::Expired | End::Rejected, cause) => InShort(cause.as_ref(), false).fmt(f),
+            Self(End::Expired | End::Rejected, cause) => ShortCause(cause.as_ref(), false).fmt(f),
         }
     }
 }
@@ -325,10 +325,10 @@ mod tests {
     #[test]
     fn only_the_error_of_a_lost_session_names_a_cause() {
         let cause = LossCause::ProgramStalled { late: Duration::from_millis(4_200) };
-        let known = WhyLost(End::Expired, Some(cause.clone())).to_string();
+        let known = LossHint(End::Expired, Some(cause.clone())).to_string();
 
         assert_eq!(known, "; probable cause: the program did not run the client for 4.2 s");
-        assert_eq!(WhyLost(End::Rejected, None).to_string(), "; `Client::last_loss` returns the cause");
-        assert_eq!(WhyLost(End::Closed, Some(cause)).to_string(), "");
+        assert_eq!(LossHint(End::Rejected, None).to_string(), "; `Client::last_loss` returns the cause");
+        assert_eq!(LossHint(End::Closed, Some(cause)).to_string(), "");
     }
 }

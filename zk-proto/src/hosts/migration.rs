@@ -106,25 +106,25 @@ mod tests {
 
     #[test]
     fn the_first_server_is_any_of_them_equally_often() {
-        let crowd = Crowd::connected(hosts(0..9));
+        let crowd = Clients::connected(hosts(0..9));
 
         crowd.assert_balanced("at first");
     }
 
     #[test]
     fn a_growing_list_moves_just_the_share_that_balances() {
-        let mut crowd = Crowd::connected(hosts(0..6));
+        let mut crowd = Clients::connected(hosts(0..6));
 
         let moved = crowd.replace(hosts(0..9));
 
-        let share = moved as f64 / Crowd::SIZE as f64;
+        let share = moved as f64 / Clients::SIZE as f64;
         assert!((0.31..0.36).contains(&share), "{share}");
         crowd.assert_balanced("after growth");
     }
 
     #[test]
     fn a_shrinking_list_moves_only_clients_of_removed_servers() {
-        let mut crowd = Crowd::connected(hosts(0..9));
+        let mut crowd = Clients::connected(hosts(0..9));
         let stranded = crowd.count(|server| hosts(6..9).iter().any(|gone| gone.same_place(server)));
 
         let moved = crowd.replace(hosts(0..6));
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn load_stays_balanced_through_any_sequence_of_lists() {
-        let mut crowd = Crowd::connected(hosts(0..9));
+        let mut crowd = Clients::connected(hosts(0..9));
 
         let steps = [0..7, 0..9, 1..9, 3..12, 2..8, 20..26, 20..31, 25..28, 25..28, 24..32, 31..34, 0..3, 2..3, 1..10];
         for (step, list) in steps.into_iter().enumerate() {
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn load_is_balanced_after_several_lists_without_a_dial_in_between() {
-        let mut crowd = Crowd::connected(hosts(0..9));
+        let mut crowd = Clients::connected(hosts(0..9));
 
         for (rotation, rng) in &mut crowd.clients {
             let mut moves = false;
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn clients_that_never_dialled_spread_over_the_new_list() {
-        let mut crowd = Crowd::new(hosts(0..3));
+        let mut crowd = Clients::new(hosts(0..3));
 
         let moved = crowd.replace(hosts(1..8));
 
@@ -174,13 +174,13 @@ mod tests {
         crowd.assert_balanced("at first");
     }
 
-    /// Many clients, each with dice of its own.
-    struct Crowd {
+    /// Many clients, each with its own random numbers.
+    struct Clients {
         list: Servers,
         clients: Vec<(Rotation, Rng)>,
     }
 
-    impl Crowd {
+    impl Clients {
         const SIZE: usize = 12_000;
 
         fn new(list: Servers) -> Self {

@@ -47,7 +47,7 @@ pub(super) struct Channel {
 
 /// Why a connection cannot continue.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Broken {
+pub(super) enum ChannelError {
     #[error("TLS: {0}")]
     Options(#[from] TlsError),
     #[error("TLS: the server does not answer with TLS; is this its plain-text port? ({0})")]
@@ -61,7 +61,7 @@ pub(super) enum Broken {
 }
 
 impl Channel {
-    pub(super) fn new(tls: &Tls, server: &Server) -> Result<Self, Broken> {
+    pub(super) fn new(tls: &Tls, server: &Server) -> Result<Self, ChannelError> {
         let (config, name) = (tls.source.config()?, tls.name_of(server)?);
         let connection = UnbufferedClientConnection::new(config, name).map_err(TlsError::from)?;
         let mut channel = Self {
@@ -86,7 +86,11 @@ impl Channel {
     ///
     /// If the plaintext does not fit into `plain`, calls `take` in between, which removes what it
     /// can from the front and may make room for the rest.
-    pub(super) fn decrypt(&mut self, input: &mut BytesMut, take: &mut dyn FnMut(&mut BytesMut)) -> Result<(), Broken> {
+    pub(super) fn decrypt(
+        &mut self,
+        input: &mut BytesMut,
+        take: &mut dyn FnMut(&mut BytesMut),
+    ) -> Result<(), ChannelError> {
         while !self.incoming.is_empty() && !input.is_empty() {
             // Take only what is missing from the current record, or everything if records depend on
             // each other.
@@ -113,7 +117,7 @@ impl Channel {
     }
 
     /// Lets rustls process what has arrived. After an error, there may still be an alert to send.
-    fn proceed(&mut self, take: &mut dyn FnMut(&mut BytesMut)) -> Result<(), Broken> {
+    fn proceed(&mut self, take: &mut dyn FnMut(&mut BytesMut)) -> Result<(), ChannelError> {
         let result = self.advance(take);
         if result.is_err() {
             // Only once: this is the alert that explains the error, if there is one.
@@ -126,7 +130,7 @@ impl Channel {
         result
     }
 
-    fn advance(&mut self, take: &mut dyn FnMut(&mut BytesMut)) -> Result<(), Broken> {
+    fn advance(&mut self, take: &mut dyn FnMut(&mut BytesMut)) -> Result<(), ChannelError> {
         loop {
             let Self { connection, incoming, plain, outgoing, is_established, .. } = self;
             let arrived = incoming.len();
@@ -134,12 +138,12 @@ impl Channel {
             let mut discard = status.discard;
             let is_done = match status.state {
                 Err(error @ rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) if !*is_established => {
-                    return Err(Broken::NotTls(error));
+                    return Err(ChannelError::NotTls(error));
                 }
-                Err(error) => return Err(Broken::Rustls(error)),
+                Err(error) => return Err(ChannelError::Rustls(error)),
                 Ok(ConnectionState::ReadTraffic(mut traffic)) => {
                     while let Some(record) = traffic.next_record() {
-                        let record = record.map_err(Broken::Rustls)?;
+                        let record = record.map_err(ChannelError::Rustls)?;
                         append(plain, record.payload, arrived, take);
                         discard += record.discard;
                     }
@@ -159,9 +163,11 @@ impl Channel {
                     true
                 }
                 Ok(ConnectionState::BlockedHandshake) => true,
-                Ok(ConnectionState::PeerClosed | ConnectionState::Closed) => return Err(Broken::Closed),
+                Ok(ConnectionState::PeerClosed | ConnectionState::Closed) => return Err(ChannelError::Closed),
                 // This client sends no early data, and cannot handle states of later versions.
-                Ok(state) => return Err(Broken::Rustls(rustls::Error::General(format!("unexpected state {state:?}")))),
+                Ok(state) => {
+                    return Err(ChannelError::Rustls(rustls::Error::General(format!("unexpected state {state:?}"))));
+                }
             };
             incoming.advance(discard);
             if is_done {
@@ -186,7 +192,7 @@ impl Channel {
     }
 
     /// Encrypts as much of the machine's output as one write should take.
-    pub(super) fn encrypt(&mut self) -> Result<Transmit, Broken> {
+    pub(super) fn encrypt(&mut self) -> Result<Transmit, ChannelError> {
         let Self { connection, incoming, unencrypted, .. } = self;
         let mut left = unencrypted.remaining().min(BITE);
         // The memory was written before, so it need not be zeroed again.
@@ -199,7 +205,7 @@ impl Channel {
         let mut written = 0;
         while left > 0 {
             let chunk = &unencrypted.chunk()[..left.min(unencrypted.chunk().len())];
-            match connection.process_tls_records(incoming).state.map_err(Broken::Rustls)? {
+            match connection.process_tls_records(incoming).state.map_err(ChannelError::Rustls)? {
                 ConnectionState::WriteTraffic(mut traffic) => {
                     written = grow_and(&mut out, written, |room| match traffic.encrypt(chunk, room) {
                         Err(EncryptError::InsufficientSize(size)) => Err(Some(size)),
@@ -209,7 +215,7 @@ impl Channel {
                 }
                 state => {
                     let what = format!("cannot write in state {state:?}, {} bytes are left", unencrypted.remaining());
-                    return Err(Broken::Rustls(rustls::Error::General(what)));
+                    return Err(ChannelError::Rustls(rustls::Error::General(what)));
                 }
             }
             let count = chunk.len();
@@ -243,7 +249,7 @@ fn append(plain: &mut BytesMut, mut payload: &[u8], arrived: usize, take: &mut d
 }
 
 /// Encodes a message of TLS itself.
-fn encode(mut data: EncodeTlsData<'_, ClientConnectionData>, outgoing: &mut BytesMut) -> Result<(), Broken> {
+fn encode(mut data: EncodeTlsData<'_, ClientConnectionData>, outgoing: &mut BytesMut) -> Result<(), ChannelError> {
     let end = grow_and(outgoing, outgoing.len(), |room| match data.encode(room) {
         Err(EncodeError::InsufficientSize(size)) => Err(Some(size)),
         Err(EncodeError::AlreadyEncoded) => Err(None),
@@ -259,14 +265,14 @@ fn grow_and(
     buffer: &mut BytesMut,
     start: usize,
     mut write: impl FnMut(&mut [u8]) -> Result<usize, Option<InsufficientSizeError>>,
-) -> Result<usize, Broken> {
+) -> Result<usize, ChannelError> {
     loop {
         match write(&mut buffer[start..]) {
             Ok(written) => return Ok(start + written),
             Err(Some(size)) if size.required_size > buffer.len() - start => {
                 buffer.resize(start + size.required_size, 0);
             }
-            Err(_) => return Err(Broken::Exhausted),
+            Err(_) => return Err(ChannelError::Exhausted),
         }
     }
 }

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 
 use super::{
     Tls,
-    channel::{Broken, Channel},
+    channel::{Channel, ChannelError},
 };
 use crate::{Delivery, Instant, LinkId, Machine, Security, Server, Servers, Stage, Transmit, Wants, wire::LARGE_BYTES};
 
@@ -45,7 +45,7 @@ struct Layer {
     link: LinkId,
     channel: Channel,
     /// Why the link cannot continue. Reported once TLS's last messages were sent.
-    broken: Option<Broken>,
+    broken: Option<ChannelError>,
 }
 
 impl<M: Machine> Secured<M> {
@@ -96,7 +96,7 @@ impl<M: Machine> Secured<M> {
         [&self.link, &self.probe].into_iter().filter_map(Option::as_deref)
     }
 
-    fn take_broken(&mut self) -> Option<(LinkId, Broken)> {
+    fn take_broken(&mut self) -> Option<(LinkId, ChannelError)> {
         let mut layers = [&mut self.link, &mut self.probe].into_iter().flatten();
         layers.find_map(|layer| Some((layer.link, layer.broken.take()?)))
     }
@@ -124,7 +124,7 @@ enum Failure {
     #[error("{NOT_CONFIGURED}")]
     NotConfigured,
     #[error(transparent)]
-    Broken(#[from] Broken),
+    ChannelError(#[from] ChannelError),
 }
 
 impl<M: Machine> Machine for Secured<M> {

@@ -173,9 +173,9 @@ fn a_panic_in_a_background_task_harms_no_other_task() {
 }
 
 /// Uses the client while it is dropped.
-struct Farewell(Background);
+struct CallsOnDrop(Background);
 
-impl Drop for Farewell {
+impl Drop for CallsOnDrop {
     fn drop(&mut self) {
         self.0.delete("/farewell").send().detach();
     }
@@ -186,7 +186,7 @@ fn a_background_task_may_use_the_client_while_it_is_dropped() {
     let (mut world, client) = World::connected();
     for has_begun in [true, false] {
         client.spawn(|background| async move {
-            let _farewell = Farewell(background);
+            let _farewell = CallsOnDrop(background);
             poll_fn(|_| Poll::<()>::Pending).await;
         });
         if has_begun {
@@ -197,7 +197,7 @@ fn a_background_task_may_use_the_client_while_it_is_dropped() {
 
     drop(driver);
 
-    client.spawn(|background| async move { drop(Farewell(background)) });
+    client.spawn(|background| async move { drop(CallsOnDrop(background)) });
 }
 
 #[test]

@@ -15,7 +15,7 @@ use zk_proto::{
     wire::Text,
 };
 
-use crate::support::{Asked, Nothing, SESSION, Task, World, config, now};
+use crate::support::{Nothing, ReceivedRequest, SESSION, Task, World, config, now};
 
 fn created(path: &str, zxid: i64) -> Create2Response {
     let stat = Stat { czxid: Zxid(zxid), ephemeral_owner: SESSION, ..Stat::default() };
@@ -69,7 +69,7 @@ fn creating_parents_with_an_ended_client_fails() {
 }
 
 /// Returns the path of the receipt that a transaction creates.
-fn receipt(asked: &Asked) -> String {
+fn receipt(asked: &ReceivedRequest) -> String {
     let body = String::from_utf8_lossy(&asked.body);
     let start = body.find("/queue-receipts/").unwrap_or_else(|| panic!("no receipt in {asked:?}"));
     body[start..].split('\0').next().unwrap().to_owned()
@@ -95,7 +95,7 @@ fn the_receipt_of_a_retried_put_survives_the_first_attempt() {
     world.turn();
 
     assert_ne!(receipt(&world.asked[0]), first);
-    let is_other = |asked: &Asked| asked.op == OpCode::Delete && asked.path != first;
+    let is_other = |asked: &ReceivedRequest| asked.op == OpCode::Delete && asked.path != first;
     assert!(!world.asked.iter().any(is_other), "only the first one is cleared away: {:?}", world.asked);
 }
 
@@ -173,7 +173,7 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     world.turn();
     let mut release = Task::pending(held.release());
     world.turn();
-    let is_exists = |asked: &Asked| asked.op == OpCode::Exists;
+    let is_exists = |asked: &ReceivedRequest| asked.op == OpCode::Exists;
     while world.asked.iter().filter(|asked| is_exists(asked)).count() < 2 {
         serve_lock(&mut world, &[(first, 10), (second, 11)], Some(OpCode::Exists));
         assert!(waiter.is_pending());

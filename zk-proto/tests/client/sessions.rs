@@ -77,7 +77,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     let mut unsent = Task::pending(client.get_data("/unsent"));
 
     world.dial();
-    world.greet(SessionId(0), Duration::ZERO);
+    world.accept_session(SessionId(0), Duration::ZERO);
 
     assert_eq!(sent.result(), Err(ended(End::Expired, Sent::Perhaps)));
     assert_eq!(unsent.result(), Err(ended(End::Expired, Sent::No)));
@@ -87,9 +87,9 @@ fn an_expired_session_is_followed_by_a_new_one() {
     world.answer(&data("x"));
     assert!(later.result().is_ok());
 
-    let told: Vec<State> = (0..4).map(|_| now(states.next()).unwrap()).collect();
+    let reported: Vec<State> = (0..4).map(|_| now(states.next()).unwrap()).collect();
     assert!(matches!(
-        &told[..],
+        &reported[..],
         [
             State::Suspended { .. },
             State::Ended(End::Expired),
@@ -260,8 +260,8 @@ fn a_session_can_be_handed_over() {
     assert_eq!(client.detach(), None);
     let (mut other, heir) = World::of(Builder::from_config(config()).resume(credentials));
     other.dial();
-    assert_eq!(other.greeting.as_ref().map(|greeting| greeting.session_id), Some(SESSION));
-    other.greet(SESSION, TIMEOUT);
+    assert_eq!(other.handshake.as_ref().map(|handshake| handshake.session_id), Some(SESSION));
+    other.accept_session(SESSION, TIMEOUT);
     assert!(matches!(heir.state(), State::Connected { resumed: true, .. }));
 }
 

@@ -28,7 +28,7 @@ use zk_proto::{
 
 /// A request as the server sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct ReceivedRequest {
     pub(crate) xid: i32,
     pub(crate) op: OpCode,
     /// The first string of the body, which is the path if there is one.
@@ -45,9 +45,9 @@ pub(crate) struct World {
     link: Option<LinkId>,
     input: BytesMut,
     output: BytesMut,
-    is_greeted: bool,
-    pub(crate) greeting: Option<ConnectRequest>,
-    pub(crate) asked: VecDeque<Asked>,
+    has_session: bool,
+    pub(crate) handshake: Option<ConnectRequest>,
+    pub(crate) asked: VecDeque<ReceivedRequest>,
 }
 
 pub(crate) const SESSION: SessionId = SessionId(0x77);
@@ -75,8 +75,8 @@ impl World {
             link: None,
             input: BytesMut::new(),
             output: BytesMut::new(),
-            is_greeted: false,
-            greeting: None,
+            has_session: false,
+            handshake: None,
             asked: VecDeque::new(),
         };
         (world, client)
@@ -96,14 +96,14 @@ impl World {
     /// Connects the client to a server that serves this session.
     pub(crate) fn connect(&mut self, session: SessionId) {
         self.dial();
-        self.greet(session, TIMEOUT);
+        self.accept_session(session, TIMEOUT);
     }
 
     /// Opens a link and reads the connect request.
     pub(crate) fn dial(&mut self) {
         for _ in 0..100 {
             self.turn();
-            if self.greeting.is_some() {
+            if self.handshake.is_some() {
                 return;
             }
             self.now = self.now.max(self.driver.poll_timeout().expect("it wants a link some day"));
@@ -112,8 +112,8 @@ impl World {
     }
 
     /// Answers the connect request. A timeout of zero means that the session has expired.
-    pub(crate) fn greet(&mut self, session: SessionId, timeout: Duration) {
-        assert!(self.greeting.take().is_some(), "there was no greeting");
+    pub(crate) fn accept_session(&mut self, session: SessionId, timeout: Duration) {
+        assert!(self.handshake.take().is_some(), "there was no greeting");
         let response = ConnectResponse {
             protocol_version: 0,
             timeout_ms: timeout.as_millis().try_into().unwrap(),
@@ -160,7 +160,7 @@ impl World {
             self.link = wanted;
             self.input = BytesMut::new();
             self.output = BytesMut::new();
-            self.is_greeted = false;
+            self.has_session = false;
             if let Some(link) = wanted {
                 self.driver.handle_connected(link, self.now);
             }
@@ -172,15 +172,15 @@ impl World {
         while self.output.len() >= 4 {
             let len = u32::from_be_bytes(self.output[..4].try_into().unwrap()) as usize;
             let frame = self.output.split_to(len + 4).freeze().slice(4..);
-            if !self.is_greeted {
-                self.is_greeted = true;
-                self.greeting = Some(Decoder::new(frame).get().unwrap());
+            if !self.has_session {
+                self.has_session = true;
+                self.handshake = Some(Decoder::new(frame).get().unwrap());
                 continue;
             }
             let RequestHeader { xid, op } = Decoder::new(frame.clone()).get().unwrap();
             let body = frame.slice(8..);
             let path = Decoder::new(body.clone()).text().ok().flatten().map(String::from).unwrap_or_default();
-            self.asked.push_back(Asked { xid, op, path, body });
+            self.asked.push_back(ReceivedRequest { xid, op, path, body });
         }
     }
 
@@ -249,7 +249,7 @@ impl World {
     pub(crate) fn expire(&mut self) {
         self.cut();
         self.dial();
-        self.greet(SessionId(0), Duration::ZERO);
+        self.accept_session(SessionId(0), Duration::ZERO);
     }
 
     pub(crate) fn advance(&mut self, duration: Duration) {

@@ -300,9 +300,9 @@ fn an_old_server_ends_a_persistent_watch() {
     assert_eq!(world.ops(), [OpCode::SetWatches2]);
     world.refuse(ErrorCode::Unimplemented);
 
-    let told = kinds(&mut watcher);
-    assert_eq!(told.last().map(String::as_str), Some("none"), "{told:?}");
-    assert!(told.iter().any(|end| end.contains("does not know persistent watches")), "{told:?}");
+    let reported = kinds(&mut watcher);
+    assert_eq!(reported.last().map(String::as_str), Some("none"), "{reported:?}");
+    assert!(reported.iter().any(|end| end.contains("does not know persistent watches")), "{reported:?}");
 }
 
 #[test]

@@ -245,16 +245,16 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
 /// Plain text instead of TLS, invalid TLS, and TLS with changed bytes.
 fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
     const CARRY: u8 = 0x86;
-    let greeting =
+    let handshake =
         [&[0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0x13, 0x88, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 16][..], &[7; 17]].concat();
-    let honest = [&[0, CARRY, CARRY][..], &piece(&[], &greeting), &[CARRY]].concat();
+    let honest = [&[0, CARRY, CARRY][..], &piece(&[], &handshake), &[CARRY]].concat();
     let alert = piece(&[], &[21, 3, 3, 0, 2, 2, 40]);
     vec![
         ("honest", honest.clone()),
         ("nonsense", [&[0, CARRY, CARRY][..], &piece(&[], &chance(1, 100)), &[CARRY]].concat()),
         ("spoilt", [&[0, 0x8A, CARRY, CARRY][..], &honest[3..], &[0x93, CARRY]].concat()),
         ("slow", [&[0, 0x89, 0x89, 0xF9, CARRY][..], &honest[3..]].concat()),
-        ("plain", [&[1][..], &piece(&[], &greeting)].concat()),
+        ("plain", [&[1][..], &piece(&[], &handshake)].concat()),
         ("alert", [&[1][..], &alert, &[0x88], &alert].concat()),
         ("handshake", [&[1][..], &piece(&[], &[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
         ("claim", [&[1][..], &piece(&[], &[22, 3, 3, 0xFF, 0xFF])].concat()),

@@ -10,14 +10,14 @@ use zk_proto::{
     session::{DisconnectReason, End, Event, State, SubmitOptions},
 };
 
-use support::{Habits, Place};
+use support::{Place, StreamBehaviour};
 
 fn session(servers: &str) -> Session<u32> {
     Session::new(Config::from(servers.parse::<ConnectString>().unwrap()), [7; 32])
 }
 
 /// Returns how often the session was connected, and the data that its reads have returned.
-fn told(session: &mut Session<u32>) -> (u32, Vec<Vec<u8>>) {
+fn reported(session: &mut Session<u32>) -> (u32, Vec<Vec<u8>>) {
     let (mut connected, mut read) = (0, Vec::new());
     while let Some(event) = session.poll_event() {
         match event {
@@ -37,24 +37,27 @@ fn a_session_runs_over_streams_that_take_and_give_pieces_of_any_size() {
     let large = vec![b'x'; 20_000];
     for piece in [1, 7, 1000, usize::MAX] {
         for connects_after in [0, 3] {
-            let habits = Habits { piece, connects_after, ..Habits::default() };
+            let behaviour = StreamBehaviour { piece, connects_after, ..StreamBehaviour::default() };
             let place = Place::new();
             let mut session = session("zk1:2181");
             let mut pump = Pump::default();
             session.submit(&Create2::new("/large", &large), 0, SubmitOptions::default()).unwrap();
             session.submit(&GetData::new("/large"), 1, SubmitOptions::default()).unwrap();
 
-            let (next, dials) = place.run(&mut session, &mut pump, habits);
+            let (next, dials) = place.run(&mut session, &mut pump, behaviour);
 
-            assert!(matches!(next, Next::Wait { timeout: Some(_), read: true, write: false }), "{habits:?}: {next:?}");
-            assert_eq!(dials, 1, "{habits:?}");
-            let (connected, read) = told(&mut session);
-            assert_eq!(connected, 1, "{habits:?}");
-            assert!(read == [large.clone()], "{habits:?}");
+            assert!(
+                matches!(next, Next::Wait { timeout: Some(_), read: true, write: false }),
+                "{behaviour:?}: {next:?}"
+            );
+            assert_eq!(dials, 1, "{behaviour:?}");
+            let (connected, read) = reported(&mut session);
+            assert_eq!(connected, 1, "{behaviour:?}");
+            assert!(read == [large.clone()], "{behaviour:?}");
 
             session.close();
-            let (next, _) = place.run(&mut session, &mut pump, habits);
-            assert!(matches!(next, Next::End(End::Closed)), "{habits:?}: {next:?}");
+            let (next, _) = place.run(&mut session, &mut pump, behaviour);
+            assert!(matches!(next, Next::End(End::Closed)), "{behaviour:?}: {next:?}");
             assert_eq!(pump.streams().count(), 0);
         }
     }
@@ -64,9 +67,13 @@ fn a_session_runs_over_streams_that_take_and_give_pieces_of_any_size() {
 fn a_stream_that_cannot_connect_is_told_in_its_own_words() {
     let place = Place::new();
     let mut session = session("zk1:2181");
-    let habits = Habits { connects_after: 2, refuses: Some(ErrorKind::ConnectionRefused), ..Habits::default() };
+    let behaviour = StreamBehaviour {
+        connects_after: 2,
+        refuses: Some(ErrorKind::ConnectionRefused),
+        ..StreamBehaviour::default()
+    };
 
-    let (next, dials) = place.run(&mut session, &mut Pump::default(), habits);
+    let (next, dials) = place.run(&mut session, &mut Pump::default(), behaviour);
 
     assert!(matches!(next, Next::Wait { timeout: Some(_), .. }), "{next:?}");
     assert!(dials >= 1);
@@ -91,7 +98,7 @@ fn a_server_that_does_not_answer_is_left_for_the_next_in_time() {
     place.pass(timeout);
 
     place.run_until_dialled(&mut session, &mut pump);
-    assert_eq!(told(&mut session).0, 1, "it is connected");
+    assert_eq!(reported(&mut session).0, 1, "it is connected");
     assert!(session.server().is_some_and(|server| *server != first));
 }
 
@@ -105,8 +112,8 @@ fn a_stream_that_comes_too_late_is_closed() {
     place.pass(timeout);
     place.run_until_dialled(&mut session, &mut pump);
 
-    pump.open(link, place.dial(Habits::default()));
-    place.run(&mut session, &mut pump, Habits::default());
+    pump.open(link, place.dial(StreamBehaviour::default()));
+    place.run(&mut session, &mut pump, StreamBehaviour::default());
 
     assert!(pump.streams().all(|(open, _)| open != link));
     assert_eq!(pump.streams().count(), 1);
@@ -137,13 +144,13 @@ fn a_driver_wakes_the_loop_for_requests_it_cannot_know_of_and_does_its_work() {
     let woken = Arc::new(Count::default());
     let (client, mut driver) = zk_proto::client::Builder::new("zk1:2181").unwrap().build([7; 32]);
     let mut pump = Pump::new(woken.clone().into());
-    place.run(&mut driver, &mut pump, Habits::default());
+    place.run(&mut driver, &mut pump, StreamBehaviour::default());
     assert!(client.session_ticket().is_some(), "it is connected");
     let before = woken.0.load(SeqCst);
 
     let mut created = pin!(client.create("/a", b"").send());
     assert!(woken.0.load(SeqCst) > before, "the loop's wait has ended");
-    place.run(&mut driver, &mut pump, Habits::default());
+    place.run(&mut driver, &mut pump, StreamBehaviour::default());
 
     let outcome = created.as_mut().poll(&mut Context::from_waker(Waker::noop()));
     assert!(matches!(outcome, Poll::Ready(Ok(_))), "{outcome:?}");

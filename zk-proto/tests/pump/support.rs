@@ -23,7 +23,7 @@ pub(crate) struct Place {
 
 /// The behaviour of a stream.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Habits {
+pub(crate) struct StreamBehaviour {
     /// How many calls fail because the stream is not connected yet.
     pub(crate) connects_after: u32,
     /// The error with which connecting fails.
@@ -32,7 +32,7 @@ pub(crate) struct Habits {
     pub(crate) piece: usize,
 }
 
-impl Default for Habits {
+impl Default for StreamBehaviour {
     fn default() -> Self {
         Self { connects_after: 0, refuses: None, piece: usize::MAX }
     }
@@ -41,7 +41,7 @@ impl Default for Habits {
 pub(crate) struct Stream {
     place: Place,
     connection: ConnectionId,
-    habits: Habits,
+    behaviour: StreamBehaviour,
     /// Decides which calls would block: about every other one, in an irregular order.
     chance: u32,
     heard: BytesMut,
@@ -67,7 +67,7 @@ impl Place {
     /// As [`run`](Self::run), and lets time pass until a link was dialled.
     pub(crate) fn run_until_dialled<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>) {
         for _ in 0..10 {
-            match self.run(machine, pump, Habits::default()) {
+            match self.run(machine, pump, StreamBehaviour::default()) {
                 (Next::Wait { timeout: Some(timeout), .. }, 0) => self.pass(timeout),
                 _ => return,
             }
@@ -75,15 +75,20 @@ impl Place {
         panic!("no link is dialled");
     }
 
-    pub(crate) fn dial(&self, habits: Habits) -> Stream {
+    pub(crate) fn dial(&self, behaviour: StreamBehaviour) -> Stream {
         let connection = self.server.borrow_mut().connect(([127, 0, 0, 1], 50_000).into(), self.now());
         let (heard, to_client) = (BytesMut::new(), BytesMut::new());
-        Stream { place: self.clone(), connection, habits, chance: 1, heard, to_client }
+        Stream { place: self.clone(), connection, behaviour, chance: 1, heard, to_client }
     }
 
     /// Takes turns until the machine wants to wait. Returns the last answer and the number of
     /// dials.
-    pub(crate) fn run<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>, habits: Habits) -> (Next, u32) {
+    pub(crate) fn run<M: Machine>(
+        &self,
+        machine: &mut M,
+        pump: &mut Pump<Stream>,
+        behaviour: StreamBehaviour,
+    ) -> (Next, u32) {
         let mut dials = 0;
         let mut waits = 0;
         loop {
@@ -91,7 +96,7 @@ impl Place {
                 Next::Work => waits = 0,
                 Next::Dial { link, .. } => {
                     dials += 1;
-                    pump.open(link, self.dial(habits));
+                    pump.open(link, self.dial(behaviour));
                 }
                 // A stream that would have blocked is ready the next time.
                 Next::Wait { write: true, .. } => {}
@@ -105,11 +110,11 @@ impl Place {
 impl Stream {
     /// Returns an error if this call has to fail or block.
     fn check(&mut self) -> io::Result<()> {
-        if self.habits.connects_after > 0 {
-            self.habits.connects_after -= 1;
+        if self.behaviour.connects_after > 0 {
+            self.behaviour.connects_after -= 1;
             return Err(ErrorKind::NotConnected.into());
         }
-        if let Some(refused) = self.habits.refuses {
+        if let Some(refused) = self.behaviour.refuses {
             return Err(refused.into());
         }
         self.chance = self.chance.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -128,7 +133,7 @@ impl Read for Stream {
         if self.to_client.is_empty() {
             return if server.wants_close(self.connection) { Ok(0) } else { Err(ErrorKind::WouldBlock.into()) };
         }
-        let count = self.to_client.len().min(buffer.len()).min(self.habits.piece);
+        let count = self.to_client.len().min(buffer.len()).min(self.behaviour.piece);
         self.to_client.copy_to_slice(&mut buffer[..count]);
         Ok(count)
     }
@@ -137,7 +142,7 @@ impl Read for Stream {
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.check()?;
-        let count = bytes.len().min(self.habits.piece);
+        let count = bytes.len().min(self.behaviour.piece);
         self.heard.extend_from_slice(&bytes[..count]);
         Ok(count)
     }

@@ -8,7 +8,7 @@ use zk_proto::{
     session::{Event, SubmitOptions},
 };
 
-use crate::support::{Greeting, Pair, event, paths_of, record, settings, stat};
+use crate::support::{Handshake, Pair, event, paths_of, record, settings, stat};
 
 #[test]
 fn the_configured_chroot_is_added_to_every_path_and_removed_from_replies() {
@@ -30,7 +30,7 @@ fn a_watch_on_the_root_itself_is_on_the_chroot() {
 
     pair.send(&event(EventType::NodeChildrenChanged, "/app", 7));
 
-    assert_eq!(pair.told(), ["w: NodeChildrenChanged /"]);
+    assert_eq!(pair.reported(), ["w: NodeChildrenChanged /"]);
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn only_events_at_and_below_the_chroot_are_delivered() {
         pair.send(&event(EventType::NodeCreated, path, 7));
     }
 
-    assert_eq!(pair.told(), ["w: NodeCreated /", "w: NodeCreated /x", "w: NodeCreated /apple"]);
+    assert_eq!(pair.reported(), ["w: NodeCreated /", "w: NodeCreated /x", "w: NodeCreated /apple"]);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn the_configuration_node_is_absolute_under_any_chroot() {
 
     pair.send(&event(EventType::NodeDataChanged, "/zookeeper/config", 7));
 
-    assert_eq!(pair.told(), ["a: Ok", "w: NodeDataChanged /zookeeper/config"]);
+    assert_eq!(pair.reported(), ["a: Ok", "w: NodeDataChanged /zookeeper/config"]);
 }
 
 #[test]
@@ -66,14 +66,14 @@ fn several_chroots_share_a_session_and_one_watch_of_the_server() {
     set(&mut pair, &GetData::new("/app/x/y"), "server", Some("/"));
     let (_, watch) = pair.watch_with(&GetData::new("/"), 'a', "self", options(Some("/app/x/y")));
     pair.answer_next(&stat());
-    pair.told();
+    pair.reported();
 
     pair.app(|session| session.unwatch(watch));
     assert_eq!(pair.ops(), [], "others are left on the same node");
     pair.send(&event(EventType::NodeDataChanged, "/app/x/y", 7));
 
-    let told = ["app: NodeDataChanged /x/y", "x: NodeDataChanged /y", "server: NodeDataChanged /app/x/y"];
-    assert_eq!(pair.told(), told);
+    let reported = ["app: NodeDataChanged /x/y", "x: NodeDataChanged /y", "server: NodeDataChanged /app/x/y"];
+    assert_eq!(pair.reported(), reported);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn watches_are_set_again_by_the_servers_paths_and_marks_bear_their_owners() {
 
     let [_, _, _, persistent, recursive] = paths_of(&pair.ask()).1;
     assert_eq!((persistent, recursive), (vec!["/app".to_owned()], vec!["/other/x".to_owned()]));
-    assert_eq!(pair.told()[2..], ["app: Resync /", "x: Resync /x"]);
+    assert_eq!(pair.reported()[2..], ["app: Resync /", "x: Resync /x"]);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_path_that_is_no_text_never_panics() {
         frame[..4].copy_from_slice(&len.to_be_bytes());
         pair.send(&frame);
     }
-    assert_eq!(pair.told(), ["w: NodeCreated /😀", "w: NodeCreated /\u{FFFD}\u{FFFD}", "w: NodeCreated /\u{FFFD}"]);
+    assert_eq!(pair.reported(), ["w: NodeCreated /😀", "w: NodeCreated /\u{FFFD}\u{FFFD}", "w: NodeCreated /\u{FFFD}"]);
 }
 
 /// Returns a session with a chroot.
@@ -111,8 +111,8 @@ fn below(root: &str) -> Pair {
     let mut config = settings();
     config.root = Chroot::new(root).unwrap();
     let mut pair = Pair::new(config);
-    pair.connect(&Greeting::default());
-    pair.told();
+    pair.connect(&Handshake::default());
+    pair.reported();
     pair
 }
 
@@ -123,5 +123,5 @@ fn options(root: Option<&str>) -> SubmitOptions {
 fn set(pair: &mut Pair, request: &impl Watched, watch: &'static str, root: Option<&str>) {
     pair.watch_with(request, 'a', watch, options(root));
     pair.answer_next(&stat());
-    pair.told();
+    pair.reported();
 }

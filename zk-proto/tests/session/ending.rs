@@ -9,7 +9,7 @@ use zk_proto::{
     session::{End, State, SubmitErrorKind, SubmitOptions},
 };
 
-use crate::support::{Act, Greeting, Pair, data, event, reply, servers, settings, settings_with, stat};
+use crate::support::{Act, Handshake, Pair, data, event, reply, servers, settings, settings_with, stat};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -26,18 +26,18 @@ fn expiry_fails_every_open_request_once_and_is_reported_last() {
     pair.app(|session| session.add_auth(AuthInfo::digest("x", "y"), 'e').unwrap());
     pair.cut();
     pair.submit(&GetData::new("/f"), 'f');
-    pair.told();
+    pair.reported();
 
-    pair.connect(&Greeting::refused());
+    pair.connect(&Handshake::refused());
 
-    let told = [
+    let reported = [
         "c: Ended { end: Expired, sent: Perhaps }",
         "d: Ended { end: Expired, sent: No }",
         "f: Ended { end: Expired, sent: No }",
         "e: Ended { end: Expired, sent: No }",
         "Ended(Expired)",
     ];
-    assert_eq!(pair.told(), told);
+    assert_eq!(pair.reported(), reported);
     assert_eq!((pair.session().watch_count(), pair.session().backlog_len()), (0, 0));
     pair.pass(1000 * SECOND);
     pair.assert_quiet();
@@ -47,7 +47,7 @@ fn expiry_fails_every_open_request_once_and_is_reported_last() {
 fn an_ended_session_accepts_no_request() {
     let mut pair = Pair::connected();
     pair.cut();
-    pair.connect(&Greeting::refused());
+    pair.connect(&Handshake::refused());
     let over = SubmitErrorKind::Ended(End::Expired);
 
     let refused = pair.submit_with(&GetData::new("/a"), 'a', SubmitOptions::default()).unwrap_err();
@@ -73,20 +73,20 @@ fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state
     pair.send(&reply(-4, 0, Default::default(), &[]));
     pair.app(|session| session.set_servers(servers("a,b,c")));
     pair.cut();
-    pair.connect(&Greeting::refused());
-    pair.told();
+    pair.connect(&Handshake::refused());
+    pair.reported();
 
     assert!(pair.app(|session| session.renew()));
 
-    assert_eq!(pair.told(), ["Connecting"]);
+    assert_eq!(pair.reported(), ["Connecting"]);
     assert_eq!((pair.session().id(), pair.session().last_zxid().0, pair.session().valid_until()), (None, 0, None));
-    let greeting = pair.connect(&Greeting { session: 0x77, ..Greeting::default() });
-    assert_eq!((greeting.session_id, greeting.last_zxid_seen.0), (SessionId(0), 0));
-    assert_eq!(greeting.passwd.as_bytes(), [0; 16]);
+    let handshake = pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
+    assert_eq!((handshake.session_id, handshake.last_zxid_seen.0), (SessionId(0), 0));
+    assert_eq!(handshake.passwd.as_bytes(), [0; 16]);
     assert_eq!(pair.ops(), [OpCode::Auth], "credentials go on");
     pair.send(&reply(-4, 0, Default::default(), &[]));
     assert_eq!(pair.ops(), [], "watches do not");
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new"]);
     assert_eq!(pair.session().config().servers.len(), 3);
 }
 
@@ -104,14 +104,14 @@ fn a_successor_that_expires_before_it_was_up_backs_off() {
     let mut pauses = Vec::new();
     for _ in 0..5 {
         pair.cut();
-        pair.connect(&Greeting::refused());
+        pair.connect(&Handshake::refused());
         assert!(pair.app(|session| session.renew()));
         let before = pair.now;
         pair.dial();
         pauses.push(pair.now.saturating_since(before));
         pair.open();
         pair.flush();
-        pair.send(&Greeting { session: 0x77, ..Greeting::default() }.frame());
+        pair.send(&Handshake { session: 0x77, ..Handshake::default() }.frame());
     }
     assert!(pauses.windows(2).all(|two| two[0] < two[1]), "{pauses:?}");
 }
@@ -121,7 +121,7 @@ fn a_pinned_request_is_refused_in_another_session_and_fails_unsent_when_that_beg
     let mut config = settings();
     config.read_only = true;
     let mut pair = Pair::new(config);
-    pair.connect(&Greeting::read_only());
+    pair.connect(&Handshake::read_only());
     let pinned = |session| SubmitOptions { pin: Some(SessionId(session)), ..SubmitOptions::default() };
     let refused = pair.submit_with(&GetData::new("/a"), 'x', pinned(0xBAD)).unwrap_err();
     assert_eq!((refused.tag, refused.reason), ('x', SubmitErrorKind::SessionChanged));
@@ -129,9 +129,9 @@ fn a_pinned_request_is_refused_in_another_session_and_fails_unsent_when_that_beg
     pair.submit_with(&GetData::new("/a"), 'a', pinned(0x5E55)).unwrap();
     pair.submit(&GetData::new("/b"), 'b');
 
-    pair.connect(&Greeting { session: 0x77, ..Greeting::default() });
+    pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
 
-    assert_eq!(pair.told(), ["Connected new read-only", "Suspended(Hangup)", "a: SessionChanged", "Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new read-only", "Suspended(Hangup)", "a: SessionChanged", "Connected new"]);
     assert_eq!(pair.ask().path(), "/b");
 }
 
@@ -141,7 +141,7 @@ fn a_pinned_request_goes_out_when_its_session_is_resumed() {
     pair.cut();
     let pinned = SubmitOptions { pin: Some(SessionId(0x5E55)), ..SubmitOptions::default() };
     pair.submit_with(&GetData::new("/a"), 'a', pinned).unwrap();
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     assert_eq!(pair.ask().path(), "/a");
 }
 
@@ -150,7 +150,7 @@ fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/e", mode: Default::default() }, 'w', "w");
     pair.answer_next(&stat());
-    pair.told();
+    pair.reported();
     pair.submit(&GetData::new("/a"), 'a');
     pair.app(|session| session.close());
     let refused = pair.submit_with(&GetData::new("/b"), 'b', SubmitOptions::default()).unwrap_err();
@@ -164,7 +164,7 @@ fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
     pair.send(&event(zk_proto::code::EventType::NodeDeleted, "/e", 7));
     pair.answer(&asked[1], &[]);
 
-    assert_eq!(pair.told(), ["a: Ok", "w: NodeDeleted /e", "Ended(Closed)"]);
+    assert_eq!(pair.reported(), ["a: Ok", "w: NodeDeleted /e", "Ended(Closed)"]);
     assert_eq!(pair.session().wants(), Wants::Nothing(End::Closed));
 }
 
@@ -186,7 +186,7 @@ fn closing_ends_at_its_time_limit() {
         pair.pass(Duration::from_nanos(1));
 
         let sent = if handed_out { "Perhaps" } else { "No" };
-        assert_eq!(pair.told(), [&format!("a: Ended {{ end: Closed, sent: {sent} }}"), "Ended(Closed)"]);
+        assert_eq!(pair.reported(), [&format!("a: Ended {{ end: Closed, sent: {sent} }}"), "Ended(Closed)"]);
     }
 }
 
@@ -197,7 +197,7 @@ fn a_link_that_is_lost_while_closing_ends_the_session() {
     pair.app(|session| session.close());
     pair.flush();
     pair.cut();
-    assert_eq!(pair.told(), ["a: Lost", "Suspended(Hangup)", "Ended(Closed)"]);
+    assert_eq!(pair.reported(), ["a: Lost", "Suspended(Hangup)", "Ended(Closed)"]);
 }
 
 #[test]
@@ -227,37 +227,37 @@ fn without_a_link_that_is_up_closing_ends_the_session_at_once() {
 
         pair.app(|session| session.close());
 
-        assert_eq!(pair.told(), ["a: Ended { end: Closed, sent: No }", "Ended(Closed)"], "{phase}");
+        assert_eq!(pair.reported(), ["a: Ended { end: Closed, sent: No }", "Ended(Closed)"], "{phase}");
         assert_eq!(pair.session().wants(), Wants::Nothing(End::Closed));
     }
 }
 
 #[test]
 fn closing_during_the_handshake_tells_the_server_as_soon_as_possible() {
-    for greeted in [false, true] {
+    for accepted in [false, true] {
         let mut config = settings();
         config.auth.push(AuthInfo::digest("x", "y"));
         let mut pair = Pair::new(config);
         pair.submit(&GetData::new("/a"), 'a');
         pair.knock();
-        if greeted {
-            pair.send(&Greeting::default().frame());
+        if accepted {
+            pair.send(&Handshake::default().frame());
         }
 
         pair.app(|session| session.close());
         pair.assert_quiet();
-        if !greeted {
-            pair.send(&Greeting::default().frame());
+        if !accepted {
+            pair.send(&Handshake::default().frame());
         }
         let auth = pair.ask();
         pair.answer(&auth, &[]);
 
-        assert_eq!(pair.told(), ["Connected new"]);
+        assert_eq!(pair.reported(), ["Connected new"]);
         let asked = pair.asked();
         assert_eq!(asked.iter().map(|asked| asked.op).collect::<Vec<_>>(), [OpCode::GetData, OpCode::CloseSession]);
         pair.answer(&asked[0], &data(b""));
         pair.answer(&asked[1], &[]);
-        assert_eq!(pair.told(), ["a: Ok", "Ended(Closed)"]);
+        assert_eq!(pair.reported(), ["a: Ok", "Ended(Closed)"]);
     }
 }
 
@@ -268,7 +268,7 @@ fn closing_during_the_handshake_ends_at_its_time_limit() {
     pair.app(|session| session.close());
     pair.tick();
     pair.pass(2 * SECOND);
-    assert_eq!(pair.told(), ["Ended(Closed)"]);
+    assert_eq!(pair.reported(), ["Ended(Closed)"]);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn a_new_list_of_servers_does_not_keep_a_session_from_closing_in_order() {
     let asked = pair.ask();
     assert_eq!(asked.op, OpCode::CloseSession);
     pair.answer(&asked, &[]);
-    assert_eq!(pair.told(), ["Ended(Closed)"]);
+    assert_eq!(pair.reported(), ["Ended(Closed)"]);
 }
 
 #[test]
@@ -292,23 +292,23 @@ fn a_detached_session_is_resumed_by_another_machine() {
 
     let credentials = pair.app(|session| session.detach()).expect("there is a session");
 
-    assert_eq!(pair.told(), ["a: Ok", "b: Ended { end: Closed, sent: No }", "Ended(Closed)"]);
+    assert_eq!(pair.reported(), ["a: Ok", "b: Ended { end: Closed, sent: No }", "Ended(Closed)"]);
     let mut other = Pair::new(resuming(Some(credentials)));
     assert_eq!(other.session().valid_until(), None, "nothing is known until a server says so");
-    let greeting = other.connect(&Greeting::default());
-    assert_eq!((greeting.session_id, greeting.last_zxid_seen.0), (SessionId(0x5E55), 0x42));
-    assert_eq!(greeting.passwd.as_bytes(), b"session-password");
-    assert_eq!(other.told(), ["Connected resumed"]);
+    let handshake = other.connect(&Handshake::default());
+    assert_eq!((handshake.session_id, handshake.last_zxid_seen.0), (SessionId(0x5E55), 0x42));
+    assert_eq!(handshake.passwd.as_bytes(), b"session-password");
+    assert_eq!(other.reported(), ["Connected resumed"]);
 }
 
 #[test]
 fn a_session_that_another_machine_cannot_resume_has_expired() {
     let credentials = Pair::connected().session().session_ticket();
     let mut other = Pair::new(resuming(credentials));
-    other.connect(&Greeting::refused());
-    assert_eq!(other.told(), ["Ended(Expired)"]);
+    other.connect(&Handshake::refused());
+    assert_eq!(other.reported(), ["Ended(Expired)"]);
     assert!(other.app(|session| session.renew()));
-    assert_eq!(other.connect(&Greeting::default()).session_id, SessionId(0));
+    assert_eq!(other.connect(&Handshake::default()).session_id, SessionId(0));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use zk_proto::{
     request::{AddWatch, GetData},
 };
 
-use crate::support::{Greeting, Pair, data, event, frame, reply, settings, settings_with, stat};
+use crate::support::{Handshake, Pair, data, event, frame, reply, settings, settings_with, stat};
 
 #[test]
 fn a_length_that_cannot_be_costs_the_link_before_the_body_arrives() {
@@ -19,10 +19,10 @@ fn a_length_that_cannot_be_costs_the_link_before_the_body_arrives() {
         (i32::MAX, "Suspended(Violation(Frame(TooLong { len: 2147483647, limit: 67108864 })))"),
         ((64 << 20) + 1, "Suspended(Violation(Frame(TooLong { len: 67108865, limit: 67108864 })))"),
     ];
-    for (len, told) in cases {
+    for (len, reported) in cases {
         let mut pair = Pair::connected();
         pair.send(&len.to_be_bytes());
-        assert_eq!(pair.told(), [told]);
+        assert_eq!(pair.reported(), [reported]);
     }
 }
 
@@ -31,11 +31,11 @@ fn what_is_received_is_limited_as_configured() {
     let mut pair = Pair::connected_with(settings_with(|config| config.limits.receive_frame_bytes = 100));
     pair.submit(&GetData::new("/a"), 'a');
     pair.answer_next(&data(&[0; 12]));
-    assert_eq!(pair.told(), ["a: Ok"], "16 bytes of header, 4 of a length, 12 of data, and 68 of a stat");
+    assert_eq!(pair.reported(), ["a: Ok"], "16 bytes of header, 4 of a length, 12 of data, and 68 of a stat");
 
     pair.send(&101_i32.to_be_bytes());
 
-    assert_eq!(pair.told(), ["Suspended(Violation(Frame(TooLong { len: 101, limit: 100 })))"]);
+    assert_eq!(pair.reported(), ["Suspended(Violation(Frame(TooLong { len: 101, limit: 100 })))"]);
 }
 
 #[test]
@@ -43,8 +43,8 @@ fn a_frame_shorter_than_a_header_costs_the_link() {
     for len in 0..16 {
         let mut pair = Pair::connected();
         pair.send(&frame(&[0; 16][..len]));
-        let told = pair.told();
-        assert!(told.len() == 1 && told[0].starts_with("Suspended(Violation(Decode"), "{len}: {told:?}");
+        let reported = pair.reported();
+        assert!(reported.len() == 1 && reported[0].starts_with("Suspended(Violation(Decode"), "{len}: {reported:?}");
     }
 }
 
@@ -54,7 +54,7 @@ fn an_event_that_ends_early_costs_the_link() {
     for len in 16..whole.len() - 4 {
         let mut pair = Pair::connected();
         pair.send(&frame(&whole[4..4 + len]));
-        assert!(pair.told()[0].starts_with("Suspended(Violation(Decode"), "{len}");
+        assert!(pair.reported()[0].starts_with("Suspended(Violation(Decode"), "{len}");
     }
 }
 
@@ -65,7 +65,7 @@ fn bytes_behind_a_record_are_left_alone() {
     pair.answer_next(&[0; 40]);
     let longer = [&event(EventType::NodeCreated, "/a", 7)[4..], b"from the future"].concat();
     pair.send(&frame(&longer));
-    assert_eq!(pair.told(), ["a: Ok", "w: NodeCreated /a"]);
+    assert_eq!(pair.reported(), ["a: Ok", "w: NodeCreated /a"]);
 }
 
 #[test]
@@ -73,12 +73,12 @@ fn a_greeting_claims_no_more_than_a_greeting_needs() {
     let mut pair = Pair::new(settings());
     pair.knock();
     pair.send(&1025_i32.to_be_bytes());
-    assert_eq!(pair.told(), ["LinkFailed a:2181 Violation(Frame(TooLong { len: 1025, limit: 1024 }))"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Violation(Frame(TooLong { len: 1025, limit: 1024 }))"]);
 }
 
 #[test]
 fn a_server_that_answers_in_tls_is_told_from_one_that_babbles() {
-    for (answer, told) in [
+    for (answer, reported) in [
         (b"\x15\x03\x03\x00\x02\x02\x46", "Tls"),
         (b"\x16\x03\x01\x00\x02\x02\x46", "Tls"),
         (b"\x15\x04\x03\x00\x02\x02\x46", "Frame(TooLong { len: 352584448, limit: 1024 })"),
@@ -86,11 +86,11 @@ fn a_server_that_answers_in_tls_is_told_from_one_that_babbles() {
         let mut pair = Pair::new(settings());
         pair.knock();
         pair.send(answer);
-        assert_eq!(pair.told(), [format!("LinkFailed a:2181 Violation({told})")]);
+        assert_eq!(pair.reported(), [format!("LinkFailed a:2181 Violation({reported})")]);
     }
     let mut pair = Pair::connected();
     pair.send(b"\x15\x03\x03\x00\x02\x02\x46");
-    assert!(pair.told()[0].contains("TooLong"), "after the greeting it is babble");
+    assert!(pair.reported()[0].contains("TooLong"), "after the greeting it is babble");
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
     let zk_proto::Wants::Link { id, .. } = session.wants() else { panic!("a link is wanted") };
     session.handle_connected(id, now);
     session.poll_transmit(id, now);
-    session.handle_input(id, &mut BytesMut::from(&Greeting::default().frame()[..]), now);
+    session.handle_input(id, &mut BytesMut::from(&Handshake::default().frame()[..]), now);
     session.submit(&GetData::new("/a"), 'a', Default::default()).unwrap();
     session.poll_transmit(id, now);
     let large = reply(1, 7, ErrorCode::Ok, &data(&vec![0; 1 << 20]));
@@ -127,13 +127,13 @@ fn an_event_of_a_million_levels_does_not_take_a_million_long_looks() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/app", mode: AddWatchMode::PersistentRecursive }, 'a', "w");
     pair.answer_next(&stat());
-    pair.told();
+    pair.reported();
     let deep = "/app".to_owned() + &"/a".repeat(1_000_000);
 
     pair.send(&event(EventType::NodeDataChanged, &deep, 7));
     pair.send(&event(EventType::NodeDataChanged, &deep.replace("/app/", "/other/"), 8));
 
-    assert_eq!(pair.told(), [format!("w: NodeDataChanged {deep}")]);
+    assert_eq!(pair.reported(), [format!("w: NodeDataChanged {deep}")]);
 }
 
 #[test]
@@ -152,13 +152,13 @@ fn garbage_in_any_phase_never_panics() {
                 pair.flush();
             }
             if phase > 1 {
-                pair.send(&Greeting::default().frame());
+                pair.send(&Handshake::default().frame());
                 pair.flush();
             }
             pair.send(&frame(&[byte; 40]));
             pair.dial();
             pair.send(&[byte; 64]);
-            pair.told();
+            pair.reported();
         }
     }
 }
@@ -175,7 +175,7 @@ fn nothing_secret_shows() {
     let (link, now) = (pair.link_id(), pair.now);
     for step in ["greeting", "auth", "again"] {
         shown.push(pair.app(|session| format!("{:?}", session.poll_transmit(link, now).map(seen))));
-        let next = if step == "greeting" { Greeting::default().frame() } else { reply(-4, 0, ErrorCode::Ok, &[]) };
+        let next = if step == "greeting" { Handshake::default().frame() } else { reply(-4, 0, ErrorCode::Ok, &[]) };
         if step != "again" {
             pair.send(&next);
         }
@@ -190,7 +190,7 @@ fn nothing_secret_shows() {
     shown.push(pair.app(|session| format!("{:?}", session.poll_transmit(link, now).map(seen))));
     pair.cut();
     shown.push(format!("{:?}", pair.knock()));
-    pair.send(&Greeting::default().frame());
+    pair.send(&Handshake::default().frame());
     shown.push(format!("{:?}", pair.ask().record::<AuthPacket>()));
     shown.push(format!("{:?}", zk_proto::sasl::Step::Send("hidden".into())));
     shown.push(format!("{:?}", zk_proto::sasl::Step::SendLast("hidden".into())));

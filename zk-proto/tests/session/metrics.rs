@@ -10,7 +10,7 @@ use zk_proto::{
     session::{End, State, SubmitOptions},
 };
 
-use crate::support::{Greeting, Pair, data, event, settings, settings_with, stat};
+use crate::support::{Handshake, Pair, data, event, settings, settings_with, stat};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -81,7 +81,7 @@ fn every_accepted_request_counts_once_however_it_ends() {
     let pinned = SubmitOptions { pin: pair.session().id(), ..SubmitOptions::default() };
     _ = pair.submit_with(&GetData::new("/e"), 'e', pinned);
     pair.cut();
-    pair.connect(&Greeting::refused());
+    pair.connect(&Handshake::refused());
 
     assert_eq!(outcomes(&mut pair, OpCode::GetData), [0, 0, 1, 2, 1, 1]);
     let metrics = metrics(&mut pair);
@@ -100,7 +100,7 @@ fn links_and_the_time_without_one_are_counted_while_it_passes() {
     assert_eq!((failing.dials, failing.links_failed, failing.links_lost), (1, 1, 0));
     assert_eq!((failing.disconnected, failing.sessions, failing.session), (SECOND, 0, None));
 
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let before = metrics(&mut pair);
     pair.pause(2 * SECOND);
     let later = metrics(&mut pair);
@@ -124,13 +124,13 @@ fn counters_go_on_with_the_session_that_follows() {
     pair.submit(&GetData::new("/a"), 'a');
     pair.answer_next(&data(b""));
     pair.cut();
-    pair.connect(&Greeting::refused());
+    pair.connect(&Handshake::refused());
     pair.events();
     pair.pass(SECOND);
     let ended = metrics(&mut pair);
 
     assert!(pair.app(|session| session.renew()));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     let metrics = metrics(&mut pair);
     assert_eq!((metrics.sessions, metrics.resumed, metrics.expired), (2, 0, 1));
@@ -148,7 +148,7 @@ fn a_session_from_a_ticket_counts_as_resumed() {
     };
     let mut pair = Pair::new(settings_with(|config| config.credentials = Some(credentials)));
 
-    pair.connect(&Greeting { session: 7, ..Greeting::default() });
+    pair.connect(&Handshake { session: 7, ..Handshake::default() });
 
     let metrics = metrics(&mut pair);
     assert_eq!((metrics.sessions, metrics.resumed), (0, 1));

@@ -9,7 +9,7 @@ use zk_proto::{
     session::State,
 };
 
-use crate::support::{Greeting, Pair, data, event, reply, settings, settings_with};
+use crate::support::{Handshake, Pair, data, event, reply, settings, settings_with};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// A timeout of 30 s, less a quarter.
@@ -20,17 +20,17 @@ fn validity_counts_from_the_moment_the_latest_answered_message_was_handed_out() 
     let mut pair = Pair::new(settings());
     assert_eq!(pair.session().valid_until(), None, "before the first link");
     pair.knock();
-    let greeted = pair.now;
+    let accepted = pair.now;
     pair.pass(3 * SECOND);
-    pair.send(&Greeting::default().frame());
-    assert_eq!(valid(&pair), greeted + VALID, "the greeting");
+    pair.send(&Handshake::default().frame());
+    assert_eq!(valid(&pair), accepted + VALID, "the greeting");
 
     pair.pass(2 * SECOND);
     pair.submit(&GetData::new("/a"), 'a');
     pair.pass(SECOND);
     let (asked, handed_out) = (pair.ask(), pair.now);
     pair.pass(SECOND);
-    assert_eq!(valid(&pair), greeted + VALID, "it is not answered");
+    assert_eq!(valid(&pair), accepted + VALID, "it is not answered");
     pair.answer(&asked, &data(b""));
     assert_eq!(valid(&pair), handed_out + VALID, "a request");
 
@@ -86,7 +86,7 @@ fn a_read_only_server_proves_nothing_of_a_session_of_the_whole_ensemble() {
     let before = valid(&pair);
     pair.pass(5 * SECOND);
     pair.cut();
-    pair.connect(&Greeting::read_only());
+    pair.connect(&Handshake::read_only());
     pair.submit(&GetData::new("/a"), 'a');
     pair.answer_next(&data(b""));
     assert_eq!(valid(&pair), before);
@@ -138,10 +138,10 @@ fn a_session_is_suspended_then_presumed_lost_and_yet_may_be_resumed() {
         }
     }
     assert_eq!(pair.session().state(), &State::PresumedLost);
-    pair.told();
+    pair.reported();
 
-    pair.connect(&Greeting::default());
-    assert_eq!(pair.told(), ["Connected resumed"]);
+    pair.connect(&Handshake::default());
+    assert_eq!(pair.reported(), ["Connected resumed"]);
 }
 
 #[test]
@@ -153,11 +153,11 @@ fn an_outage_of_ten_timeouts_ends_no_session() {
         pair.dial();
     }
 
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
-    let told = pair.told();
-    assert_eq!(told.iter().filter(|line| *line == "PresumedLost").count(), 1);
-    assert_eq!(told.last().map(String::as_str), Some("Connected resumed"));
+    let reported = pair.reported();
+    assert_eq!(reported.iter().filter(|line| *line == "PresumedLost").count(), 1);
+    assert_eq!(reported.last().map(String::as_str), Some("Connected resumed"));
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
         if pair.link().is_some() {
             pair.cut();
         }
-        pair.connect(&Greeting::default());
+        pair.connect(&Handshake::default());
     }
     assert!(matches!(pair.session().state(), State::Connected { .. }));
 }
@@ -217,14 +217,14 @@ fn time_that_goes_back_stands_still() {
 fn an_ended_session_has_no_validity_and_no_deadline() {
     let mut pair = Pair::connected();
     pair.cut();
-    pair.connect(&Greeting::refused());
+    pair.connect(&Handshake::refused());
     assert_eq!((pair.session().valid_until(), pair.session().poll_timeout()), (None, None));
 }
 
 #[test]
 fn the_timeout_in_force_is_what_counts_and_not_the_one_asked_for() {
     let mut pair = Pair::new(settings_with(|config| config.session_timeout = 300 * SECOND));
-    pair.connect(&Greeting { timeout_ms: 4_000, ..Greeting::default() });
+    pair.connect(&Handshake { timeout_ms: 4_000, ..Handshake::default() });
     assert_eq!(valid(&pair), pair.now + 3 * SECOND);
 }
 

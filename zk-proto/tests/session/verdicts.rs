@@ -18,7 +18,7 @@ use zk_proto::{
     wire::split_frame,
 };
 
-use crate::support::{Greeting, reply, servers};
+use crate::support::{Handshake, reply, servers};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -80,9 +80,9 @@ impl Fault {
 }
 
 /// Numbers that depend on the seed alone.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// Returns a number from `least` up to, and not including, `end`.
     fn between(&mut self, least: u64, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -120,23 +120,23 @@ struct World {
 struct Link {
     id: LinkId,
     is_open: bool,
-    is_greeted: bool,
+    has_session: bool,
     sent: BytesMut,
 }
 
 impl World {
     fn new(faults: &[Fault], seed: u64) -> Self {
-        let mut dice = Dice(seed);
-        let timeout = MS * u32::try_from(dice.between(4_000, 30_000)).unwrap();
-        let mut config = Config::new(servers(["a,b", "a,b,c", "a,b,c,d,e"][dice.between(0, 3) as usize]));
+        let mut rng = Rng(seed);
+        let timeout = MS * u32::try_from(rng.between(4_000, 30_000)).unwrap();
+        let mut config = Config::new(servers(["a,b", "a,b,c", "a,b,c,d,e"][rng.between(0, 3) as usize]));
         config.session_timeout = timeout;
-        let mut from = timeout + timeout * u32::try_from(dice.between(0, 100)).unwrap() / 100;
+        let mut from = timeout + timeout * u32::try_from(rng.between(0, 100)).unwrap() / 100;
         let mut windows = Vec::new();
         for fault in faults {
-            let length = timeout * u32::try_from(dice.between(110, 300)).unwrap() / 100;
+            let length = timeout * u32::try_from(rng.between(110, 300)).unwrap() / 100;
             windows.push(Window { fault: *fault, from, to: from + length });
             // The next one begins in the middle of this one, or when it is over.
-            from += length * u32::try_from(dice.between(50, 101)).unwrap() / 100;
+            from += length * u32::try_from(rng.between(50, 101)).unwrap() / 100;
         }
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
@@ -185,7 +185,7 @@ impl World {
         self.wall = to;
         for window in self.windows.clone().iter().filter(|window| window.from == to) {
             self.is_killed |= window.fault == Fault::Killed;
-            if window.fault.closes() && (self.is_greeted() || window.fault != Fault::Killed) {
+            if window.fault.closes() && (self.has_session() || window.fault != Fault::Killed) {
                 self.close();
             }
         }
@@ -204,7 +204,7 @@ impl World {
         if self.has(Fault::SilentServers) || self.has(Fault::NoNetwork) || self.wall == before {
             return;
         }
-        if self.is_expired() && self.is_greeted() {
+        if self.is_expired() && self.has_session() {
             self.close();
         }
         if let Some(Link { id, is_open: true, .. }) = self.link {
@@ -213,8 +213,8 @@ impl World {
         }
     }
 
-    fn is_greeted(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| link.is_greeted)
+    fn has_session(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.has_session)
     }
 
     fn is_expired(&self) -> bool {
@@ -238,7 +238,7 @@ impl World {
             }
             let Wants::Link { id, .. } = self.session.wants() else { return };
             if self.link.as_ref().is_none_or(|link| link.id != id) {
-                self.link = Some(Link { id, is_open: false, is_greeted: false, sent: BytesMut::new() });
+                self.link = Some(Link { id, is_open: false, has_session: false, sent: BytesMut::new() });
                 self.session.handle_wall_clock(self.wall, now);
                 self.dial(id, now);
             }
@@ -251,7 +251,7 @@ impl World {
 
     /// Tells the session, if it has given up the connection, what became of the last bytes.
     fn report_delivery(&mut self) {
-        let Some(Link { id, is_greeted: true, .. }) = self.link else { return };
+        let Some(Link { id, has_session: true, .. }) = self.link else { return };
         let is_wanted = matches!(self.session.wants(), Wants::Link { id: wanted, .. } if wanted == id);
         if is_wanted || !self.knows_delivery {
             return;
@@ -290,14 +290,14 @@ impl World {
         }
         while let Some(link) = &mut self.link {
             let Ok(Some(_)) = split_frame(&mut link.sent, usize::MAX) else { return };
-            let greeting = Greeting {
+            let handshake = Handshake {
                 timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap(),
-                ..if is_expired && self.session.id().is_some() { Greeting::refused() } else { Greeting::default() }
+                ..if is_expired && self.session.id().is_some() { Handshake::refused() } else { Handshake::default() }
             };
-            let greeting =
-                Greeting { timeout_ms: if greeting.session == 0 { 0 } else { greeting.timeout_ms }, ..greeting };
-            let answer = if link.is_greeted { reply(-2, 0, ErrorCode::Ok, &[]) } else { greeting.frame() };
-            link.is_greeted = true;
+            let handshake =
+                Handshake { timeout_ms: if handshake.session == 0 { 0 } else { handshake.timeout_ms }, ..handshake };
+            let answer = if link.has_session { reply(-2, 0, ErrorCode::Ok, &[]) } else { handshake.frame() };
+            link.has_session = true;
             self.heard = self.heard.max(self.wall);
             self.session.handle_input(id, &mut BytesMut::from(&answer[..]), now);
         }

@@ -14,16 +14,16 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
 };
 
-use worlds::{Dice, Manners, World};
+use worlds::{Rng, ServerBehaviour, World};
 
 #[test]
 fn a_session_keeps_its_guarantees_with_honest_servers() {
-    seeds(1_000).for_each(|seed| run(seed, Manners::Honest));
+    seeds(1_000).for_each(|seed| run(seed, ServerBehaviour::Honest));
 }
 
 #[test]
 fn a_session_keeps_its_guarantees_with_servers_that_send_garbage() {
-    seeds(500).for_each(|seed| run(seed, Manners::Hostile));
+    seeds(500).for_each(|seed| run(seed, ServerBehaviour::Hostile));
 }
 
 fn seeds(count: u64) -> Range<u64> {
@@ -35,15 +35,15 @@ fn seeds(count: u64) -> Range<u64> {
     }
 }
 
-fn run(seed: u64, manners: Manners) {
-    let once = || catch_unwind(AssertUnwindSafe(|| World::new(Dice::new(seed), manners).run()));
+fn run(seed: u64, behaviour: ServerBehaviour) {
+    let once = || catch_unwind(AssertUnwindSafe(|| World::new(Rng::new(seed), behaviour).run()));
     let transcripts = [once(), once()].map(|outcome| {
         outcome.unwrap_or_else(|panic| {
-            eprintln!("seed {seed}, {manners:?}");
+            eprintln!("seed {seed}, {behaviour:?}");
             resume_unwind(panic)
         })
     });
     let [first, second] = &transcripts;
     let differs = first.lines().zip(second.lines()).find(|(first, second)| first != second);
-    assert_eq!(differs, None, "seed {seed}, {manners:?}: not the same twice");
+    assert_eq!(differs, None, "seed {seed}, {behaviour:?}: not the same twice");
 }

@@ -101,7 +101,7 @@ fn keys_are_changed_amid_a_large_request() {
     world.submit_read(2);
     world.run();
 
-    assert_eq!(world.server_complaint, None);
+    assert_eq!(world.server_error, None);
     assert_eq!(world.read, [(2, large())], "{:?}", world.failure);
 }
 
@@ -116,7 +116,7 @@ fn a_partly_sent_message_is_lost_with_its_link() {
     world.run();
 
     // Nothing of the first link is sent on the second one.
-    assert_eq!(world.server_complaint, None);
+    assert_eq!(world.server_error, None);
     assert!(matches!(world.failed[..], [(1, RequestError::Lost)]), "{:?}", world.failed);
     assert!(matches!(&world.read[..], [(2, data)] if *data != large()), "{:?}", world.read);
 }

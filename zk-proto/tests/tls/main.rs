@@ -20,7 +20,7 @@ use zk_proto::{
 };
 use zk_testing::{Authority, Identity};
 
-use world::{Speech, World, provider, showing};
+use world::{ServerProtocol, World, provider, showing};
 
 /// Returns an authority and a server that it has certified.
 fn certified(names: [&str; 2]) -> (Authority, Identity) {
@@ -34,8 +34,8 @@ fn trusting(authority: &Authority) -> Tls {
 }
 
 /// Connects to a server, and returns why that fails.
-fn failure(tls: Tls, speech: Speech) -> String {
-    World::new("zk1:2281", Some(tls), speech).run_to_failure()
+fn failure(tls: Tls, protocol: ServerProtocol) -> String {
+    World::new("zk1:2281", Some(tls), protocol).run_to_failure()
 }
 
 #[test]
@@ -85,9 +85,9 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
         let failure = world.run_to_failure();
 
         assert!(failure.starts_with("TLS: ") && failure.contains(expected), "{failure}");
-        assert!(world.told_failures > 0, "a bare session reports it too");
-        let complaint = world.server_complaint.expect("the server gets an alert");
-        assert!(complaint.contains("alert"), "{complaint}");
+        assert!(world.reported_failures > 0, "a bare session reports it too");
+        let alert = world.server_error.expect("the server gets an alert");
+        assert!(alert.contains("alert"), "{alert}");
     }
     assert!(revoking().server_name("zk1").is_ok());
 }
@@ -156,10 +156,10 @@ fn the_client_certificate_is_sent_when_the_server_requests_it() {
 #[test]
 fn the_error_shows_whether_the_server_uses_tls() {
     let (authority, _) = certified(["zk1", "zk2"]);
-    let failure_of = |bytes: &[u8]| failure(trusting(&authority), Speech::Says(bytes.to_vec()));
+    let failure_of = |bytes: &[u8]| failure(trusting(&authority), ServerProtocol::Raw(bytes.to_vec()));
 
-    let greeting = [&37_u32.to_be_bytes()[..], &[0; 37]].concat();
-    assert!(failure_of(&greeting).contains("is this its plain-text port?"), "{}", failure_of(&greeting));
+    let handshake = [&37_u32.to_be_bytes()[..], &[0; 37]].concat();
+    assert!(failure_of(&handshake).contains("is this its plain-text port?"), "{}", failure_of(&handshake));
     for noise in [&[22, 3, 3, 0xFF, 0xFF][..], &[22, 3, 3, 0, 4, 2, 0xFF, 0xFF, 0xFF], &[21, 3, 3, 0, 2, 2, 80]] {
         assert!(failure_of(noise).starts_with("TLS: "), "{}", failure_of(noise));
     }
@@ -168,7 +168,7 @@ fn the_error_shows_whether_the_server_uses_tls() {
 #[test]
 fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
     let (authority, _) = certified(["zk1", "zk2"]);
-    let mut world = World::new("zk1:2281,zk2:2281", Some(trusting(&authority)), Speech::Says(Vec::new()));
+    let mut world = World::new("zk1:2281,zk2:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
     world.run();
     let first = world.machine.wants();
 
@@ -214,7 +214,7 @@ fn the_server_can_change_the_keys_at_any_time() {
 #[test]
 fn connections_without_tls_need_the_scheme_tcp_or_no_configuration() {
     let (authority, identity) = certified(["zk1", "zk2"]);
-    let mut plain = World::new("tcp://zk1:2181", Some(trusting(&authority)), Speech::Plain);
+    let mut plain = World::new("tcp://zk1:2181", Some(trusting(&authority)), ServerProtocol::Plain);
     plain.run();
     assert!(plain.is_connected);
 
@@ -222,7 +222,7 @@ fn connections_without_tls_need_the_scheme_tcp_or_no_configuration() {
     secure.run();
     assert!(secure.is_connected);
 
-    let mut without = World::new("tls://zk1:2281", None, Speech::Plain);
+    let mut without = World::new("tls://zk1:2281", None, ServerProtocol::Plain);
     let failure = without.run_to_failure();
     assert!(failure.contains("not configured"), "{failure}");
     assert!(!without.is_connected);
@@ -311,15 +311,15 @@ fn a_configuration_of_rustls_is_used_unchanged() {
 
 #[test]
 fn the_error_of_a_source_fails_the_link() {
-    struct Vault;
+    struct FailingSource;
 
-    impl zk_proto::tls::Source for Vault {
+    impl zk_proto::tls::Source for FailingSource {
         fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
             Err(TlsError::Other("the vault is sealed".into()))
         }
     }
 
-    let failure = failure(Tls::from_source(Vault), Speech::Plain);
+    let failure = failure(Tls::from_source(FailingSource), ServerProtocol::Plain);
 
     assert_eq!(failure, "TLS: the vault is sealed");
 }

@@ -24,11 +24,11 @@ use zk_testing::{
 };
 
 /// How the server answers.
-pub(crate) enum Speech {
+pub(crate) enum ServerProtocol {
     Tls(Arc<ServerConfig>),
     Plain,
     /// Sends these bytes, and ignores everything that it receives.
-    Says(Vec<u8>),
+    Raw(Vec<u8>),
 }
 
 /// Returns the cryptography provider of the tests.
@@ -39,7 +39,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 /// Returns a server that presents an identity, and requires a client certificate if an authority
 /// for that is given.
-pub(crate) fn showing(identity: &Identity, clients: Option<&Authority>) -> Speech {
+pub(crate) fn showing(identity: &Identity, clients: Option<&Authority>) -> ServerProtocol {
     let provider = provider();
     let config = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().unwrap();
     let config = match clients {
@@ -53,7 +53,7 @@ pub(crate) fn showing(identity: &Identity, clients: Option<&Authority>) -> Speec
     };
     let chain = CertificateDer::pem_slice_iter(identity.certificates.as_bytes()).collect::<Result<_, _>>().unwrap();
     let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).unwrap();
-    Speech::Tls(Arc::new(config.with_single_cert(chain, key).unwrap()))
+    ServerProtocol::Tls(Arc::new(config.with_single_cert(chain, key).unwrap()))
 }
 
 /// The server's end of a link.
@@ -67,7 +67,7 @@ struct Peer {
 
 pub(crate) struct World {
     pub(crate) machine: Secured<Session<u32>>,
-    speech: Speech,
+    protocol: ServerProtocol,
     server: Server,
     peer: Option<(LinkId, Peer)>,
     /// Bytes that have arrived at the client and were not taken.
@@ -76,11 +76,11 @@ pub(crate) struct World {
     /// The size of the pieces in which bytes are delivered.
     pub(crate) piece: usize,
     /// The server's error, if TLS failed there.
-    pub(crate) server_complaint: Option<String>,
+    pub(crate) server_error: Option<String>,
     /// The last failure that the client reported.
     pub(crate) failure: Option<String>,
     /// How often the session has reported why a link failed.
-    pub(crate) told_failures: u32,
+    pub(crate) reported_failures: u32,
     pub(crate) is_connected: bool,
     /// The data of reads, by the number of the request.
     pub(crate) read: Vec<(u32, Bytes)>,
@@ -96,19 +96,19 @@ pub(crate) struct World {
 const PATH: &str = "/zookeeper/quota";
 
 impl World {
-    pub(crate) fn new(servers: &str, tls: Option<Tls>, speech: Speech) -> Self {
+    pub(crate) fn new(servers: &str, tls: Option<Tls>, protocol: ServerProtocol) -> Self {
         let config = Config::from(servers.parse::<ConnectString>().unwrap());
         Self {
             machine: Secured::new(Session::new(config, [7; 32]), tls),
-            speech,
+            protocol,
             server: Server::new(Options::default(), 1),
             peer: None,
             input: BytesMut::new(),
             now: Instant::ORIGIN,
             piece: usize::MAX,
-            server_complaint: None,
+            server_error: None,
             failure: None,
-            told_failures: 0,
+            reported_failures: 0,
             is_connected: false,
             read: Vec::new(),
             writes: HashSet::new(),
@@ -202,9 +202,9 @@ impl World {
                 Event::State(State::Connected { .. }) => self.is_connected = true,
                 Event::State(_) => self.is_connected = false,
                 // The session must report the same error as the TLS layer.
-                Event::LinkFailed { cause: DisconnectReason::Transport(told), .. } => {
-                    assert_eq!(Some(&*told), self.machine.last_failure());
-                    self.told_failures += 1;
+                Event::LinkFailed { cause: DisconnectReason::Transport(reported), .. } => {
+                    assert_eq!(Some(&*reported), self.machine.last_failure());
+                    self.reported_failures += 1;
                 }
                 Event::Reply { tag, result: Err(error) } => self.failed.push((tag, error)),
                 Event::Reply { tag, .. } if self.writes.remove(&tag) => {}
@@ -218,17 +218,17 @@ impl World {
     }
 
     fn dial(&mut self, link: LinkId) {
-        let tls = match &self.speech {
-            Speech::Tls(config) => {
+        let tls = match &self.protocol {
+            ServerProtocol::Tls(config) => {
                 let mut tls = ServerConnection::new(config.clone()).unwrap();
                 tls.set_buffer_limit(None);
                 Some(tls)
             }
-            Speech::Plain | Speech::Says(_) => None,
+            ServerProtocol::Plain | ServerProtocol::Raw(_) => None,
         };
-        let to_client = match &self.speech {
-            Speech::Says(bytes) => BytesMut::from(&bytes[..]),
-            Speech::Tls(_) | Speech::Plain => BytesMut::new(),
+        let to_client = match &self.protocol {
+            ServerProtocol::Raw(bytes) => BytesMut::from(&bytes[..]),
+            ServerProtocol::Tls(_) | ServerProtocol::Plain => BytesMut::new(),
         };
         let connection = self.server.connect(([127, 0, 0, 1], 50_000).into(), self.now);
         self.input.clear();
@@ -258,7 +258,7 @@ impl World {
                     while !rest.is_empty() {
                         tls.read_tls(&mut rest).unwrap();
                         if let Err(error) = tls.process_new_packets() {
-                            self.server_complaint.get_or_insert(error.to_string());
+                            self.server_error.get_or_insert(error.to_string());
                             break;
                         }
                         let mut piece = [0; 20_000];
@@ -274,7 +274,7 @@ impl World {
 
     fn pump_server(&mut self) -> bool {
         let Some((_, peer)) = &mut self.peer else { return false };
-        if matches!(self.speech, Speech::Says(_)) {
+        if matches!(self.protocol, ServerProtocol::Raw(_)) {
             return false;
         }
         let before = (peer.heard.len(), peer.to_client.len());

@@ -99,7 +99,7 @@ fn simulate(args: &Args) -> ExitCode {
     let sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
     let (done, seconds) = (done.load(Ordering::Relaxed), begun.elapsed().as_secs_f64());
     if let Some(failure) = sum.failure {
-        tell_failure(&failure, &args.config, workload);
+        print_failure(&failure, &args.config, workload);
         return ExitCode::FAILURE;
     }
     print!("{}", sum.coverage);
@@ -136,7 +136,7 @@ fn show_progress(done: u64, count: u64, elapsed: Duration, is_terminal: bool) {
     _ = std::io::stderr().flush();
 }
 
-fn tell_failure(failure: &Failure, config: &Config, workload: &'static dyn Workload) {
+fn print_failure(failure: &Failure, config: &Config, workload: &'static dyn Workload) {
     println!("{failure}");
     eprintln!("looking for a smaller world with the same fault …");
     let (smaller, failure) = sim::shrink(failure, config, workload);

@@ -19,7 +19,7 @@ use super::launch::{
     process::Process,
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// A key server (KDC) for the realm `EXAMPLE.COM`, in a child process. Dropping it ends the process
 /// and removes its directory.
@@ -61,7 +61,7 @@ impl Kdc {
         let log = fs::File::options().create(true).append(true).open(self.path("log"))?;
         let command: Vec<OsString> = vec![program("krb5kdc")?.into(), "-n".into()];
         let mut process = Process::start(&command, &self.environment(), self.files.directory(), &log)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIME_LIMIT;
         while TcpStream::connect(loopback(self.port)).is_err() {
             if process.exit_status()?.is_some() || Instant::now() > deadline {
                 let log = fs::read_to_string(self.path("log")).unwrap_or_default();

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::server::{ANSWER_PATIENCE, Server};
+use super::server::{ANSWER_TIMEOUT, Server};
 use super::wire::Session;
 
 static CHROOTS: AtomicUsize = AtomicUsize::new(0);
@@ -30,7 +30,7 @@ impl Server {
     ///
     /// Fails when the server cannot be reached or refuses.
     pub fn create_node(&self, path: &str) -> io::Result<()> {
-        let mut session = Session::open(self.address(), ANSWER_PATIENCE)?;
+        let mut session = Session::open(self.address(), ANSWER_TIMEOUT)?;
         let ends = path.match_indices('/').map(|(slash, _)| slash).chain([path.len()]);
         for end in ends.filter(|end| *end > 0) {
             session.create(&path[..end])?;
@@ -44,7 +44,7 @@ impl Server {
     ///
     /// Fails when the server cannot be reached or refuses.
     pub fn node_exists(&self, path: &str) -> io::Result<bool> {
-        let mut session = Session::open(self.address(), ANSWER_PATIENCE)?;
+        let mut session = Session::open(self.address(), ANSWER_TIMEOUT)?;
         let exists = session.exists(path)?;
         session.close()?;
         Ok(exists)

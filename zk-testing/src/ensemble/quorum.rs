@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::builder::Builder;
 use super::mode::{Answer, Mode};
 use super::peers::Peers;
-use super::server::{START_PATIENCE, Server};
+use super::server::{START_TIMEOUT, Server};
 
-const PROBE_PATIENCE: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// How long members of ZooKeeper 3.4 may take to elect a leader. They do it in a second, or in up to
 /// a minute.
@@ -45,7 +45,7 @@ impl Ensemble {
         for server in &ensemble.servers {
             server.launch()?;
         }
-        match ensemble.wait_quorum(START_PATIENCE) {
+        match ensemble.wait_quorum(START_TIMEOUT) {
             Ok(_) => Ok(ensemble),
             // Whichever member failed first, a port that another process took explains it.
             Err(error) => Err(ensemble.servers.iter().fold(error, |error, server| server.start_error(error))),
@@ -92,8 +92,8 @@ impl Ensemble {
     ///
     /// Fails when there is no leader in time, or a member ends. The error contains the end of a
     /// log.
-    pub fn wait_quorum(&self, patience: Duration) -> io::Result<usize> {
-        let deadline = Instant::now() + patience;
+    pub fn wait_quorum(&self, time_limit: Duration) -> io::Result<usize> {
+        let deadline = Instant::now() + time_limit;
         loop {
             for server in self.running() {
                 server.check()?;
@@ -103,7 +103,7 @@ impl Ensemble {
                 return Ok(leader);
             }
             if Instant::now() >= deadline {
-                return Err(self.no_quorum(&modes, patience));
+                return Err(self.no_quorum(&modes, time_limit));
             }
             thread::sleep(PROBE_INTERVAL);
         }
@@ -119,7 +119,7 @@ impl Ensemble {
     ///
     /// Fails as [`Server::start_again`] does, or when there is no leader in time.
     pub fn start_again(&self, members: &[usize]) -> io::Result<()> {
-        let deadline = Instant::now() + START_PATIENCE;
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
             for member in members {
                 self.servers[*member].start_again()?;
@@ -144,7 +144,7 @@ impl Ensemble {
 
     /// Returns the mode of each member, or none for those that do not serve.
     fn modes(&self) -> Vec<Option<Mode>> {
-        let mode = |server: &Server| match server.ask(PROBE_PATIENCE) {
+        let mode = |server: &Server| match server.ask(PROBE_TIMEOUT) {
             Answer::Serving(mode) => Some(mode),
             Answer::NotServing | Answer::Nothing(_) => None,
         };
@@ -152,8 +152,8 @@ impl Ensemble {
         self.servers.iter().map(|server| if server.is_running() { mode(server) } else { None }).collect()
     }
 
-    fn no_quorum(&self, modes: &[Option<Mode>], patience: Duration) -> io::Error {
-        let what = format!("and the others had no quorum in {patience:?}, their modes being {modes:?}");
+    fn no_quorum(&self, modes: &[Option<Mode>], time_limit: Duration) -> io::Error {
+        let what = format!("and the others had no quorum in {time_limit:?}, their modes being {modes:?}");
         // The error quotes one log. That of a member that does not serve says most.
         let silent = modes.iter().zip(&self.servers).find(|(mode, server)| mode.is_none() && server.is_running());
         let server = silent.map_or(&self.servers[0], |(_, server)| server);

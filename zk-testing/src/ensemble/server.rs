@@ -17,11 +17,11 @@ use super::{
 };
 
 /// How long a server may take from its start to its first answer, on a very slow machine.
-pub(super) const START_PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a server may take to end when it is asked to.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the answer to a request of the caller may take.
-pub(super) const ANSWER_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the first attempts to reach a server wait for an answer. A server that is asked while
 /// it starts may leave the connection open and never answer.
 const FIRST_PROBE: Duration = Duration::from_millis(100);
@@ -101,7 +101,7 @@ impl Server {
     ///
     /// Fails when the server is not running.
     pub fn stop(&self) -> io::Result<()> {
-        self.end(|process| process.stop(STOP_PATIENCE))
+        self.end(|process| process.stop(STOP_TIMEOUT))
     }
 
     /// Kills the server as a crash would, and waits until it is gone.
@@ -148,7 +148,7 @@ impl Server {
             Answer::NotServing => !self.plan.is_standalone(),
             Answer::Serving(_) => true,
         };
-        self.wait_until(START_PATIENCE, "come up", is_up).map_err(|error| {
+        self.wait_until(START_TIMEOUT, "come up", is_up).map_err(|error| {
             let error = self.start_error(error);
             *self.run() = None;
             error
@@ -173,8 +173,8 @@ impl Server {
     /// # Errors
     ///
     /// Fails when it does not in time, or when it ends. The error contains the end of its log.
-    pub fn wait_ready(&self, patience: Duration) -> io::Result<()> {
-        self.wait_until(patience, "serve", |answer| matches!(answer, Answer::Serving(_)))
+    pub fn wait_ready(&self, time_limit: Duration) -> io::Result<()> {
+        self.wait_until(time_limit, "serve", |answer| matches!(answer, Answer::Serving(_)))
     }
 
     /// Waits until the server serves clients in this mode.
@@ -182,8 +182,8 @@ impl Server {
     /// # Errors
     ///
     /// Fails when it does not in time, or when it ends. The error contains the end of its log.
-    pub fn wait_mode(&self, wanted: Mode, patience: Duration) -> io::Result<()> {
-        self.wait_until(patience, &format!("serve as {wanted}"), |answer| match answer {
+    pub fn wait_mode(&self, wanted: Mode, time_limit: Duration) -> io::Result<()> {
+        self.wait_until(time_limit, &format!("serve as {wanted}"), |answer| match answer {
             Answer::Serving(mode) => *mode == wanted,
             Answer::Nothing(_) | Answer::NotServing => false,
         })
@@ -196,7 +196,7 @@ impl Server {
     ///
     /// Fails when the server does not answer.
     pub fn mode(&self) -> io::Result<Option<Mode>> {
-        match self.ask(ANSWER_PATIENCE) {
+        match self.ask(ANSWER_TIMEOUT) {
             Answer::Nothing(error) => Err(error),
             Answer::NotServing => Ok(None),
             Answer::Serving(mode) => Ok(Some(mode)),
@@ -209,7 +209,7 @@ impl Server {
     ///
     /// Fails when the server cannot be reached or does not answer.
     pub fn four_letter(&self, word: &str) -> io::Result<String> {
-        wire::four_letter(self.address(), word, ANSWER_PATIENCE)
+        wire::four_letter(self.address(), word, ANSWER_TIMEOUT)
     }
 
     /// Returns what the server has logged since its first start.
@@ -265,9 +265,9 @@ impl Server {
         if log.contains("Address already in use") { io::Error::new(io::ErrorKind::AddrInUse, error) } else { error }
     }
 
-    /// Asks for the mode. Takes at most a small multiple of `patience`.
-    pub(super) fn ask(&self, patience: Duration) -> Answer {
-        let answer = match wire::four_letter(self.address(), "srvr", patience) {
+    /// Asks for the mode. Takes at most a small multiple of `time_limit`.
+    pub(super) fn ask(&self, time_limit: Duration) -> Answer {
+        let answer = match wire::four_letter(self.address(), "srvr", time_limit) {
             Ok(text) => Answer::parse(&text),
             Err(error) => Answer::Nothing(error),
         };
@@ -286,8 +286,8 @@ impl Server {
         )
     }
 
-    fn wait_until(&self, patience: Duration, what: &str, is_met: impl Fn(&Answer) -> bool) -> io::Result<()> {
-        let deadline = Instant::now() + patience;
+    fn wait_until(&self, time_limit: Duration, what: &str, is_met: impl Fn(&Answer) -> bool) -> io::Result<()> {
+        let deadline = Instant::now() + time_limit;
         let mut probe = FIRST_PROBE;
         loop {
             self.check()?;
@@ -296,7 +296,7 @@ impl Server {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                let what = format!("did not {what} in {patience:?}, the last answer being {answer:?}");
+                let what = format!("did not {what} in {time_limit:?}, the last answer being {answer:?}");
                 return Err(self.error(io::ErrorKind::TimedOut, &what));
             }
             if answer.is_late() {

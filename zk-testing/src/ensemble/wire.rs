@@ -16,9 +16,9 @@ const ALL_PERMISSIONS: i32 = 31;
 /// Larger than any reply to the requests below.
 const FRAME_LIMIT: usize = 1 << 16;
 
-/// Sends a four-letter word, and returns the answer. `patience` applies to each step.
-pub(super) fn four_letter(address: SocketAddr, word: &str, patience: Duration) -> io::Result<String> {
-    let mut stream = connect(address, patience)?;
+/// Sends a four-letter word, and returns the answer. `time_limit` applies to each step.
+pub(super) fn four_letter(address: SocketAddr, word: &str, time_limit: Duration) -> io::Result<String> {
+    let mut stream = connect(address, time_limit)?;
     stream.write_all(word.as_bytes())?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
@@ -32,8 +32,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn open(address: SocketAddr, patience: Duration) -> io::Result<Self> {
-        let mut stream = connect(address, patience)?;
+    pub(super) fn open(address: SocketAddr, time_limit: Duration) -> io::Result<Self> {
+        let mut stream = connect(address, time_limit)?;
         let mut request = Frame::new();
         request.int(0); // protocol version
         request.long(0); // last zxid seen
@@ -149,10 +149,10 @@ fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn connect(address: SocketAddr, patience: Duration) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, patience)?;
-    stream.set_read_timeout(Some(patience))?;
-    stream.set_write_timeout(Some(patience))?;
+fn connect(address: SocketAddr, time_limit: Duration) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&address, time_limit)?;
+    stream.set_read_timeout(Some(time_limit))?;
+    stream.set_write_timeout(Some(time_limit))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

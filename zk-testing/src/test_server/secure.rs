@@ -64,14 +64,14 @@ impl Secure {
     pub(super) fn accept(&self) -> io::Result<Channel> {
         let mut connection = ServerConnection::new(self.0.clone()).map_err(io::Error::other)?;
         connection.set_buffer_limit(None);
-        Ok(Channel { connection: Box::new(connection), is_certificate_told: false })
+        Ok(Channel { connection: Box::new(connection), is_certificate_reported: false })
     }
 }
 
 /// The TLS state of one connection.
 pub(super) struct Channel {
     connection: Box<ServerConnection>,
-    is_certificate_told: bool,
+    is_certificate_reported: bool,
 }
 
 impl Channel {
@@ -91,7 +91,7 @@ impl Channel {
     /// Returns the subject of the client's certificate, once, when it was verified.
     pub(super) fn take_subject(&mut self) -> Option<String> {
         let certificates = self.connection.peer_certificates().filter(|_| !self.connection.is_handshaking())?;
-        if mem::replace(&mut self.is_certificate_told, true) {
+        if mem::replace(&mut self.is_certificate_reported, true) {
             return None;
         }
         // The client's own certificate is the first, before those of its issuers.

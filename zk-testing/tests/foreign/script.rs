@@ -12,7 +12,7 @@ use std::{
 use zk_testing::TestServer;
 
 /// Longer than any step of a script takes.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 /// A process with output that is read line by line. It does not outlive the test.
 pub(crate) struct Process {
@@ -37,7 +37,7 @@ impl Process {
 
     /// Returns the next line, or `None` at the end of the output.
     pub(crate) fn line(&mut self) -> Option<String> {
-        match self.lines.recv_timeout(PATIENCE) {
+        match self.lines.recv_timeout(TIME_LIMIT) {
             Ok(line) => {
                 self.said.push(line.clone());
                 Some(line)

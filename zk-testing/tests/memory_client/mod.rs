@@ -19,7 +19,7 @@ use zk_proto::{
 use zk_testing::server::Version;
 
 /// Longer than any answer takes, and shorter than the limit of a test runner.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// Larger than any reply in these tests.
 const FRAME_LIMIT: usize = 16 << 20;
@@ -72,7 +72,7 @@ impl Client {
     pub(crate) fn dial(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).expect("the server listens");
         stream.set_nodelay(true).expect("a socket takes options");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes options");
+        stream.set_read_timeout(Some(TIME_LIMIT)).expect("a socket takes options");
         Self { stream, input: BytesMut::new(), last_xid: 0, session: ConnectResponse::default() }
     }
 
@@ -215,8 +215,8 @@ impl Client {
         self.receive_raw().is_none()
     }
 
-    pub(crate) fn set_patience(&mut self, patience: Duration) {
-        self.stream.set_read_timeout(Some(patience)).expect("a socket takes options");
+    pub(crate) fn set_time_limit(&mut self, time_limit: Duration) {
+        self.stream.set_read_timeout(Some(time_limit)).expect("a socket takes options");
     }
 }
 

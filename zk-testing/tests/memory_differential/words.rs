@@ -63,16 +63,16 @@ fn words_are_answered_as_by_a_real_server() {
         for word in ["ruok", "isro", "wchs", "wchc", "wchp", "cons", "srvr", "stat", "crst", "srst", "dirs", "gtmk"] {
             let text = run.word(word);
             let text = shape(&text);
-            let told: Vec<_> = text.lines().filter(|line| !line.starts_with("Zookeeper version: ")).collect();
-            let mut told = told.join("\n");
+            let reported: Vec<_> = text.lines().filter(|line| !line.starts_with("Zookeeper version: ")).collect();
+            let mut reported = reported.join("\n");
             // Connections and watched paths are in the order of a hash table, and the state of a
             // socket depends on the moment.
             if matches!(word, "wchc" | "wchp" | "stat" | "cons") {
-                let mut lines: Vec<_> = told.lines().collect();
+                let mut lines: Vec<_> = reported.lines().collect();
                 lines.sort_unstable();
-                told = lines.join("\n");
+                reported = lines.join("\n");
             }
-            run.note(format!("{word}: {told} ({})", text.ends_with('\n')));
+            run.note(format!("{word}: {reported} ({})", text.ends_with('\n')));
         }
         let conf = run.word("conf");
         run.note(format!("conf: {:?}", keys(&conf, '=')));

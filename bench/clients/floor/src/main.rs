@@ -15,7 +15,8 @@ use std::{
 
 use bench_harness::{
     BIG, BIG_BYTES, BIG_WINDOW, DROP, FIRE, IDLE_TIMEOUT_MS, Latencies, Measure, Order, PINGS, REWATCHED, SMALL,
-    SMALL_DATA, TASKS, WINDOW, Workload, cpu_time, raise_file_limit, resident_bytes, tell, thread_count, watched_path,
+    SMALL_DATA, TASKS, WINDOW, Workload, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count,
+    watched_path,
 };
 
 use crate::wire::Wire;
@@ -38,15 +39,15 @@ fn main() -> io::Result<()> {
         Workload::Idle => idle(&order),
         Workload::Rewatch => rewatch(&order),
         Workload::TlsReads => {
-            let mut wire = Wire::greet(tls::connect(&order.server)?)?;
+            let mut wire = Wire::handshake(tls::connect(&order.server)?)?;
             run_window(&mut wire, &order, &requests::get_data(SMALL, false), WINDOW)
         }
         Workload::TlsBigReads => {
-            let mut wire = Wire::greet(tls::connect(&order.server)?)?;
+            let mut wire = Wire::handshake(tls::connect(&order.server)?)?;
             run_big(&mut wire, &order, &requests::get_data(BIG, false))
         }
         Workload::TlsBigWrites => {
-            let mut wire = Wire::greet(tls::connect(&order.server)?)?;
+            let mut wire = Wire::handshake(tls::connect(&order.server)?)?;
             run_big(&mut wire, &order, &requests::set_data(BIG, &vec![b'z'; BIG_BYTES]))
         }
         Workload::Tree | Workload::Bulk | Workload::Reconnect | Workload::Lock | Workload::LockChain => order.refuse(),
@@ -64,8 +65,8 @@ fn one_by_one(order: &Order) -> io::Result<()> {
         wire.window(&request, 1, 1)?;
         latencies.note(began.elapsed());
     }
-    measure.tell_per_operation(order.operations);
-    latencies.tell();
+    measure.print_per_operation(order.operations);
+    latencies.print_metric();
     Ok(())
 }
 
@@ -77,7 +78,7 @@ fn run_window<S: Read + Write>(wire: &mut Wire<S>, order: &Order, request: &[u8]
     wire.window(request, order.warm_up(), window)?;
     let measure = Measure::begin();
     wire.window(request, order.operations, window)?;
-    measure.tell_per_operation(order.operations);
+    measure.print_per_operation(order.operations);
     Ok(())
 }
 
@@ -91,7 +92,7 @@ fn big_kept(order: &Order) -> io::Result<()> {
     let mut wire = Wire::connect_small(&order.server)?;
     let measure = Measure::begin();
     let kept = wire.keep_all(&requests::get_data(BIG, false), order.operations, BIG_WINDOW)?;
-    measure.tell_per_megabyte(order.operations * BIG_BYTES);
+    measure.print_per_megabyte(order.operations * BIG_BYTES);
     assert!(kept.iter().all(|reply| reply.len() >= BIG_BYTES), "a payload is short");
     Ok(())
 }
@@ -100,7 +101,7 @@ fn run_big<S: Read + Write>(wire: &mut Wire<S>, order: &Order, request: &[u8]) -
     wire.window(request, order.warm_up(), BIG_WINDOW)?;
     let measure = Measure::begin();
     wire.window(request, order.operations, BIG_WINDOW)?;
-    measure.tell_per_megabyte(order.operations * BIG_BYTES);
+    measure.print_per_megabyte(order.operations * BIG_BYTES);
     Ok(())
 }
 
@@ -112,15 +113,15 @@ fn watches(order: &Order) -> io::Result<()> {
     let measure = Measure::begin();
     wire.stream_all(&register, order.operations, WINDOW)?;
     let (cpu, _) = measure.end();
-    tell("register_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    tell("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
+    print_metric("register_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
+    print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
     let measure = Measure::begin();
     wire.send(&requests::set_data(FIRE, b""))?;
     wire.receive(order.operations + 1)?;
     let (cpu, wall) = measure.end();
-    tell("event_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    tell("events_per_s", order.operations as f64 / wall.as_secs_f64());
-    tell("events", order.operations);
+    print_metric("event_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
+    print_metric("events_per_s", order.operations as f64 / wall.as_secs_f64());
+    print_metric("events", order.operations);
     Ok(())
 }
 
@@ -143,9 +144,9 @@ fn idle(order: &Order) -> io::Result<()> {
     }
     let cpu = cpu_time() - began;
     let pings = wires[0].number(PINGS)?.unwrap_or_default() - pings;
-    tell("cpu_us_per_ping", cpu.as_secs_f64() * 1e6 / pings);
-    tell("bytes_per_session", (resident_bytes() - before) as f64 / order.operations as f64);
-    tell("threads", thread_count());
+    print_metric("cpu_us_per_ping", cpu.as_secs_f64() * 1e6 / pings);
+    print_metric("bytes_per_session", (resident_bytes() - before) as f64 / order.operations as f64);
+    print_metric("threads", thread_count());
     Ok(())
 }
 
@@ -160,10 +161,10 @@ fn rewatch(order: &Order) -> io::Result<()> {
     let mut wire = Wire::connect(&order.server)?;
     wire.stream_all(&again.concat(), again.len(), again.len())?;
     let (cpu, _) = measure.end();
-    tell("rewatch_ms", wire.number(REWATCHED)?.unwrap_or(f64::NAN));
-    tell("rewatch_cpu_ms", cpu.as_secs_f64() * 1e3);
+    print_metric("rewatch_ms", wire.number(REWATCHED)?.unwrap_or(f64::NAN));
+    print_metric("rewatch_cpu_ms", cpu.as_secs_f64() * 1e3);
     wire.send(&requests::set_data(FIRE, b""))?;
     wire.receive(order.operations + 1)?;
-    tell("events", order.operations);
+    print_metric("events", order.operations);
     Ok(())
 }

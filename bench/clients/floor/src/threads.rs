@@ -56,7 +56,7 @@ pub(crate) fn run(order: &Order, request: &[u8]) -> io::Result<()> {
     crowd.make(order.warm_up() / TASKS);
     let measure = Measure::begin();
     crowd.make(order.operations / TASKS);
-    measure.tell_per_operation(order.operations);
+    measure.print_per_operation(order.operations);
     Ok(())
 }
 

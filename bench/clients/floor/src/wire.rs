@@ -28,7 +28,7 @@ pub(crate) struct Frames {
 
 impl Wire<TcpStream> {
     pub(crate) fn connect(server: &str) -> io::Result<Self> {
-        Self::greet(open(server)?)
+        Self::handshake(open(server)?)
     }
 
     /// Connects with small buffers.
@@ -44,7 +44,7 @@ pub(crate) fn open(server: &str) -> io::Result<TcpStream> {
 }
 
 impl<S: Read + Write> Wire<S> {
-    pub(crate) fn greet(stream: S) -> io::Result<Self> {
+    pub(crate) fn handshake(stream: S) -> io::Result<Self> {
         Self::greet_with(stream, ROOM)
     }
 

@@ -24,7 +24,7 @@ fn main() -> io::Result<()> {
                 wire.window(&request, order.warm_up(), WINDOW).await?;
                 let measure = Measure::begin();
                 wire.window(&request, order.operations, WINDOW).await?;
-                measure.tell_per_operation(order.operations);
+                measure.print_per_operation(order.operations);
             }
             Workload::TlsBigReads | Workload::TlsBigWrites => {
                 let is_write = order.workload == Workload::TlsBigWrites;
@@ -33,7 +33,7 @@ fn main() -> io::Result<()> {
                 wire.window(&request, order.warm_up(), BIG_WINDOW).await?;
                 let measure = Measure::begin();
                 wire.window(&request, order.operations, BIG_WINDOW).await?;
-                measure.tell_per_megabyte(order.operations * BIG_BYTES);
+                measure.print_per_megabyte(order.operations * BIG_BYTES);
             }
             _ => order.refuse(),
         }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bench_harness::{Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW, Workload};
-use zk_blocking::{Client, Pending, Wait};
+use zk_blocking::{Client, ResponseFuture, Wait};
 use zk_client::Runtime;
 
 fn main() {
@@ -44,12 +44,12 @@ fn one_by_one(client: &Client, order: &Order) {
         read();
         latencies.note(began.elapsed());
     }
-    measure.tell_per_operation(order.operations);
-    latencies.tell();
+    measure.print_per_operation(order.operations);
+    latencies.print_metric();
 }
 
 /// Runs one thread with a thousand requests in flight.
-fn pipeline<T>(order: &Order, call: impl Fn() -> Pending<T>) {
+fn pipeline<T>(order: &Order, call: impl Fn() -> ResponseFuture<T>) {
     let run = |count| {
         let mut calls = VecDeque::with_capacity(WINDOW);
         let mut started = 0;
@@ -67,7 +67,7 @@ fn pipeline<T>(order: &Order, call: impl Fn() -> Pending<T>) {
     run(order.warm_up());
     let measure = Measure::begin();
     run(order.operations);
-    measure.tell_per_operation(order.operations);
+    measure.print_per_operation(order.operations);
 }
 
 fn crowd(client: &Client, order: &Order) {
@@ -91,8 +91,8 @@ fn crowd(client: &Client, order: &Order) {
     run(order.warm_up());
     let measure = Measure::begin();
     let latencies = run(order.operations);
-    measure.tell_per_operation(order.operations);
-    latencies.tell();
+    measure.print_per_operation(order.operations);
+    latencies.print_metric();
 }
 
 /// The workloads of a single thread.

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bench_harness::{Order, tell};
+use bench_harness::{Order, print_metric};
 use zk_proto::{client::Client, recipes::Lock};
 
 use crate::Runtime;
@@ -30,8 +30,8 @@ pub(crate) async fn uncontended(client: &Client, order: &Order) {
         held.release().await.expect("it was held");
         release.push(began.elapsed());
     }
-    tell("acquire_round_trips", median(acquire) / round_trip());
-    tell("release_round_trips", median(release) / round_trip());
+    print_metric("acquire_round_trips", median(acquire) / round_trip());
+    print_metric("release_round_trips", median(release) / round_trip());
 }
 
 /// Measures a lock with many waiters, which release it at once.
@@ -50,7 +50,7 @@ pub(crate) async fn chain<R: Runtime>(client: &Client, order: &Order) {
     for contender in contenders {
         contender.await;
     }
-    tell("handover_round_trips", began.elapsed().as_secs_f64() / order.operations as f64 / round_trip());
+    print_metric("handover_round_trips", began.elapsed().as_secs_f64() / order.operations as f64 / round_trip());
 }
 
 fn median(mut times: Vec<Duration>) -> f64 {

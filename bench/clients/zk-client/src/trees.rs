@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bench_harness::{Measure, Order, SMALL_DATA, TREE, tell, tree_paths};
+use bench_harness::{Measure, Order, SMALL_DATA, TREE, print_metric, tree_paths};
 use zk_proto::{
     client::{Client, ResponseFuture},
     recipes::{BulkWrites, TreeCache, TreeWalk},
@@ -35,14 +35,14 @@ pub(crate) async fn cache(client: &Client, order: &Order) {
 
     let began = Instant::now();
     multi_read(client, &paths).await;
-    tell("multi_read_ms", began.elapsed().as_secs_f64() * 1e3);
+    print_metric("multi_read_ms", began.elapsed().as_secs_f64() * 1e3);
 
     let measure = Measure::begin();
     let cache = TreeCache::new(client, TREE).expect("a good path");
     assert_eq!(cache.synced().await.expect("the server is there").len(), paths.len());
     let (cpu, wall) = measure.end();
-    tell("cache_ms", wall.as_secs_f64() * 1e3);
-    tell("cache_cpu_us_per_node", cpu.as_secs_f64() * 1e6 / paths.len() as f64);
+    print_metric("cache_ms", wall.as_secs_f64() * 1e3);
+    print_metric("cache_cpu_us_per_node", cpu.as_secs_f64() * 1e6 / paths.len() as f64);
     drop(cache);
 
     let began = Instant::now();
@@ -53,7 +53,7 @@ pub(crate) async fn cache(client: &Client, order: &Order) {
         count += 1;
     }
     assert_eq!(count, paths.len());
-    tell("walk_ms", began.elapsed().as_secs_f64() * 1e3);
+    print_metric("walk_ms", began.elapsed().as_secs_f64() * 1e3);
 }
 
 async fn multi_read(client: &Client, paths: &[String]) {
@@ -88,10 +88,10 @@ pub(crate) async fn bulk(client: &Client, order: &Order) {
     for (create, delete) in [("warm_up", "warm_up"), ("create_ms", "delete_ms")] {
         let began = Instant::now();
         write(client, paths.iter().map(|path| Op::create(path.as_str(), &SMALL_DATA)).collect()).await;
-        tell(create, began.elapsed().as_secs_f64() * 1e3);
+        print_metric(create, began.elapsed().as_secs_f64() * 1e3);
         let began = Instant::now();
         write(client, paths.iter().map(|path| Op::delete(path.as_str(), None)).collect()).await;
-        tell(delete, began.elapsed().as_secs_f64() * 1e3);
+        print_metric(delete, began.elapsed().as_secs_f64() * 1e3);
     }
 
     let began = Instant::now();
@@ -105,7 +105,7 @@ pub(crate) async fn bulk(client: &Client, order: &Order) {
     while !pending.is_empty() {
         next(&mut pending).await;
     }
-    tell("create_each_ms", began.elapsed().as_secs_f64() * 1e3);
+    print_metric("create_each_ms", began.elapsed().as_secs_f64() * 1e3);
 
     let began = Instant::now();
     let mut pending = VecDeque::new();
@@ -118,7 +118,7 @@ pub(crate) async fn bulk(client: &Client, order: &Order) {
     while !pending.is_empty() {
         next(&mut pending).await;
     }
-    tell("delete_each_ms", began.elapsed().as_secs_f64() * 1e3);
+    print_metric("delete_each_ms", began.elapsed().as_secs_f64() * 1e3);
     client.delete("/bulk").await.expect("it is empty");
 }
 
@@ -130,7 +130,7 @@ pub(crate) async fn reconnect<R: Runtime>(clients: &[Client], order: &Order) {
     for cache in &caches {
         assert_eq!(cache.synced().await.expect("the server is there").len(), nodes);
     }
-    tell("filled", caches.len());
+    print_metric("filled", caches.len());
     // The runner closes the input when the server has nothing more to do.
     let is_over = Arc::new(AtomicBool::new(false));
     let ending = is_over.clone();
@@ -142,7 +142,7 @@ pub(crate) async fn reconnect<R: Runtime>(clients: &[Client], order: &Order) {
         R::sleep(Duration::from_millis(50)).await;
     }
     let views = caches.iter().map(TreeCache::snapshot);
-    tell("caches", views.filter(|view| !view.is_stale() && view.len() == nodes).count());
+    print_metric("caches", views.filter(|view| !view.is_stale() && view.len() == nodes).count());
 }
 
 async fn write(client: &Client, ops: Vec<Op<'static>>) {

@@ -8,7 +8,7 @@ use std::{
 
 use bench_harness::{
     BIG, BIG_BYTES, BIG_WINDOW, FIRE, IDLE_TIMEOUT_MS, Latencies, Measure, Order, PINGS, SMALL, SMALL_DATA, Sampled,
-    TASKS, Workload, cpu_time, raise_file_limit, resident_bytes, tell, thread_count, watched_path,
+    TASKS, Workload, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count, watched_path,
 };
 use zookeeper::{WatchedEvent, Watcher, ZooKeeper};
 
@@ -59,8 +59,8 @@ fn one_by_one(client: &ZooKeeper, order: &Order) {
         read();
         latencies.note(began.elapsed());
     }
-    measure.tell_per_operation(order.operations);
-    latencies.tell();
+    measure.print_per_operation(order.operations);
+    latencies.print_metric();
 }
 
 fn small(order: &Order, call: impl Fn(&ZooKeeper) + Sync) {
@@ -68,9 +68,9 @@ fn small(order: &Order, call: impl Fn(&ZooKeeper) + Sync) {
     crowd(&client, TASKS, order.warm_up(), &call);
     let measure = Measure::begin();
     let latencies = crowd(&client, TASKS, order.operations, &call);
-    measure.tell_per_operation(order.operations);
+    measure.print_per_operation(order.operations);
     if order.workload == Workload::Crowd {
-        latencies.tell();
+        latencies.print_metric();
     }
 }
 
@@ -79,7 +79,7 @@ fn big(order: &Order, call: impl Fn(&ZooKeeper) + Sync) {
     crowd(&client, BIG_WINDOW, order.warm_up(), &call);
     let measure = Measure::begin();
     crowd(&client, BIG_WINDOW, order.operations, &call);
-    measure.tell_per_megabyte(order.operations * BIG_BYTES);
+    measure.print_per_megabyte(order.operations * BIG_BYTES);
 }
 
 fn crowd(client: &ZooKeeper, threads: usize, count: usize, call: &(impl Fn(&ZooKeeper) + Sync)) -> Latencies {
@@ -118,8 +118,8 @@ fn watches(order: &Order) {
         }
     });
     let (cpu, _) = measure.end();
-    tell("register_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    tell("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
+    print_metric("register_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
+    print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
     let measure = Measure::begin();
     let began = Instant::now();
     client.set_data(FIRE, Vec::new(), None).expect("it succeeds");
@@ -127,9 +127,9 @@ fn watches(order: &Order) {
         thread::sleep(Duration::from_millis(1));
     }
     let (cpu, wall) = measure.end();
-    tell("event_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    tell("events_per_s", order.operations as f64 / wall.as_secs_f64());
-    tell("events", EVENTS.load(Relaxed));
+    print_metric("event_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
+    print_metric("events_per_s", order.operations as f64 / wall.as_secs_f64());
+    print_metric("events", EVENTS.load(Relaxed));
 }
 
 fn idle(order: &Order) {
@@ -143,15 +143,15 @@ fn idle(order: &Order) {
     thread::sleep(Duration::from_secs(5));
     let cpu = cpu_time() - began;
     let pings = pings(&clients[0]) - pings_before;
-    tell("cpu_us_per_ping", cpu.as_secs_f64() * 1e6 / pings);
-    tell("cpu_ms_per_s", cpu.as_secs_f64() * 1e3 / 5.0);
-    tell("bytes_per_session", (resident_bytes() - before) as f64 / order.operations as f64);
-    tell("threads", thread_count());
+    print_metric("cpu_us_per_ping", cpu.as_secs_f64() * 1e6 / pings);
+    print_metric("cpu_ms_per_s", cpu.as_secs_f64() * 1e3 / 5.0);
+    print_metric("bytes_per_session", (resident_bytes() - before) as f64 / order.operations as f64);
+    print_metric("threads", thread_count());
     // Closing a thousand clients takes long.
     std::process::exit(0);
 }
 
 fn pings(client: &ZooKeeper) -> f64 {
-    let told = client.get_data(PINGS, false).expect("it is there").0;
-    str::from_utf8(&told).ok().and_then(|text| text.parse().ok()).expect("the server counts")
+    let reported = client.get_data(PINGS, false).expect("it is there").0;
+    str::from_utf8(&reported).ok().and_then(|text| text.parse().ok()).expect("the server counts")
 }

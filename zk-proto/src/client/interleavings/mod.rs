@@ -26,7 +26,7 @@ use shuttle::{
 };
 
 use self::{
-    net::{Net, Still},
+    net::{FrozenClockIo, Net},
     server::{ServerOptions, serve},
 };
 use super::{Builder, Client, Error, drive};
@@ -65,7 +65,7 @@ fn run(builder: Builder, options: ServerOptions, callers: impl FnOnce(Client)) -
     });
     let driving = thread::spawn({
         let net = net.clone();
-        move || future::block_on(drive(driver, Still(net)))
+        move || future::block_on(drive(driver, FrozenClockIo(net)))
     });
     callers(client);
     assert_eq!(driving.join().unwrap(), End::Closed);

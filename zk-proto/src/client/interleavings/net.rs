@@ -117,9 +117,9 @@ impl Drop for Stream {
 
 /// The driver's runtime: the network, and a clock that stands still. So no timeout ever rescues a
 /// task that was not woken.
-pub(super) struct Still(pub(super) Arc<Net>);
+pub(super) struct FrozenClockIo(pub(super) Arc<Net>);
 
-impl Io for Still {
+impl Io for FrozenClockIo {
     type Stream = Stream;
     type Timer = ();
 

@@ -68,7 +68,7 @@ struct ActiveWatcher {
     events: EventBuffer,
     end: Option<WatchEnd>,
     /// Whether the stream has returned the end.
-    end_told: bool,
+    is_end_reported: bool,
 }
 
 /// Unread events. `None` for a one-shot watch that has not fired; boxed, because most watches wait
@@ -216,7 +216,7 @@ impl Watchers {
         match (active.events.pop(), active.end) {
             (Some(event), _) => Ok(Some(Ok(event))),
             (None, Some(WatchEnd::Fired)) => Ok(None),
-            (None, Some(end)) => Ok((!core::mem::replace(&mut active.end_told, true)).then_some(Err(end))),
+            (None, Some(end)) => Ok((!core::mem::replace(&mut active.is_end_reported, true)).then_some(Err(end))),
             (None, None) => Err(&mut active.waker),
         }
     }
@@ -237,6 +237,6 @@ impl Watchers {
 
 impl ActiveWatcher {
     fn new(id: Option<WatchId>, end: Option<WatchEnd>) -> Self {
-        Self { id, waker: None, events: EventBuffer(None), end, end_told: false }
+        Self { id, waker: None, events: EventBuffer(None), end, is_end_reported: false }
     }
 }

@@ -16,8 +16,8 @@ use super::{
     PAUSE,
     mirror::{
         Mirror, Watching,
-        questions::Question,
-        reads::{Answer, Read, What},
+        pending_reads::PendingRead,
+        reads::{Answer, Read, ReadKind},
     },
     shared::Shared,
     watches::Watches,
@@ -120,14 +120,14 @@ struct Engine {
 }
 
 struct ReadInFlight {
-    question: Question,
+    pending: PendingRead,
     /// The connection on which it was sent.
     link: u32,
     read: Read,
 }
 
 struct Reply {
-    question: Question,
+    pending: PendingRead,
     link: u32,
     answer: Answer,
     /// The watch that the read has set.
@@ -140,7 +140,7 @@ enum Input {
     /// An event of the recursive watch.
     Event(Result<WatchedEvent, WatchEnd>),
     /// The watch of a read has fired.
-    Fired(Arc<str>, What),
+    Fired(Arc<str>, ReadKind),
     Armed(Result<Watcher, Error>),
     Replies(Vec<Reply>),
     Retry,
@@ -195,7 +195,7 @@ impl Engine {
                 }
                 Poll::Pending
             }
-            Watch::Each(watches) => watches.poll_next(cx).map(|(path, what)| Input::Fired(path, what)),
+            Watch::Each(watches) => watches.poll_next(cx).map(|(path, read_kind)| Input::Fired(path, read_kind)),
         }
     }
 
@@ -206,8 +206,8 @@ impl Engine {
                 return;
             }
             let Poll::Ready((answer, watcher)) = read.poll(cx) else { return };
-            let Some(ReadInFlight { question, link, .. }) = self.reads.pop_front() else { return };
-            self.replies.push(Reply { question, link, answer, watcher });
+            let Some(ReadInFlight { pending, link, .. }) = self.reads.pop_front() else { return };
+            self.replies.push(Reply { pending, link, answer, watcher });
         }
     }
 
@@ -238,9 +238,9 @@ impl Engine {
                 ErrorClass::InDoubt | ErrorClass::SessionOver => {}
                 ErrorClass::Definite => self.retry_later(),
             },
-            Input::Fired(path, what) => self.shared.change(|known| match what {
-                What::Children => known.mirror.touch_list(&path),
-                What::Node | What::Presence => known.mirror.touch(&path, What::Node),
+            Input::Fired(path, read_kind) => self.shared.change(|known| match read_kind {
+                ReadKind::Children => known.mirror.touch_list(&path),
+                ReadKind::Node | ReadKind::Presence => known.mirror.touch(&path, ReadKind::Node),
             }),
             Input::Replies(replies) => self.handle_replies(replies),
             Input::Retry => {
@@ -317,7 +317,7 @@ impl Engine {
         match event.kind {
             WatchedEventKind::Resync => self.rescan(),
             WatchedEventKind::NodeCreated | WatchedEventKind::NodeDataChanged => {
-                self.shared.change(|known| known.mirror.touch(path, What::Node));
+                self.shared.change(|known| known.mirror.touch(path, ReadKind::Node));
             }
             WatchedEventKind::NodeDeleted => self.shared.change(|known| known.mirror.remove_deleted(path)),
             // Recursive watches have no events for lists, and `Unsupported` is reported as the
@@ -372,34 +372,34 @@ impl Engine {
         if !self.may_read || !self.shared.lock().mirror.has_room() {
             return;
         }
-        let (questions, keeps_data) = {
+        let (pending_reads, keeps_data) = {
             let mirror = &mut self.shared.lock().mirror;
-            let next = std::iter::from_fn(|| mirror.next().map(|question| (mirror.form(&question), question)));
+            let next = std::iter::from_fn(|| mirror.next().map(|pending| (mirror.read_mode(&pending), pending)));
             (next.collect::<Vec<_>>(), mirror.scope.keeps_data)
         };
-        for (form, question) in questions {
-            let read = Read::send(&self.client, &question.path, question.what, form, keeps_data);
-            self.reads.push_back(ReadInFlight { question, link: self.link, read });
+        for (read_mode, pending) in pending_reads {
+            let read = Read::send(&self.client, &pending.path, pending.read_kind, read_mode, keeps_data);
+            self.reads.push_back(ReadInFlight { pending, link: self.link, read });
         }
     }
 }
 
 /// Applies a reply to the copy, and keeps its watch.
 fn apply(reply: Reply, mirror: &mut Mirror, watch: &mut Watch) {
-    let Reply { question, answer, watcher, .. } = reply;
+    let Reply { pending, answer, watcher, .. } = reply;
     let Watch::Each(watches) = watch else {
-        mirror.answer(question, answer);
+        mirror.answer(pending, answer);
         mirror.take_removed();
         return;
     };
-    let (path, what) = (question.path.clone(), question.what);
-    mirror.answer(question, answer);
+    let (path, read_kind) = (pending.path.clone(), pending.read_kind);
+    mirror.answer(pending, answer);
     for removed in mirror.take_removed() {
         if !mirror.knows(&removed) {
             watches.remove(&removed);
         }
     }
-    if let Some(watcher) = watcher.filter(|_| what == What::Presence || mirror.knows(&path)) {
-        watches.insert(path, what, watcher);
+    if let Some(watcher) = watcher.filter(|_| read_kind == ReadKind::Presence || mirror.knows(&path)) {
+        watches.insert(path, read_kind, watcher);
     }
 }

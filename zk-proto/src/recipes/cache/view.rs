@@ -10,7 +10,7 @@ use crate::{Zxid, client::Error};
 pub struct CacheView {
     pub(super) nodes: PersistentMap<Arc<CachedNode>>,
     pub(super) has_root: bool,
-    pub(super) standing: Standing,
+    pub(super) sync_state: SyncState,
     pub(super) is_initialized: bool,
     pub(super) errors: BTreeMap<Arc<str>, Error>,
     pub(super) version: u64,
@@ -50,14 +50,14 @@ impl CacheView {
     /// Returns whether the view may be outdated: the client has no connection, or has not read all
     /// nodes again since the last one was lost.
     pub fn is_stale(&self) -> bool {
-        self.standing == Standing::Stale
+        self.sync_state == SyncState::Stale
     }
 
     /// Returns the transaction up to which the view is certainly complete. `None` when it is stale.
     pub fn synced(&self) -> Option<Zxid> {
-        match self.standing {
-            Standing::Synced(zxid) => Some(zxid),
-            Standing::Stale => None,
+        match self.sync_state {
+            SyncState::Synced(zxid) => Some(zxid),
+            SyncState::Stale => None,
         }
     }
 
@@ -75,7 +75,7 @@ impl CacheView {
 
 /// Whether all nodes were read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum SyncState {
     Stale,
     Synced(Zxid),
 }

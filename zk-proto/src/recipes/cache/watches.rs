@@ -12,16 +12,16 @@ use std::{
 
 use futures_core::Stream;
 
-use super::mirror::reads::What;
+use super::mirror::reads::ReadKind;
 use crate::client::Watcher;
 
 /// The node and kind of a watch.
-type Subject = (Arc<str>, What);
+type WatchKey = (Arc<str>, ReadKind);
 
 /// A set of watches, by node and kind.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    watchers: BTreeMap<Subject, Watcher>,
+    watchers: BTreeMap<WatchKey, Watcher>,
     ready: Arc<ReadyQueue>,
 }
 
@@ -31,13 +31,13 @@ struct ReadyQueue(Mutex<Ready>);
 
 #[derive(Debug, Default)]
 struct Ready {
-    subjects: Vec<Subject>,
+    subjects: Vec<WatchKey>,
     waker: Option<Waker>,
 }
 
 /// The waker of one watch.
 struct WatchWaker {
-    subject: Subject,
+    subject: WatchKey,
     ready: Arc<ReadyQueue>,
 }
 
@@ -46,7 +46,7 @@ impl ReadyQueue {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, subject: Subject) {
+    fn push(&self, subject: WatchKey) {
         let waker = {
             let mut queue = self.lock();
             queue.subjects.push(subject);
@@ -66,16 +66,16 @@ impl Wake for WatchWaker {
 
 impl Watches {
     /// Adds a watch, in place of an earlier one.
-    pub(super) fn insert(&mut self, path: Arc<str>, what: What, watcher: Watcher) {
-        self.watchers.insert((path.clone(), what), watcher);
+    pub(super) fn insert(&mut self, path: Arc<str>, read_kind: ReadKind, watcher: Watcher) {
+        self.watchers.insert((path.clone(), read_kind), watcher);
         // The first poll registers the waker.
-        self.ready.push((path, what));
+        self.ready.push((path, read_kind));
     }
 
     /// Removes the watches of a node.
     pub(super) fn remove(&mut self, path: &Arc<str>) {
-        for what in [What::Node, What::Children] {
-            self.watchers.remove(&(path.clone(), what));
+        for read_kind in [ReadKind::Node, ReadKind::Children] {
+            self.watchers.remove(&(path.clone(), read_kind));
         }
     }
 
@@ -85,7 +85,7 @@ impl Watches {
     }
 
     /// Waits until a watch fires, and removes it.
-    pub(super) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Subject> {
+    pub(super) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<WatchKey> {
         loop {
             let subject = {
                 let mut queue = self.ready.lock();

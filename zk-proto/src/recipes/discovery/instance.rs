@@ -173,7 +173,7 @@ impl ServiceInstance {
     pub(super) fn encode(&self, format: Format) -> Vec<u8> {
         let written = match format {
             Format::Full => serde_json::to_vec(self),
-            Format::Old => serde_json::to_vec(&Old::of(self)),
+            Format::LegacyFields => serde_json::to_vec(&LegacyFields::of(self)),
         };
         written.expect("numbers, strings and JSON can be written as JSON")
     }
@@ -193,7 +193,7 @@ impl ServiceInstance {
 
 /// The fields that Curator's clients before 4.0 know.
 #[derive(Serialize)]
-struct Old<'a> {
+struct LegacyFields<'a> {
     name: &'a str,
     id: &'a str,
     address: Option<&'a str>,
@@ -209,7 +209,7 @@ struct Old<'a> {
     uri_spec: Option<&'a UriSpec>,
 }
 
-impl<'a> Old<'a> {
+impl<'a> LegacyFields<'a> {
     fn of(instance: &'a ServiceInstance) -> Self {
         Self {
             name: &instance.name,
@@ -282,7 +282,7 @@ mod tests {
         let bare = ServiceInstance::new("svc", "id1");
         let rest = r#""payload":null,"registrationTimeUTC":0,"serviceType":"DYNAMIC","uriSpec":null"#;
         let expected = format!(r#"{{"name":"svc","id":"id1","address":null,"port":null,"sslPort":null,{rest}"#);
-        assert_eq!(text(&bare, Format::Old), format!("{expected}}}"));
+        assert_eq!(text(&bare, Format::LegacyFields), format!("{expected}}}"));
         assert_eq!(text(&bare, Format::Full), format!(r#"{expected},"enabled":true}}"#));
 
         let full = ServiceInstance::new("svc", "id1")

@@ -113,7 +113,7 @@ enum Format {
     #[default]
     Full,
     /// All but `enabled`, on which Curator's clients before 4.0 fail (CURATOR-275).
-    Old,
+    LegacyFields,
 }
 
 impl Discovery {
@@ -166,7 +166,7 @@ impl Discovery {
     /// Leaves the field `enabled` out of the JSON, on which Curator's clients before 4.0 fail.
     /// Other clients then take every instance for enabled.
     pub fn without_enabled(mut self) -> Self {
-        self.format = Format::Old;
+        self.format = Format::LegacyFields;
         self
     }
 

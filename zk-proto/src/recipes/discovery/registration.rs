@@ -19,20 +19,20 @@ use crate::{client::Error, path};
 #[derive(Debug)]
 #[must_use = "dropping it unregisters the instance"]
 pub struct ServiceRegistration {
-    wanted: Mutex<Wanted>,
+    wanted: Mutex<DesiredInstance>,
     format: Format,
     kept: Kept,
 }
 
 /// The instance that should be registered.
 #[derive(Debug)]
-struct Wanted {
+struct DesiredInstance {
     instance: ServiceInstance,
     /// The JSON that the instance was read from or written as.
     data: Bytes,
 }
 
-impl Wanted {
+impl DesiredInstance {
     /// Replaces the instance, but keeps its service, id and type.
     fn replace(&mut self, with: ServiceInstance) {
         let ServiceInstance { name, id, service_type, .. } = std::mem::take(&mut self.instance);
@@ -55,7 +55,7 @@ impl ServiceRegistration {
         if let Some(acl) = &discovery.acl {
             plan = plan.acl(acl);
         }
-        let wanted = Wanted { instance: instance.clone(), data };
+        let wanted = DesiredInstance { instance: instance.clone(), data };
         Ok(Self { wanted: Mutex::new(wanted), format: discovery.format, kept: plan.keep() })
     }
 
@@ -66,7 +66,7 @@ impl ServiceRegistration {
     }
 
     /// Returns the instance, after taking over changes of other clients.
-    fn current(&self) -> MutexGuard<'_, Wanted> {
+    fn current(&self) -> MutexGuard<'_, DesiredInstance> {
         let mut wanted = self.wanted.lock().unwrap_or_else(PoisonError::into_inner);
         let data = self.kept.data();
         if data != wanted.data {

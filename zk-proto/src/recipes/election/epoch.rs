@@ -43,13 +43,13 @@ pub enum EpochError {
 
 /// The content of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Mark {
+struct EpochRecord {
     epoch: u64,
     /// Zero when another program has written the number without a token.
     token: FencingToken,
 }
 
-impl Mark {
+impl EpochRecord {
     /// Parses the content. An empty node means zero.
     fn parse(data: &[u8]) -> Option<Self> {
         if data.is_empty() {
@@ -86,7 +86,8 @@ impl Candidate {
             let read = client.get_data(path).in_session(session).resend();
             let version = match behind_sync(client.sync(path).in_session(session), read).await {
                 Ok((data, stat)) => {
-                    let mark = Mark::parse(&data).ok_or_else(|| EpochError::Foreign { path: path.to_string() })?;
+                    let mark =
+                        EpochRecord::parse(&data).ok_or_else(|| EpochError::Foreign { path: path.to_string() })?;
                     if mark.token == term.fencing_token() {
                         return Ok(mark.epoch);
                     }
@@ -98,7 +99,7 @@ impl Candidate {
             };
             let last = version.map_or(0, |(epoch, _)| epoch);
             let epoch = last.checked_add(1).ok_or_else(|| EpochError::Exhausted { path: path.to_string() })?;
-            let text = Mark { epoch, token: term.fencing_token() }.to_text();
+            let text = EpochRecord { epoch, token: term.fencing_token() }.to_text();
             let write = match version {
                 Some((_, version)) => self.transaction(term).set_data(path, text.as_bytes(), version),
                 None => self.transaction(term).create_with(self.node(path, text.as_bytes())),
@@ -145,11 +146,11 @@ mod tests {
             ("+7", None),
             ("seven", None),
         ] {
-            let mark = Mark::parse(data.as_bytes()).map(|mark| (mark.epoch, mark.token.0));
+            let mark = EpochRecord::parse(data.as_bytes()).map(|mark| (mark.epoch, mark.token.0));
             assert_eq!(mark, expected, "{data:?}");
         }
-        assert_eq!(Mark::parse(b"\xff"), None);
-        let mark = Mark { epoch: 7, token: FencingToken(9) };
-        assert_eq!(Mark::parse(mark.to_text().as_bytes()), Some(mark));
+        assert_eq!(EpochRecord::parse(b"\xff"), None);
+        let mark = EpochRecord { epoch: 7, token: FencingToken(9) };
+        assert_eq!(EpochRecord::parse(mark.to_text().as_bytes()), Some(mark));
     }
 }

@@ -101,12 +101,12 @@ pub struct Group {
     path: Arc<str>,
     layout: GroupLayout,
     acl: Option<Arc<[Acl]>>,
-    own: Arc<Own>,
+    own: Arc<OwnMembers>,
 }
 
 /// The memberships of this process, which views contain before the server shows them.
 #[derive(Debug, Default)]
-struct Own(Mutex<Vec<OwnMember>>);
+struct OwnMembers(Mutex<Vec<OwnMember>>);
 
 #[derive(Clone, Debug)]
 struct OwnMember {
@@ -116,7 +116,7 @@ struct OwnMember {
     observer: Observer,
 }
 
-impl Own {
+impl OwnMembers {
     /// Returns the memberships that have not ended.
     fn present(&self) -> MutexGuard<'_, Vec<OwnMember>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);

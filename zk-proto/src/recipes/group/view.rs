@@ -7,7 +7,7 @@ use super::{
         cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
         kept::KeptState,
     },
-    GroupLayout, Own,
+    GroupLayout, OwnMembers,
     ids::MembersById,
     member::Member,
 };
@@ -18,7 +18,7 @@ use crate::{Zxid, client::Error};
 pub struct Members {
     cache: ChildrenCache,
     layout: GroupLayout,
-    own: Arc<Own>,
+    own: Arc<OwnMembers>,
     listed: Arc<Decoded<Arc<Member>>>,
     /// The latest of the views that the server has shown.
     latest: Arc<Mutex<Option<GroupView>>>,
@@ -33,7 +33,7 @@ pub struct GroupView {
 }
 
 impl Members {
-    pub(super) fn new(cache: ChildrenCache, layout: GroupLayout, own: Arc<Own>) -> Self {
+    pub(super) fn new(cache: ChildrenCache, layout: GroupLayout, own: Arc<OwnMembers>) -> Self {
         Self { cache, layout, own, listed: Arc::default(), latest: Arc::default() }
     }
 

@@ -8,7 +8,7 @@ use super::{
     super::observable::Observable,
     Plan,
     reconciler::{self, is_lasting},
-    status::{Ending, KeptState, Presence, SharedStatus},
+    status::{EndReason, KeptState, Presence, SharedStatus},
 };
 use crate::{
     client::{Client, Error},
@@ -148,7 +148,7 @@ impl Kept {
     /// [`Error::Ended`] when the client had already ended. In that case an ephemeral node vanishes
     /// with its session.
     pub async fn remove(self) -> Result<(), Error> {
-        self.end(Ending::Remove);
+        self.end(EndReason::Remove);
         let ended = |status: &SharedStatus| match &status.removed {
             Some(result) => Some(result.clone()),
             None => (status.state == KeptState::Ended).then(|| Err(ended())),
@@ -158,17 +158,17 @@ impl Kept {
 
     /// Stops keeping the node, and leaves it as it is. An ephemeral node vanishes with its session.
     pub fn leave(self) {
-        self.end(Ending::Leave);
+        self.end(EndReason::Leave);
     }
 
-    fn end(&self, ending: Ending) {
+    fn end(&self, ending: EndReason) {
         self.status.update(|status| status.ending.is_none() && status.ending.replace(ending).is_none());
     }
 }
 
 impl Drop for Kept {
     fn drop(&mut self) {
-        self.end(if self.plan.mode.is_ephemeral() { Ending::Remove } else { Ending::Leave });
+        self.end(if self.plan.mode.is_ephemeral() { EndReason::Remove } else { EndReason::Leave });
     }
 }
 

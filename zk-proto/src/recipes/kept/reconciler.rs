@@ -13,8 +13,8 @@ use super::{
     KeptMode, OnChange, Parents, Plan,
     action::{Action, View, next_action},
     backoff::Backoff,
-    status::{Ending, KeptState, Presence, SharedStatus},
-    steps::{Attempt, Effect, Outcome, Step, StepContext, Wanted},
+    status::{EndReason, KeptState, Presence, SharedStatus},
+    steps::{Attempt, DesiredData, Effect, Outcome, Step, StepContext},
 };
 use crate::{
     SessionId, Zxid,
@@ -57,7 +57,7 @@ pub(super) async fn keep(client: Background, plan: Arc<Plan>, status: Observable
         has_backed_off: false,
         phase: Phase::NoSession,
     };
-    if let Some(Ending::Remove) = reconciler.run().await {
+    if let Some(EndReason::Remove) = reconciler.run().await {
         let removed = reconciler.remove().await;
         reconciler.status.update(|status| status.removed.replace(removed).is_none());
     }
@@ -125,7 +125,7 @@ enum Phase {
 }
 
 enum Event {
-    Ending(Ending),
+    EndReason(EndReason),
     /// The caller has set new data, or asked for a retry.
     Requests,
     State(Option<State>),
@@ -137,11 +137,11 @@ enum Event {
 
 impl Reconciler {
     /// Returns how keeping the node should end, if the caller has said so.
-    async fn run(&mut self) -> Option<Ending> {
+    async fn run(&mut self) -> Option<EndReason> {
         let mut states = self.client.states();
         loop {
             match self.next_event(&mut states).await {
-                Event::Ending(ending) => return Some(ending),
+                Event::EndReason(ending) => return Some(ending),
                 Event::State(None) => return None,
                 Event::State(Some(state)) => self.handle_state(&state),
                 Event::Requests => self.handle_requests(),
@@ -170,7 +170,7 @@ impl Reconciler {
         };
         let requests = pin!(self.status.find(|status| {
             match status.ending {
-                Some(ending) => Some(Event::Ending(ending)),
+                Some(ending) => Some(Event::EndReason(ending)),
                 None => (wants_data && status.edition != edition
                     || wants_retries && status.retry_requests != retry_requests)
                     .then_some(Event::Requests),
@@ -246,10 +246,10 @@ impl Reconciler {
         }
     }
 
-    fn wanted(&mut self) -> Wanted {
+    fn wanted(&mut self) -> DesiredData {
         let status = self.status.get();
         self.handled = (status.edition, status.retry_requests);
-        Wanted { data: status.data, edition: status.edition }
+        DesiredData { data: status.data, edition: status.edition }
     }
 
     fn context(&self, session: SessionId) -> StepContext {

@@ -16,7 +16,7 @@ pub(super) struct SharedStatus {
     pub(super) edition: u64,
     /// How often the caller asked for a retry.
     pub(super) retry_requests: u64,
-    pub(super) ending: Option<Ending>,
+    pub(super) ending: Option<EndReason>,
     pub(super) state: KeptState,
     /// The result of the removal, if there was one.
     pub(super) removed: Option<Result<(), Error>>,
@@ -24,7 +24,7 @@ pub(super) struct SharedStatus {
 
 /// How keeping the node ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum EndReason {
     /// Delete the node.
     Remove,
     /// Leave the node as it is.

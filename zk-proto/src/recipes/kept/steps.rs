@@ -84,7 +84,7 @@ pub(super) enum Attempt {
 
 /// The data to write.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct DesiredData {
     pub(super) data: Bytes,
     pub(super) edition: u64,
 }
@@ -115,7 +115,7 @@ impl StepContext {
     }
 
     /// Creates the node, and missing parents.
-    pub(super) async fn create(self, wanted: Wanted) -> Outcome {
+    pub(super) async fn create(self, wanted: DesiredData) -> Outcome {
         let (created, observed) = join(self.created(&wanted), self.observed()).await;
         let is_parent_missing = matches!(&created, Err(error) if error.code() == Some(ErrorCode::NoNode));
         if !is_parent_missing || self.plan.parents == Parents::Expected {
@@ -129,7 +129,7 @@ impl StepContext {
         wrote(created, observed, &wanted, Attempt::Create)
     }
 
-    async fn created(&self, wanted: &Wanted) -> Result<Option<Zxid>, Error> {
+    async fn created(&self, wanted: &DesiredData) -> Result<Option<Zxid>, Error> {
         if let KeptMode::Ttl(_) = self.plan.mode {
             let touch = child(&self.path, TOUCH);
             let join = self.client.multi().create_with(self.node(&self.path, &wanted.data));
@@ -159,7 +159,7 @@ impl StepContext {
     }
 
     /// Replaces the node by one of this session, in one transaction.
-    pub(super) async fn take_over(self, there: Stat, wanted: Wanted) -> Outcome {
+    pub(super) async fn take_over(self, there: Stat, wanted: DesiredData) -> Outcome {
         let replace = async {
             let multi = self.client.multi().delete(&self.path, version(&there));
             let touch = child(&self.path, TOUCH);
@@ -175,7 +175,7 @@ impl StepContext {
     }
 
     /// Writes to the node, if it has not changed since the last check.
-    pub(super) async fn write(self, there: Stat, wanted: Wanted) -> Outcome {
+    pub(super) async fn write(self, there: Stat, wanted: DesiredData) -> Outcome {
         let write = async {
             let write = self.client.set_data(&self.path, &wanted.data).version(version(&there));
             Ok(Some(write.in_session(self.session).await?.mzxid))
@@ -194,7 +194,7 @@ impl StepContext {
     }
 
     /// Creates a sequential node. The server chooses its number.
-    pub(super) async fn create_numbered(self, wanted: Wanted) -> Outcome {
+    pub(super) async fn create_numbered(self, wanted: DesiredData) -> Outcome {
         let effect = match self.numbered(&wanted).await {
             Ok((path, stat)) => Effect::Numbered { path, stat, edition: wanted.edition },
             Err((error, of)) => Effect::Failed { error, of },
@@ -202,7 +202,7 @@ impl StepContext {
         Outcome { effect, observed: None }
     }
 
-    async fn numbered(&self, wanted: &Wanted) -> Result<(String, Stat), (Error, Attempt)> {
+    async fn numbered(&self, wanted: &DesiredData) -> Result<(String, Stat), (Error, Attempt)> {
         let acl = self.plan.acl.as_deref();
         let parent = path::parent(&self.path).unwrap_or("/");
         let ensure = || ensure_container(&self.client, parent, acl);
@@ -253,7 +253,7 @@ impl StepContext {
     }
 }
 
-fn wrote(written: Result<Option<Zxid>, Error>, observed: Observed, wanted: &Wanted, attempt: Attempt) -> Outcome {
+fn wrote(written: Result<Option<Zxid>, Error>, observed: Observed, wanted: &DesiredData, attempt: Attempt) -> Outcome {
     let effect = match written {
         Ok(set) => Effect::Wrote { edition: wanted.edition, set },
         Err(error) => Effect::Failed { error, of: attempt },

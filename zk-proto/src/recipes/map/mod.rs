@@ -109,7 +109,7 @@ pub struct SharedMap<C: ValueCodec> {
     root: Arc<str>,
     acl: Option<Arc<[Acl]>>,
     retry: RetryPolicy,
-    is_telling: bool,
+    has_unique_writes: bool,
     codec: Arc<C>,
     handle: Arc<Handle<C::Value>>,
 }
@@ -125,7 +125,7 @@ impl<C: ValueCodec> Clone for SharedMap<C> {
             root: self.root.clone(),
             acl: self.acl.clone(),
             retry: self.retry,
-            is_telling: self.is_telling,
+            has_unique_writes: self.has_unique_writes,
             codec: self.codec.clone(),
             handle: self.handle.clone(),
         }
@@ -150,7 +150,7 @@ impl<C: ValueCodec> SharedMap<C> {
             root: root.into(),
             acl: None,
             retry: RetryPolicy::default(),
-            is_telling: false,
+            has_unique_writes: false,
             codec,
             handle,
         })
@@ -172,7 +172,7 @@ impl<C: ValueCodec> SharedMap<C> {
 
     /// Declares that no other client writes the same bytes: see [`Update::unique_writes`].
     pub fn unique_writes(mut self) -> Self {
-        self.is_telling = true;
+        self.has_unique_writes = true;
         self
     }
 
@@ -294,7 +294,7 @@ impl<C: ValueCodec> SharedMap<C> {
     fn update(&self, key: &str) -> Result<Update, Error> {
         // The nodes above may become entries.
         let update = Update::new(&self.client, &child(&self.root, key))?.retry(self.retry).below_lasting();
-        let update = if self.is_telling { update.unique_writes() } else { update };
+        let update = if self.has_unique_writes { update.unique_writes() } else { update };
         Ok(match &self.acl {
             Some(acl) => update.acl(acl),
             None => update,

@@ -11,17 +11,17 @@ use crate::{Zxid, client::Error};
 
 /// The entries of a [`SharedMap`](super::SharedMap) at one moment. Cheap to clone.
 #[derive(Debug)]
-pub struct SharedMapView<T>(Arc<Seen<T>>);
+pub struct SharedMapView<T>(Arc<MapState<T>>);
 
 /// Entries by their keys. A copy shares all that has not changed since.
 type Entries<T> = PersistentMap<Arc<MapEntry<T>>>;
 
 #[derive(Debug)]
-struct Seen<T> {
+struct MapState<T> {
     entries: Entries<T>,
     /// How often the entries have changed.
     changes: u64,
-    troubles: BTreeMap<Arc<str>, Error>,
+    errors: BTreeMap<Arc<str>, Error>,
     is_stale: bool,
 }
 
@@ -42,14 +42,14 @@ impl<T> Clone for SharedMapView<T> {
 
 impl<T> SharedMapView<T> {
     pub(super) fn nothing() -> Self {
-        Self(Arc::new(Seen { entries: Entries::default(), changes: 0, troubles: BTreeMap::new(), is_stale: true }))
+        Self(Arc::new(MapState { entries: Entries::default(), changes: 0, errors: BTreeMap::new(), is_stale: true }))
     }
 
     /// Returns the last view, for when no newer one can follow.
     pub(super) fn when_over(&self) -> Self {
-        let Seen { entries, changes, troubles, .. } = &*self.0;
-        let (entries, troubles) = (entries.clone(), troubles.clone());
-        Self(Arc::new(Seen { entries, changes: *changes, troubles, is_stale: true }))
+        let MapState { entries, changes, errors, .. } = &*self.0;
+        let (entries, errors) = (entries.clone(), errors.clone());
+        Self(Arc::new(MapState { entries, changes: *changes, errors, is_stale: true }))
     }
 
     /// Returns the view after a change of the cache, and whether it differs from this one. Decodes
@@ -92,7 +92,7 @@ impl<T> SharedMapView<T> {
         is_changed |= entries.len() != known.len();
         let changes = self.0.changes + u64::from(is_changed);
         let next =
-            Self(Arc::new(Seen { entries, changes, troubles: view.errors().clone(), is_stale: view.is_stale() }));
+            Self(Arc::new(MapState { entries, changes, errors: view.errors().clone(), is_stale: view.is_stale() }));
         let is_new = !next.is_same_as(self);
         (next, is_new)
     }
@@ -128,7 +128,7 @@ impl<T> SharedMapView<T> {
     /// Returns the paths of nodes that the client may not read, with the errors. The view contains
     /// the last known state of such a node, or nothing.
     pub fn errors(&self) -> &BTreeMap<Arc<str>, Error> {
-        &self.0.troubles
+        &self.0.errors
     }
 
     /// Returns whether the view may be outdated: there is no connection, or not all nodes were read
@@ -141,7 +141,7 @@ impl<T> SharedMapView<T> {
 impl<T> SharedMapView<T> {
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         let (one, other) = (&*self.0, &*other.0);
-        one.changes == other.changes && one.is_stale == other.is_stale && one.troubles == other.troubles
+        one.changes == other.changes && one.is_stale == other.is_stale && one.errors == other.errors
     }
 }
 

@@ -83,7 +83,7 @@ pub enum NumberError {
     #[error(transparent)]
     Client(#[from] Error),
     /// The node contains something else.
-    #[error("the node does not contain a number: {}", Shown(.0))]
+    #[error("the node does not contain a number: {}", DataExcerpt(.0))]
     Corrupt(Bytes),
     /// The result is out of the layout's range.
     #[error("the result is out of range")]
@@ -96,9 +96,9 @@ pub enum NumberError {
 }
 
 /// Shows the beginning of unknown data.
-struct Shown<'a>(&'a Bytes);
+struct DataExcerpt<'a>(&'a Bytes);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for DataExcerpt<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const MOST: usize = 40;
         let end = if self.0.len() > MOST { "…" } else { "" };

@@ -7,7 +7,7 @@ use super::{
         futures::{Either, select},
         lock::{LockGuard, Loss},
     },
-    status::{Acquired, Ending, SharedStatus},
+    status::{Acquired, EndReason, SharedStatus},
 };
 use crate::client::{Client, Error};
 
@@ -63,7 +63,7 @@ impl Partition {
         match select(lost, unwanted).await {
             Either::First(loss) => PartitionEnd::Lost(loss),
             Either::Second(None) => PartitionEnd::Reassigned,
-            Either::Second(Some(Ending::Left | Ending::Over)) => PartitionEnd::Left,
+            Either::Second(Some(EndReason::Left | EndReason::Over)) => PartitionEnd::Left,
         }
     }
 

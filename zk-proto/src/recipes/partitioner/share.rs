@@ -3,7 +3,7 @@
 use super::{
     super::{Membership, session::over},
     Partition,
-    status::{Ending, ShareState, SharedStatus},
+    status::{EndReason, ShareState, SharedStatus},
 };
 use crate::client::{Client, Error};
 
@@ -24,7 +24,7 @@ struct EndOnDrop(SharedStatus);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        self.0.end(Ending::Left);
+        self.0.end(EndReason::Left);
     }
 }
 
@@ -43,7 +43,7 @@ impl Share {
         let status = &self.status.0;
         match status.take().await {
             Ok((name, acquired)) => Ok(Partition::new(self.client.clone(), name, acquired, status.clone())),
-            Err(Ending::Left | Ending::Over) => Err(over(&self.client)),
+            Err(EndReason::Left | EndReason::Over) => Err(over(&self.client)),
         }
     }
 

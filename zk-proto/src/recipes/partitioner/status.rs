@@ -25,12 +25,12 @@ struct Published {
     state: ShareState,
     /// How many partitions were acquired so far.
     acquired: u64,
-    end: Option<Ending>,
+    end: Option<EndReason>,
 }
 
 /// Why a member no longer wants any partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum EndReason {
     Left,
     /// The client has ended.
     Over,
@@ -85,7 +85,7 @@ impl SharedStatus {
     }
 
     /// Waits until the state differs from `known`. `Err` when it is final.
-    pub(super) async fn changed(&self, known: &ShareState) -> Result<ShareState, Ending> {
+    pub(super) async fn changed(&self, known: &ShareState) -> Result<ShareState, EndReason> {
         let outcome = |published: &Published| match published.end {
             _ if published.state != *known => Some(Ok(published.state.clone())),
             end => end.map(Err),
@@ -94,7 +94,7 @@ impl SharedStatus {
     }
 
     /// Waits until the member should have the partition. `Err` when it no longer wants any.
-    pub(super) async fn wanted(&self, partition: &str) -> Result<(), Ending> {
+    pub(super) async fn wanted(&self, partition: &str) -> Result<(), EndReason> {
         let outcome = |published: &Published| match published.end {
             None => published.wants(partition).then_some(Ok(())),
             Some(end) => Some(Err(end)),
@@ -103,13 +103,13 @@ impl SharedStatus {
     }
 
     /// Waits until the member should not have the partition, which is also so at the end.
-    pub(super) async fn unwanted(&self, partition: &str) -> Option<Ending> {
+    pub(super) async fn unwanted(&self, partition: &str) -> Option<EndReason> {
         self.published
             .find(|published| (published.end.is_some() || !published.wants(partition)).then_some(published.end))
             .await
     }
 
-    pub(super) async fn ended(&self) -> Ending {
+    pub(super) async fn ended(&self) -> EndReason {
         self.published.find(|published| published.end).await
     }
 
@@ -130,7 +130,7 @@ impl SharedStatus {
     }
 
     /// Waits for an acquired partition.
-    pub(super) async fn take(&self) -> Result<(Arc<str>, Acquired), Ending> {
+    pub(super) async fn take(&self) -> Result<(Arc<str>, Acquired), EndReason> {
         loop {
             let before = self.published.get();
             let next = self.ready().pop_first();
@@ -154,7 +154,7 @@ impl SharedStatus {
     }
 
     /// Ends all tasks of the member, and releases the partitions that were not yet taken.
-    pub(super) fn end(&self, ending: Ending) {
+    pub(super) fn end(&self, ending: EndReason) {
         self.published.update(|published| published.end.is_none() && published.end.replace(ending).is_none());
         let ready = std::mem::take(&mut *self.ready());
         drop(ready);

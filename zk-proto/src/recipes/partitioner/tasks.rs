@@ -16,7 +16,7 @@ use super::{
     },
     ShareState,
     division::divide,
-    status::{Acquired, Ending, ReturnSignal, SharedStatus},
+    status::{Acquired, EndReason, ReturnSignal, SharedStatus},
 };
 use crate::client::{Background, Client, Error};
 
@@ -41,7 +41,7 @@ struct Publisher(SharedStatus);
 
 impl Drop for Publisher {
     fn drop(&mut self) {
-        self.0.end(Ending::Over);
+        self.0.end(EndReason::Over);
     }
 }
 

@@ -9,7 +9,7 @@ use super::entries::{
     item::{Put, WhenFull},
     name_format::Label,
     number::{self, pass_over},
-    receipt::{Fate, Receipt},
+    receipt::{OnDrop, Receipt},
     store::{Store, in_one_session, watched},
 };
 use crate::{
@@ -70,7 +70,7 @@ impl Store {
                 continue;
             }
             if let Some(receipt) = &mut receipt {
-                receipt.fate = Fate::Nothing;
+                receipt.on_drop = OnDrop::Nothing;
             }
             match error.code() {
                 Some(ErrorCode::NoNode) if retries > 0 => {
@@ -95,7 +95,7 @@ impl Store {
         let Some(parent) = &self.receipts else { return Ok(None) };
         let session = session(&self.client).await?;
         let name = Guid::new(&self.client).dashed();
-        Ok(Some(Receipt::new(&self.client, session, parent, &name, Fate::Delete)))
+        Ok(Some(Receipt::new(&self.client, session, parent, &name, OnDrop::Delete)))
     }
 
     /// Creates the entries, and skips `taken` numbers that are in use.

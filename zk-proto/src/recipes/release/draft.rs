@@ -14,7 +14,7 @@ use super::{
         parents::{ensure_container, with_parents},
         protected::OwnNode,
         session::{ErrorClass, exists_now, session, write_once},
-        update::settle::Before,
+        update::settle::PriorState,
     },
     layout::{Part, ReleaseState},
     store::{Proof, Store, Switch},
@@ -37,7 +37,7 @@ impl Draft<'_> {
     pub(super) async fn publish(
         store: &Store,
         retries: &RetryLoop<'_>,
-        before: Before,
+        before: PriorState,
         name: &str,
         published: Bytes,
         batches: &[Vec<Part<'_>>],

@@ -4,7 +4,7 @@ use super::{
     super::{
         attempts::{Attempt, RetryLoop},
         guid::Guid,
-        update::{Outcome, settle::Before},
+        update::{Outcome, settle::PriorState},
     },
     Settings,
     draft::Draft,
@@ -44,7 +44,7 @@ impl Store {
     async fn publish_as(
         &self,
         retries: &RetryLoop<'_>,
-        before: Before,
+        before: PriorState,
         name: &str,
         manifest: Manifest,
         batches: &[Vec<Part<'_>>],

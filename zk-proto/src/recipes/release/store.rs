@@ -15,7 +15,7 @@ use super::{
         session::ErrorClass,
         update::{
             Found, Outcome, Reason,
-            settle::{self, Before, Children, Content, Now, Verdict},
+            settle::{self, Children, Content, CurrentState, PriorState, WriteEffect},
         },
     },
     layout::{self, Part, Paths, ReleaseState},
@@ -67,7 +67,7 @@ pub(super) enum Proof {
 
 /// How to set the pointer.
 pub(super) struct Switch<'a> {
-    pub(super) before: Before,
+    pub(super) before: PriorState,
     pub(super) name: &'a str,
     pub(super) proof: Proof,
     /// The session to which the transaction is bound, if any.
@@ -114,7 +114,7 @@ impl Store {
         &self,
         retries: &RetryLoop<'_>,
         expected: Expected,
-    ) -> Result<Outcome<Option<Before>>, Error> {
+    ) -> Result<Outcome<Option<PriorState>>, Error> {
         for is_fresh in [false, true] {
             // The server may lag behind the leader. Before the caller is told that the pointer has
             // changed, sync and read again.
@@ -125,7 +125,7 @@ impl Store {
                 continue;
             }
             if let Some(found) = found {
-                let before = Before::Present { created: found.stat.czxid, version: found.stat.version };
+                let before = PriorState::Present { created: found.stat.czxid, version: found.stat.version };
                 return Ok(Outcome::Applied(Some(before)));
             }
             let parent = || async {
@@ -133,7 +133,7 @@ impl Store {
                 self.client.exists(&self.paths.root).resend().await
             };
             let Some(stat) = retries.repeat(parent).await? else { return Ok(timed_out()) };
-            return Ok(Outcome::Applied(stat.as_ref().map(|stat| Before::Absent(Children::of(stat)))));
+            return Ok(Outcome::Applied(stat.as_ref().map(|stat| PriorState::Absent(Children::of(stat)))));
         }
         Ok(Outcome::NotApplied(Reason::Declined))
     }
@@ -157,8 +157,8 @@ impl Store {
         loop {
             let current = &*self.paths.current;
             let set = match switch.before {
-                Before::Absent(_) => self.create(current, pointer.clone(), CreateMode::Persistent),
-                Before::Present { version, .. } => {
+                PriorState::Absent(_) => self.create(current, pointer.clone(), CreateMode::Persistent),
+                PriorState::Present { version, .. } => {
                     let version = Version::Exactly(version);
                     Op::SetData(SetData { path: current, data: pointer.clone().into(), version })
                 }
@@ -176,10 +176,10 @@ impl Store {
             };
             if !error.is_certainly_not_applied() {
                 match retries.repeat(|| self.check_effect(switch, &pointer)).await {
-                    Ok(Some(Verdict::Applied)) => return Ok(Attempt::Applied(())),
-                    Ok(Some(Verdict::NotApplied)) => continue,
+                    Ok(Some(WriteEffect::Applied)) => return Ok(Attempt::Applied(())),
+                    Ok(Some(WriteEffect::NotApplied)) => continue,
                     // The time limit has passed, the nodes cannot be read, or the client has ended.
-                    Ok(Some(Verdict::Unknown) | None) | Err(_) => return Ok(Attempt::Unknown),
+                    Ok(Some(WriteEffect::Unknown) | None) | Err(_) => return Ok(Attempt::Unknown),
                 }
             }
             return match &error {
@@ -198,7 +198,7 @@ impl Store {
     }
 
     /// Finds out whether the pointer was set, after the reply was lost.
-    async fn check_effect(&self, switch: &Switch<'_>, pointer: &Bytes) -> Result<Verdict, Error> {
+    async fn check_effect(&self, switch: &Switch<'_>, pointer: &Bytes) -> Result<WriteEffect, Error> {
         let release = self.paths.release(switch.name);
         let reads = join(self.find(&self.paths.current, true), self.find(&release, true));
         let (current, release) = reads.await;
@@ -206,18 +206,18 @@ impl Store {
         if let Some(release) = release {
             // The release and the pointer were written in one transaction.
             match (switch.proof, ReleaseState::read(&release.data)) {
-                (Proof::Published, Some(ReleaseState::Published(_))) => return Ok(Verdict::Applied),
-                (Proof::Published, Some(ReleaseState::Writing)) => return Ok(Verdict::NotApplied),
-                (Proof::Set(version), _) if release.stat.version == version => return Ok(Verdict::NotApplied),
+                (Proof::Published, Some(ReleaseState::Published(_))) => return Ok(WriteEffect::Applied),
+                (Proof::Published, Some(ReleaseState::Writing)) => return Ok(WriteEffect::NotApplied),
+                (Proof::Set(version), _) if release.stat.version == version => return Ok(WriteEffect::NotApplied),
                 (Proof::Published | Proof::Set(_), _) => {}
             }
         }
         let parent = match switch.before {
-            Before::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
-            Before::Present { .. } => None,
+            PriorState::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
+            PriorState::Present { .. } => None,
         };
         let node = current.as_ref().map(|current| (current.stat.czxid, current.stat.version, &*current.data));
-        let now = Now { node, parent: parent.as_ref().map(Children::of) };
+        let now = CurrentState { node, parent: parent.as_ref().map(Children::of) };
         Ok(settle::verdict(switch.before, Some(pointer), Content::Unique, now))
     }
 

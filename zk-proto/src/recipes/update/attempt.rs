@@ -11,7 +11,7 @@ use super::{
     },
     Effect, Found, Update,
     marker::{self, marker},
-    settle::{self, Before, Children, Now, Verdict},
+    settle::{self, Children, CurrentState, PriorState, WriteEffect},
 };
 use crate::{
     client::Error,
@@ -30,9 +30,9 @@ impl Update {
         data: Option<&Bytes>,
     ) -> Result<Attempt<Option<Stat>>, Error> {
         let before = match found {
-            Some(found) => Before::Present { created: found.stat.czxid, version: found.stat.version },
+            Some(found) => PriorState::Present { created: found.stat.czxid, version: found.stat.version },
             None => match retries.repeat(|| self.parent()).await? {
-                Some(Some(parent)) => Before::Absent(parent),
+                Some(Some(parent)) => PriorState::Absent(parent),
                 Some(None) => return Ok(Attempt::Conflict),
                 None => return Ok(Attempt::TimedOut),
             },
@@ -50,9 +50,9 @@ impl Update {
         };
         if !error.is_certainly_not_applied() {
             return Ok(match self.settle(retries, before, data, marker.as_ref()).await {
-                (Verdict::Applied, stat) => Attempt::Applied(stat),
-                (Verdict::NotApplied, _) => Attempt::Retry,
-                (Verdict::Unknown, _) => Attempt::Unknown,
+                (WriteEffect::Applied, stat) => Attempt::Applied(stat),
+                (WriteEffect::NotApplied, _) => Attempt::Retry,
+                (WriteEffect::Unknown, _) => Attempt::Unknown,
             });
         }
         if let Some(marker) = marker {
@@ -94,7 +94,7 @@ impl Update {
     async fn send(
         &self,
         retries: &RetryLoop<'_>,
-        before: Before,
+        before: PriorState,
         data: Option<&Bytes>,
         marker: Option<&OwnNode>,
     ) -> Result<Option<Stat>, Error> {
@@ -116,17 +116,19 @@ impl Update {
         }
     }
 
-    fn op<'a>(&'a self, before: Before, data: Option<&'a Bytes>) -> Op<'a> {
+    fn op<'a>(&'a self, before: PriorState, data: Option<&'a Bytes>) -> Op<'a> {
         let path = &*self.path;
         match (before, data) {
-            (Before::Absent(_), data) => {
+            (PriorState::Absent(_), data) => {
                 let data = data.cloned().unwrap_or_default();
                 Op::Create(Create2 { acl: self.acl.as_deref(), ..Create2::new(path, data) })
             }
-            (Before::Present { version, .. }, Some(data)) => {
+            (PriorState::Present { version, .. }, Some(data)) => {
                 Op::SetData(SetData { path, data: data.into(), version: Version::Exactly(version) })
             }
-            (Before::Present { version, .. }, None) => Op::Delete(Delete { path, version: Version::Exactly(version) }),
+            (PriorState::Present { version, .. }, None) => {
+                Op::Delete(Delete { path, version: Version::Exactly(version) })
+            }
         }
     }
 
@@ -135,27 +137,27 @@ impl Update {
     async fn settle(
         &self,
         retries: &RetryLoop<'_>,
-        before: Before,
+        before: PriorState,
         data: Option<&Bytes>,
         marker: Option<&OwnNode>,
-    ) -> (Verdict, Option<Stat>) {
+    ) -> (WriteEffect, Option<Stat>) {
         match retries.repeat(|| self.check_effect(before, data, marker)).await {
             Ok(Some(verdict)) => verdict,
             // The time limit has passed, the node cannot be read, or the client has ended.
-            Ok(None) | Err(_) => (Verdict::Unknown, None),
+            Ok(None) | Err(_) => (WriteEffect::Unknown, None),
         }
     }
 
     async fn check_effect(
         &self,
-        before: Before,
+        before: PriorState,
         data: Option<&Bytes>,
         marker: Option<&OwnNode>,
-    ) -> Result<(Verdict, Option<Stat>), Error> {
+    ) -> Result<(WriteEffect, Option<Stat>), Error> {
         if let Some(marker) = marker {
             match exists_now(&self.client, marker.session(), marker.path()).await {
-                Ok(Some(_)) => return Ok((Verdict::Applied, None)),
-                Ok(None) => return Ok((Verdict::NotApplied, None)),
+                Ok(Some(_)) => return Ok((WriteEffect::Applied, None)),
+                Ok(None) => return Ok((WriteEffect::NotApplied, None)),
                 // The marker has vanished with its session.
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {}
                 Err(error) => return Err(error),
@@ -163,10 +165,10 @@ impl Update {
         }
         let now = self.find(true).await?;
         let parent = match (before, path::parent(&self.path)) {
-            (Before::Absent(_), Some(parent)) => self.client.exists(parent).resend().await?,
-            (Before::Absent(_) | Before::Present { .. }, _) => None,
+            (PriorState::Absent(_), Some(parent)) => self.client.exists(parent).resend().await?,
+            (PriorState::Absent(_) | PriorState::Present { .. }, _) => None,
         };
-        let now_is = Now {
+        let now_is = CurrentState {
             node: now.as_ref().map(|now| (now.stat.czxid, now.stat.version, &*now.data)),
             parent: parent.as_ref().map(Children::of),
         };

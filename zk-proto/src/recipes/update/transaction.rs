@@ -11,7 +11,7 @@ use super::{
         session::ErrorClass,
     },
     Found, Outcome, Reason,
-    settle::{self, Before, Children, Content, Now, Verdict},
+    settle::{self, Children, Content, CurrentState, PriorState, WriteEffect},
 };
 use crate::{
     client::{Client, Error},
@@ -190,9 +190,9 @@ impl Transaction {
             return Ok(match retries.repeat(|| self.check_effect(&befores)).await {
                 // A transaction without writes can simply be repeated.
                 _ if befores.is_empty() => Attempt::Retry,
-                Ok(Some(Verdict::Applied)) => Attempt::Applied(()),
-                Ok(Some(Verdict::NotApplied)) => Attempt::Retry,
-                Ok(Some(Verdict::Unknown) | None) | Err(_) => Attempt::Unknown,
+                Ok(Some(WriteEffect::Applied)) => Attempt::Applied(()),
+                Ok(Some(WriteEffect::NotApplied)) => Attempt::Retry,
+                Ok(Some(WriteEffect::Unknown) | None) | Err(_) => Attempt::Unknown,
             });
         }
         match &error {
@@ -212,7 +212,7 @@ impl Transaction {
 
     /// Returns the missing nodes that the transaction has to check, for each path the highest
     /// missing one, and the state of the nodes that will be written.
-    async fn prepare(&self) -> Result<(BTreeSet<String>, Vec<(&str, Before)>), Error> {
+    async fn prepare(&self) -> Result<(BTreeSet<String>, Vec<(&str, PriorState)>), Error> {
         let (mut absences, mut befores) = (BTreeSet::new(), Vec::new());
         for (path, node) in &self.nodes {
             match (&node.read, &node.write) {
@@ -220,7 +220,7 @@ impl Transaction {
                     // The root always exists.
                     let parent = path::parent(path).unwrap_or("/");
                     if let Some(stat) = self.client.exists(parent).resend().await? {
-                        befores.push((&**path, Before::Absent(Children::of(&stat))));
+                        befores.push((&**path, PriorState::Absent(Children::of(&stat))));
                     }
                 }
                 (Some(State::Absent), None | Some(None)) => {
@@ -229,7 +229,7 @@ impl Transaction {
                     }
                 }
                 (Some(State::Present(_, stat)), Some(_)) => {
-                    befores.push((path, Before::Present { created: stat.czxid, version: stat.version }));
+                    befores.push((path, PriorState::Present { created: stat.czxid, version: stat.version }));
                 }
                 (Some(State::Present(..)), None) | (None, _) => {}
             }
@@ -295,22 +295,22 @@ impl Transaction {
 
     /// Reads the written nodes again. Either all were written or none, so one conclusive node is
     /// enough.
-    async fn check_effect(&self, befores: &[(&str, Before)]) -> Result<Verdict, Error> {
+    async fn check_effect(&self, befores: &[(&str, PriorState)]) -> Result<WriteEffect, Error> {
         for (path, before) in befores {
             let now = Found::read(&self.client, path, true).await?;
             let parent = match (before, path::parent(path)) {
-                (Before::Absent(_), Some(parent)) => self.client.exists(parent).resend().await?,
-                (Before::Absent(_) | Before::Present { .. }, _) => None,
+                (PriorState::Absent(_), Some(parent)) => self.client.exists(parent).resend().await?,
+                (PriorState::Absent(_) | PriorState::Present { .. }, _) => None,
             };
             let node = now.as_ref().map(|now| (now.stat.czxid, now.stat.version, &*now.data));
             let wrote = self.nodes.get(*path).and_then(|node| node.write.as_ref()?.as_deref());
-            let now = Now { node, parent: parent.as_ref().map(Children::of) };
+            let now = CurrentState { node, parent: parent.as_ref().map(Children::of) };
             match settle::verdict(*before, wrote, Content::Shared, now) {
-                Verdict::Unknown => {}
+                WriteEffect::Unknown => {}
                 verdict => return Ok(verdict),
             }
         }
-        Ok(Verdict::Unknown)
+        Ok(WriteEffect::Unknown)
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Window {
     pub(super) filter: Option<Filter>,
     pub(super) children_first: bool,
     /// How many nodes were returned since nodes were last requested.
-    told: usize,
+    yielded: usize,
 }
 
 enum Item {
@@ -49,7 +49,7 @@ pub(super) struct Read {
 impl Window {
     pub(super) fn new(path: &str) -> Self {
         let first = Item::Siblings { paths: vec![path.to_owned()].into_iter(), depth: 0 };
-        Self { queue: [first].into(), filter: None, children_first: false, told: 0 }
+        Self { queue: [first].into(), filter: None, children_first: false, yielded: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -62,7 +62,7 @@ impl Window {
 
     /// Returns whether to request more nodes, even if the next one has arrived.
     pub(super) fn is_due(&self) -> bool {
-        self.told >= AHEAD / 4
+        self.yielded >= AHEAD / 4
     }
 
     /// Removes and returns the next node, if it is complete.
@@ -84,7 +84,7 @@ impl Window {
             } else {
                 self.queue.pop_front();
             }
-            self.told += 1;
+            self.yielded += 1;
             let entry = replies.remove(key);
             if !entry.is_gone {
                 let outcome = entry.error.map_or(Ok(entry.contents), Err);
@@ -95,7 +95,7 @@ impl Window {
 
     /// Requests nodes at the front of the queue that were not requested yet, and returns how many.
     pub(super) fn request_ahead(&mut self, replies: &mut Replies) -> usize {
-        self.told = 0;
+        self.yielded = 0;
         let mut front = Vec::new();
         let mut asked = 0;
         while front.len() < AHEAD {

@@ -7,11 +7,11 @@ use crate::{Delivery, Instant, LinkId, Server, Stage, session::DisconnectReason}
 #[derive(Clone, Debug)]
 pub(super) struct Fact {
     pub(super) at: Instant,
-    pub(super) what: What,
+    pub(super) what: FactKind,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum What {
+pub(super) enum FactKind {
     /// The driver ran later than the requested time by this duration.
     DriverLate(Duration),
     /// The wall clock advanced more than the driver's clock, by this duration.

@@ -10,7 +10,7 @@ use alloc::{
 use core::time::Duration;
 
 use super::{
-    facts::{Fact, Lost, What},
+    facts::{Fact, FactKind, Lost},
     judge::{is_out_of_reach, judge},
     report::{LossCause, Observation, SessionReport, Span},
 };
@@ -66,7 +66,7 @@ impl History {
         seen.late.record(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
         if by >= REMARKABLE {
             seen.forget_until(last_confirmed);
-            seen.add(now, What::DriverLate(by));
+            seen.add(now, FactKind::DriverLate(by));
         }
     }
 
@@ -79,7 +79,7 @@ impl History {
         if jump >= REMARKABLE {
             let seen = self.seen();
             seen.forget_until(last_confirmed);
-            seen.add(now, What::ClockJumped(jump));
+            seen.add(now, FactKind::ClockJumped(jump));
         }
     }
 
@@ -88,7 +88,7 @@ impl History {
         let seen = self.seen();
         seen.forget_until(Some(lost.last_confirmed));
         let silent = lost.at.saturating_since(lost.heard);
-        seen.add(lost.at, What::Lost { server: lost.server.clone(), reason: lost.reason.clone(), silent });
+        seen.add(lost.at, FactKind::Lost { server: lost.server.clone(), reason: lost.reason.clone(), silent });
         seen.lost = Some(Box::new(lost));
     }
 
@@ -112,11 +112,11 @@ impl History {
     ) {
         let seen = self.seen();
         let is_same = |fact: &&mut Fact| {
-            matches!(&fact.what, What::Failed { server: known, stage: step, reason: how, .. }
+            matches!(&fact.what, FactKind::Failed { server: known, stage: step, reason: how, .. }
                 if known.same_place(server) && *step == stage && how == reason)
         };
         if let Some(fact) = seen.facts.iter_mut().find(is_same) {
-            if let What::Failed { took: last, spent, times, .. } = &mut fact.what {
+            if let FactKind::Failed { took: last, spent, times, .. } = &mut fact.what {
                 *last = took;
                 *spent += took;
                 *times += 1;
@@ -126,7 +126,7 @@ impl History {
         }
         seen.add(
             now,
-            What::Failed { server: server.clone(), stage, reason: reason.clone(), took, spent: took, times: 1 },
+            FactKind::Failed { server: server.clone(), stage, reason: reason.clone(), took, spent: took, times: 1 },
         );
     }
 
@@ -172,8 +172,8 @@ impl History {
             return Some(judge(&seen.facts, lost, None, now));
         }
         let tried = seen.facts.iter().find_map(|fact| match &fact.what {
-            What::Failed { server, .. } => Some(server.clone()),
-            What::DriverLate(_) | What::ClockJumped(_) | What::Lost { .. } => None,
+            FactKind::Failed { server, .. } => Some(server.clone()),
+            FactKind::DriverLate(_) | FactKind::ClockJumped(_) | FactKind::Lost { .. } => None,
         });
         let none = Lost {
             link: LinkId(0),
@@ -201,7 +201,7 @@ impl History {
 }
 
 impl Seen {
-    fn add(&mut self, at: Instant, what: What) {
+    fn add(&mut self, at: Instant, what: FactKind) {
         if self.facts.len() >= MOST_FACTS {
             self.facts.remove(FIRST_FACTS);
         }
@@ -237,12 +237,12 @@ impl Seen {
 impl Fact {
     fn observation(&self) -> Observation {
         let text = match &self.what {
-            What::DriverLate(by) => format!("the program ran the client {} late", Span(*by)),
-            What::ClockJumped(by) => format!("the wall clock jumped ahead by {}", Span(*by)),
-            What::Lost { server, reason, silent } => {
+            FactKind::DriverLate(by) => format!("the program ran the client {} late", Span(*by)),
+            FactKind::ClockJumped(by) => format!("the wall clock jumped ahead by {}", Span(*by)),
+            FactKind::Lost { server, reason, silent } => {
                 format!("connection to {server} lost: {reason}; last heard {} before", Span(*silent))
             }
-            What::Failed { server, stage, reason, took, times, .. } => {
+            FactKind::Failed { server, stage, reason, took, times, .. } => {
                 let step = stage.map(|stage| format!(" at the {stage}")).unwrap_or_default();
                 let often = if *times > 1 { format!(", {times} times") } else { String::new() };
                 format!("could not connect to {server}: {reason}{step}, after {}{often}", Span(*took))

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{
-    facts::{Fact, Lost, What},
+    facts::{Fact, FactKind, Lost},
     report::LossCause,
 };
 use crate::{
@@ -43,9 +43,9 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
     let (mut late, mut asleep) = (Duration::ZERO, Duration::ZERO);
     for fact in since_heard {
         match fact.what {
-            What::DriverLate(by) => late += by,
-            What::ClockJumped(by) => asleep += by,
-            What::Lost { .. } | What::Failed { .. } => {}
+            FactKind::DriverLate(by) => late += by,
+            FactKind::ClockJumped(by) => asleep += by,
+            FactKind::Lost { .. } | FactKind::Failed { .. } => {}
         }
     }
     let unheard = until.saturating_since(lost.last_confirmed);
@@ -80,7 +80,7 @@ struct Attempts<'a> {
 /// Judges a loss that the servers or the network caused.
 fn judge_others(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -> (LossCause, bool) {
     let attempts = |fact| match fact {
-        &Fact { what: What::Failed { ref server, stage, ref reason, took, spent, times }, .. } => {
+        &Fact { what: FactKind::Failed { ref server, stage, ref reason, took, spent, times }, .. } => {
             Some(Attempts { server, obstacle: obstacle(stage, reason, took), spent, times })
         }
         Fact { .. } => None,
@@ -186,7 +186,7 @@ fn judge_connection(attempts: &[Attempts<'_>], lost: &Lost) -> (LossCause, bool)
 
 /// Returns whether the fact is an attempt to connect that no system answered.
 pub(super) fn is_out_of_reach(fact: &Fact) -> bool {
-    matches!(&fact.what, What::Failed { stage, reason, took, .. }
+    matches!(&fact.what, FactKind::Failed { stage, reason, took, .. }
         if obstacle(*stage, reason, *took) == Obstacle::Unreachable)
 }
 
@@ -248,7 +248,7 @@ mod tests {
     fn closed_at_once(last: u32, times: u32) -> Fact {
         let (server, stage, reason) = (Server::new("b", 1), Some(Stage::Handshake), DisconnectReason::Hangup);
         let took = Duration::from_millis(1);
-        Fact { at: at(last), what: What::Failed { server, stage, reason, took, spent: took * times, times } }
+        Fact { at: at(last), what: FactKind::Failed { server, stage, reason, took, spent: took * times, times } }
     }
 
     #[test]
@@ -277,7 +277,7 @@ mod tests {
     fn refused(server: &str) -> Fact {
         let (server, stage) = (Server::new(server, 1), Some(Stage::Connect { addresses: 1 }));
         let (took, reason) = (Duration::from_millis(1), DisconnectReason::Hangup);
-        Fact { at: at(11), what: What::Failed { server, stage, reason, took, spent: took, times: 1 } }
+        Fact { at: at(11), what: FactKind::Failed { server, stage, reason, took, spent: took, times: 1 } }
     }
 
     #[test]

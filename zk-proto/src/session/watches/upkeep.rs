@@ -36,11 +36,11 @@ impl<T, W: Clone> Session<T, W> {
         };
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
         let (events, told) = (&mut self.events, &mut self.stats.watch_events);
-        let tell = |watch, event| {
+        let emit_event = |watch, event| {
             *told += 1;
             events.push_back(Event::Watch { watch, event });
         };
-        for removal in self.watches.fire(kind, &path, zxid, tell) {
+        for removal in self.watches.fire(kind, &path, zxid, emit_event) {
             self.remove_from_server(removal);
         }
         self.read_lists();
@@ -92,11 +92,11 @@ impl<T, W: Clone> Session<T, W> {
     ) -> Result<(), Violation> {
         let outcome = if error == ErrorCode::Ok { Ok(input.get()?) } else { Err(error) };
         let (events, told) = (&mut self.events, &mut self.stats.watch_events);
-        let tell = |watch, event| {
+        let emit_event = |watch, event| {
             *told += 1;
             events.push_back(Event::Watch { watch, event });
         };
-        if let Some((path, since)) = self.watches.list_was_read(list, outcome, self.last_zxid, tell) {
+        if let Some((path, since)) = self.watches.list_was_read(list, outcome, self.last_zxid, emit_event) {
             self.submit_internal(OpCode::SetWatches, Internal::SetList(list), |out| {
                 replay::set_one(&path, WatchKind::Child, since, out);
             });

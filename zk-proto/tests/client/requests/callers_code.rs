@@ -171,8 +171,8 @@ fn after_a_waker_panics_the_others_are_still_called() {
         world.write_reply(asked.xid, ErrorCode::Ok, &data("x"));
     }
 
-    let told = catch_unwind(AssertUnwindSafe(|| world.deliver()));
+    let reported = catch_unwind(AssertUnwindSafe(|| world.deliver()));
 
-    assert!(told.is_err(), "the panic goes on to whoever drives");
+    assert!(reported.is_err(), "the panic goes on to whoever drives");
     assert_eq!(good.result().map(|(data, _)| data), Ok("x".into()));
 }

@@ -9,7 +9,7 @@ use zk_proto::{
     session::{AuthFailure, SubmitErrorKind},
 };
 
-use crate::support::{Asked, Greeting, Pair, data, reply, settings};
+use crate::support::{Handshake, Pair, ReceivedRequest, data, reply, settings};
 
 /// Returns the answer of a server that accepts credentials.
 pub(super) fn accepted() -> Bytes {
@@ -23,14 +23,14 @@ fn credentials_are_sent_in_order_before_any_request() {
     let mut pair = Pair::new(config);
     pair.submit(&GetData::new("/a"), 'a');
     pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
-    let packets: Vec<AuthPacket> = pair.asked().iter().map(Asked::record).collect();
+    let packets: Vec<AuthPacket> = pair.asked().iter().map(ReceivedRequest::record).collect();
 
     let secrets: Vec<_> = packets.iter().map(|packet| packet.auth.as_bytes()).collect();
     assert_eq!(secrets, [&b"a:1"[..], b"", b"b:2"]);
     (0..3).for_each(|_| pair.send(&accepted()));
-    assert_eq!(pair.told(), ["b: Ok", "Connected new"]);
+    assert_eq!(pair.reported(), ["b: Ok", "Connected new"]);
     assert_eq!(pair.ops(), [OpCode::GetData]);
 }
 
@@ -48,20 +48,21 @@ fn credentials_added_later_keep_their_place_and_their_answer_may_overtake() {
     pair.answer(&asked[0], &data(b""));
     pair.answer(&asked[2], &data(b""));
 
-    assert_eq!(pair.told(), ["b: Ok", "1: Ok", "2: Ok"]);
+    assert_eq!(pair.reported(), ["b: Ok", "1: Ok", "2: Ok"]);
 }
 
 #[test]
 fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
     let mut pair = Pair::connected();
     pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
-    for told in [&["Suspended(Hangup)", "b: Ok", "Connected resumed"][..], &["Suspended(Hangup)", "Connected resumed"]]
+    for reported in
+        [&["Suspended(Hangup)", "b: Ok", "Connected resumed"][..], &["Suspended(Hangup)", "Connected resumed"]]
     {
         pair.flush();
         pair.reconnect();
         assert_eq!(pair.ops(), [OpCode::Auth]);
         pair.send(&accepted());
-        assert_eq!(pair.told(), told);
+        assert_eq!(pair.reported(), reported);
     }
     assert_eq!(pair.session().config().auth.len(), 1);
 }
@@ -75,16 +76,16 @@ fn credentials_that_are_added_twice_are_sent_once() {
     pair.send(&accepted());
     pair.app(|session| session.add_auth(bob(), '2').unwrap());
     assert_eq!(pair.ops(), [], "the server has them");
-    assert_eq!(pair.told(), ["1: Ok", "2: Ok"]);
+    assert_eq!(pair.reported(), ["1: Ok", "2: Ok"]);
 
     pair.cut();
     pair.app(|session| session.add_auth(bob(), '3').unwrap());
-    assert_eq!(pair.told(), ["Suspended(Hangup)"], "no server has them now");
-    pair.connect(&Greeting::default());
+    assert_eq!(pair.reported(), ["Suspended(Hangup)"], "no server has them now");
+    pair.connect(&Handshake::default());
     assert_eq!(pair.ops(), [OpCode::Auth]);
     pair.send(&accepted());
 
-    assert_eq!(pair.told(), ["3: Ok", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["3: Ok", "Connected resumed"]);
     assert_eq!(pair.session().config().auth.len(), 1);
 }
 
@@ -97,7 +98,7 @@ fn credentials_that_are_added_again_and_refused_end_the_session_for_both() {
     assert_eq!(pair.ops(), [OpCode::Auth; 2], "nothing is known of the first yet");
     pair.send(&reply(-4, 0, ErrorCode::AuthFailed, &[]));
     let ended = |tag| format!("{tag}: Ended {{ end: AuthFailed, sent: Perhaps }}");
-    assert_eq!(pair.told()[1..], [ended('1'), ended('2'), "Ended(AuthFailed)".to_owned()]);
+    assert_eq!(pair.reported()[1..], [ended('1'), ended('2'), "Ended(AuthFailed)".to_owned()]);
 }
 
 #[test]
@@ -118,8 +119,8 @@ fn credentials_that_are_refused_end_the_session_for_good() {
             config.auth.push(AuthInfo::digest("b", "2"));
         }
         let mut pair = Pair::new(config);
-        pair.connect(&Greeting::default());
-        pair.told();
+        pair.connect(&Handshake::default());
+        pair.reported();
         pair.submit(&GetData::new("/a"), 'a');
         if later {
             pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
@@ -128,9 +129,9 @@ fn credentials_that_are_refused_end_the_session_for_good() {
 
         pair.send(&reply(-4, 0, ErrorCode::AuthFailed, &[]));
 
-        let told = pair.told();
-        assert_eq!(told.last().map(String::as_str), Some("Ended(AuthFailed)"), "{told:?}");
-        assert_eq!(told.len(), if later { 4 } else { 3 });
+        let reported = pair.reported();
+        assert_eq!(reported.last().map(String::as_str), Some("Ended(AuthFailed)"), "{reported:?}");
+        assert_eq!(reported.len(), if later { 4 } else { 3 });
         let failure = AuthFailure::Credentials { scheme: "digest".into(), error: ErrorCode::AuthFailed };
         assert_eq!(pair.session().auth_failure(), Some(&failure));
         assert!(!pair.app(|session| session.renew()), "never renewed");
@@ -150,11 +151,11 @@ fn an_answer_to_credentials_that_were_not_presented_costs_the_link() {
     config.auth.push(AuthInfo::digest("b", "2"));
     for (handed_out, xid) in [(false, -4), (true, -2), (true, 1)] {
         let mut pair = Pair::new(config.clone());
-        pair.connect(&Greeting::default());
+        pair.connect(&Handshake::default());
         if handed_out {
             pair.flush();
         }
         pair.send(&reply(xid, 0, ErrorCode::Ok, &[]));
-        assert_eq!(pair.told(), [format!("LinkFailed a:2181 Violation(Unasked({xid}))")]);
+        assert_eq!(pair.reported(), [format!("LinkFailed a:2181 Violation(Unasked({xid}))")]);
     }
 }

@@ -9,18 +9,18 @@ use zk_proto::{
     session::End,
 };
 
-use crate::support::{Greeting, Pair, frame, reply, settings};
+use crate::support::{Handshake, Pair, frame, reply, settings};
 
 #[test]
 fn the_first_greeting_asks_for_a_new_session_with_a_password_of_sixteen_zero_bytes() {
     let mut pair = Pair::new(settings());
 
-    let greeting = pair.knock();
+    let handshake = pair.knock();
 
-    assert_eq!((greeting.protocol_version, greeting.timeout_ms), (0, 30_000));
-    assert_eq!((greeting.session_id, greeting.last_zxid_seen), (SessionId(0), Zxid(0)));
-    assert_eq!(greeting.passwd.as_bytes(), [0; 16]);
-    assert_eq!(greeting.read_only, Some(false));
+    assert_eq!((handshake.protocol_version, handshake.timeout_ms), (0, 30_000));
+    assert_eq!((handshake.session_id, handshake.last_zxid_seen), (SessionId(0), Zxid(0)));
+    assert_eq!(handshake.passwd.as_bytes(), [0; 16]);
+    assert_eq!(handshake.read_only, Some(false));
 }
 
 #[test]
@@ -30,21 +30,21 @@ fn a_later_greeting_names_the_session_its_password_and_the_last_transaction_seen
     pair.zxid = 0x777;
     pair.answer_next(&[]);
 
-    let greeting = pair.reconnect();
+    let handshake = pair.reconnect();
 
-    assert_eq!((greeting.session_id, greeting.last_zxid_seen), (SessionId(0x5E55), Zxid(0x778)));
-    assert_eq!(greeting.passwd.as_bytes(), b"session-password");
-    assert_eq!(pair.told(), ["a: Ok", "Suspended(Hangup)", "Connected resumed"]);
+    assert_eq!((handshake.session_id, handshake.last_zxid_seen), (SessionId(0x5E55), Zxid(0x778)));
+    assert_eq!(handshake.passwd.as_bytes(), b"session-password");
+    assert_eq!(pair.reported(), ["a: Ok", "Suspended(Hangup)", "Connected resumed"]);
 }
 
 #[test]
 fn every_link_asks_for_the_wanted_timeout_and_gets_one_of_its_own() {
     let mut pair = Pair::new(settings());
     for timeout_ms in [6_000_u64, 39_000, 30_000] {
-        let asked = pair.connect(&Greeting { timeout_ms: timeout_ms as i32, ..Greeting::default() });
+        let asked = pair.connect(&Handshake { timeout_ms: timeout_ms as i32, ..Handshake::default() });
         assert_eq!(asked.timeout_ms, 30_000);
-        let told = pair.told();
-        assert!(told.last().is_some_and(|line| line.starts_with("Connected")), "{told:?}");
+        let reported = pair.reported();
+        assert!(reported.last().is_some_and(|line| line.starts_with("Connected")), "{reported:?}");
         assert_eq!(pair.ops(), []);
         pair.pass(Duration::from_millis(timeout_ms / 3));
         assert_eq!(pair.ops(), [OpCode::Ping], "a third of the timeout in force");
@@ -55,13 +55,13 @@ fn every_link_asks_for_the_wanted_timeout_and_gets_one_of_its_own() {
 #[test]
 fn a_server_may_greet_with_or_without_the_read_only_byte() {
     for read_only in [Some(false), None] {
-        let greeting = Greeting { read_only, ..Greeting::default() };
+        let handshake = Handshake { read_only, ..Handshake::default() };
         let mut pair = Pair::new(settings());
 
-        pair.connect(&greeting);
+        pair.connect(&handshake);
 
-        assert_eq!(greeting.frame().len(), if read_only.is_some() { 41 } else { 40 });
-        assert_eq!(pair.told(), ["Connected new"]);
+        assert_eq!(handshake.frame().len(), if read_only.is_some() { 41 } else { 40 });
+        assert_eq!(pair.reported(), ["Connected new"]);
     }
 }
 
@@ -73,7 +73,7 @@ fn nothing_follows_the_greeting_until_it_is_answered() {
     pair.knock();
     assert_eq!(pair.next_frame(), None);
 
-    pair.send(&Greeting::default().frame());
+    pair.send(&Handshake::default().frame());
     assert_eq!(pair.ask().path(), "/a");
 }
 
@@ -85,10 +85,10 @@ fn a_bare_error_header_is_a_read_only_server_and_not_an_expired_session() {
 
     pair.send(&reply(0, 5, ErrorCode::NotReadOnly, &[]));
 
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "LinkFailed a:2181 TurnedAway(ReadOnly)"]);
-    let greeting = pair.connect(&Greeting::default());
-    assert_eq!(greeting.session_id, SessionId(0x5E55));
-    assert_eq!(pair.told(), ["Connected resumed"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "LinkFailed a:2181 TurnedAway(ReadOnly)"]);
+    let handshake = pair.connect(&Handshake::default());
+    assert_eq!(handshake.session_id, SessionId(0x5E55));
+    assert_eq!(pair.reported(), ["Connected resumed"]);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn another_bare_error_header_turns_away_too() {
 
     pair.send(&reply(0, 5, ErrorCode::ThrottledOp, &[]));
 
-    assert_eq!(pair.told(), ["LinkFailed a:2181 TurnedAway(Error(ThrottledOp))"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 TurnedAway(Error(ThrottledOp))"]);
 }
 
 #[test]
@@ -106,9 +106,9 @@ fn a_session_that_a_server_refuses_has_expired() {
     let mut pair = Pair::connected();
     pair.cut();
 
-    pair.connect(&Greeting::refused());
+    pair.connect(&Handshake::refused());
 
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Ended(Expired)"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Expired)"]);
     assert_eq!(pair.session().wants(), Wants::Nothing(End::Expired));
 }
 
@@ -116,11 +116,11 @@ fn a_session_that_a_server_refuses_has_expired() {
 fn a_new_session_that_a_server_refuses_is_asked_for_elsewhere() {
     let mut pair = Pair::new(settings());
 
-    pair.connect(&Greeting::refused());
-    assert_eq!(pair.told(), ["LinkFailed a:2181 TurnedAway(NoSession)"]);
+    pair.connect(&Handshake::refused());
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 TurnedAway(NoSession)"]);
 
-    pair.connect(&Greeting::default());
-    assert_eq!(pair.told(), ["Connected new"]);
+    pair.connect(&Handshake::default());
+    assert_eq!(pair.reported(), ["Connected new"]);
 }
 
 #[test]
@@ -128,49 +128,52 @@ fn another_session_than_asked_for_is_an_expiry() {
     let mut pair = Pair::connected();
     pair.cut();
 
-    pair.connect(&Greeting { session: 0xBAD, ..Greeting::default() });
+    pair.connect(&Handshake { session: 0xBAD, ..Handshake::default() });
 
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Ended(Expired)"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Expired)"]);
 }
 
 #[test]
 fn a_server_of_another_protocol_is_left_and_the_session_is_not_over() {
-    let busy = Greeting { protocol_version: 42, ..Greeting::refused() };
+    let busy = Handshake { protocol_version: 42, ..Handshake::refused() };
     let mut pair = Pair::connected();
     pair.cut();
 
     pair.connect(&busy);
 
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "LinkFailed a:2181 TurnedAway(ProtocolVersion(42))"]);
-    pair.connect(&Greeting::default());
-    assert_eq!(pair.told(), ["Connected resumed"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "LinkFailed a:2181 TurnedAway(ProtocolVersion(42))"]);
+    pair.connect(&Handshake::default());
+    assert_eq!(pair.reported(), ["Connected resumed"]);
 }
 
 #[test]
 fn a_read_only_server_is_left_unless_it_will_do() {
     let mut pair = Pair::new(settings());
-    pair.connect(&Greeting::read_only());
-    assert_eq!(pair.told(), ["LinkFailed a:2181 TurnedAway(ReadOnly)"]);
+    pair.connect(&Handshake::read_only());
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 TurnedAway(ReadOnly)"]);
 
     let mut config = settings();
     config.read_only = true;
     let mut pair = Pair::new(config);
-    let asked = pair.connect(&Greeting::read_only());
+    let asked = pair.connect(&Handshake::read_only());
     assert_eq!(asked.read_only, Some(true));
-    assert_eq!(pair.told(), ["Connected new read-only"]);
+    assert_eq!(pair.reported(), ["Connected new read-only"]);
 }
 
 #[test]
 fn a_greeting_that_ends_early_costs_the_link_wherever_it_ends() {
-    let whole = Greeting::default().frame();
+    let whole = Handshake::default().frame();
     for len in (0..36).filter(|len| *len != 16) {
         let mut pair = Pair::new(settings());
         pair.knock();
 
         pair.send(&frame(&whole[4..4 + len]));
 
-        let told = pair.told();
-        assert!(told.len() == 1 && told[0].starts_with("LinkFailed a:2181 Violation(Decode"), "{len}: {told:?}");
+        let reported = pair.reported();
+        assert!(
+            reported.len() == 1 && reported[0].starts_with("LinkFailed a:2181 Violation(Decode"),
+            "{len}: {reported:?}"
+        );
     }
 }
 
@@ -180,9 +183,9 @@ fn a_server_that_speaks_before_it_is_spoken_to_loses_the_link() {
     pair.dial();
     pair.open();
 
-    pair.send(&Greeting::default().frame());
+    pair.send(&Handshake::default().frame());
 
-    assert_eq!(pair.told(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
 }
 
 #[test]
@@ -190,7 +193,7 @@ fn what_follows_the_greeting_in_the_same_read_is_taken_too() {
     let mut pair = Pair::new(settings());
     pair.knock();
 
-    pair.send(&[&Greeting::default().frame()[..], &reply(77, 1, ErrorCode::Ok, &[])].concat());
+    pair.send(&[&Handshake::default().frame()[..], &reply(77, 1, ErrorCode::Ok, &[])].concat());
 
-    assert_eq!(pair.told(), ["Connected new", "Suspended(Violation(Unasked(77)))"]);
+    assert_eq!(pair.reported(), ["Connected new", "Suspended(Violation(Unasked(77)))"]);
 }

@@ -8,7 +8,7 @@ use zk_proto::{
     request::{AddWatch, GetData, SetData, Version},
 };
 
-use crate::support::{Act, Greeting, Pair, data, event, reply, settings, settings_with};
+use crate::support::{Act, Handshake, Pair, data, event, reply, settings, settings_with};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_nanos(1);
@@ -96,7 +96,7 @@ fn the_first_ping_counts_from_the_greeting_however_late_its_answer() {
     let mut pair = Pair::new(settings_with(|config| config.link_timeout = Some(15 * SECOND)));
     pair.knock();
     pair.pass(9 * SECOND);
-    pair.send(&Greeting::default().frame());
+    pair.send(&Handshake::default().frame());
     assert_eq!(pair.ops(), []);
 
     pair.pass(SECOND);
@@ -112,7 +112,7 @@ fn a_server_that_is_silent_for_two_thirds_of_the_timeout_is_given_up() {
     pair.assert_quiet();
     pair.pass(MOMENT);
 
-    assert_eq!(pair.told(), ["Suspended(Silence)"]);
+    assert_eq!(pair.reported(), ["Suspended(Silence)"]);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
         ("tls", Some(Stage::Tls), |pair| enter(pair, Stage::Tls)),
         ("greeting", Some(Stage::Handshake), |pair| _ = pair.knock()),
         ("auth", Some(Stage::Auth), |pair| {
-            pair.connect(&Greeting::default());
+            pair.connect(&Handshake::default());
             assert_eq!(pair.ops(), [OpCode::Auth]);
         }),
     ];
@@ -134,10 +134,10 @@ fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
 
         // With one server, the limit is a quarter of the timeout.
         pair.pass(30 * SECOND / 4 - MOMENT);
-        assert_eq!(pair.told(), [""; 0], "{phase}");
+        assert_eq!(pair.reported(), [""; 0], "{phase}");
         pair.pass(MOMENT);
 
-        assert_eq!(pair.told(), ["LinkFailed a:2181 Silence"], "{phase}");
+        assert_eq!(pair.reported(), ["LinkFailed a:2181 Silence"], "{phase}");
         assert_eq!(pair.session().stalled_at(), stage, "{phase}");
     }
 }
@@ -163,7 +163,7 @@ fn a_frame_that_makes_progress_keeps_the_link() {
     }
 
     pair.pass(20 * SECOND);
-    assert_eq!(pair.told()[..2], ["a: Lost", "Suspended(Silence)"]);
+    assert_eq!(pair.reported()[..2], ["a: Lost", "Suspended(Silence)"]);
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_frame_that_begins_behind_another_one_is_waited_for_as_well() {
         pair.send(piece);
     }
 
-    assert_eq!(pair.told(), ["a: Ok", "b: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok", "b: Ok"]);
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_frame_that_arrives_a_byte_at_a_time_does_not_keep_the_link() {
     }
     pair.pass(SECOND);
 
-    assert_eq!(pair.told()[..2], ["a: Lost", "Suspended(Silence)"]);
+    assert_eq!(pair.reported()[..2], ["a: Lost", "Suspended(Silence)"]);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn after_a_pause_of_the_process_bytes_in_the_socket_prove_that_the_server_is_ali
     pair.pause(1000 * SECOND);
     pair.answer(&asked, &data(b""));
 
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
     assert_eq!(pair.ops(), [OpCode::Ping]);
 }
 
@@ -230,7 +230,7 @@ fn a_paused_process_does_not_blame_the_server_for_what_it_has_not_read_of_a_fram
         pair.tick();
     }
 
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn a_paused_process_that_finds_nothing_to_read_lets_the_link_go() {
     let mut pair = Pair::connected();
     pair.pause(1000 * SECOND);
     pair.tick();
-    assert_eq!(pair.told(), ["Suspended(Silence)", "PresumedLost"]);
+    assert_eq!(pair.reported(), ["Suspended(Silence)", "PresumedLost"]);
 }
 
 #[test]
@@ -251,12 +251,12 @@ fn while_the_event_queue_is_full_frames_wait_silence_does_not_count_and_pings_go
         assert_eq!(pair.ops(), [OpCode::Ping]);
     }
 
-    assert_eq!(pair.told(), ["w: NodeDataChanged /a"; 4], "room for four");
+    assert_eq!(pair.reported(), ["w: NodeDataChanged /a"; 4], "room for four");
     assert!(pair.session().wants_input());
     pair.send(&[]);
-    assert_eq!(pair.told(), ["w: NodeDataChanged /a"; 4]);
+    assert_eq!(pair.reported(), ["w: NodeDataChanged /a"; 4]);
     pair.send(&[]);
-    assert_eq!(pair.told(), ["w: NodeDataChanged /a"; 2], "nothing is lost");
+    assert_eq!(pair.reported(), ["w: NodeDataChanged /a"; 2], "nothing is lost");
     assert_eq!(pair.left_over(), 0);
 }
 
@@ -265,7 +265,7 @@ fn silence_counts_again_once_the_queue_has_room() {
     let mut pair = full_queue();
     pair.pass(100 * SECOND);
     (0..3).for_each(|_| {
-        pair.told();
+        pair.reported();
         pair.send(&[]);
     });
     pair.assert_quiet();
@@ -273,23 +273,23 @@ fn silence_counts_again_once_the_queue_has_room() {
     pair.pass(20 * SECOND - MOMENT);
     pair.assert_quiet();
     pair.pass(MOMENT);
-    assert_eq!(pair.told()[0], "Suspended(Silence)");
+    assert_eq!(pair.reported()[0], "Suspended(Silence)");
 }
 
 #[test]
 fn a_queue_that_was_full_once_does_not_hide_a_later_silence() {
     let mut pair = full_queue();
     (0..3).for_each(|_| {
-        pair.told();
+        pair.reported();
         pair.send(&[]);
     });
     pair.pass(5 * SECOND);
     pair.send(&event(EventType::NodeDataChanged, "/a", 9));
-    pair.told();
+    pair.reported();
 
     pair.pass(20 * SECOND);
 
-    assert_eq!(pair.told()[0], "Suspended(Silence)");
+    assert_eq!(pair.reported()[0], "Suspended(Silence)");
 }
 
 /// Returns a session with a queue for four events, after ten have arrived at once.
@@ -299,7 +299,7 @@ fn full_queue() -> Pair {
     let mut pair = Pair::connected_with(config);
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
     pair.answer_next(&[0; 4]);
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
     pair.send(&event(EventType::NodeDataChanged, "/a", 9).repeat(10));
     pair
 }

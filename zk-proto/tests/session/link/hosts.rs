@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use zk_proto::{Backoff, Config, Machine, code::ErrorCode, request::GetData};
 
-use crate::support::{Greeting, Pair, data, servers, settings_with};
+use crate::support::{Handshake, Pair, data, servers, settings_with};
 
 #[test]
 fn every_server_of_a_round_is_dialled_once_and_knows_how_often_it_was() {
@@ -66,7 +66,7 @@ fn after_a_full_round_the_pauses_grow_to_the_longest() {
 #[test]
 fn a_link_that_worked_is_replaced_at_once_by_one_to_the_next_server() {
     let mut pair = Pair::new(config("a,b,c"));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.submit(&GetData::new("/a"), 'a');
     pair.answer_next(&data(b""));
     pair.pass(Duration::from_secs(1));
@@ -84,7 +84,7 @@ fn a_link_that_was_lost_before_anything_was_answered_did_not_work() {
     let mut config = config("a");
     config.backoff = Backoff { initial: Duration::from_secs(4), max: Duration::from_secs(4) };
     let mut pair = Pair::new(config);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let before = pair.now;
     pair.cut();
     pair.dial();
@@ -104,26 +104,26 @@ fn a_link_may_take_its_share_of_the_timeout() {
         pair.pass(Duration::from_secs(expected) - Duration::from_nanos(1));
         pair.assert_quiet();
         pair.pass(Duration::from_nanos(1));
-        assert_eq!(pair.told(), [format!("LinkFailed {server} Silence")]);
+        assert_eq!(pair.reported(), [format!("LinkFailed {server} Silence")]);
     }
 }
 
 #[test]
 fn a_session_moves_to_a_new_list_without_its_server_when_all_requests_are_answered() {
     let mut pair = Pair::new(config("a,b"));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.submit(&GetData::new("/1"), '1');
     let asked = pair.ask();
 
     pair.app(|session| session.set_servers(servers("c,d")));
     pair.submit(&GetData::new("/2"), '2');
     assert_eq!(pair.ops(), []);
-    assert_eq!(pair.told(), ["Connected new"], "nothing is lost");
+    assert_eq!(pair.reported(), ["Connected new"], "nothing is lost");
     pair.answer(&asked, &data(b""));
 
-    assert_eq!(pair.told(), ["1: Ok", "Suspended(Left)"]);
+    assert_eq!(pair.reported(), ["1: Ok", "Suspended(Left)"]);
     assert!(matches!(&*pair.dial().host, "c" | "d"));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     assert_eq!(pair.ask().path(), "/2");
 }
 
@@ -131,25 +131,25 @@ fn a_session_moves_to_a_new_list_without_its_server_when_all_requests_are_answer
 fn a_session_moves_when_all_requests_are_answered() {
     let mut pair = Pair::new(config("a,b,c"));
     pair.app(|session| session.move_to_another_server());
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let before = pair.session().server().unwrap().clone();
     pair.submit(&GetData::new("/1"), '1');
     let asked = pair.ask();
 
     pair.app(|session| session.move_to_another_server());
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new"]);
     pair.answer(&asked, &data(b""));
 
-    assert_eq!(pair.told(), ["1: Ok", "Suspended(Left)"]);
+    assert_eq!(pair.reported(), ["1: Ok", "Suspended(Left)"]);
     assert_ne!(pair.dial().host, before.host);
 }
 
 #[test]
 fn a_new_list_with_the_present_server_that_has_not_grown_is_no_reason_to_move() {
     let mut pair = Pair::new(config("a,b,c"));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let here = pair.session().server().unwrap().host.to_string();
-    pair.told();
+    pair.reported();
 
     pair.app(|session| session.set_servers(servers(&format!("{here},x,y"))));
 
@@ -161,11 +161,11 @@ fn a_new_list_with_the_present_server_that_has_not_grown_is_no_reason_to_move() 
 fn a_list_that_grows_moves_the_share_that_balances() {
     let moved = (0..200_u8).filter(|seed| {
         let mut pair = Pair::seeded(config("a,b"), *seed);
-        pair.connect(&Greeting::default());
-        pair.told();
+        pair.connect(&Handshake::default());
+        pair.reported();
         pair.app(|session| session.set_servers(servers("a,b,c,d")));
         pair.tick();
-        pair.told() == ["Suspended(Left)"]
+        pair.reported() == ["Suspended(Left)"]
     });
     let moved = moved.count();
     assert!((70..130).contains(&moved), "{moved} of 200");
@@ -188,12 +188,12 @@ fn a_link_that_is_not_up_yet_is_left_at_once_for_a_new_list() {
 #[test]
 fn a_server_of_a_new_list_gets_its_full_time_although_the_clock_was_last_seen_long_ago() {
     let mut pair = Pair::new(config("a,b"));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.pause(Duration::from_secs(8));
     pair.app(|session| session.set_servers(servers("c")));
     pair.tick();
     assert_eq!(&*pair.dial().host, "c");
-    pair.told();
+    pair.reported();
 
     pair.pass(Duration::from_secs(7));
 
@@ -218,7 +218,7 @@ fn a_new_list_ends_a_pause() {
 #[test]
 fn a_server_that_refuses_the_watches_is_not_asked_again_and_again_without_a_pause() {
     let mut pair = Pair::new(config("a"));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
     pair.pass(Duration::from_secs(2));
@@ -226,7 +226,7 @@ fn a_server_that_refuses_the_watches_is_not_asked_again_and_again_without_a_paus
 
     pair.cut();
     for _ in 0..20 {
-        pair.connect(&Greeting::default());
+        pair.connect(&Handshake::default());
         let asked = pair.asked().swap_remove(0);
         pair.refuse(&asked, ErrorCode::MarshallingError);
     }
@@ -238,14 +238,14 @@ fn a_server_that_refuses_the_watches_is_not_asked_again_and_again_without_a_paus
 #[test]
 fn a_server_that_never_answers_what_is_in_flight_does_not_hold_up_a_move_for_ever() {
     let mut pair = Pair::new(config("a"));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.submit(&GetData::new("/1"), '1');
     pair.flush();
     pair.app(|session| session.set_servers(servers("b")));
 
     pair.pass(Duration::from_secs(20));
 
-    assert_eq!(pair.told(), ["Connected new", "1: Lost", "Suspended(Silence)"]);
+    assert_eq!(pair.reported(), ["Connected new", "1: Lost", "Suspended(Silence)"]);
     assert!(pair.session().poll_timeout().is_some());
     assert_eq!(&*pair.dial().host, "b");
 }

@@ -8,7 +8,7 @@ use zk_proto::{
     session::Event,
 };
 
-use crate::support::{Greeting, Pair, data, event, reply, settings};
+use crate::support::{Handshake, Pair, data, event, reply, settings};
 
 #[test]
 fn nothing_that_bears_an_old_name_reaches_the_session() {
@@ -17,7 +17,7 @@ fn nothing_that_bears_an_old_name_reaches_the_session() {
     pair.answer_next(&[0; 4]);
     let old = pair.link_id();
     pair.reconnect();
-    pair.told();
+    pair.reported();
     pair.flush();
     let (link, deadline) = (pair.link_id(), pair.session().poll_timeout());
     assert_ne!(link, old);
@@ -63,9 +63,9 @@ fn a_link_that_opens_twice_opens_once() {
     assert!(pair.next_frame().is_some());
     assert_eq!(pair.next_frame(), None);
     pair.open();
-    pair.send(&Greeting::default().frame());
+    pair.send(&Handshake::default().frame());
     pair.open();
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new"]);
     pair.assert_quiet();
 }
 
@@ -75,15 +75,15 @@ fn a_link_that_is_lost_twice_is_lost_once() {
     let link = pair.link_id();
     pair.cut_link(link);
     pair.cut_link(link);
-    assert_eq!(pair.told(), ["Suspended(Hangup)"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)"]);
 }
 
 #[test]
 fn bytes_before_the_link_is_open_cost_it() {
     let mut pair = Pair::new(settings());
     pair.dial();
-    pair.send(&Greeting::default().frame());
-    assert_eq!(pair.told(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
+    pair.send(&Handshake::default().frame());
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
 }
 
 #[test]
@@ -105,11 +105,11 @@ fn a_loop_that_ignores_outputs_for_a_while_loses_nothing() {
     pair.answer(&asked, &data(b""));
     pair.submit(&GetData::new("/2"), '2');
     pair.cut();
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.submit(&GetData::new("/3"), '3');
 
     assert_eq!(pair.asked().iter().map(|asked| asked.path()).collect::<Vec<_>>(), ["/2", "/3"]);
-    assert_eq!(pair.told(), ["1: Ok", "Suspended(Hangup)", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["1: Ok", "Suspended(Hangup)", "Connected resumed"]);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn whole_frames_are_taken_off_the_front_of_the_input_and_the_rest_stays() {
     let Wants::Link { id, .. } = session.wants() else { panic!("a link is wanted") };
     session.handle_connected(id, now);
     session.poll_transmit(id, now);
-    let mut input = BytesMut::from(&Greeting::default().frame()[..]);
+    let mut input = BytesMut::from(&Handshake::default().frame()[..]);
     input.extend_from_slice(&reply(-1, 1, Default::default(), &[])[..9]);
 
     session.handle_input(id, &mut input, now);
@@ -150,7 +150,7 @@ fn a_session_is_content_with_the_link_that_it_wants_until_it_is_over() {
 fn the_steps_of_links_add_up() {
     let mut pair = Pair::new(settings());
     assert_eq!(pair.session().steps(), 0);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     assert_eq!(pair.session().steps().count_ones(), 3, "dialled, opened, greeted");
     pair.reconnect();
     assert_eq!(pair.session().steps().count_ones(), 4, "and lost; the rest are the same");

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::BytesMut;
 use zk_proto::{Backoff, Config, Instant, LinkId, Machine, Server, Session, Wants, session::State};
 
-use crate::support::{Greeting, servers};
+use crate::support::{Handshake, servers};
 
 /// How a server behaves when it is dialled during the outage.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -109,8 +109,8 @@ impl Client<'_> {
         assert!(self.session.poll_transmit(link, self.now).is_some(), "it greets");
         if behavior == Behavior::Refuses {
             let timeout_ms = i32::try_from(self.outage.timeout.as_millis()).unwrap();
-            let greeting = Greeting { timeout_ms, ..Greeting::default() }.frame();
-            self.session.handle_input(link, &mut BytesMut::from(&greeting[..]), self.now);
+            let handshake = Handshake { timeout_ms, ..Handshake::default() }.frame();
+            self.session.handle_input(link, &mut BytesMut::from(&handshake[..]), self.now);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use zk_proto::{Config, Machine, Preference};
 
 use super::read_only::{bytes_of, next_probe};
-use crate::support::{Greeting, Pair, servers};
+use crate::support::{Handshake, Pair, servers};
 
 fn prefers(list: &str, preferred: &'static str) -> Config {
     let mut config = Config::new(servers(list));
@@ -19,9 +19,9 @@ fn away() -> Pair {
     let mut pair = Pair::new(prefers("a,b,c", "c"));
     assert_eq!(&*pair.dial().host, "c");
     pair.cut();
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     assert_ne!(&*pair.session().server().unwrap().host, "c");
-    pair.told();
+    pair.reported();
     pair
 }
 
@@ -53,9 +53,9 @@ fn a_session_returns_to_a_preferred_server_that_serves_again() {
 
     pair.send_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
 
-    assert_eq!(pair.told(), ["Suspended(Left)"]);
+    assert_eq!(pair.reported(), ["Suspended(Left)"]);
     assert_eq!(&*pair.dial().host, "c");
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.idle(Duration::from_secs(100));
     assert_eq!(pair.session().wants_probe(), None, "it is where it wants to be");
 }
@@ -69,7 +69,7 @@ fn a_session_stays_while_no_preferred_server_serves() {
         pair.flush_once(probe);
         pair.send_on(probe, answer.as_bytes());
         pair.cut_link(probe);
-        assert_eq!(pair.told(), [""; 0]);
+        assert_eq!(pair.reported(), [""; 0]);
     }
 }
 
@@ -77,14 +77,14 @@ fn a_session_stays_while_no_preferred_server_serves() {
 fn a_new_list_is_no_reason_to_leave_a_preferred_server() {
     for seed in 0..20 {
         let mut pair = Pair::seeded(prefers("a,b", "a"), seed);
-        pair.connect(&Greeting::default());
-        pair.told();
+        pair.connect(&Handshake::default());
+        pair.reported();
 
         pair.app(|session| session.set_servers(servers("a,b,c,d,e,f")));
-        assert_eq!(pair.told(), [""; 0]);
+        assert_eq!(pair.reported(), [""; 0]);
         pair.app(|session| session.set_servers(servers("b,c,d,a")));
         pair.cut();
 
-        assert_eq!(pair.told(), ["Suspended(Hangup)"]);
+        assert_eq!(pair.reported(), ["Suspended(Hangup)"]);
     }
 }

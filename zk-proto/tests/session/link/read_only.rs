@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use zk_proto::{Config, LinkId, Machine, Server, SessionId, code::OpCode, request::GetData};
 
-use crate::support::{Greeting, Pair, data, servers, settings_with};
+use crate::support::{Handshake, Pair, data, servers, settings_with};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-/// The timeout in [`Greeting`].
+/// The timeout in [`Handshake`].
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
@@ -17,11 +17,11 @@ fn a_session_of_a_read_only_server_is_not_asked_for_elsewhere() {
     assert_eq!(pair.session().session_ticket(), None, "nothing to hand over");
     pair.cut();
 
-    let greeting = pair.connect(&Greeting { session: 0x77, ..Greeting::default() });
+    let handshake = pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
 
-    assert_eq!(greeting.session_id, SessionId(0));
-    assert_eq!(greeting.passwd.as_bytes(), [0; 16]);
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Connected new"]);
+    assert_eq!(handshake.session_id, SessionId(0));
+    assert_eq!(handshake.passwd.as_bytes(), [0; 16]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected new"]);
     pair.cut();
     assert_eq!(pair.knock().session_id, SessionId(0x77), "the one of a writable server is");
 }
@@ -30,8 +30,8 @@ fn a_session_of_a_read_only_server_is_not_asked_for_elsewhere() {
 fn a_session_that_a_read_only_server_resumes_stays_one_of_the_ensemble() {
     let mut pair = Pair::connected_with(config("a,b"));
     pair.cut();
-    pair.connect(&Greeting::read_only());
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Connected resumed read-only"]);
+    pair.connect(&Handshake::read_only());
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed read-only"]);
     pair.cut();
 
     assert_eq!(pair.knock().session_id, SessionId(0x5E55));
@@ -57,7 +57,7 @@ fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
     let mut pair = Pair::connected_with(config("a,b,c"));
     let begin = pair.now;
     pair.cut();
-    pair.connect(&Greeting::read_only());
+    pair.connect(&Handshake::read_only());
     let mut pauses = Vec::new();
     while pair.now.saturating_since(begin) < 3 * TIMEOUT {
         let before = pair.now;
@@ -103,9 +103,9 @@ fn the_session_moves_to_the_writable_server_that_was_found() {
     let server = pair.dial();
     assert!(server.same_place(&found), "{server} instead of {found}");
     assert_eq!(server.attempt, found.attempt, "the address that answered");
-    assert_eq!(pair.told(), ["Suspended(Left)"]);
-    pair.connect(&Greeting { session: 0x77, ..Greeting::default() });
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Suspended(Left)"]);
+    pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
+    assert_eq!(pair.reported(), ["Connected new"]);
     assert!(pair.idle(100 * Duration::from_secs(1)).is_empty());
     assert_eq!(pair.session().wants_probe(), None, "the search is over");
 }
@@ -124,8 +124,8 @@ fn requests_in_flight_are_answered_before_the_session_moves() {
 
     pair.answer(&asked, &data(b""));
 
-    assert_eq!(pair.told(), ["1: Ok", "Suspended(Left)"]);
-    pair.connect(&Greeting { session: 0x77, ..Greeting::default() });
+    assert_eq!(pair.reported(), ["1: Ok", "Suspended(Left)"]);
+    pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
     assert_eq!(pair.ask().path(), "/2");
 }
 
@@ -157,12 +157,12 @@ fn a_probe_ends_with_its_link() {
 fn a_server_that_is_alone_looks_for_no_other_until_the_list_has_one() {
     let stays = |seed| {
         let mut pair = Pair::seeded(config("a"), seed);
-        pair.connect(&Greeting::read_only());
+        pair.connect(&Handshake::read_only());
         pair.idle(Duration::from_secs(100));
         assert_eq!(pair.session().wants_probe(), None);
         pair.app(|session| session.set_servers(servers("a,b")));
         pair.tick();
-        (pair.told() == ["Connected new read-only"]).then_some(pair)
+        (pair.reported() == ["Connected new read-only"]).then_some(pair)
     };
     let mut pair = (0..20).find_map(stays).expect("half of the clients stay");
 
@@ -186,8 +186,8 @@ fn config(list: &str) -> Config {
 /// Returns a session on a read-only server.
 fn read_only(list: &str) -> Pair {
     let mut pair = Pair::new(config(list));
-    pair.connect(&Greeting::read_only());
-    assert_eq!(pair.told(), ["Connected new read-only"]);
+    pair.connect(&Handshake::read_only());
+    assert_eq!(pair.reported(), ["Connected new read-only"]);
     assert_eq!(pair.ops(), []);
     pair
 }

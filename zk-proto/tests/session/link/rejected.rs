@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use zk_proto::{Instant, LinkId, Machine, SessionId, SessionTicket, Wants, Zxid, session::End};
 
-use crate::support::{Greeting, Pair, servers, settings, settings_with};
+use crate::support::{Handshake, Pair, servers, settings, settings_with};
 
 const SERVING: &str = "Zookeeper version: 3.8.0\nLatency min/avg/max: 0/0.0/0\nZxid: 0x1f\nMode: follower\n";
 
@@ -21,7 +21,7 @@ fn a_session_that_every_server_is_behind_of_is_rejected() {
     assert_eq!(end, Some(End::Rejected));
     assert_eq!(asked, 3, "each server was asked");
     assert!(pair.now.saturating_since(begun) >= Duration::from_secs(30), "not before the timeout has passed");
-    assert_eq!(pair.told().last().map(String::as_str), Some("Ended(Rejected)"));
+    assert_eq!(pair.reported().last().map(String::as_str), Some("Ended(Rejected)"));
     assert!(pair.app(|session| session.renew()));
     assert_eq!(pair.knock().last_zxid_seen, Zxid(0), "a new session has seen nothing");
 }
@@ -69,7 +69,7 @@ fn any_answer_of_a_server_resets_the_count() {
     for _ in 0..20 {
         let (end, _) = close_each_handshake(&mut pair, 5, |_| Some(SERVING));
         assert_eq!(end, None);
-        pair.connect(&Greeting { protocol_version: 42, ..Greeting::refused() });
+        pair.connect(&Handshake { protocol_version: 42, ..Handshake::refused() });
     }
 }
 

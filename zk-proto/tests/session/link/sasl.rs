@@ -14,7 +14,7 @@ use zk_proto::{
 };
 
 use super::credentials::accepted;
-use crate::support::{Asked, Greeting, Pair, record, reply, settings};
+use crate::support::{Handshake, Pair, ReceivedRequest, record, reply, settings};
 
 #[test]
 fn sasl_comes_before_credentials_and_requests() {
@@ -22,7 +22,7 @@ fn sasl_comes_before_credentials_and_requests() {
     config.auth.push(AuthInfo::digest("b", "2"));
     let mut pair = Pair::new(config);
     pair.submit(&GetData::new("/a"), 'a');
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     for token in ["hello", "secret"] {
         let asked = pair.ask();
@@ -35,17 +35,17 @@ fn sasl_comes_before_credentials_and_requests() {
     assert_eq!(pair.ops(), [OpCode::Auth]);
     pair.send(&accepted());
     assert_eq!(pair.ops(), [OpCode::GetData]);
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new"]);
 }
 
 #[test]
 fn each_link_has_an_exchange_of_its_own() {
     let mut pair = Pair::new(with_sasl(&[Step::SendLast("all".into())]));
-    for told in ["Connected new", "Connected resumed"] {
-        pair.connect(&Greeting::default());
+    for reported in ["Connected new", "Connected resumed"] {
+        pair.connect(&Handshake::default());
         let asked = pair.ask();
         pair.send(&challenge(&asked, None));
-        assert_eq!(pair.told().last().map(String::as_str), Some(told));
+        assert_eq!(pair.reported().last().map(String::as_str), Some(reported));
         pair.cut();
     }
 }
@@ -54,32 +54,32 @@ fn each_link_has_an_exchange_of_its_own() {
 fn a_null_token_before_the_mechanism_is_done_is_a_failure() {
     // A server without SASL support answers like this and continues as if nothing had happened.
     let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let asked = pair.ask();
     pair.send(&challenge(&asked, None));
-    assert_eq!(pair.told(), ["LinkFailed a:2181 AuthFailed(NoToken)", "Ended(AuthFailed)"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(NoToken)", "Ended(AuthFailed)"]);
 }
 
 #[test]
 fn sasl_fails_when_the_server_or_the_mechanism_says_so() {
     let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let asked = pair.ask();
     pair.refuse(&asked, ErrorCode::AuthFailed);
-    assert_eq!(pair.told(), ["LinkFailed a:2181 AuthFailed(Refused(AuthFailed))", "Ended(AuthFailed)"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(Refused(AuthFailed))", "Ended(AuthFailed)"]);
 
     let mut pair = Pair::new(with_sasl(&[Step::Fail(SaslFailure("no ticket".into()))]));
     pair.submit(&GetData::new("/a"), 'a');
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let no_ticket = "LinkFailed a:2181 AuthFailed(Mechanism(SaslFailure(\"no ticket\")))";
-    assert_eq!(pair.told(), [no_ticket, "a: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"]);
+    assert_eq!(pair.reported(), [no_ticket, "a: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"]);
 }
 
 #[test]
 fn a_deferred_step_is_reported_and_answered_later() {
     let steps = [Step::Deferred, Step::Done];
     let mut pair = Pair::new(with_sasl(&steps));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let Some(Event::Challenge { link, token: Secret(None), .. }) = pair.event() else { panic!("a challenge") };
     assert_eq!(pair.ops(), []);
 
@@ -90,16 +90,16 @@ fn a_deferred_step_is_reported_and_answered_later() {
     assert_eq!(pair.ops(), [], "nothing was asked");
 
     pair.send(&challenge(&asked, Some("fine")));
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new"]);
 }
 
 #[test]
 fn the_answer_for_an_old_link_is_ignored() {
     let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let Some(Event::Challenge { link: old, .. }) = pair.event() else { panic!("a challenge") };
     pair.reconnect();
-    assert_eq!(pair.told(), ["LinkFailed a:2181 Hangup", "Challenge a:2181"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Hangup", "Challenge a:2181"]);
 
     pair.app(|session| session.answer(old, Step::Send("stale".into())));
     pair.app(|session| session.answer(old, Step::Fail(SaslFailure("stale".into()))));
@@ -111,11 +111,11 @@ fn the_answer_for_an_old_link_is_ignored() {
 #[test]
 fn a_step_that_fails_later_ends_the_session() {
     let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-    pair.connect(&Greeting::default());
-    pair.told();
+    pair.connect(&Handshake::default());
+    pair.reported();
     let link = pair.link_id();
     pair.app(|session| session.answer(link, Step::Fail(SaslFailure("no ticket".into()))));
-    assert_eq!(pair.told().last().map(String::as_str), Some("Ended(AuthFailed)"));
+    assert_eq!(pair.reported().last().map(String::as_str), Some("Ended(AuthFailed)"));
     let no_ticket = AuthFailure::Mechanism(SaslFailure("no ticket".into()));
     assert_eq!(pair.session().auth_failure(), Some(&no_ticket));
 }
@@ -127,50 +127,50 @@ fn a_deferred_step_may_have_any_result() {
         (Step::Abort(SaslFailure("busy".into())), &["LinkFailed a:2181 Sasl(SaslFailure(\"busy\"))"]),
         (Step::Deferred, &[]),
     ];
-    for (answer, told) in answers {
+    for (answer, reported) in answers {
         let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-        pair.connect(&Greeting::default());
-        pair.told();
+        pair.connect(&Handshake::default());
+        pair.reported();
         let link = pair.link_id();
 
         pair.app(|session| session.answer(link, answer.clone()));
 
-        assert_eq!(pair.told(), told);
+        assert_eq!(pair.reported(), reported);
     }
 
     // The server may answer the last token by anything, including null.
     let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-    pair.connect(&Greeting::default());
-    pair.told();
+    pair.connect(&Handshake::default());
+    pair.reported();
     let link = pair.link_id();
     pair.app(|session| session.answer(link, Step::SendLast("last".into())));
     let asked = pair.ask();
     pair.send(&challenge(&asked, None));
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new"]);
 }
 
 #[test]
 fn an_aborted_exchange_starts_again_on_another_link() {
     let mut pair = Pair::new(with_sasl(&[Step::Abort(SaslFailure("no key server".into()))]));
     for _ in 0..2 {
-        pair.connect(&Greeting::default());
-        assert_eq!(pair.told(), ["LinkFailed a:2181 Sasl(SaslFailure(\"no key server\"))"]);
+        pair.connect(&Handshake::default());
+        assert_eq!(pair.reported(), ["LinkFailed a:2181 Sasl(SaslFailure(\"no key server\"))"]);
     }
 }
 
 #[test]
 fn an_unanswered_deferred_step_costs_the_link_and_is_not_blamed_on_the_server() {
     let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-    pair.connect(&Greeting::default());
-    pair.told();
+    pair.connect(&Handshake::default());
+    pair.reported();
     pair.pass(Duration::from_secs(15));
-    assert_eq!(pair.told(), ["LinkFailed a:2181 Deferred"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Deferred"]);
 }
 
 #[test]
 fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
     let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into()), Step::Deferred]));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let asked = pair.ask();
     pair.send(&challenge(&asked, Some("abracadabra")));
     let event = pair.event().expect("a challenge");
@@ -181,21 +181,21 @@ fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
 #[test]
 fn a_token_longer_than_any_honest_one_costs_the_link() {
     let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     let asked = pair.ask();
     let token = Secret::from(vec![b'x'; 200 << 10]);
     pair.send(&reply(asked.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token })));
-    let told = pair.told();
-    assert!(told.len() == 1 && told[0].starts_with("LinkFailed a:2181 Violation(Frame("), "{told:?}");
+    let reported = pair.reported();
+    assert!(reported.len() == 1 && reported[0].starts_with("LinkFailed a:2181 Violation(Frame("), "{reported:?}");
 }
 
 #[test]
 fn a_server_that_is_silent_during_sasl_is_noticed() {
     let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.flush();
     pair.pass(Duration::from_secs(15));
-    assert_eq!(pair.told(), ["LinkFailed a:2181 Silence"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Silence"]);
     assert_eq!(pair.session().stalled_at(), Some(Stage::Sasl));
 }
 
@@ -218,7 +218,7 @@ fn a_dishonest_server_is_detected_during_digest_md5_and_costs_at_most_the_sessio
         let mut config = settings();
         config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")));
         let mut pair = Pair::new(config);
-        pair.connect(&Greeting::default());
+        pair.connect(&Handshake::default());
 
         for token in tokens {
             let asked = pair.ask();
@@ -238,15 +238,15 @@ fn an_unexpected_token_costs_the_link() {
     let mut config = settings();
     config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")));
     let mut pair = Pair::new(config);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     // Before the client has sent anything.
     pair.send(&reply(1, 0, ErrorCode::Ok, &record(&SetSaslResponse { token: Secret::from(Vec::new()) })));
 
-    assert_eq!(pair.told(), ["LinkFailed a:2181 Violation(Unasked(1))"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Violation(Unasked(1))"]);
 }
 
-fn challenge(asked: &Asked, token: Option<&'static str>) -> Bytes {
+fn challenge(asked: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
     let token = Secret(token.map(|token| token.as_bytes().into()));
     reply(asked.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token }))
 }
@@ -284,16 +284,16 @@ fn a_server_that_repeatedly_closes_the_connection_after_a_token_has_refused_it()
     // ZooKeeper 3.4 does this if the password is wrong. A single time may be an accident.
     let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
     for _ in 0..2 {
-        pair.connect(&Greeting::default());
+        pair.connect(&Handshake::default());
         pair.ask();
         pair.cut();
-        assert_eq!(pair.told(), ["LinkFailed a:2181 Hangup"]);
+        assert_eq!(pair.reported(), ["LinkFailed a:2181 Hangup"]);
     }
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.ask();
     pair.cut();
 
-    assert_eq!(pair.told(), ["LinkFailed a:2181 AuthFailed(HungUp)", "Ended(AuthFailed)"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(HungUp)", "Ended(AuthFailed)"]);
     assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::HungUp));
 }
 
@@ -302,31 +302,31 @@ fn connections_lost_before_a_token_was_sent_or_with_a_success_in_between_are_no_
     let mut pair = Pair::new(with_sasl(&[Step::SendLast("all".into())]));
     for _ in 0..3 {
         for _ in 0..2 {
-            pair.connect(&Greeting::default());
+            pair.connect(&Handshake::default());
             pair.ask();
             pair.cut();
         }
-        pair.connect(&Greeting::default());
+        pair.connect(&Handshake::default());
         pair.cut();
-        pair.connect(&Greeting::default());
+        pair.connect(&Handshake::default());
         let asked = pair.ask();
         pair.send(&challenge(&asked, None));
         pair.cut();
     }
-    assert!(pair.told().iter().all(|told| !told.contains("AuthFailed")));
+    assert!(pair.reported().iter().all(|reported| !reported.contains("AuthFailed")));
 }
 
 #[test]
 fn a_confirmation_is_requested_and_reported_once() {
     let mut pair = Pair::new(settings());
     pair.app(|session| session.confirm('c').unwrap());
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     assert_eq!(pair.ops(), [OpCode::Ping]);
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new"]);
     pair.reconnect();
     assert_eq!(pair.ops(), [OpCode::Ping], "the answer is still due");
     pair.pong();
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Connected resumed", "c: Ok"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed", "c: Ok"]);
 
     pair.reconnect();
     assert_eq!(pair.ops(), []);
@@ -336,13 +336,13 @@ fn a_confirmation_is_requested_and_reported_once() {
 fn a_server_that_requires_authentication_refuses_the_first_request() {
     let mut pair = Pair::new(settings());
     pair.app(|session| session.confirm('c').unwrap());
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.flush();
 
     pair.send(&reply(-2, 0, ErrorCode::SessionClosedRequireSaslAuth, &[]));
 
     assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::Required));
-    let told = pair.told();
-    assert_eq!(told[2..], ["c: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"], "{told:?}");
+    let reported = pair.reported();
+    assert_eq!(reported[2..], ["c: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"], "{reported:?}");
     assert!(pair.app(|session| session.confirm('d')).is_err());
 }

@@ -14,7 +14,7 @@ use zk_proto::{
     wire::{DecodeError, Decoder, Encoder},
 };
 
-use crate::support::{Act, Greeting, Pair, data, reply, settings};
+use crate::support::{Act, Handshake, Pair, data, reply, settings};
 
 #[test]
 fn queued_requests_survive_lost_links_and_keep_their_order() {
@@ -26,12 +26,15 @@ fn queued_requests_survive_lost_links_and_keep_their_order() {
     pair.submit(&GetData::new("/3"), '3');
     pair.knock();
     pair.cut();
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.submit(&GetData::new("/4"), '4');
     pair.reconnect();
 
     assert_eq!(pair.asked().iter().map(|asked| asked.path()).collect::<Vec<_>>(), ["/1", "/2", "/3", "/4"]);
-    assert!(pair.told().iter().all(|line| !line.contains(": ") || line.starts_with("Connected")), "none has failed");
+    assert!(
+        pair.reported().iter().all(|line| !line.contains(": ") || line.starts_with("Connected")),
+        "none has failed"
+    );
 }
 
 #[test]
@@ -50,8 +53,8 @@ fn requests_in_flight_fail_in_the_same_way_however_the_link_is_lost() {
 
         lose(&mut pair);
 
-        assert_eq!(pair.told(), ["1: Lost", "2: Lost", &format!("Suspended({cause})")]);
-        pair.connect(&Greeting::default());
+        assert_eq!(pair.reported(), ["1: Lost", "2: Lost", &format!("Suspended({cause})")]);
+        pair.connect(&Handshake::default());
         assert_eq!(pair.ask().path(), "/3");
     }
 }
@@ -68,7 +71,7 @@ fn a_request_can_be_withdrawn_until_it_is_sent() {
     assert_eq!(withdraw(&mut pair, ids[0]), None, "too late");
 
     asked.iter().for_each(|asked| pair.answer(asked, &data(b"")));
-    assert_eq!(pair.told(), ["1: Ok", "3: Ok"]);
+    assert_eq!(pair.reported(), ["1: Ok", "3: Ok"]);
 }
 
 #[test]
@@ -164,8 +167,8 @@ fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
         pair.submit(&SetData { path: "/a", data, version: Version::Any }, 'a');
     }
     let link = pair.link_id();
-    while let Some(helping) = pair.flush_once(link) {
-        assert!((1..10_000 + 5100).contains(&helping), "{helping} bytes");
+    while let Some(written) = pair.flush_once(link) {
+        assert!((1..10_000 + 5100).contains(&written), "{written} bytes");
     }
     assert_eq!(pair.asked().len(), 60);
 }
@@ -205,9 +208,9 @@ fn the_memory_of_a_burst_is_released_when_the_link_is_idle() {
 
 #[test]
 fn a_request_that_panics_while_it_is_written_leaves_nothing() {
-    struct Halfway;
+    struct PanicsWhileEncoded;
 
-    impl Request for Halfway {
+    impl Request for PanicsWhileEncoded {
         type Reply = ();
 
         fn op(&self) -> OpCode {
@@ -230,7 +233,7 @@ fn a_request_that_panics_while_it_is_written_leaves_nothing() {
 
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
-    catch_unwind(AssertUnwindSafe(|| pair.submit(&Halfway, 'x'))).unwrap_err();
+    catch_unwind(AssertUnwindSafe(|| pair.submit(&PanicsWhileEncoded, 'x'))).unwrap_err();
     pair.submit(&GetData::new("/b"), 'b');
 
     let paths: Vec<String> = pair.asked().iter().map(|asked| asked.path()).collect();

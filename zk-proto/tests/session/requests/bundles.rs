@@ -14,7 +14,7 @@ use zk_proto::{
     session::{Event, SubmitOptions},
 };
 
-use crate::support::{Asked, Greeting, Pair, data, record, reply, settings_with, stat};
+use crate::support::{Handshake, Pair, ReceivedRequest, data, record, reply, settings_with, stat};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -32,11 +32,11 @@ fn known_with(change: impl FnOnce(&mut Config)) -> Pair {
         read(&mut pair, "x");
         pair.answer_next(&data(b""));
     }
-    pair.told();
+    pair.reported();
     read(&mut pair, "xy");
     let asked = pair.ask();
     answer(&mut pair, &asked, &[Ok(b""), Ok(b"")]);
-    assert_eq!(pair.told(), ["x: Ok", "y: Ok"]);
+    assert_eq!(pair.reported(), ["x: Ok", "y: Ok"]);
     pair
 }
 
@@ -61,8 +61,8 @@ fn write(pair: &mut Pair, tag: char) {
 
 /// Returns what the server is asked, in short: `abc` for a bundle, `a` for a read by itself, `=`
 /// for a write.
-fn shape(asked: &[Asked]) -> Vec<String> {
-    let shape = |asked: &Asked| match asked.op {
+fn shape(asked: &[ReceivedRequest]) -> Vec<String> {
+    let shape = |asked: &ReceivedRequest| match asked.op {
         OpCode::GetData => asked.path().replace('/', ""),
         OpCode::MultiRead => format!("({})", paths(asked).concat().replace('/', "")),
         OpCode::SetData => "=".to_owned(),
@@ -71,7 +71,7 @@ fn shape(asked: &[Asked]) -> Vec<String> {
     asked.iter().map(shape).collect()
 }
 
-fn paths(asked: &Asked) -> Vec<String> {
+fn paths(asked: &ReceivedRequest) -> Vec<String> {
     let path = |entry: MultiEntry<MultiOp>| match entry.body {
         MultiOp::GetData(read) => read.path.unwrap().to_string(),
         other => panic!("{other:?}"),
@@ -97,7 +97,7 @@ fn results(results: &[Result<&[u8], ErrorCode>]) -> Bytes {
     record(&MultiResponse { entries: results.iter().map(result).collect(), end: MultiHeader::END })
 }
 
-fn answer(pair: &mut Pair, asked: &Asked, with: &[Result<&[u8], ErrorCode>]) {
+fn answer(pair: &mut Pair, asked: &ReceivedRequest, with: &[Result<&[u8], ErrorCode>]) {
     pair.answer(asked, &results(with));
 }
 
@@ -133,7 +133,7 @@ fn each_read_of_a_bundle_gets_its_own_result() {
     answer(&mut pair, &asked, &all);
 
     let expected = [('a', "first"), ('b', "Server(NoNode)"), ('c', ""), ('d', "Server(NoAuth)")];
-    assert_eq!(outcomes(&mut pair), expected.map(|(tag, told)| (tag, told.to_owned())));
+    assert_eq!(outcomes(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
     assert_eq!(pair.session().last_zxid().0, pair.zxid);
     assert_eq!(reads_of(&pair), (before.0 + 2, before.1 + 2));
     let metrics = pair.session().metrics();
@@ -187,15 +187,15 @@ fn lists_of_children_share_a_frame_with_data() {
     let entries = vec![first, children(&["x", "yz"]), children(&[]), last];
     pair.answer(&asked, &record(&MultiResponse { entries, end: MultiHeader::END }));
 
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for event in pair.events() {
         let Event::Reply { tag, result: Ok(reply) } = event else { panic!("{event:?}") };
-        told.push(match tag {
+        reported.push(match tag {
             'b' | 'c' => reply.decode::<GetChildren<'_>>().unwrap().to_sorted().join(" "),
             _ => String::from_utf8_lossy(&reply.decode::<GetData<'_>>().unwrap().data.unwrap()).into_owned(),
         });
     }
-    assert_eq!(told, ["1", "x yz", "", "4"]);
+    assert_eq!(reported, ["1", "x yz", "", "4"]);
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn replies_that_were_large_make_small_bundles() {
         read(&mut pair, "l");
         pair.answer_next(&data(&large));
     }
-    pair.told();
+    pair.reported();
 
     read(&mut pair, "abcd");
 
@@ -249,7 +249,7 @@ fn each_read_keeps_its_time_limit() {
     let asked = pair.ask();
 
     pair.pass(2 * SECOND);
-    assert_eq!(pair.told(), ["b: TimedOut { sent: Perhaps }"]);
+    assert_eq!(pair.reported(), ["b: TimedOut { sent: Perhaps }"]);
     answer(&mut pair, &asked, &[Ok(b"1"), Ok(b"2"), Ok(b"3")]);
 
     assert_eq!(outcomes(&mut pair), [('a', "1".to_owned()), ('c', "3".to_owned())]);
@@ -280,11 +280,11 @@ fn the_reads_of_a_lost_bundle_go_again_in_their_place_and_others_are_lost() {
 
     pair.reconnect();
 
-    assert_eq!(pair.told(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
     let asked = pair.ask();
     assert_eq!(shape(std::slice::from_ref(&asked)), ["(abde)"]);
     answer(&mut pair, &asked, &[Ok(b"1"), Ok(b"2"), Ok(b"4"), Ok(b"5")]);
-    assert_eq!(pair.told(), ["a: Ok", "b: Ok", "d: Ok", "e: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok", "b: Ok", "d: Ok", "e: Ok"]);
     assert_eq!(pair.session().metrics().queued_bytes, 0);
 }
 
@@ -336,9 +336,9 @@ fn an_old_server_costs_the_connection_once_and_no_request() {
 
     // It does so while it still works on what came before.
     pair.refuse_unknown(&asked);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
-    assert_eq!(pair.told(), ["Suspended(Left)", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed"]);
     assert_eq!(shape(&pair.asked()), ["a", "b", "c", "="]);
     pair.reconnect();
     read(&mut pair, "de");
@@ -363,7 +363,7 @@ fn a_server_that_refuses_bundles_or_answers_them_with_nonsense_is_asked_for_each
         let again = pair.asked();
         assert_eq!(shape(&again), ["a", "b", "c"], "{err} {body:?}");
         again.iter().for_each(|asked| pair.answer(asked, &data(b"")));
-        assert_eq!(pair.told(), ["a: Ok", "b: Ok", "c: Ok"]);
+        assert_eq!(pair.reported(), ["a: Ok", "b: Ok", "c: Ok"]);
         assert_eq!(pair.session().metrics().queued_bytes, 0);
     }
 }
@@ -376,7 +376,7 @@ fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
 
     answer(&mut pair, &asked, &[Ok(b"1")]);
 
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
     assert_eq!(shape(&pair.asked()), ["b", "c"]);
 }
 
@@ -386,7 +386,7 @@ fn an_error_of_the_whole_request_is_that_of_each_read() {
     read(&mut pair, "ab");
     let asked = pair.ask();
     pair.refuse(&asked, ErrorCode::ThrottledOp);
-    assert_eq!(pair.told(), ["a: Server(ThrottledOp)", "b: Server(ThrottledOp)"]);
+    assert_eq!(pair.reported(), ["a: Server(ThrottledOp)", "b: Server(ThrottledOp)"]);
 }
 
 #[test]
@@ -398,7 +398,7 @@ fn what_a_server_cannot_do_at_once_it_is_asked_for_in_smaller_pieces() {
         assert_eq!(shape(&asked), shapes);
         asked.iter().for_each(|asked| pair.refuse(asked, ErrorCode::SystemError));
     }
-    assert_eq!(pair.told().len(), 4, "what a node alone is refused with is its outcome");
+    assert_eq!(pair.reported().len(), 4, "what a node alone is refused with is its outcome");
 }
 
 #[test]
@@ -415,7 +415,7 @@ fn what_is_too_large_together_is_asked_for_in_smaller_pieces() {
     assert_eq!(pair.ops(), [], "what is in flight is answered first, so that all goes on in order");
     pair.answer(&asked[1], &stat());
 
-    let mut told = pair.told();
+    let mut reported = pair.reported();
     let mut rounds = 0;
     while pair.session().in_flight_len() + pair.session().backlog_len() > 0 {
         for asked in pair.asked() {
@@ -426,11 +426,11 @@ fn what_is_too_large_together_is_asked_for_in_smaller_pieces() {
                 answer(&mut pair, &asked, &nodes);
             }
         }
-        told.extend(pair.told());
+        reported.extend(pair.reported());
         rounds += 1;
         assert!(rounds < 5);
     }
-    assert_eq!(told, ["w: Ok", "a: Ok", "b: Ok", "c: Ok", "d: Ok", "e: Ok"]);
+    assert_eq!(reported, ["w: Ok", "a: Ok", "b: Ok", "c: Ok", "d: Ok", "e: Ok"]);
     assert_eq!(pair.session().metrics().links_lost, 0);
 }
 
@@ -448,7 +448,7 @@ fn a_node_that_is_too_large_by_itself_fails_alone() {
         pair.answer(asked, &data(data_));
     }
 
-    assert_eq!(pair.told(), ["a: Ok", "b: ReplyTooLarge { bytes: 2088, limit: 1000 }", "c: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok", "b: ReplyTooLarge { bytes: 2088, limit: 1000 }", "c: Ok"]);
 }
 
 #[test]
@@ -458,7 +458,7 @@ fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol(
     pair.flush();
 
     pair.send(&(-1_i32).to_be_bytes());
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     assert_eq!(shape(&pair.asked()), ["a", "b", "c"]);
 }

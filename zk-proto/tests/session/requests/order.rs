@@ -84,7 +84,7 @@ fn while_nothing_can_be_written_replies_are_taken_and_what_is_new_waits_within_i
         pair.pass(Duration::from_secs(2));
     }
 
-    assert_eq!(pair.told(), ["a: Ok"; 10]);
+    assert_eq!(pair.reported(), ["a: Ok"; 10]);
     assert!(pair.submit_with(&GetData::new("/c"), 'c', Default::default()).is_err(), "the backlog is full");
     let ops = pair.ops();
     assert_eq!((ops.len(), ops[0]), (11, OpCode::Ping), "room at last, and the sign of life comes first");

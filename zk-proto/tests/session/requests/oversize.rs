@@ -9,7 +9,7 @@ use zk_proto::{
     session::{RequestError, SubmitOptions},
 };
 
-use crate::support::{Greeting, Pair, data, event, reply, settings_with, stat};
+use crate::support::{Handshake, Pair, data, event, reply, settings_with, stat};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -30,8 +30,8 @@ fn a_reply_above_the_limit_fails_its_request_alone() {
     pair.answer(&asked[1], &data(&[7; 5000]));
     pair.answer(&asked[2], &data(b"3"));
 
-    let told = ["a: Ok", "b: ReplyTooLarge { bytes: 5088, limit: 100 }", "c: Ok"];
-    assert_eq!(pair.told(), told);
+    let reported = ["a: Ok", "b: ReplyTooLarge { bytes: 5088, limit: 100 }", "c: Ok"];
+    assert_eq!(pair.reported(), reported);
     assert_eq!((pair.left_over(), pair.session().in_flight_len()), (0, 0));
     assert_eq!(pair.session().last_zxid().0, pair.zxid, "its transaction was seen all the same");
 }
@@ -49,7 +49,7 @@ fn a_reply_of_exactly_the_limit_is_taken() {
         pair.submit(&GetData::new("/a"), 'a');
         pair.answer_next(&data(&vec![0; len]));
     }
-    assert_eq!(pair.told(), ["a: Ok", "a: ReplyTooLarge { bytes: 101, limit: 100 }"]);
+    assert_eq!(pair.reported(), ["a: Ok", "a: ReplyTooLarge { bytes: 101, limit: 100 }"]);
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn a_reply_that_is_thrown_away_takes_no_memory_and_its_request_fails_at_once() {
     pair.send(&large[..19]);
     pair.assert_quiet();
     pair.send(&large[19..20]);
-    assert_eq!(pair.told(), ["l: ReplyTooLarge { bytes: 100088, limit: 100 }"]);
+    assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 100088, limit: 100 }"]);
 
     for piece in large[20..].chunks(10_000) {
         pair.send(piece);
@@ -70,7 +70,7 @@ fn a_reply_that_is_thrown_away_takes_no_memory_and_its_request_fails_at_once() {
     }
     pair.submit(&GetData::new("/a"), 'a');
     pair.answer_next(&data(b""));
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn requests_and_heartbeats_go_on_while_a_reply_is_thrown_away() {
         // A slow network that still makes progress.
         pair.pass(9 * SECOND);
     }
-    assert_eq!(pair.told(), ["l: ReplyTooLarge { bytes: 200088, limit: 100 }"]);
+    assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 200088, limit: 100 }"]);
     let pings = pair.ops();
     assert!(!pings.is_empty() && pings.iter().all(|op| *op == OpCode::Ping), "{pings:?}");
     pings.iter().for_each(|_| pair.pong());
@@ -100,21 +100,21 @@ fn a_reply_that_makes_no_progress_costs_the_link() {
         let mut head = reply(asked.xid, 200, ErrorCode::Ok, &[0; 4]).to_vec();
         head[..4].copy_from_slice(&len.to_be_bytes());
         pair.send(&head);
-        pair.told();
+        pair.reported();
 
         // A byte now and then does not count as progress. Nor does the progress that suffices for a
         // short reply count for a long one.
-        let (mut told, mut rounds) = (Vec::new(), 0);
-        while told.is_empty() {
+        let (mut reported, mut rounds) = (Vec::new(), 0);
+        while reported.is_empty() {
             pair.pass(9 * SECOND);
             if pair.link().is_some() {
                 pair.send(&vec![0; if len > 1 << 20 { 16 << 10 } else { 1 }]);
             }
-            told = pair.told();
+            reported = pair.reported();
             rounds += 1;
         }
 
-        assert_eq!((told[0].as_str(), rounds), ("Suspended(Silence)", 3));
+        assert_eq!((reported[0].as_str(), rounds), ("Suspended(Silence)", 3));
     }
 }
 
@@ -127,8 +127,11 @@ fn a_length_that_no_reply_has_costs_the_link_at_once() {
 
         pair.send(&head);
 
-        let told = pair.told();
-        assert!(told[0] == "a: Lost" && told[1].starts_with("Suspended(Violation(Frame(TooLong"), "{told:?}");
+        let reported = pair.reported();
+        assert!(
+            reported[0] == "a: Lost" && reported[1].starts_with("Suspended(Violation(Frame(TooLong"),
+            "{reported:?}"
+        );
     }
 }
 
@@ -144,8 +147,11 @@ fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
 
         pair.send(&frame);
 
-        let told = pair.told();
-        assert!(told[0] == "a: Lost" && told[1].starts_with("Suspended(Violation(Frame(TooLong"), "{told:?}");
+        let reported = pair.reported();
+        assert!(
+            reported[0] == "a: Lost" && reported[1].starts_with("Suspended(Violation(Frame(TooLong"),
+            "{reported:?}"
+        );
     }
 }
 
@@ -154,13 +160,13 @@ fn a_large_answer_to_a_request_of_the_sessions_own_breaks_the_protocol() {
     let mut pair = narrow();
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
-    pair.told();
+    pair.reported();
     pair.reconnect();
     assert_eq!(pair.ops(), [OpCode::SetWatches]);
 
     pair.send(&reply(-8, 7, ErrorCode::Ok, &[0; 100]));
 
-    assert!(pair.told().last().is_some_and(|told| told.contains("TooLong")));
+    assert!(pair.reported().last().is_some_and(|reported| reported.contains("TooLong")));
 }
 
 #[test]
@@ -169,7 +175,7 @@ fn an_error_with_a_large_body_is_that_error() {
     pair.submit(&GetData::new("/a"), 'a');
     let asked = pair.ask();
     pair.send(&reply(asked.xid, 7, ErrorCode::NoAuth, &[0; 5000]));
-    assert_eq!((pair.told(), pair.left_over()), (vec!["a: Server(NoAuth)".to_owned()], 0));
+    assert_eq!((pair.reported(), pair.left_over()), (vec!["a: Server(NoAuth)".to_owned()], 0));
 }
 
 #[test]
@@ -180,7 +186,7 @@ fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
 
     pair.answer(&asked, &[0; 5000]);
 
-    assert_eq!(pair.told(), ["l: ReplyTooLarge { bytes: 5016, limit: 100 }"]);
+    assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 5016, limit: 100 }"]);
     assert_eq!(pair.session().watch_count(), 0);
     let removal = pair.ask();
     assert_eq!(removal.op, OpCode::RemoveWatches);
@@ -204,7 +210,7 @@ fn a_request_that_was_given_up_may_have_such_a_reply_too() {
     pair.answer(&asked, &data(&[7; 5000]));
     pair.answer(&next, &stat());
 
-    assert_eq!(pair.told(), ["l: TimedOut { sent: Perhaps }", "a: Ok"]);
+    assert_eq!(pair.reported(), ["l: TimedOut { sent: Perhaps }", "a: Ok"]);
 }
 
 #[test]
@@ -218,13 +224,14 @@ fn a_link_lost_while_a_reply_is_thrown_away_reports_its_request_once() {
     pair.send(&large[..3000]);
 
     pair.cut();
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
-    let told = ["l: ReplyTooLarge { bytes: 5088, limit: 100 }", "s: Lost", "Suspended(Hangup)", "Connected resumed"];
-    assert_eq!(pair.told(), told);
+    let reported =
+        ["l: ReplyTooLarge { bytes: 5088, limit: 100 }", "s: Lost", "Suspended(Hangup)", "Connected resumed"];
+    assert_eq!(pair.reported(), reported);
     pair.submit(&GetData::new("/a"), 'a');
     pair.answer_next(&data(b""));
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
 }
 
 #[test]
@@ -235,7 +242,7 @@ fn no_event_is_lost_where_there_is_room_for_one_at_a_time() {
     }));
     pair.watch(&AddWatch { path: "/w", mode: AddWatchMode::Persistent }, 'w', "w");
     pair.answer_next(&stat()[..0]);
-    pair.told();
+    pair.reported();
     pair.submit(&GetData::new("/large"), 'l');
     pair.submit(&GetData::new("/a"), 'a');
     let asked = pair.asked();
@@ -244,11 +251,11 @@ fn no_event_is_lost_where_there_is_room_for_one_at_a_time() {
     let all = [&event(EventType::NodeDataChanged, "/w", 7)[..], &large, &last].concat();
 
     pair.send(&all);
-    let mut told = pair.told();
+    let mut reported = pair.reported();
     while pair.left_over() > 0 {
         pair.send(&[]);
-        told.extend(pair.told());
+        reported.extend(pair.reported());
     }
 
-    assert_eq!(told, ["w: NodeDataChanged /w", "l: ReplyTooLarge { bytes: 5088, limit: 100 }", "a: Ok"]);
+    assert_eq!(reported, ["w: NodeDataChanged /w", "l: ReplyTooLarge { bytes: 5088, limit: 100 }", "a: Ok"]);
 }

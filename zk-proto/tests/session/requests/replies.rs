@@ -8,7 +8,7 @@ use zk_proto::{
     session::{Event, Reply, SubmitOptions},
 };
 
-use crate::support::{Greeting, Pair, data, event, frame, record, reply, settings_with, stat};
+use crate::support::{Handshake, Pair, data, event, frame, record, reply, settings_with, stat};
 
 #[test]
 fn replies_go_to_their_requests_in_order() {
@@ -23,7 +23,7 @@ fn replies_go_to_their_requests_in_order() {
     pair.refuse(&asked[1], ErrorCode::NoNode);
     pair.answer(&asked[2], &data(b"3"));
 
-    assert_eq!(pair.told(), ["a: Ok", "b: Server(NoNode)", "c: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok", "b: Server(NoNode)", "c: Ok"]);
 }
 
 #[test]
@@ -35,8 +35,8 @@ fn a_reply_out_of_order_costs_the_link_and_reaches_no_caller() {
 
     pair.answer(&asked[1], &data(b"b"));
 
-    let told = pair.told();
-    assert_eq!(told, ["a: Lost", "b: Lost", "Suspended(Violation(OutOfOrder { found: 2, expected: 1 }))"]);
+    let reported = pair.reported();
+    assert_eq!(reported, ["a: Lost", "b: Lost", "Suspended(Violation(OutOfOrder { found: 2, expected: 1 }))"]);
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_reply_to_no_request_costs_the_link() {
     for xid in [1, 0, -2, -4, -8, -3, i32::MAX, i32::MIN] {
         let mut pair = Pair::connected();
         pair.send(&reply(xid, 1, ErrorCode::Ok, &[]));
-        assert_eq!(pair.told(), [format!("Suspended(Violation(Unasked({xid})))")]);
+        assert_eq!(pair.reported(), [format!("Suspended(Violation(Unasked({xid})))")]);
     }
 }
 
@@ -58,21 +58,21 @@ fn the_refusal_of_an_unknown_operation_overtakes_and_costs_no_read() {
     let asked = pair.asked();
 
     pair.refuse_unknown(&asked[1]);
-    assert_eq!(pair.told(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
-    pair.connect(&Greeting::default());
+    assert_eq!(pair.reported(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
+    pair.connect(&Handshake::default());
 
     for asked in pair.asked() {
         pair.answer(&asked, &data(b""));
     }
-    assert_eq!(pair.told(), ["Connected resumed", "a: Ok", "b: Ok"]);
+    assert_eq!(pair.reported(), ["Connected resumed", "a: Ok", "b: Ok"]);
 }
 
 #[test]
 fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
     let mut pair = Pair::connected_with(settings_with(|config| config.read_only = true));
     pair.cut();
-    pair.connect(&Greeting::read_only());
-    pair.told();
+    pair.connect(&Handshake::read_only());
+    pair.reported();
     pair.submit(&GetData::new("/a"), 'a');
     pair.submit(&SetData { path: "/b", data: b""[..].into(), version: Version::Any }, 'b');
     pair.submit(&GetData::new("/c"), 'c');
@@ -82,7 +82,7 @@ fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
     pair.answer(&asked[0], &data(b"1"));
     pair.answer(&asked[2], &data(b"3"));
 
-    assert_eq!(pair.told(), ["b: Server(NotReadOnly)", "a: Ok", "c: Ok"]);
+    assert_eq!(pair.reported(), ["b: Server(NotReadOnly)", "a: Ok", "c: Ok"]);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn no_other_reply_may_overtake() {
 
         pair.send(&reply(asked[1].xid, zxid, error, &[]));
 
-        assert_eq!(pair.told()[..2], ["a: Lost", "b: Lost"], "{error}");
+        assert_eq!(pair.reported()[..2], ["a: Lost", "b: Lost"], "{error}");
     }
 }
 
@@ -109,7 +109,7 @@ fn what_follows_an_error_is_ignored() {
 
     pair.send(&reply(asked.xid, 7, ErrorCode::NoAuth, b"\xFF\xFF half a body"));
 
-    assert_eq!(pair.told(), ["a: Server(NoAuth)"]);
+    assert_eq!(pair.reported(), ["a: Server(NoAuth)"]);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn an_error_without_a_name_is_an_error_of_that_request_alone() {
 
     pair.refuse(&asked, ErrorCode::Unknown(-4711));
 
-    assert_eq!(pair.told(), ["a: Server(Unknown(-4711))"]);
+    assert_eq!(pair.reported(), ["a: Server(Unknown(-4711))"]);
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn a_header_that_cannot_be_read_leaves_the_last_transaction_alone() {
     pair.send(&frame(&whole[4..15]));
 
     assert_eq!(pair.session().last_zxid(), Zxid(0));
-    assert_eq!(pair.told()[0], "a: Lost");
+    assert_eq!(pair.reported()[0], "a: Lost");
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn a_reply_tells_its_transaction_and_its_session() {
     pair.answer_next(&stat());
 
     let reply = only_reply(&mut pair);
-    assert_eq!((reply.zxid.0, reply.session.0), (0x42, Greeting::default().session));
+    assert_eq!((reply.zxid.0, reply.session.0), (0x42, Handshake::default().session));
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn a_server_that_requires_authentication_ends_the_session() {
     let asked = pair.ask();
     pair.refuse(&asked, error);
     assert_eq!(
-        pair.told(),
+        pair.reported(),
         ["a: Server(SessionClosedRequireSaslAuth)", "LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]
     );
 
@@ -250,7 +250,7 @@ fn a_server_that_requires_authentication_ends_the_session() {
     pair.pass(std::time::Duration::from_secs(10));
     let ping = pair.ask();
     pair.refuse(&ping, error);
-    assert_eq!(pair.told(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);
 }
 
 fn only_reply(pair: &mut Pair) -> Reply {

@@ -5,7 +5,7 @@ use zk_proto::{
     session::{SubmitErrorKind, SubmitOptions},
 };
 
-use crate::support::{Greeting, Pair, data, settings};
+use crate::support::{Handshake, Pair, data, settings};
 
 fn again() -> SubmitOptions {
     SubmitOptions { resend: true, ..SubmitOptions::default() }
@@ -23,12 +23,12 @@ fn reads_to_send_again_go_first_in_their_old_order_with_their_old_frames() {
 
     pair.reconnect();
 
-    assert_eq!(pair.told(), ["2: Lost", "Suspended(Hangup)", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["2: Lost", "Suspended(Hangup)", "Connected resumed"]);
     let second = pair.asked();
     assert_eq!(second.iter().map(|asked| asked.path()).collect::<Vec<_>>(), ["/1", "/3", "/4", "/5"]);
     assert_eq!((second[0].xid, &second[0].body), (first[0].xid, &first[0].body));
     second.iter().for_each(|asked| pair.answer(asked, &data(b"")));
-    assert_eq!(pair.told(), ["1: Ok", "3: Ok", "4: Ok", "5: Ok"]);
+    assert_eq!(pair.reported(), ["1: Ok", "3: Ok", "4: Ok", "5: Ok"]);
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_read_is_sent_again_as_often_as_it_takes() {
         pair.reconnect();
     }
     pair.answer_next(&data(b""));
-    assert_eq!(pair.told().last().map(String::as_str), Some("1: Ok"));
+    assert_eq!(pair.reported().last().map(String::as_str), Some("1: Ok"));
 }
 
 #[test]
@@ -52,13 +52,13 @@ fn a_read_is_not_sent_again_after_its_reply_has_broken_two_links() {
     pair.flush();
 
     pair.send(&(-1_i32).to_be_bytes());
-    pair.connect(&Greeting::default());
-    assert_eq!(pair.told(), [broken, "Connected resumed"]);
+    pair.connect(&Handshake::default());
+    assert_eq!(pair.reported(), [broken, "Connected resumed"]);
     assert_eq!(pair.asked().iter().map(|asked| asked.path()).collect::<Vec<_>>(), ["/bad", "/a"]);
 
     pair.send(&(-1_i32).to_be_bytes());
-    pair.connect(&Greeting::default());
-    assert_eq!(pair.told(), ["b: Lost", broken, "Connected resumed"]);
+    pair.connect(&Handshake::default());
+    assert_eq!(pair.reported(), ["b: Lost", broken, "Connected resumed"]);
     assert_eq!(pair.ask().path(), "/a");
 }
 
@@ -104,10 +104,10 @@ fn a_read_that_waits_to_be_sent_again_ends_once_with_the_session_and_its_bytes_a
     pair.flush();
     pair.cut();
 
-    pair.connect(&Greeting::refused());
+    pair.connect(&Handshake::refused());
 
-    let told = ["Suspended(Hangup)", "1: Ended { end: Expired, sent: Perhaps }", "Ended(Expired)"];
-    assert_eq!(pair.told(), told);
+    let reported = ["Suspended(Hangup)", "1: Ended { end: Expired, sent: Perhaps }", "Ended(Expired)"];
+    assert_eq!(pair.reported(), reported);
     assert!(pair.app(|session| session.renew()));
     pair.submit(&GetData::new(&path), '2');
     let refused = pair.submit_with(&GetData::new(&path), '3', again());
@@ -119,14 +119,14 @@ fn a_read_is_not_sent_again_in_another_session() {
     let mut config = settings();
     config.read_only = true;
     let mut pair = Pair::new(config);
-    pair.connect(&Greeting::read_only());
+    pair.connect(&Handshake::read_only());
     pair.submit_with(&GetData::new("/1"), '1', again()).unwrap();
     pair.flush();
     pair.submit_with(&GetData::new("/2"), '2', again()).unwrap();
     pair.cut();
 
-    pair.connect(&Greeting { session: 0x77, ..Greeting::default() });
+    pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
 
-    assert_eq!(pair.told(), ["Connected new read-only", "Suspended(Hangup)", "1: Lost", "Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new read-only", "Suspended(Hangup)", "1: Lost", "Connected new"]);
     assert_eq!(pair.ask().path(), "/2", "what was never sent is");
 }

@@ -9,7 +9,7 @@ use zk_proto::{
     session::SubmitOptions,
 };
 
-use crate::support::{Crowd, Greeting, Pair, data, event, reply, settings};
+use crate::support::{Handshake, NumberedPair, Pair, data, event, reply, settings};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_nanos(1);
@@ -27,7 +27,7 @@ fn a_time_limit_starts_when_the_session_next_learns_the_time() {
     pair.pass(5 * SECOND - MOMENT);
     pair.assert_quiet();
     pair.pass(MOMENT);
-    assert_eq!(pair.told(), ["a: TimedOut { sent: Perhaps }"]);
+    assert_eq!(pair.reported(), ["a: TimedOut { sent: Perhaps }"]);
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn the_timeout_of_a_queued_request_says_that_it_was_not_sent() {
 
     pair.pass(5 * SECOND);
 
-    assert_eq!(pair.told(), ["a: TimedOut { sent: No }"]);
+    assert_eq!(pair.reported(), ["a: TimedOut { sent: No }"]);
     assert_eq!(pair.ops(), []);
 }
 
@@ -48,12 +48,12 @@ fn the_reply_to_a_request_that_was_given_up_is_ignored() {
     pair.submit(&GetData::new("/b"), 'b');
     let asked = pair.asked();
     pair.pass(5 * SECOND);
-    assert_eq!(pair.told(), ["a: TimedOut { sent: Perhaps }"]);
+    assert_eq!(pair.reported(), ["a: TimedOut { sent: Perhaps }"]);
 
     pair.answer(&asked[0], &data(b"late"));
     pair.answer(&asked[1], &data(b""));
 
-    assert_eq!(pair.told(), ["b: Ok"]);
+    assert_eq!(pair.reported(), ["b: Ok"]);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn the_watch_of_a_late_reply_is_removed_again() {
     let (_, watch) = pair.watch_with(&GetData::new("/a"), 'a', "w", options);
     let asked = pair.ask();
     pair.pass(5 * SECOND);
-    assert_eq!(pair.told(), ["a: TimedOut { sent: Perhaps }"]);
+    assert_eq!(pair.reported(), ["a: TimedOut { sent: Perhaps }"]);
     assert_eq!(pair.app(|session| session.unwatch(watch)), None, "it is over with the request");
 
     pair.answer(&asked, &data(b""));
@@ -94,7 +94,7 @@ fn a_request_times_out_without_a_link_too() {
     pair.cut();
     limited(&mut pair, 'a', 1);
     pair.pass(SECOND);
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "a: TimedOut { sent: No }"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "a: TimedOut { sent: No }"]);
 }
 
 #[test]
@@ -107,8 +107,8 @@ fn a_request_that_waits_to_be_sent_again_may_have_been_seen() {
 
     pair.pass(5 * SECOND);
 
-    assert_eq!(pair.told()[..2], ["Suspended(Hangup)", "a: TimedOut { sent: Perhaps }"]);
-    pair.connect(&Greeting::default());
+    assert_eq!(pair.reported()[..2], ["Suspended(Hangup)", "a: TimedOut { sent: Perhaps }"]);
+    pair.connect(&Handshake::default());
     assert_eq!(pair.ops(), []);
 }
 
@@ -122,7 +122,7 @@ fn a_reply_that_is_read_before_the_clock_is_in_time() {
     pair.pause(60 * SECOND);
     pair.answer(&asked, &data(b""));
 
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
 }
 
 #[test]
@@ -131,19 +131,19 @@ fn a_lost_link_ends_the_limit_with_the_request() {
     limited(&mut pair, 'a', 5);
     pair.flush();
     pair.cut();
-    assert_eq!(pair.told(), ["a: Lost", "Suspended(Hangup)"]);
-    pair.connect(&Greeting::default());
+    assert_eq!(pair.reported(), ["a: Lost", "Suspended(Hangup)"]);
+    pair.connect(&Handshake::default());
 
     pair.idle(60 * SECOND);
 
-    assert_eq!(pair.told(), ["Connected resumed"]);
+    assert_eq!(pair.reported(), ["Connected resumed"]);
 }
 
 #[test]
 fn many_limits_run_side_by_side_and_each_ends_its_own_request() {
-    let mut pair = Crowd::new(settings());
-    pair.connect(&Greeting::default());
-    pair.told();
+    let mut pair = NumberedPair::new(settings());
+    pair.connect(&Handshake::default());
+    pair.reported();
     // The requests end in an order that differs from that of their limits: some answered, some
     // withdrawn.
     for tag in 0..200 {
@@ -156,13 +156,13 @@ fn many_limits_run_side_by_side_and_each_ends_its_own_request() {
     for asked in pair.asked().iter().take(50) {
         pair.send(&reply(asked.xid, 1, ErrorCode::Ok, &[]));
     }
-    assert_eq!(pair.told().len(), 50);
+    assert_eq!(pair.reported().len(), 50);
 
     pair.pass(13 * SECOND);
 
-    let told = pair.told();
-    assert_eq!(told.len(), 200 - 67 - 50);
-    assert!(told.iter().all(|line| line.ends_with("TimedOut { sent: Perhaps }")), "{told:?}");
+    let reported = pair.reported();
+    assert_eq!(reported.len(), 200 - 67 - 50);
+    assert!(reported.iter().all(|line| line.ends_with("TimedOut { sent: Perhaps }")), "{reported:?}");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_limit_of_nothing_ends_the_request_at_once() {
     let mut pair = Pair::connected();
     limited(&mut pair, 'a', 0);
     pair.tick();
-    assert_eq!(pair.told(), ["a: TimedOut { sent: No }"]);
+    assert_eq!(pair.reported(), ["a: TimedOut { sent: No }"]);
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn the_longest_limit_does_not_overflow() {
     let options = SubmitOptions { timeout: Some(Duration::MAX), ..SubmitOptions::default() };
     pair.submit_with(&GetData::new("/a"), 'a', options).unwrap();
     pair.answer_next(&[]);
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
     assert!(pair.session().poll_timeout().unwrap() < Instant::from_nanos(u64::MAX));
 }
 

@@ -6,5 +6,5 @@ mod pair;
 mod story;
 mod wire;
 
-pub(crate) use pair::{Act, Crowd, Pair, servers, settings, settings_with};
-pub(crate) use wire::{Asked, Greeting, data, event, frame, paths_of, record, reply, stat};
+pub(crate) use pair::{Act, NumberedPair, Pair, servers, settings, settings_with};
+pub(crate) use wire::{Handshake, ReceivedRequest, data, event, frame, paths_of, record, reply, stat};

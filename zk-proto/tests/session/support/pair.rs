@@ -19,7 +19,7 @@ use zk_proto::{
 
 use super::{
     story::{Step, story},
-    wire::{Asked, Greeting, reply},
+    wire::{Handshake, ReceivedRequest, reply},
 };
 
 /// Returns a configuration for one server and a timeout of 30 s: pings are due after 10 s, and a
@@ -46,7 +46,7 @@ pub(crate) type Pair = Harness<char, &'static str>;
 /// A step of a test.
 pub(crate) type Act = fn(&mut Pair);
 /// A harness for many requests and watches, which are numbered.
-pub(crate) type Crowd = Harness<u32, u32>;
+pub(crate) type NumberedPair = Harness<u32, u32>;
 
 /// Two copies of a session, and the server's side of their links.
 pub(crate) struct Harness<T, W> {
@@ -92,8 +92,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     pub(crate) fn connected_with(config: Config) -> Self {
         let mut pair = Self::new(config);
-        pair.connect(&Greeting::default());
-        assert_eq!(pair.told(), ["Connected new"]);
+        pair.connect(&Handshake::default());
+        assert_eq!(pair.reported(), ["Connected new"]);
         pair
     }
 
@@ -155,13 +155,13 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     /// Fetches all events as short lines.
-    pub(crate) fn told(&mut self) -> Vec<Step> {
+    pub(crate) fn reported(&mut self) -> Vec<Step> {
         story(&self.events())
     }
 
     /// Asserts that there are no events.
     pub(crate) fn assert_quiet(&mut self) {
-        assert_eq!(self.told(), [""; 0]);
+        assert_eq!(self.reported(), [""; 0]);
     }
 
     // Time.
@@ -184,7 +184,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     /// Lets time pass and answers every ping. Returns the other requests.
-    pub(crate) fn idle(&mut self, duration: Duration) -> Vec<Asked> {
+    pub(crate) fn idle(&mut self, duration: Duration) -> Vec<ReceivedRequest> {
         let (end, mut asked) = (self.now + duration, Vec::new());
         loop {
             for request in self.asked() {
@@ -293,9 +293,9 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     /// Takes one transmit. Returns its size.
     pub(crate) fn flush_once(&mut self, link: LinkId) -> Option<usize> {
         let now = self.now;
-        let helping = self.app(|session| session.poll_transmit(link, now).map(|mut bytes| bytes_of(&mut bytes)))?;
-        self.links.entry(link).or_default().sent.extend_from_slice(&helping);
-        Some(helping.len())
+        let written = self.app(|session| session.poll_transmit(link, now).map(|mut bytes| bytes_of(&mut bytes)))?;
+        self.links.entry(link).or_default().sent.extend_from_slice(&written);
+        Some(written.len())
     }
 
     /// Takes all output. Returns the next frame.
@@ -307,12 +307,12 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     /// Takes all output. Returns the requests in it.
-    pub(crate) fn asked(&mut self) -> Vec<Asked> {
-        std::iter::from_fn(|| self.next_frame().map(Asked::read)).collect()
+    pub(crate) fn asked(&mut self) -> Vec<ReceivedRequest> {
+        std::iter::from_fn(|| self.next_frame().map(ReceivedRequest::read)).collect()
     }
 
     /// Takes all output. Returns the only request in it.
-    pub(crate) fn ask(&mut self) -> Asked {
+    pub(crate) fn ask(&mut self) -> ReceivedRequest {
         let mut asked = self.asked();
         assert_eq!(asked.len(), 1, "requests: {asked:?}");
         asked.remove(0)
@@ -324,20 +324,20 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     /// Answers a request successfully.
-    pub(crate) fn answer(&mut self, asked: &Asked, body: &[u8]) {
+    pub(crate) fn answer(&mut self, asked: &ReceivedRequest, body: &[u8]) {
         self.zxid += 1;
         self.send(&reply(asked.xid, self.zxid, ErrorCode::Ok, body));
     }
 
     /// Answers a request with an error.
-    pub(crate) fn refuse(&mut self, asked: &Asked, error: ErrorCode) {
+    pub(crate) fn refuse(&mut self, asked: &ReceivedRequest, error: ErrorCode) {
         self.zxid += 1;
         self.send(&reply(asked.xid, self.zxid, error, &[]));
     }
 
     /// Answers an operation that the server does not know, as ZooKeeper does before it closes the
     /// connection.
-    pub(crate) fn refuse_unknown(&mut self, asked: &Asked) {
+    pub(crate) fn refuse_unknown(&mut self, asked: &ReceivedRequest) {
         self.send(&reply(asked.xid, -1, ErrorCode::Unimplemented, &[]));
     }
 
@@ -363,9 +363,9 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     /// Waits for a link, opens it, and answers the connect request.
-    pub(crate) fn connect(&mut self, greeting: &Greeting) -> ConnectRequest {
+    pub(crate) fn connect(&mut self, handshake: &Handshake) -> ConnectRequest {
         let request = self.knock();
-        self.send(&greeting.frame());
+        self.send(&handshake.frame());
         request
     }
 
@@ -373,7 +373,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     /// request.
     pub(crate) fn reconnect(&mut self) -> ConnectRequest {
         self.cut();
-        self.connect(&Greeting::default())
+        self.connect(&Handshake::default())
     }
 
     /// Asserts that both sessions have given the same result.

@@ -12,14 +12,14 @@ use zk_proto::{
 
 /// A request as the server decodes it.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ReceivedRequest {
     pub(crate) xid: i32,
     pub(crate) op: OpCode,
     /// The record after the header.
     pub(crate) body: Bytes,
 }
 
-impl Asked {
+impl ReceivedRequest {
     pub(crate) fn read(frame: Bytes) -> Self {
         let mut input = Decoder::new(frame.clone());
         let RequestHeader { xid, op } = input.get().expect("a request begins with a header");
@@ -42,7 +42,7 @@ impl Asked {
 
 /// The server's connect response.
 #[derive(Clone, Debug)]
-pub(crate) struct Greeting {
+pub(crate) struct Handshake {
     pub(crate) protocol_version: i32,
     pub(crate) timeout_ms: i32,
     pub(crate) session: i64,
@@ -50,7 +50,7 @@ pub(crate) struct Greeting {
     pub(crate) read_only: Option<bool>,
 }
 
-impl Default for Greeting {
+impl Default for Handshake {
     /// Session 0x5e55 for 30 s, on a writable server.
     fn default() -> Self {
         Self {
@@ -63,7 +63,7 @@ impl Default for Greeting {
     }
 }
 
-impl Greeting {
+impl Handshake {
     /// Returns the response to a session that the server does not know, or that has expired.
     pub(crate) fn refused() -> Self {
         Self { timeout_ms: 0, session: 0, password: [0; 16], ..Self::default() }
@@ -123,7 +123,7 @@ pub(crate) fn stat() -> Bytes {
 
 /// Returns the lists of a setWatches or setWatches2, in the protocol's order. Those that setWatches
 /// does not have are empty.
-pub(crate) fn paths_of(asked: &Asked) -> (Zxid, [Vec<String>; 5]) {
+pub(crate) fn paths_of(asked: &ReceivedRequest) -> (Zxid, [Vec<String>; 5]) {
     let texts = |list: Option<Vec<Option<Text>>>| {
         list.expect("a list is not null")
             .into_iter()

@@ -30,11 +30,11 @@ fn a_watch_is_set_when_its_request_succeeds_and_an_exists_also_when_there_is_no_
         submit(&mut pair);
         let asked = pair.ask();
         pair.refuse(&asked, error);
-        pair.told();
+        pair.reported();
 
         pair.send(&event(EventType::NodeDeleted, "/a", 7));
 
-        assert_eq!(pair.told().len(), usize::from(is_set), "row {row}");
+        assert_eq!(pair.reported().len(), usize::from(is_set), "row {row}");
         assert_eq!(pair.session().watch_count(), usize::from(row == 7), "row {row}");
     }
 }
@@ -66,7 +66,7 @@ fn each_kind_of_watch_gets_its_own_events() {
             pair.send(&event(kind, "/n", 7));
 
             let expected = if heard.contains(&kind) { vec![format!("w: {kind:?} /n")] } else { Vec::new() };
-            assert_eq!(pair.told(), expected, "{name}");
+            assert_eq!(pair.reported(), expected, "{name}");
         }
     }
 }
@@ -83,8 +83,8 @@ fn a_one_shot_watch_ends_with_its_event_and_a_persistent_one_does_not() {
         pair.send(&event(EventType::NodeDataChanged, "/stays", 7));
     }
 
-    let told = ["w: NodeDataChanged /once", "w: NodeDataChanged /stays", "w: NodeDataChanged /stays"];
-    assert_eq!(pair.told(), told);
+    let reported = ["w: NodeDataChanged /once", "w: NodeDataChanged /stays", "w: NodeDataChanged /stays"];
+    assert_eq!(pair.reported(), reported);
     assert_eq!(pair.session().watch_count(), 1);
 }
 
@@ -99,10 +99,10 @@ fn a_one_shot_watch_leaves_the_registry_before_its_event_is_returned() {
     // Setting the watch again from its event is an ordinary request, and the event does not remove
     // the new watch.
     pair.watch(&GetData::new("/a"), 'b', "again");
-    assert_eq!(pair.told(), ["w: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["w: NodeDataChanged /a"]);
     pair.answer_next(&data(b""));
     pair.send(&event(EventType::NodeDataChanged, "/a", 8));
-    assert_eq!(pair.told(), ["b: Ok", "again: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["b: Ok", "again: NodeDataChanged /a"]);
 }
 
 #[test]
@@ -112,12 +112,12 @@ fn every_watcher_of_a_node_gets_the_same_event() {
         pair.watch(&GetData::new("/a"), tag, watch);
         pair.answer_next(&data(b""));
     }
-    pair.told();
+    pair.reported();
 
     pair.send(&event(EventType::NodeDataChanged, "/a", 7));
 
-    let told = ["first: NodeDataChanged /a", "second: NodeDataChanged /a", "third: NodeDataChanged /a"];
-    assert_eq!(pair.told(), told);
+    let reported = ["first: NodeDataChanged /a", "second: NodeDataChanged /a", "third: NodeDataChanged /a"];
+    assert_eq!(pair.reported(), reported);
 }
 
 #[test]
@@ -130,7 +130,7 @@ pub(crate) fn an_event_comes_before_the_reply_that_shows_the_change() {
     let frames = [event(EventType::NodeDataChanged, "/a", 7), reply(asked.xid, 7, ErrorCode::Ok, &data(b"new"))];
     pair.send(&frames.concat());
 
-    assert_eq!(pair.told(), ["w: NodeDataChanged /a", "b: Ok"]);
+    assert_eq!(pair.reported(), ["w: NodeDataChanged /a", "b: Ok"]);
 }
 
 #[test]
@@ -141,10 +141,10 @@ fn a_watch_gets_no_event_before_the_reply_that_sets_it() {
 
     pair.send(&event(EventType::NodeDataChanged, "/a", 7));
     pair.answer(&asked, &data(b""));
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
 
     pair.send(&event(EventType::NodeDataChanged, "/a", 8));
-    assert_eq!(pair.told(), ["w: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["w: NodeDataChanged /a"]);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn a_recursive_watch_gets_events_of_all_descendants_and_of_no_other_node() {
         pair.send(&event(EventType::NodeCreated, path, 7));
     }
 
-    assert_eq!(pair.told(), ["w: NodeCreated /app", "w: NodeCreated /app/x", "w: NodeCreated /app/x/y/z"]);
+    assert_eq!(pair.reported(), ["w: NodeCreated /app", "w: NodeCreated /app/x", "w: NodeCreated /app/x/y/z"]);
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_recursive_watch_on_the_root_gets_every_event() {
     pair.send(&event(EventType::NodeDeleted, "/a/b", 7));
     pair.send(&event(EventType::NodeDataChanged, "/", 7));
 
-    assert_eq!(pair.told(), ["w: NodeDeleted /a/b", "w: NodeDataChanged /"]);
+    assert_eq!(pair.reported(), ["w: NodeDeleted /a/b", "w: NodeDataChanged /"]);
 }
 
 #[test]
@@ -176,11 +176,11 @@ fn a_change_of_children_is_for_the_child_watch_below_and_not_for_the_recursive_o
     confirmed(&mut pair, &AddWatch { path: "/a", mode: RECURSIVE });
     pair.watch(&GetChildren::new("/a/b"), 'c', "child");
     pair.answer_next(&[0; 4]);
-    pair.told();
+    pair.reported();
 
     pair.send(&event(EventType::NodeChildrenChanged, "/a/b", 7));
 
-    assert_eq!(pair.told(), ["child: NodeChildrenChanged /a/b"]);
+    assert_eq!(pair.reported(), ["child: NodeChildrenChanged /a/b"]);
 }
 
 #[test]
@@ -188,10 +188,10 @@ fn an_event_has_a_transaction_id_if_the_server_sends_one() {
     let mut pair = Pair::connected();
     confirmed(&mut pair, &AddWatch { path: "/a", mode: PERSISTENT });
 
-    for (on_wire, told) in [(0x42, Some(Zxid(0x42))), (-1, None)] {
+    for (on_wire, reported) in [(0x42, Some(Zxid(0x42))), (-1, None)] {
         pair.send(&event(EventType::NodeDataChanged, "/a", on_wire));
         let Some(Event::Watch { event, .. }) = pair.event() else { panic!("a watch fired") };
-        assert_eq!(event.zxid, told);
+        assert_eq!(event.zxid, reported);
     }
 }
 
@@ -213,7 +213,7 @@ fn unknown_events_are_ignored() {
     let state = zk_proto::code::KeeperState::Unknown(-77);
     pair.send(&odd(WatcherEvent { event_type: EventType::NodeDeleted, state, path: Some("/a".into()) }));
 
-    assert_eq!(pair.told(), ["w: NodeDeleted /a"]);
+    assert_eq!(pair.reported(), ["w: NodeDeleted /a"]);
 }
 
 #[test]
@@ -243,5 +243,5 @@ fn set(pair: &mut Pair, request: &impl Watched) {
 fn confirmed(pair: &mut Pair, request: &impl Watched) {
     set(pair, request);
     pair.answer_next(&stat());
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
 }

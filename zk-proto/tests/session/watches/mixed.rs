@@ -16,7 +16,7 @@ use zk_proto::{
     session::{RequestId, SubmitOptions, WatchId},
 };
 
-use crate::support::{Asked, Pair, data, event, paths_of, record, reply, stat};
+use crate::support::{Pair, ReceivedRequest, data, event, paths_of, record, reply, stat};
 
 /// The transaction id in an event of a server before 3.9, and in one of a later server.
 const OLD: i64 = -1;
@@ -50,7 +50,7 @@ fn a_one_shot_watch_beside_a_persistent_one_is_not_set_on_the_server() {
                     "it hears of readable children only"
                 );
                 asked.iter().for_each(|asked| pair.answer(asked, &stat()));
-                pair.told();
+                pair.reported();
             }
         }
     }
@@ -63,8 +63,8 @@ fn one_event_reaches_both_watches() {
         pair.send(&event(EventType::NodeDataChanged, "/a", zxid));
         pair.send(&event(EventType::NodeDeleted, "/a", zxid));
 
-        let told = ["stays: NodeDataChanged /a", "once: NodeDataChanged /a", "stays: NodeDeleted /a"];
-        assert_eq!(pair.told(), told);
+        let reported = ["stays: NodeDataChanged /a", "once: NodeDataChanged /a", "stays: NodeDeleted /a"];
+        assert_eq!(pair.reported(), reported);
         assert_eq!(pair.ops(), []);
     }
 }
@@ -78,11 +78,11 @@ fn a_recursive_watch_gets_events_of_children_for_a_one_shot_watch_on_the_list() 
 
         pair.send(&event(EventType::NodeDataChanged, "/a/child", zxid));
         pair.send(&event(EventType::NodeCreated, "/a/child/below", zxid));
-        assert_eq!(pair.told(), ["tree: NodeDataChanged /a/child", "tree: NodeCreated /a/child/below"]);
+        assert_eq!(pair.reported(), ["tree: NodeDataChanged /a/child", "tree: NodeCreated /a/child/below"]);
         pair.send(&event(EventType::NodeCreated, "/a/other", zxid));
-        assert_eq!(pair.told(), ["tree: NodeCreated /a/other", "once: NodeChildrenChanged /a"]);
+        assert_eq!(pair.reported(), ["tree: NodeCreated /a/other", "once: NodeChildrenChanged /a"]);
         pair.send(&event(EventType::NodeDeleted, "/a/other", zxid));
-        assert_eq!(pair.told(), ["tree: NodeDeleted /a/other"]);
+        assert_eq!(pair.reported(), ["tree: NodeDeleted /a/other"]);
     }
 }
 
@@ -116,7 +116,7 @@ fn a_one_shot_watch_beside_a_recursive_one_hears_of_children_that_its_session_ma
                 None => assert_eq!(ops(&asked), []),
             }
             pair.send(&event(EventType::NodeChildrenChanged, "/a", zxid));
-            assert_eq!(pair.told(), ["once: NodeChildrenChanged /a"]);
+            assert_eq!(pair.reported(), ["once: NodeChildrenChanged /a"]);
             assert_eq!(pair.ops(), []);
         }
     }
@@ -153,14 +153,14 @@ fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_still_hears_of_its
         let last = asked.last().unwrap().record::<AddWatchRequest>();
         assert_eq!(last.mode, AddWatchMode::PersistentRecursive, "the recursive mode has to be the last");
         asked.iter().for_each(|asked| pair.answer(asked, &[]));
-        pair.told();
+        pair.reported();
 
         for kind in [EventType::NodeCreated, EventType::NodeDeleted] {
             pair.send(&event(kind, "/a/child", OLD));
-            assert_eq!(pair.told(), [format!("tree: {kind:?} /a/child"), "node: NodeChildrenChanged /a".into()]);
+            assert_eq!(pair.reported(), [format!("tree: {kind:?} /a/child"), "node: NodeChildrenChanged /a".into()]);
         }
         pair.send(&event(EventType::NodeCreated, "/a/child/below", OLD));
-        assert_eq!(pair.told(), ["tree: NodeCreated /a/child/below"]);
+        assert_eq!(pair.reported(), ["tree: NodeCreated /a/child/below"]);
 
         // This is also necessary on a server that still has the recursive mode, because a removal
         // by type would remove both.
@@ -169,7 +169,7 @@ fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_still_hears_of_its
             give_up(&mut pair, other);
             assert_eq!(pair.ops(), []);
             pair.send(&event(EventType::NodeCreated, "/a/child", OLD));
-            assert_eq!(pair.told(), ["node: NodeChildrenChanged /a"]);
+            assert_eq!(pair.reported(), ["node: NodeChildrenChanged /a"]);
         }
     }
 }
@@ -185,32 +185,32 @@ fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_hears_of_hidden_ch
             confirmed(&mut pair, request, name);
         }
         follow(&mut pair, 7);
-        assert_eq!(pair.told(), [] as [&str; 0], "nothing has changed since");
+        assert_eq!(pair.reported(), [] as [&str; 0], "nothing has changed since");
 
         pair.send(&event(EventType::NodeChildrenChanged, "/a", OLD));
-        assert_eq!(pair.told(), ["node: NodeChildrenChanged /a"]);
+        assert_eq!(pair.reported(), ["node: NodeChildrenChanged /a"]);
 
         // While there is no watch on the list, the server reports only readable children. Here both
         // are reported.
         pair.send(&event(EventType::NodeCreated, "/a/seen", OLD));
-        assert_eq!(pair.told(), ["tree: NodeCreated /a/seen", "node: NodeChildrenChanged /a"]);
+        assert_eq!(pair.reported(), ["tree: NodeCreated /a/seen", "node: NodeChildrenChanged /a"]);
         follow(&mut pair, 10);
-        assert_eq!(pair.told(), ["node: NodeChildrenChanged /a"]);
+        assert_eq!(pair.reported(), ["node: NodeChildrenChanged /a"]);
 
         // Both watches report the same change.
         pair.send(&event(EventType::NodeDeleted, "/a/seen", OLD));
         pair.send(&event(EventType::NodeChildrenChanged, "/a", OLD));
-        assert_eq!(pair.told(), ["tree: NodeDeleted /a/seen", "node: NodeChildrenChanged /a"]);
+        assert_eq!(pair.reported(), ["tree: NodeDeleted /a/seen", "node: NodeChildrenChanged /a"]);
         follow(&mut pair, 11);
-        assert_eq!(pair.told(), [] as [&str; 0]);
+        assert_eq!(pair.reported(), [] as [&str; 0]);
 
         // A new node has a new list.
         pair.send(&event(EventType::NodeDeleted, "/a", OLD));
         assert_eq!(pair.ops(), []);
         pair.send(&event(EventType::NodeCreated, "/a", OLD));
-        pair.told();
+        pair.reported();
         follow(&mut pair, 1);
-        assert_eq!(pair.told(), ["node: NodeChildrenChanged /a"]);
+        assert_eq!(pair.reported(), ["node: NodeChildrenChanged /a"]);
 
         pair.reconnect();
         assert_eq!(pair.ops(), [OpCode::SetWatches2, OpCode::Exists]);
@@ -226,7 +226,7 @@ fn on_a_new_server_that_keeps_both_modes_a_persistent_watch_hears_of_its_childre
     pair.send(&event(EventType::NodeCreated, "/a/child", NEW));
     pair.send(&event(EventType::NodeChildrenChanged, "/a", NEW));
 
-    assert_eq!(pair.told(), ["tree: NodeCreated /a/child", "node: NodeChildrenChanged /a"]);
+    assert_eq!(pair.reported(), ["tree: NodeCreated /a/child", "node: NodeChildrenChanged /a"]);
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn a_one_shot_watch_that_came_first_is_carried_from_then_on() {
 
         pair.send(&event(EventType::NodeDataChanged, "/a", zxid));
 
-        assert_eq!(pair.told(), ["once: NodeDataChanged /a"]);
+        assert_eq!(pair.reported(), ["once: NodeDataChanged /a"]);
         assert_removes(&pair.ask(), WatcherType::Any);
     }
 }
@@ -258,7 +258,7 @@ fn the_persistent_watch_stays_on_the_server_as_long_as_it_carries_another() {
         give_up(&mut pair, stays);
         assert_eq!(pair.ops(), []);
         pair.send(&event(EventType::NodeDataChanged, "/a", zxid));
-        assert_eq!(pair.told(), ["once: NodeDataChanged /a"]);
+        assert_eq!(pair.reported(), ["once: NodeDataChanged /a"]);
         assert_removes(&pair.ask(), WatcherType::Any);
     }
 }
@@ -287,14 +287,14 @@ fn a_persistent_watch_that_was_dropped_in_flight_carries_the_watches_that_it_rep
     assert_eq!(ops(&asked), [OpCode::GetChildren, OpCode::AddWatch, OpCode::GetData]);
     assert!(!asked[2].record::<GetDataRequest>().watch, "or it would take its place again");
     asked.iter().for_each(|asked| pair.answer(asked, &stat()));
-    assert_eq!(pair.told(), ["c: Ok", "r: Ok", "d: Ok"]);
+    assert_eq!(pair.reported(), ["c: Ok", "r: Ok", "d: Ok"]);
     let asked = pair.ask();
     assert_eq!((asked.op, &paths_of(&asked).1[2][..]), (OpCode::SetWatches, &["/a".to_string()][..]));
     pair.answer(&asked, &[]);
 
     pair.send(&event(EventType::NodeCreated, "/a/b", OLD));
     pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-    assert_eq!(pair.told(), ["child: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["child: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
     assert_removes(&pair.ask(), WatcherType::Any);
 }
 
@@ -310,7 +310,7 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
     let asked = pair.asked();
     pair.refuse(&asked[0], ErrorCode::ThrottledOp);
     pair.answer(&asked[1], &[0; 4]);
-    assert_eq!(pair.told(), ["x: Ok", "p: Server(ThrottledOp)", "o: Ok"]);
+    assert_eq!(pair.reported(), ["x: Ok", "p: Server(ThrottledOp)", "o: Ok"]);
 
     let asked = pair.ask();
     assert_eq!(asked.op, OpCode::SetWatches);
@@ -320,7 +320,7 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
     pair.answer(&asked, &[]);
 
     pair.send(&event(EventType::NodeChildrenChanged, "/a", OLD));
-    assert_eq!(pair.told(), ["once: NodeChildrenChanged /a"]);
+    assert_eq!(pair.reported(), ["once: NodeChildrenChanged /a"]);
     assert_eq!(pair.ops(), []);
 }
 
@@ -335,7 +335,7 @@ fn all_watches_are_set_by_themselves_when_their_carrier_was_refused() {
     pair.refuse(&asked[0], ErrorCode::ThrottledOp);
     pair.answer(&asked[1], &[0; 4]);
     pair.answer(&asked[2], &data(b""));
-    assert_eq!(pair.told(), ["p: Server(ThrottledOp)", "l: Ok", "d: Ok"]);
+    assert_eq!(pair.reported(), ["p: Server(ThrottledOp)", "l: Ok", "d: Ok"]);
 
     let asked = pair.asked();
     let set: Vec<_> = asked.iter().map(|asked| (asked.op, paths_of(asked).1)).collect();
@@ -351,7 +351,7 @@ fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it()
         ("withdrawn", |pair, request| assert_eq!(pair.app(|session| session.withdraw(request)), Some('p'))),
         ("timed out", |pair, _| {
             pair.pass(Duration::from_secs(1));
-            assert_eq!(pair.told(), ["p: TimedOut { sent: No }"]);
+            assert_eq!(pair.reported(), ["p: TimedOut { sent: No }"]);
         }),
     ];
     for (how, take_back) in take_back {
@@ -367,11 +367,11 @@ fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it()
         assert_eq!(ops(&asked), [OpCode::AddWatch, OpCode::GetData], "{how}");
         pair.answer(&asked[0], &[0; 4]);
         pair.answer(&asked[1], &data(b""));
-        assert_eq!(pair.told(), ["o: Ok"]);
+        assert_eq!(pair.reported(), ["o: Ok"]);
         assert_eq!(pair.ops(), [], "nothing is to be set or removed");
 
         pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-        assert_eq!(pair.told(), ["once: NodeDataChanged /a"]);
+        assert_eq!(pair.reported(), ["once: NodeDataChanged /a"]);
         assert_removes(&pair.ask(), WatcherType::Any);
     }
 }
@@ -387,14 +387,14 @@ fn a_persistent_watch_lost_with_its_link_is_set_again_for_the_watches_that_depen
 
     pair.reconnect();
 
-    assert_eq!(pair.told(), ["p: Lost", "Suspended(Hangup)", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["p: Lost", "Suspended(Hangup)", "Connected resumed"]);
     let asked = pair.asked();
     assert_eq!(ops(&asked), [OpCode::SetWatches2, OpCode::GetData]);
     assert_eq!(paths_of(&asked[0]).1[3], ["/a"]);
     pair.answer(&asked[0], &[]);
     pair.answer(&asked[1], &data(b""));
     pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-    assert_eq!(pair.told(), ["o: Ok", "once: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["o: Ok", "once: NodeDataChanged /a"]);
     assert_removes(&pair.ask(), WatcherType::Any);
 }
 
@@ -413,9 +413,9 @@ fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
     pair.reconnect();
 
     assert_eq!(pair.ops(), [OpCode::GetData]);
-    pair.told();
+    pair.reported();
     pair.answer(&asked[1], &data(b""));
-    assert_eq!(pair.told(), ["o: Ok"]);
+    assert_eq!(pair.reported(), ["o: Ok"]);
     assert_eq!(paths_of(&pair.ask()).1[0], ["/a"], "it is set by itself");
 }
 
@@ -437,13 +437,13 @@ fn over_a_reconnect_all_are_set_in_their_own_lists_and_the_persistent_one_carrie
         "an old server would forget it for the tree"
     );
     asked.iter().for_each(|asked| pair.answer(asked, &[]));
-    pair.told();
+    pair.reported();
 
     give_up(&mut pair, tree);
     assert_eq!(pair.ops(), []);
     pair.send(&event(EventType::NodeDeleted, "/a/child", OLD));
     pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-    assert_eq!(pair.told(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
     assert_removes(&pair.ask(), WatcherType::Any);
 }
 
@@ -457,14 +457,14 @@ fn a_one_shot_request_that_is_sent_again_stays_carried() {
 
     pair.reconnect();
 
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Connected resumed", "stays: Resync /a"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed", "stays: Resync /a"]);
     let asked = pair.asked();
     assert_eq!(ops(&asked), [OpCode::SetWatches2, OpCode::GetData]);
     assert!(!asked[1].record::<GetDataRequest>().watch);
     asked.iter().for_each(|asked| pair.answer(asked, &stat()));
-    assert_eq!(pair.told(), ["o: Ok"]);
+    assert_eq!(pair.reported(), ["o: Ok"]);
     pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-    assert_eq!(pair.told(), ["stays: NodeDataChanged /a", "once: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["stays: NodeDataChanged /a", "once: NodeDataChanged /a"]);
 }
 
 /// Answers the question how often the list of `/a` has changed, and sets the watch on it.
@@ -496,7 +496,7 @@ fn both(zxid: i64) -> (Pair, WatchId, WatchId) {
 fn confirmed(pair: &mut Pair, request: &impl Watched, watch: &'static str) -> WatchId {
     let id = pair.watch(request, 'a', watch);
     answer_all(pair);
-    assert_eq!(pair.told().last().map(String::as_str), Some("a: Ok"));
+    assert_eq!(pair.reported().last().map(String::as_str), Some("a: Ok"));
     id
 }
 
@@ -507,7 +507,7 @@ fn answer_all(pair: &mut Pair) {
     }
 }
 
-fn ops(asked: &[Asked]) -> Vec<OpCode> {
+fn ops(asked: &[ReceivedRequest]) -> Vec<OpCode> {
     asked.iter().map(|asked| asked.op).collect()
 }
 
@@ -515,7 +515,7 @@ fn give_up(pair: &mut Pair, watch: WatchId) {
     assert!(pair.app(|session| session.unwatch(watch)).is_some());
 }
 
-fn assert_removes(asked: &Asked, watcher_type: WatcherType) {
+fn assert_removes(asked: &ReceivedRequest, watcher_type: WatcherType) {
     assert_eq!(asked.op, OpCode::RemoveWatches);
     let request: RemoveWatchesRequest = asked.record();
     assert_eq!((request.path.as_deref(), request.watcher_type), (Some("/a"), watcher_type));

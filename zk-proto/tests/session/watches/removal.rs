@@ -7,7 +7,7 @@ use zk_proto::{
     session::WatchId,
 };
 
-use crate::support::{Asked, Greeting, Pair, data, event, stat};
+use crate::support::{Handshake, Pair, ReceivedRequest, data, event, stat};
 
 #[test]
 fn the_last_watcher_to_leave_removes_the_servers_watch() {
@@ -43,7 +43,7 @@ fn an_event_that_is_already_queued_is_still_delivered() {
     pair.send(&event(EventType::NodeDataChanged, "/a", 7));
 
     assert_eq!(give_up(&mut pair, watch), None, "fired and over");
-    assert_eq!(pair.told(), ["w: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["w: NodeDataChanged /a"]);
     assert_eq!(pair.ops(), [], "the server has no watch any more");
 }
 
@@ -55,7 +55,7 @@ fn a_watch_given_up_while_its_request_waits_is_taken_off_when_it_turns_out_to_be
 
     pair.answer_next(&data(b""));
 
-    assert_eq!(pair.told(), ["a: Ok"], "the request itself goes on");
+    assert_eq!(pair.reported(), ["a: Ok"], "the request itself goes on");
     assert_removes(&pair.ask(), "/a", WatcherType::Any);
     assert_eq!(pair.session().watch_count(), 0);
 }
@@ -69,7 +69,7 @@ fn a_watch_given_up_while_its_request_fails_leaves_nothing_to_take_off() {
 
     pair.refuse(&asked, ErrorCode::NoNode);
 
-    assert_eq!(pair.told(), ["a: Server(NoNode)"]);
+    assert_eq!(pair.reported(), ["a: Server(NoNode)"]);
     assert_eq!(pair.ops(), []);
     assert_eq!(pair.session().watch_count(), 0);
 }
@@ -84,7 +84,7 @@ fn a_watch_given_up_at_a_lost_link_is_not_set_again() {
     assert_eq!(give_up(&mut pair, set), Some("w"));
     assert_eq!(give_up(&mut pair, pending), None, "its request failed with the link");
 
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     assert_eq!(pair.ops(), []);
     assert_eq!(pair.session().watch_count(), 0);
@@ -95,7 +95,7 @@ fn a_watch_that_was_set_again_after_a_reconnect_is_taken_off_like_any_other() {
     let mut pair = Pair::connected();
     let watch = confirmed(&mut pair, &GetData::new("/a"), "w");
     pair.reconnect();
-    pair.told();
+    pair.reported();
     pair.answer_next(&[]);
 
     give_up(&mut pair, watch);
@@ -115,7 +115,7 @@ fn a_removal_that_a_lost_link_overtakes_is_not_made_up_for() {
     pair.reconnect();
 
     assert_eq!(pair.ops(), [], "the new link's server has no watch");
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed"]);
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_watch_set_behind_a_removal_is_set_behind_it_on_the_wire_too() {
     pair.answer(&asked[1], &data(b""));
     pair.send(&event(EventType::NodeDeleted, "/a", 7));
 
-    assert_eq!(pair.told(), ["n: Ok", "new: NodeDeleted /a"]);
+    assert_eq!(pair.reported(), ["n: Ok", "new: NodeDeleted /a"]);
 }
 
 #[test]
@@ -157,8 +157,8 @@ fn events_during_a_removal_reach_the_remaining_watchers() {
     give_up(&mut pair, leaves);
     pair.send(&event(EventType::NodeDataChanged, "/a", 8));
 
-    let told = pair.told();
-    assert_eq!(told, ["leaves: NodeDataChanged /a", "stays: NodeDataChanged /a", "stays: NodeDataChanged /a"]);
+    let reported = pair.reported();
+    assert_eq!(reported, ["leaves: NodeDataChanged /a", "stays: NodeDataChanged /a", "stays: NodeDataChanged /a"]);
     assert_eq!(pair.ops(), []);
 }
 
@@ -202,7 +202,7 @@ fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
         pair.answer(&removal, &[]);
 
         pair.send(&event(EventType::NodeChildrenChanged, "/a", if is_new { 8 } else { -1 }));
-        assert_eq!(pair.told(), ["list: NodeChildrenChanged /a"]);
+        assert_eq!(pair.reported(), ["list: NodeChildrenChanged /a"]);
         assert_eq!(pair.ops(), [], "nothing is left to take off");
     }
 }
@@ -215,13 +215,13 @@ fn a_server_that_cannot_remove_watches_is_asked_once() {
     give_up(&mut pair, first);
     let asked = pair.ask();
     pair.refuse_unknown(&asked);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     assert_eq!(pair.ops(), [OpCode::SetWatches]);
 
     give_up(&mut pair, second);
 
     assert_eq!(pair.ops(), []);
-    assert_eq!(pair.told(), ["Suspended(Left)", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed"]);
 }
 
 #[test]
@@ -264,10 +264,10 @@ fn the_id_of_a_watch_of_an_expired_session_names_no_watch_of_the_next() {
     let mut pair = Pair::connected();
     let old = confirmed(&mut pair, &GetData::new("/a"), "old");
     pair.cut();
-    pair.connect(&Greeting::refused());
+    pair.connect(&Handshake::refused());
     assert!(pair.app(|session| session.renew()));
-    pair.connect(&Greeting { session: 0x5E56, ..Greeting::default() });
-    pair.told();
+    pair.connect(&Handshake { session: 0x5E56, ..Handshake::default() });
+    pair.reported();
     confirmed(&mut pair, &GetData::new("/b"), "new");
 
     assert_eq!(give_up(&mut pair, old), None);
@@ -282,12 +282,12 @@ fn confirmed(pair: &mut Pair, request: &impl Watched, watch: &'static str) -> Wa
     confirmed_after(pair, request, watch, &["a: Ok"])
 }
 
-fn confirmed_after(pair: &mut Pair, request: &impl Watched, watch: &'static str, told: &[&str]) -> WatchId {
+fn confirmed_after(pair: &mut Pair, request: &impl Watched, watch: &'static str, reported: &[&str]) -> WatchId {
     let id = pair.watch(request, 'a', watch);
     for asked in pair.asked() {
         pair.answer(&asked, &stat());
     }
-    assert_eq!(pair.told(), told);
+    assert_eq!(pair.reported(), reported);
     id
 }
 
@@ -295,7 +295,7 @@ fn give_up(pair: &mut Pair, watch: WatchId) -> Option<&'static str> {
     pair.app(|session| session.unwatch(watch))
 }
 
-fn assert_removes(asked: &Asked, path: &str, watcher_type: WatcherType) {
+fn assert_removes(asked: &ReceivedRequest, path: &str, watcher_type: WatcherType) {
     assert_eq!(asked.op, OpCode::RemoveWatches);
     let request: RemoveWatchesRequest = asked.record();
     assert_eq!((request.path.as_deref(), request.watcher_type), (Some(path), watcher_type));

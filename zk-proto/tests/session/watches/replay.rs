@@ -10,7 +10,7 @@ use zk_proto::{
     session::SubmitOptions,
 };
 
-use crate::support::{Asked, Crowd, Greeting, Pair, event, paths_of, reply, settings, stat};
+use crate::support::{Handshake, NumberedPair, Pair, ReceivedRequest, event, paths_of, reply, settings, stat};
 
 const PERSISTENT: AddWatchMode = AddWatchMode::Persistent;
 const RECURSIVE: AddWatchMode = AddWatchMode::PersistentRecursive;
@@ -73,14 +73,14 @@ fn watches_are_set_again_over_and_over_and_in_a_new_session_too() {
     let mut config = settings();
     config.read_only = true;
     let mut pair = Pair::new(config);
-    pair.connect(&Greeting::read_only());
-    pair.told();
+    pair.connect(&Handshake::read_only());
+    pair.reported();
     set(&mut pair, &GetData::new("/a"), ErrorCode::Ok);
 
     for session in [1, 2, 3] {
         pair.cut();
-        pair.connect(&Greeting { session, ..Greeting::read_only() });
-        assert_eq!(pair.told(), ["Suspended(Hangup)", "Connected new read-only"]);
+        pair.connect(&Handshake { session, ..Handshake::read_only() });
+        assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected new read-only"]);
         assert_eq!(paths_of(&pair.ask()).1[0], ["/a"]);
     }
 }
@@ -90,16 +90,16 @@ fn requests_wait_for_credentials_and_watches() {
     let mut config = settings();
     config.auth.push(AuthInfo::digest("bob", "secret"));
     let mut pair = Pair::new(config);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.flush();
     pair.send(&reply(-4, 0, ErrorCode::Ok, &[]));
-    pair.told();
+    pair.reported();
     assert_eq!(pair.ops(), [OpCode::Auth]);
     set(&mut pair, &GetData::new("/w"), ErrorCode::Ok);
     pair.cut();
     pair.submit(&GetData::new("/a"), 'a');
 
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     assert_eq!(pair.ops(), [OpCode::Auth]);
     pair.send(&reply(-4, 0, ErrorCode::Ok, &[]));
@@ -118,7 +118,7 @@ fn requests_wait_until_the_last_of_many_frames_of_watches_is_out() {
     }
     pair.cut();
     pair.submit(&GetData::new("/path/8"), 'a');
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     let ops = pair.ops();
 
@@ -135,7 +135,7 @@ fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
         set(&mut pair, &GetData::new(&format!("/path/{n}")), ErrorCode::Ok);
     }
     pair.reconnect();
-    pair.told();
+    pair.reported();
     let first = pair.asked();
     assert!(first.len() > 2);
     pair.refuse(&first[0], ErrorCode::ThrottledOp);
@@ -148,12 +148,12 @@ fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
 
     let mut second = pair.asked();
     assert_eq!(second.pop().map(|asked| asked.op), Some(OpCode::GetData));
-    let of = |asked: &Asked| (asked.xid, asked.op, asked.body.clone());
+    let of = |asked: &ReceivedRequest| (asked.xid, asked.op, asked.body.clone());
     let expected: Vec<_> = first[..1].iter().chain(&first[2..]).map(of).collect();
     assert_eq!(second.iter().map(of).collect::<Vec<_>>(), expected);
     second.iter().for_each(|asked| pair.answer(asked, &[]));
     pair.send(&event(EventType::NodeDataChanged, "/path/0", 7));
-    assert_eq!(pair.told(), ["w: NodeDataChanged /path/0"]);
+    assert_eq!(pair.reported(), ["w: NodeDataChanged /path/0"]);
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn catch_up_events_precede_the_reply_and_use_up_watches() {
     pair.send(&event(EventType::NodeDataChanged, "/a", -1));
     pair.answer(&asked, &[]);
 
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Connected resumed", "w: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed", "w: NodeDataChanged /a"]);
     pair.reconnect();
     assert_eq!(pair.ops(), []);
 }
@@ -190,7 +190,7 @@ fn catch_up_events_precede_the_reply_and_use_up_watches() {
 fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
     for total_bytes in [0, 1, 128 << 10, 10 << 20] {
         let paths = paths_of_total(total_bytes);
-        let mut pair = Crowd::connected_with(settings());
+        let mut pair = NumberedPair::connected_with(settings());
         for (index, path) in paths.iter().enumerate() {
             let index = index as u32;
             match index % 3 {
@@ -204,17 +204,17 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
             let error = if missing { ErrorCode::NoNode } else { ErrorCode::Ok };
             pair.zxid += 1;
             pair.send(&reply(asked.xid, pair.zxid, error, &[]));
-            pair.told();
+            pair.reported();
         }
         let seen = pair.session().last_zxid();
         pair.reconnect();
-        assert_eq!(pair.told().len(), 2 + paths.len() / 3, "a resync for each recursive watch");
+        assert_eq!(pair.reported().len(), 2 + paths.len() / 3, "a resync for each recursive watch");
 
         let frames: Vec<_> = std::iter::from_fn(|| pair.next_frame()).collect();
         let mut found: BTreeMap<String, [usize; 5]> = BTreeMap::new();
         for frame in &frames {
             assert!(frame.len() + 4 <= 128 << 10, "{} bytes", frame.len() + 4);
-            let (relative, lists) = paths_of(&Asked::read(frame.clone()));
+            let (relative, lists) = paths_of(&ReceivedRequest::read(frame.clone()));
             assert_eq!(relative, seen);
             for (list, paths) in lists.into_iter().enumerate() {
                 paths.into_iter().for_each(|path| found.entry(path).or_default()[list] += 1);
@@ -275,10 +275,10 @@ fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event
         pair.send(&event(EventType::NodeDataChanged, "/b/c", 7));
         assert!(!pair.session().wants_input(), "until the marks are fetched");
 
-        let told = ["Suspended(Hangup)", "Connected resumed", "w: Resync /a", "w: Resync /b"];
-        assert_eq!(pair.told(), told);
+        let reported = ["Suspended(Hangup)", "Connected resumed", "w: Resync /a", "w: Resync /b"];
+        assert_eq!(pair.reported(), reported);
         pair.send(&[]);
-        assert_eq!(pair.told(), ["w: NodeDataChanged /b/c"]);
+        assert_eq!(pair.reported(), ["w: NodeDataChanged /b/c"]);
         pair.answer(&set_watches, &[]);
     }
 }
@@ -287,9 +287,9 @@ fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event
 fn the_first_link_asks_for_no_resync() {
     let mut pair = Pair::new(settings());
     pair.watch(&AddWatch { path: "/a", mode: PERSISTENT }, 'a', "w");
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.answer_next(&[0; 4]);
-    assert_eq!(pair.told(), ["Connected new", "a: Ok"]);
+    assert_eq!(pair.reported(), ["Connected new", "a: Ok"]);
 }
 
 #[test]
@@ -299,10 +299,10 @@ fn resync_events_that_were_not_fetched_survive_another_lost_link() {
     pair.reconnect();
     pair.reconnect();
 
-    let told = pair.told();
+    let reported = pair.reported();
 
-    assert_eq!(told.last().map(String::as_str), Some("w: Resync /a"));
-    assert_eq!(told.iter().filter(|line| line.contains("Resync")).count(), 1);
+    assert_eq!(reported.last().map(String::as_str), Some("w: Resync /a"));
+    assert_eq!(reported.iter().filter(|line| line.contains("Resync")).count(), 1);
 }
 
 #[test]
@@ -323,13 +323,13 @@ fn a_server_that_refuses_to_set_watches_loses_the_link() {
     let mut pair = Pair::connected();
     set(&mut pair, &GetData::new("/a"), ErrorCode::Ok);
     pair.reconnect();
-    pair.told();
+    pair.reported();
     let asked = pair.ask();
 
     pair.refuse(&asked, ErrorCode::MarshallingError);
 
-    let told = r#"Suspended(Violation(Refused { operation: "set watches", error: MarshallingError }))"#;
-    assert_eq!(pair.told(), [told]);
+    let reported = r#"Suspended(Violation(Refused { operation: "set watches", error: MarshallingError }))"#;
+    assert_eq!(pair.reported(), [reported]);
 }
 
 #[test]
@@ -339,12 +339,12 @@ fn on_a_server_before_3_6_persistent_watches_are_over_and_the_others_are_set_at_
     set(&mut pair, &AddWatch { path: "/deep", mode: RECURSIVE }, ErrorCode::Ok);
     set(&mut pair, &GetData::new("/once"), ErrorCode::Ok);
     pair.reconnect();
-    pair.told();
+    pair.reported();
     assert_eq!(pair.ops(), [OpCode::SetWatches2]);
 
     pair.send(&reply(-8, -1, ErrorCode::Unimplemented, &[]));
-    assert_eq!(pair.told(), ["w: Unsupported /stays", "w: Unsupported /deep", "Suspended(Left)"]);
-    pair.connect(&Greeting::default());
+    assert_eq!(pair.reported(), ["w: Unsupported /stays", "w: Unsupported /deep", "Suspended(Left)"]);
+    pair.connect(&Handshake::default());
 
     let asked = pair.ask();
     assert_eq!(asked.op, OpCode::SetWatches);
@@ -399,11 +399,11 @@ fn no_watch_is_left_out_behind_a_path_that_was_given_up_halfway() {
 fn set(pair: &mut Pair, request: &impl Watched, error: ErrorCode) {
     pair.watch(request, 'a', "w");
     let asked = pair.asked();
-    pair.told();
+    pair.reported();
     for asked in asked {
         if error == ErrorCode::Ok { pair.answer(&asked, &stat()) } else { pair.refuse(&asked, error) }
     }
-    pair.told();
+    pair.reported();
 }
 
 /// Returns different paths with an encoded length of about `bytes` in all.

@@ -18,8 +18,8 @@ use super::{
 
 impl World {
     pub(crate) fn ask(&mut self) {
-        let path = self.dice.choose(&PATHS);
-        match self.dice.below(14) {
+        let path = self.rng.choose(&PATHS);
+        match self.rng.below(14) {
             0 => self.submit(&Create2::new(path, b"new"), None),
             1 => self.submit(&Delete { path, version: Version::Any }, None),
             2 => self.submit(&SetData { path, data: (&[7; 50]).into(), version: Version::Any }, None),
@@ -36,7 +36,7 @@ impl World {
 
     /// Makes a request of any type, with paths, data, ACLs and TTLs that are left to chance.
     fn ask_anything(&mut self) {
-        let chance: Vec<u8> = (0..self.dice.below(100)).map(|_| self.dice.below(256) as u8).collect();
+        let chance: Vec<u8> = (0..self.rng.below(100)).map(|_| self.rng.below(256) as u8).collect();
         let Ok(request) = AnyRequest::arbitrary(&mut Unstructured::new(&chance)) else { return };
         // The session does not know what these change, and must not.
         let is_about_watches = matches!(request.op(), OpCode::AddWatch | OpCode::CheckWatches | OpCode::RemoveWatches);
@@ -46,10 +46,10 @@ impl World {
     }
 
     fn options(&mut self, is_read: bool) -> SubmitOptions {
-        let root = self.dice.once_in(4).then(|| Chroot::new("/app").expect("a path"));
-        let timeout = self.dice.once_in(4).then(|| Duration::from_millis(self.dice.below(5000) as u64));
-        let pin = self.session.id().filter(|_| self.dice.once_in(8));
-        SubmitOptions { root, timeout, pin, resend: is_read && self.dice.once_in(3) }
+        let root = self.rng.once_in(4).then(|| Chroot::new("/app").expect("a path"));
+        let timeout = self.rng.once_in(4).then(|| Duration::from_millis(self.rng.below(5000) as u64));
+        let pin = self.session.id().filter(|_| self.rng.once_in(8));
+        SubmitOptions { root, timeout, pin, resend: is_read && self.rng.once_in(3) }
     }
 
     pub(crate) fn submit<R: Request>(&mut self, request: &R, read: Option<(Read, &str)>) {
@@ -82,7 +82,7 @@ impl World {
     pub(crate) fn take_back(&mut self) {
         let open: Vec<_> = self.ledger.open.iter().filter_map(|(tag, open)| Some((*tag, open.id?))).collect();
         if !open.is_empty() {
-            let (tag, id) = self.dice.choose(&open);
+            let (tag, id) = self.rng.choose(&open);
             if let Some(taken) = self.session.withdraw(id) {
                 assert_eq!(taken, tag);
                 self.ledger.withdrew(tag);
@@ -93,7 +93,7 @@ impl World {
     pub(crate) fn give_up(&mut self) {
         let watches: Vec<_> = self.ledger.watches.iter().map(|(name, watch)| (*name, watch.id)).collect();
         if !watches.is_empty() {
-            let (name, id) = self.dice.choose(&watches);
+            let (name, id) = self.rng.choose(&watches);
             // `None` if the watch has fired or ended with its request, and the event is still in
             // the queue.
             if let Some(handle) = self.session.unwatch(id) {

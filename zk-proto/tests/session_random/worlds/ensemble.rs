@@ -17,7 +17,7 @@ use zk_proto::{
     wire::{Decoder, Secret, Text},
 };
 
-use super::support::{Asked, Greeting, event, paths_of, record, reply};
+use super::support::{Handshake, ReceivedRequest, event, paths_of, record, reply};
 
 /// Only another client, which has created it, may read a node with this name.
 pub(crate) const HIDDEN: &str = "hidden";
@@ -61,7 +61,7 @@ pub(crate) struct Connection {
     data: BTreeMap<String, u8>,
     child: BTreeMap<String, u8>,
     /// What the server has sent and the client has not received.
-    pub(crate) said: BytesMut,
+    pub(crate) outgoing: BytesMut,
 }
 
 impl Connection {
@@ -71,7 +71,7 @@ impl Connection {
     }
 
     /// Returns whether some watch on the server gets the events that a watch of this kind needs.
-    pub(crate) fn hears(&self, path: &str, kind: WatchKind) -> bool {
+    pub(crate) fn has_watch(&self, path: &str, kind: WatchKind) -> bool {
         let has = |list: &BTreeMap<String, u8>, modes: u8| list.get(path).is_some_and(|present| present & modes != 0);
         // A recursive watch gets no events of hidden children.
         let children = has(&self.child, ONCE | PERSISTENT);
@@ -90,7 +90,7 @@ impl Connection {
     }
 
     fn say(&mut self, frame: &Bytes) {
-        self.said.extend_from_slice(frame);
+        self.outgoing.extend_from_slice(frame);
     }
 }
 
@@ -122,9 +122,9 @@ impl Ensemble {
         }
         if connection.session.is_none() {
             let request: ConnectRequest = Decoder::new(frame).get().expect("a client greets first");
-            return self.greet(connection, &request);
+            return self.accept_session(connection, &request);
         }
-        let asked = Asked::read(frame);
+        let asked = ReceivedRequest::read(frame);
         let (err, body) = self.answer(connection, &asked);
         let (xid, zxid) = match (asked.op, err) {
             (OpCode::Auth, _) => (-4, 0),
@@ -136,7 +136,7 @@ impl Ensemble {
         connection.closed = matches!(asked.op, OpCode::CloseSession) || err == ErrorCode::Unimplemented;
     }
 
-    fn greet(&mut self, connection: &mut Connection, request: &ConnectRequest) {
+    fn accept_session(&mut self, connection: &mut Connection, request: &ConnectRequest) {
         if request.last_zxid_seen.0 > self.zxid {
             // Only garbage can have made the client do this.
             connection.closed = true;
@@ -150,7 +150,7 @@ impl Ensemble {
         }
         if request.session_id != SessionId(0) && !known {
             connection.closed = true;
-            return connection.say(&Greeting::refused().frame());
+            return connection.say(&Handshake::refused().frame());
         }
         let session = if known { request.session_id.0 } else { self.next_session };
         self.next_session += 1;
@@ -160,10 +160,10 @@ impl Ensemble {
         }
         connection.session = Some(session);
         let read_only = Some(self.is_cut_off);
-        connection.say(&Greeting { session, timeout_ms: 9_000, read_only, ..Greeting::default() }.frame());
+        connection.say(&Handshake { session, timeout_ms: 9_000, read_only, ..Handshake::default() }.frame());
     }
 
-    fn answer(&mut self, connection: &mut Connection, asked: &Asked) -> (ErrorCode, Bytes) {
+    fn answer(&mut self, connection: &mut Connection, asked: &ReceivedRequest) -> (ErrorCode, Bytes) {
         let outcome = match asked.op {
             OpCode::Create2 | OpCode::Delete | OpCode::SetData if connection.is_read_only => {
                 Err(ErrorCode::NotReadOnly)
@@ -245,7 +245,7 @@ impl Ensemble {
     }
 
     /// Handles getData, exists and getChildren2, which have the same record.
-    fn read(&mut self, connection: &mut Connection, asked: &Asked) -> Answer {
+    fn read(&mut self, connection: &mut Connection, asked: &ReceivedRequest) -> Answer {
         let ExistsRequest { path, watch } = asked.record();
         let path = named(path);
         let node = self.nodes.get(&path).cloned();
@@ -266,7 +266,7 @@ impl Ensemble {
     }
 
     /// Reads the data of many nodes. A missing one does not affect the others.
-    fn read_many(&self, asked: &Asked) -> Bytes {
+    fn read_many(&self, asked: &ReceivedRequest) -> Bytes {
         let read = |entry: MultiEntry<MultiOp>| {
             let path = match entry.body {
                 MultiOp::GetData(GetDataRequest { path, .. })
@@ -317,7 +317,7 @@ impl Ensemble {
         if removed { Ok(Bytes::new()) } else { Err(ErrorCode::NoWatcher) }
     }
 
-    fn set_watches(&self, connection: &mut Connection, asked: &Asked) -> Bytes {
+    fn set_watches(&self, connection: &mut Connection, asked: &ReceivedRequest) -> Bytes {
         let (Zxid(relative), lists) = paths_of(asked);
         for (list, paths) in lists.iter().enumerate() {
             for path in paths {

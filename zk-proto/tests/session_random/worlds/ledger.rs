@@ -127,7 +127,7 @@ impl Ledger {
         self.over.clear();
     }
 
-    pub(crate) fn told(&mut self, event: Event<u32, u32>) {
+    pub(crate) fn on_event(&mut self, event: Event<u32, u32>) {
         match event {
             Event::Reply { tag, result } => {
                 assert!(!self.ended, "a reply after the end");

@@ -16,9 +16,9 @@ use zk_proto::{
 };
 
 use super::{
-    dice::Dice,
     ensemble::{Connection, Ensemble, HIDDEN},
     ledger::{Ledger, Open},
+    rng::Rng,
     sasl::{self, Exchange},
     support::servers,
 };
@@ -30,15 +30,15 @@ const STEPS: usize = 500;
 const CALM: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Manners {
+pub(crate) enum ServerBehaviour {
     Honest,
     /// Bytes of servers are changed on the way, or invented.
     Hostile,
 }
 
 pub(crate) struct World {
-    pub(crate) dice: Dice,
-    manners: Manners,
+    pub(crate) rng: Rng,
+    behaviour: ServerBehaviour,
     pub(crate) session: Session<u32, u32>,
     ensemble: Ensemble,
     links: BTreeMap<LinkId, Link>,
@@ -60,21 +60,21 @@ struct Link {
 }
 
 impl World {
-    pub(crate) fn new(mut dice: Dice, manners: Manners) -> Self {
-        let config = config(&mut dice);
-        let (session, ensemble) = (Session::new(config, dice.seed()), Ensemble::new(dice.once_in(2)));
-        let ledger = Ledger::new(manners == Manners::Honest);
+    pub(crate) fn new(mut rng: Rng, behaviour: ServerBehaviour) -> Self {
+        let config = config(&mut rng);
+        let (session, ensemble) = (Session::new(config, rng.seed()), Ensemble::new(rng.once_in(2)));
+        let ledger = Ledger::new(behaviour == ServerBehaviour::Honest);
         // Most of the time of a world goes into writing it down, and a fuzzer does not read it.
-        let transcript = (!dice.is_told).then(String::new);
+        let transcript = (!rng.is_fuzzed).then(String::new);
         let (links, now, next_tag) = (BTreeMap::new(), Instant::ORIGIN, 0);
-        Self { dice, manners, session, ensemble, links, ledger, now, next_tag, transcript }
+        Self { rng, behaviour, session, ensemble, links, ledger, now, next_tag, transcript }
     }
 
     /// Runs the world, repairs it, ends the session, and returns everything that the session has
     /// returned.
     pub(crate) fn run(mut self) -> String {
         for _ in 0..STEPS {
-            if self.dice.is_told && self.dice.left() == 0 {
+            if self.rng.is_fuzzed && self.rng.left() == 0 {
                 break;
             }
             self.step();
@@ -92,7 +92,7 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..18 => self.ask(),
             18..21 => self.take_back(),
             21..25 => self.give_up(),
@@ -112,7 +112,7 @@ impl World {
 
     /// Fetches some events, or all.
     fn fetch(&mut self) {
-        for _ in 0..self.dice.choose(&[1, 3, usize::MAX]) {
+        for _ in 0..self.rng.choose(&[1, 3, usize::MAX]) {
             let Some(event) = self.session.poll_event() else { return self.ledger.drained() };
             self.on_event(event);
         }
@@ -123,15 +123,15 @@ impl World {
         if let Event::Challenge { link, .. } = event {
             self.session.answer(link, sasl::answer());
         }
-        self.ledger.told(event);
+        self.ledger.on_event(event);
     }
 
     /// Writes some of the session's output.
     fn write(&mut self) {
         for link in self.wanted() {
-            for _ in 0..self.dice.choose(&[1, 10]) {
-                let Some(mut helping) = self.session.poll_transmit(link, self.now) else { break };
-                let bytes = helping.copy_to_bytes(helping.remaining());
+            for _ in 0..self.rng.choose(&[1, 10]) {
+                let Some(mut written) = self.session.poll_transmit(link, self.now) else { break };
+                let bytes = written.copy_to_bytes(written.remaining());
                 self.note(format_args!("{link:?} {bytes:?}"));
                 self.links.entry(link).or_default().sent.extend_from_slice(&bytes);
             }
@@ -142,7 +142,7 @@ impl World {
     fn serve(&mut self) {
         for link in self.wanted() {
             let link = self.links.entry(link).or_default();
-            for _ in 0..self.dice.choose(&[1, 3, 100]) {
+            for _ in 0..self.rng.choose(&[1, 3, 100]) {
                 let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") else { break };
                 self.ensemble.take(&mut link.connection, frame);
             }
@@ -153,17 +153,17 @@ impl World {
     fn read(&mut self) {
         for id in self.wanted() {
             let link = self.links.entry(id).or_default();
-            let most = self.dice.choose(&[1, 20, 100, 10_000]).min(link.connection.said.len());
-            let mut piece = link.connection.said.split_to(most);
-            if self.manners == Manners::Hostile && !piece.is_empty() && self.dice.once_in(8) {
-                let at = self.dice.below(piece.len());
-                piece[at] ^= 1 << self.dice.below(8);
+            let most = self.rng.choose(&[1, 20, 100, 10_000]).min(link.connection.outgoing.len());
+            let mut piece = link.connection.outgoing.split_to(most);
+            if self.behaviour == ServerBehaviour::Hostile && !piece.is_empty() && self.rng.once_in(8) {
+                let at = self.rng.below(piece.len());
+                piece[at] ^= 1 << self.rng.below(8);
             }
             link.input.extend_from_slice(&piece);
-            if link.is_open && (self.session.wants_input() || self.dice.once_in(4)) {
+            if link.is_open && (self.session.wants_input() || self.rng.once_in(4)) {
                 self.session.handle_input(id, &mut link.input, self.now);
             }
-            if link.connection.is_closed() && link.connection.said.is_empty() && self.dice.once_in(3) {
+            if link.connection.is_closed() && link.connection.outgoing.is_empty() && self.rng.once_in(3) {
                 self.session.handle_disconnected(id, self.now);
             }
         }
@@ -173,7 +173,7 @@ impl World {
         for id in self.wanted() {
             let link = self.links.entry(id).or_default();
             if !link.is_open {
-                link.is_open = !self.dice.once_in(5);
+                link.is_open = !self.rng.once_in(5);
                 if link.is_open {
                     self.session.handle_connected(id, self.now);
                 } else {
@@ -184,11 +184,11 @@ impl World {
     }
 
     fn wait(&mut self) {
-        let wait = match self.dice.below(6) {
+        let wait = match self.rng.below(6) {
             0 => 0,
-            1..4 => self.dice.below(100),
-            4 => self.dice.below(3_000),
-            _ => self.dice.below(20_000),
+            1..4 => self.rng.below(100),
+            4 => self.rng.below(3_000),
+            _ => self.rng.below(20_000),
         };
         self.now = self.now + Duration::from_millis(wait as u64);
         self.tick();
@@ -203,14 +203,14 @@ impl World {
     /// Lets another client change something.
     fn change_something(&mut self) {
         let [path, other] = [(); 2].map(|()| {
-            let root = self.dice.choose(&["", "/app"]);
-            format!("{root}{}", self.dice.choose(&PATHS[..6]))
+            let root = self.rng.choose(&["", "/app"]);
+            format!("{root}{}", self.rng.choose(&PATHS[..6]))
         });
-        let mut nobody = Connection::default();
+        let mut other_client = Connection::default();
         let link = self.wanted().first().copied();
         let connection =
-            link.and_then(|link| self.links.get_mut(&link)).map_or(&mut nobody, |link| &mut link.connection);
-        let _ = match self.dice.below(6) {
+            link.and_then(|link| self.links.get_mut(&link)).map_or(&mut other_client, |link| &mut link.connection);
+        let _ = match self.rng.below(6) {
             0 | 1 => self.ensemble.set_data(connection, &path, b"other"),
             4 => {
                 let _ = self.ensemble.set_data(connection, &path, b"both");
@@ -241,18 +241,18 @@ impl World {
         if known.is_empty() {
             return;
         }
-        let id = self.dice.choose(&known);
+        let id = self.rng.choose(&known);
         let is_old = !self.wanted().contains(&id);
         let earlier = Instant::from_nanos(self.now.as_nanos() / 2);
         let over = self.ledger.over.clone();
-        match self.dice.below(6) {
+        match self.rng.below(6) {
             0 => self.session.handle_timeout(earlier),
-            5 if !over.is_empty() => assert!(self.session.unwatch(self.dice.choose(&over)).is_none(), "an old name"),
+            5 if !over.is_empty() => assert!(self.session.unwatch(self.rng.choose(&over)).is_none(), "an old name"),
             1 if is_old => self.session.handle_connected(id, earlier),
             2 if is_old => self.session.handle_disconnected(id, earlier),
             3 if is_old => assert!(self.session.poll_transmit(id, earlier).is_none(), "bytes for an old link"),
-            _ if is_old || self.manners == Manners::Hostile => {
-                let garbage: Vec<u8> = (0..self.dice.below(40)).map(|_| self.dice.below(256) as u8).collect();
+            _ if is_old || self.behaviour == ServerBehaviour::Hostile => {
+                let garbage: Vec<u8> = (0..self.rng.below(40)).map(|_| self.rng.below(256) as u8).collect();
                 let mut input = BytesMut::from(&[&[0, 0, 0, 30][..], &garbage].concat()[..]);
                 self.session.handle_input(id, &mut input, earlier);
             }
@@ -261,9 +261,9 @@ impl World {
     }
 
     fn rarely(&mut self) {
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..3 => self.session.close(),
-            3..12 => self.session.set_servers(servers(self.dice.choose(&["a", "a,b", "b,c,d", "a,b,c,d,e"]))),
+            3..12 => self.session.set_servers(servers(self.rng.choose(&["a", "a,b", "b,c,d", "a,b,c,d,e"]))),
             12..20 => {
                 let tag = self.tag();
                 if self.session.add_auth(AuthInfo::digest("bob", "secret"), tag).is_ok() {
@@ -290,7 +290,7 @@ impl World {
         let mut config = self.session.config().clone();
         config.credentials = self.session.detach();
         self.fetch_all();
-        self.session = Session::new(config, self.dice.seed());
+        self.session = Session::new(config, self.rng.seed());
         self.ledger.moved();
         // The other process numbers its links from the beginning.
         self.links.clear();
@@ -331,8 +331,8 @@ impl World {
             while let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") {
                 self.ensemble.take(&mut link.connection, frame);
             }
-            let said = link.connection.said.split();
-            link.input.extend_from_slice(&said);
+            let outgoing = link.connection.outgoing.split();
+            link.input.extend_from_slice(&outgoing);
             self.session.handle_input(id, &mut link.input, self.now);
             if link.connection.is_closed() && link.input.is_empty() {
                 self.session.handle_disconnected(id, self.now);
@@ -348,7 +348,7 @@ impl World {
         let Some((probe, _)) = self.session.wants_probe() else { return };
         self.session.handle_connected(probe, self.now);
         if self.session.poll_transmit(probe, self.now).is_some() {
-            self.ensemble.is_cut_off &= self.dice.once_in(2);
+            self.ensemble.is_cut_off &= self.rng.once_in(2);
             let answer = if self.ensemble.is_cut_off { "ro" } else { "rw" };
             self.session.handle_input(probe, &mut BytesMut::from(answer), self.now);
         }
@@ -356,7 +356,7 @@ impl World {
 
     /// Lets everything work until there is nothing left to do, or for long enough.
     fn heal(&mut self) {
-        if self.manners == Manners::Hostile {
+        if self.behaviour == ServerBehaviour::Hostile {
             self.break_link();
         }
         // On which connection, and since when.
@@ -393,7 +393,7 @@ impl World {
     /// Checks that everything that is left is as it should be.
     fn finish(&mut self) {
         if !matches!(self.session.wants(), Wants::Nothing(_)) {
-            if self.manners == Manners::Honest {
+            if self.behaviour == ServerBehaviour::Honest {
                 assert!(self.ledger.open.is_empty(), "unanswered: {:?}", self.ledger.open);
                 self.compare_watches();
             }
@@ -417,7 +417,7 @@ impl World {
         let connection = &self.links[link.first().expect("a healed session has a link")].connection;
         assert_eq!(self.ledger.watched(), connection.watched(), "those of the client, those of the server");
         for watch in self.ledger.watches.values() {
-            assert!(connection.hears(&watch.path, watch.kind), "the server has forgotten {watch:?}");
+            assert!(connection.has_watch(&watch.path, watch.kind), "the server has forgotten {watch:?}");
         }
         assert_eq!(self.session.watch_count(), self.ledger.watches.len());
         assert!(self.ledger.late.is_empty(), "never told of hidden children: {:?}", self.ledger.late);
@@ -433,30 +433,29 @@ impl World {
 }
 
 /// Returns a configuration with limits that are usually low enough to be reached.
-fn config(dice: &mut Dice) -> Config {
-    let mut config = Config::new(servers(dice.choose(&["a", "a,b,c"])));
+fn config(rng: &mut Rng) -> Config {
+    let mut config = Config::new(servers(rng.choose(&["a", "a,b,c"])));
     config.session_timeout = Duration::from_secs(9);
     config.backoff = Backoff { initial: Duration::from_millis(10), max: Duration::from_secs(1) };
-    if dice.once_in(3) {
+    if rng.once_in(3) {
         config.root = Chroot::new("/app").expect("a path");
     }
-    config.read_only = dice.once_in(3);
-    if dice.once_in(4) {
-        let exchange =
-            dice.choose(&[Exchange::Tokens(0), Exchange::Tokens(1), Exchange::Tokens(3), Exchange::Deferred]);
+    config.read_only = rng.once_in(3);
+    if rng.once_in(4) {
+        let exchange = rng.choose(&[Exchange::Tokens(0), Exchange::Tokens(1), Exchange::Tokens(3), Exchange::Deferred]);
         config.sasl = Some(Arc::new(exchange));
     }
-    if dice.once_in(4) {
+    if rng.once_in(4) {
         config.auth.push(AuthInfo::digest("bob", "secret"));
     }
     let limits = &mut config.limits;
-    limits.events = dice.choose(&[1, 3, 4096]);
-    limits.bundled_reads = dice.choose(&[1, 3, 128]);
-    limits.helping_bytes = dice.choose(&[1, 100, 100_000]);
-    limits.in_flight_requests = dice.choose(&[1, 5, 1000]);
-    limits.backlog_requests = dice.choose(&[5, 1000]);
-    limits.backlog_bytes = dice.choose(&[500, 1_000_000]);
-    limits.watch_chunk_bytes = dice.choose(&[1, 60, 100_000]);
-    limits.watches = dice.choose(&[5, 1000]);
+    limits.events = rng.choose(&[1, 3, 4096]);
+    limits.bundled_reads = rng.choose(&[1, 3, 128]);
+    limits.helping_bytes = rng.choose(&[1, 100, 100_000]);
+    limits.in_flight_requests = rng.choose(&[1, 5, 1000]);
+    limits.backlog_requests = rng.choose(&[5, 1000]);
+    limits.backlog_bytes = rng.choose(&[500, 1_000_000]);
+    limits.watch_chunk_bytes = rng.choose(&[1, 60, 100_000]);
+    limits.watches = rng.choose(&[5, 1000]);
     config
 }

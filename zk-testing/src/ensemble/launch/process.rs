@@ -96,9 +96,9 @@ impl Process {
         Ok(())
     }
 
-    /// Asks the program to end, and kills it if it is still running after `patience`.
-    pub(crate) fn stop(mut self, patience: Duration) -> io::Result<()> {
-        let deadline = Instant::now() + patience;
+    /// Asks the program to end, and kills it if it is still running after `time_limit`.
+    pub(crate) fn stop(mut self, time_limit: Duration) -> io::Result<()> {
+        let deadline = Instant::now() + time_limit;
         if self.exit_status()?.is_none() {
             self.signal(Signal::TERM)?;
             // A paused program would not handle the signal.

@@ -1,6 +1,6 @@
 //! A TCP proxy in front of a server, with network faults on demand.
 //!
-//! It has a listening port, which it closes to refuse connections, and a [`Line`], which forwards
+//! It has a listening port, which it closes to refuse connections, and a [`Relay`], which forwards
 //! the connections that it has accepted.
 //!
 //! [`relay`] copies the bytes of its connections, in [`pieces`] of a chosen size.
@@ -18,7 +18,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use self::{pieces::Pieces, relay::Line};
+use self::{pieces::Pieces, relay::Relay};
 use super::launch::ports::{free_port, loopback};
 
 /// How often a listener tries to open its port when another process has taken it.
@@ -28,7 +28,7 @@ const PORT_TRIES: usize = 5;
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
-    line: Arc<Line>,
+    relay: Arc<Relay>,
     listening: Mutex<Option<Listening>>,
 }
 
@@ -50,12 +50,12 @@ impl Proxy {
     ///
     /// Fails when no port is free.
     pub fn start(target: SocketAddr) -> io::Result<Self> {
-        let line = Arc::new(Line::new(target));
+        let relay = Arc::new(Relay::new(target));
         let mut tries = 1;
         loop {
             let address = loopback(free_port()?);
-            match Listening::start(address, &line) {
-                Ok(listening) => return Ok(Self { address, line, listening: Mutex::new(Some(listening)) }),
+            match Listening::start(address, &relay) {
+                Ok(listening) => return Ok(Self { address, relay, listening: Mutex::new(Some(listening)) }),
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < PORT_TRIES => tries += 1,
                 Err(error) => return Err(error),
             }
@@ -64,9 +64,9 @@ impl Proxy {
 
     /// Starts a proxy at a given address.
     pub(super) fn start_at(address: SocketAddr, target: SocketAddr) -> io::Result<Self> {
-        let line = Arc::new(Line::new(target));
-        let listening = Listening::start(address, &line)?;
-        Ok(Self { address, line, listening: Mutex::new(Some(listening)) })
+        let relay = Arc::new(Relay::new(target));
+        let listening = Listening::start(address, &relay)?;
+        Ok(Self { address, relay, listening: Mutex::new(Some(listening)) })
     }
 
     /// Returns the address for clients.
@@ -86,12 +86,12 @@ impl Proxy {
 
     /// Returns the number of connections.
     pub fn connections(&self) -> usize {
-        self.line.connections()
+        self.relay.connections()
     }
 
     /// Closes all connections. New ones are still accepted.
     pub fn cut(&self) {
-        self.line.cut();
+        self.relay.cut();
     }
 
     /// Refuses new connections, as a host does when no process listens on the port. Present ones
@@ -106,7 +106,7 @@ impl Proxy {
     /// Nothing is lost: the bytes, and the ends of connections, arrive after
     /// [`allow`](Self::allow).
     pub fn black_hole(&self, direction: Direction) {
-        self.line.close_gates(direction);
+        self.relay.close_gates(direction);
     }
 
     /// Ends [`refuse`](Self::refuse) and [`black_hole`](Self::black_hole).
@@ -115,17 +115,17 @@ impl Proxy {
     ///
     /// Fails when another process has taken the port meanwhile.
     pub fn allow(&self) -> io::Result<()> {
-        self.line.open_gates();
+        self.relay.open_gates();
         let mut listening = self.listening();
         if listening.is_none() {
-            *listening = Some(Listening::start(self.address, &self.line)?);
+            *listening = Some(Listening::start(self.address, &self.relay)?);
         }
         Ok(())
     }
 
     /// Sets how bytes are divided, for all future connections.
     pub fn set_pieces(&self, pieces: Pieces) {
-        self.line.set_pieces(pieces);
+        self.relay.set_pieces(pieces);
     }
 
     fn listening(&self) -> MutexGuard<'_, Option<Listening>> {
@@ -149,18 +149,18 @@ struct Listening {
 }
 
 impl Listening {
-    fn start(address: SocketAddr, line: &Arc<Line>) -> io::Result<Self> {
+    fn start(address: SocketAddr, relay: &Arc<Relay>) -> io::Result<Self> {
         let listener = TcpListener::bind(address)?;
         let is_over = Arc::new(AtomicBool::new(false));
         let accept = {
-            let (is_over, line) = (Arc::clone(&is_over), Arc::clone(line));
+            let (is_over, relay) = (Arc::clone(&is_over), Arc::clone(relay));
             move || {
                 for client in listener.incoming() {
                     if is_over.load(Ordering::Relaxed) {
                         return;
                     }
                     // If the server cannot be reached, the client's connection is closed.
-                    let _ = client.and_then(|client| line.connect(client));
+                    let _ = client.and_then(|client| relay.connect(client));
                 }
             }
         };

@@ -19,10 +19,10 @@ use std::{
 
 use super::{Direction, pieces::Pieces};
 
-const DIAL_PATIENCE: Duration = Duration::from_secs(5);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct Relay {
     target: SocketAddr,
     state: Mutex<State>,
     /// Notified when a gate opens or a connection ends.
@@ -55,14 +55,14 @@ struct Connection {
 }
 
 /// The state that a thread needs to copy in one direction.
-struct Way {
+struct CopyTask {
     id: u64,
     direction: Direction,
     from: TcpStream,
     to: TcpStream,
 }
 
-impl Line {
+impl Relay {
     pub(crate) fn new(target: SocketAddr) -> Self {
         Self { target, state: Mutex::default(), changed: Condvar::new() }
     }
@@ -73,7 +73,7 @@ impl Line {
 
     /// Connects a client with the server. Closes the client if the server cannot be reached.
     pub(crate) fn connect(self: &Arc<Self>, client: TcpStream) -> io::Result<()> {
-        let server = TcpStream::connect_timeout(&self.target, DIAL_PATIENCE)?;
+        let server = TcpStream::connect_timeout(&self.target, DIAL_TIMEOUT)?;
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
         let (from_client, to_client) = (client.try_clone()?, client.try_clone()?);
@@ -86,11 +86,11 @@ impl Line {
             id
         };
         for way in [
-            Way { id, direction: Direction::ToServer, from: from_client, to: to_server },
-            Way { id, direction: Direction::ToClient, from: from_server, to: to_client },
+            CopyTask { id, direction: Direction::ToServer, from: from_client, to: to_server },
+            CopyTask { id, direction: Direction::ToClient, from: from_server, to: to_client },
         ] {
-            let line = Arc::clone(self);
-            thread::spawn(move || line.copy(way));
+            let relay = Arc::clone(self);
+            thread::spawn(move || relay.copy(way));
         }
         Ok(())
     }
@@ -129,7 +129,7 @@ impl Line {
 
     /// Copies until the sender ends, and forwards the end. A failure closes the connection in both
     /// directions, when both gates are open.
-    fn copy(&self, mut way: Way) {
+    fn copy(&self, mut way: CopyTask) {
         let is_over = match self.copy_all(&mut way).and_then(|()| way.to.shutdown(Shutdown::Write)) {
             Ok(()) => self.count_end(way.id),
             Err(_) => {
@@ -142,7 +142,7 @@ impl Line {
         }
     }
 
-    fn copy_all(&self, way: &mut Way) -> io::Result<()> {
+    fn copy_all(&self, way: &mut CopyTask) -> io::Result<()> {
         let mut buffer = [0; 1 << 14];
         let mut cutter = self.state().pieces.cutter(way.id, way.direction);
         loop {

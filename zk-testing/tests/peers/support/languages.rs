@@ -103,8 +103,8 @@ fn compile(sources: &[PathBuf], classes: &Path) {
     let mut compiler = Command::new("javac");
     compiler.args(["-nowarn", "-proc:none", "-cp", &class_path(), "-d"]).arg(&own).args(sources);
     let compiled = compiler.output().expect("javac is there: run .ci/install-foreign");
-    let told = String::from_utf8_lossy(&compiled.stderr);
-    assert!(compiled.status.success(), "the peer does not compile: run .ci/install-foreign?\n{told}");
+    let reported = String::from_utf8_lossy(&compiled.stderr);
+    assert!(compiled.status.success(), "the peer does not compile: run .ci/install-foreign?\n{reported}");
     match fs::rename(&own, classes) {
         Ok(()) => {}
         // Another process was faster.

@@ -12,11 +12,11 @@
 //!   follows.
 //! * A read that was requested before the event of a node's deletion is ignored.
 //!
-//! [`nodes`] contains the copy, as far as the [`scope`] of the cache reaches. [`questions`] notes
+//! [`nodes`] contains the copy, as far as the [`scope`] of the cache reaches. [`pending_reads`] notes
 //! what has yet to be read, and [`reads`] are the requests for that.
 
 pub(super) mod nodes;
-pub(super) mod questions;
+pub(super) mod pending_reads;
 pub(super) mod reads;
 pub(super) mod scope;
 
@@ -30,8 +30,8 @@ use bytes::Bytes;
 use crate::{client::Error, path, recipes::cleanup::child, record::Stat, request::Children};
 
 use nodes::{CachedNode, KnownNode, List, Nodes};
-use questions::{Flight, Question, Questions};
-use reads::{Answer, Form, What};
+use pending_reads::{InFlight, PendingRead, PendingReads};
+use reads::{Answer, ReadKind, ReadMode};
 use scope::Scope;
 
 /// How the cache learns of changes.
@@ -52,7 +52,7 @@ pub(super) struct Mirror {
     /// How many reads may be in flight.
     window: usize,
     nodes: Nodes,
-    questions: Questions,
+    pending_reads: PendingReads,
     /// Whether changes may have been missed, and the cache has not begun to read again.
     is_in_doubt: bool,
     errors: BTreeMap<Arc<str>, Error>,
@@ -67,7 +67,7 @@ impl Mirror {
             watching,
             window: window.max(1),
             nodes: Nodes::default(),
-            questions: Questions::default(),
+            pending_reads: PendingReads::default(),
             is_in_doubt: true,
             errors: BTreeMap::new(),
             changed: Vec::new(),
@@ -107,7 +107,7 @@ impl Mirror {
 
     /// Returns whether everything was read since the last [`rescan`](Self::rescan).
     pub(super) fn is_complete(&self) -> bool {
-        !self.is_in_doubt && self.questions.are_answered()
+        !self.is_in_doubt && self.pending_reads.are_answered()
     }
 
     /// Takes the paths of nodes that have changed.
@@ -148,24 +148,24 @@ impl Mirror {
     /// Begins to read all nodes again, because changes may have been missed.
     pub(super) fn rescan(&mut self) {
         self.is_in_doubt = false;
-        self.questions.begin_round();
+        self.pending_reads.begin_round();
         // If the root is not shown, only its list is read.
-        self.questions.owe(self.scope.root.clone(), self.first_question());
+        self.pending_reads.require(self.scope.root.clone(), self.first_read());
         for path in self.nodes.iter().map(|(path, _)| path).chain(self.errors.keys()) {
             if *path != self.scope.root {
-                self.questions.owe(path.clone(), What::Node);
+                self.pending_reads.require(path.clone(), ReadKind::Node);
             }
         }
     }
 
     /// Requests a read because the node, or its list of children, has changed.
-    pub(super) fn touch(&mut self, path: &str, what: What) {
+    pub(super) fn touch(&mut self, path: &str, read_kind: ReadKind) {
         if path == &*self.scope.root {
-            let what = if what == What::Node { self.first_question() } else { what };
-            return self.questions.add(self.scope.root.clone(), what);
+            let read_kind = if read_kind == ReadKind::Node { self.first_read() } else { read_kind };
+            return self.pending_reads.add(self.scope.root.clone(), read_kind);
         }
         if self.scope.reaches(path) {
-            self.questions.add(path.into(), what);
+            self.pending_reads.add(path.into(), read_kind);
         }
     }
 
@@ -174,16 +174,16 @@ impl Mirror {
         if let Some(known) = self.nodes.get_mut(path) {
             known.list.is_watched = false;
         }
-        self.touch(path, What::Children);
+        self.touch(path, ReadKind::Children);
     }
 
     /// Removes a node because of an event. Only for the recursive watch, because its events arrive
     /// in the order of the changes.
     pub(super) fn remove_deleted(&mut self, path: &str) {
-        let round = self.questions.round();
+        let round = self.pending_reads.round();
         let deleted = path.into();
-        for what in [What::Node, What::Children] {
-            if let Some(flight) = self.questions.flight_mut(&deleted, what) {
+        for read_kind in [ReadKind::Node, ReadKind::Children] {
+            if let Some(flight) = self.pending_reads.flight_mut(&deleted, read_kind) {
                 flight.is_dead = true;
                 // A read of an earlier round has to be repeated in any case.
                 flight.is_dirty = flight.round != round;
@@ -196,35 +196,35 @@ impl Mirror {
     pub(super) fn retry(&mut self) {
         let paths: Vec<Arc<str>> = self.errors.keys().cloned().collect();
         for path in paths {
-            self.touch(&path, What::Node);
+            self.touch(&path, ReadKind::Node);
         }
     }
 
     /// Returns whether half of the window is free. Reads that are requested together share a frame,
     /// so the cache does not request each as soon as an earlier one has come back.
     pub(super) fn has_room(&self) -> bool {
-        self.questions.in_flight() <= self.window / 2
+        self.pending_reads.in_flight() <= self.window / 2
     }
 
     /// Returns the next read to send, if there is room in the window.
-    pub(super) fn next(&mut self) -> Option<Question> {
-        if self.questions.in_flight() < self.window { self.questions.next() } else { None }
+    pub(super) fn next(&mut self) -> Option<PendingRead> {
+        if self.pending_reads.in_flight() < self.window { self.pending_reads.next() } else { None }
     }
 
-    /// Returns how to read the answer to a question.
-    pub(super) fn form(&self, question: &Question) -> Form {
+    /// Returns which request to send for a read.
+    pub(super) fn read_mode(&self, pending: &PendingRead) -> ReadMode {
         match self.watching {
-            Watching::Each => Form::Watched,
+            Watching::Each => ReadMode::Watched,
             // The `Stat` of a root that is not shown comes only with its list.
-            Watching::Whole if !self.scope.shows_root && question.path == self.scope.root => Form::Plain,
-            Watching::Whole => Form::Brief,
+            Watching::Whole if !self.scope.shows_root && pending.path == self.scope.root => ReadMode::Plain,
+            Watching::Whole => ReadMode::Brief,
         }
     }
 
     /// Applies the result of a read.
-    pub(super) fn answer(&mut self, question: Question, answer: Answer) {
-        let Some(flight) = self.questions.land(&question) else { return };
-        let Question { path, what, .. } = &question;
+    pub(super) fn answer(&mut self, pending: PendingRead, answer: Answer) {
+        let Some(flight) = self.pending_reads.take_in_flight(&pending) else { return };
+        let PendingRead { path, read_kind, .. } = &pending;
         let is_answer = match answer {
             Answer::Lost => false,
             // The result is about a node that was deleted since.
@@ -244,33 +244,34 @@ impl Mirror {
                 true
             }
             Answer::Present => {
-                self.questions.follow_up(path.clone(), self.first_question(), flight.round);
+                self.pending_reads.follow_up(path.clone(), self.first_read(), flight.round);
                 true
             }
             Answer::Absent => {
                 self.errors.remove(path);
                 self.remove(path);
-                let is_told = *what == What::Presence || self.watching == Watching::Whole || *path != self.scope.root;
-                if !is_told {
-                    self.questions.follow_up(path.clone(), What::Presence, flight.round);
+                let is_reported =
+                    *read_kind == ReadKind::Presence || self.watching == Watching::Whole || *path != self.scope.root;
+                if !is_reported {
+                    self.pending_reads.follow_up(path.clone(), ReadKind::Presence, flight.round);
                 }
                 true
             }
         };
         // A result does not count if the node was deleted and created again since, or if the read
         // belongs to an earlier round.
-        let is_present = flight.round == self.questions.round();
+        let is_present = flight.round == self.pending_reads.round();
         let is_valid = is_answer && is_present && !(flight.is_dead && flight.is_dirty);
-        self.questions.settle(question, is_valid, !is_answer || flight.is_dirty);
+        self.pending_reads.settle(pending, is_valid, !is_answer || flight.is_dirty);
     }
 
     /// Returns the first read of the root.
-    fn first_question(&self) -> What {
-        if self.scope.shows_root { What::Node } else { What::Children }
+    fn first_read(&self) -> ReadKind {
+        if self.scope.shows_root { ReadKind::Node } else { ReadKind::Children }
     }
 
     /// Applies a node's data and `Stat`, and lists its children, unless the list is known already.
-    fn found(&mut self, path: &Arc<str>, node: CachedNode, flight: &Flight) {
+    fn found(&mut self, path: &Arc<str>, node: CachedNode, flight: &InFlight) {
         let stat = node.stat;
         if *path != self.scope.root && !self.nodes.has_parent(path) {
             // The parent was deleted, or has yet to be read. Its list then leads to this node
@@ -305,7 +306,7 @@ impl Mirror {
         };
 
         let is_whole = self.watching == Watching::Whole;
-        let round = self.questions.round();
+        let round = self.pending_reads.round();
         // With a recursive watch, one list per round is enough, because each later child has an
         // event. A result of an earlier round does not lead to a list, because this round reads the
         // node again.
@@ -326,13 +327,13 @@ impl Mirror {
             self.list(path, &Children::from_iter([]), Some(&stat), flight);
         } else if !known.list.is_watched || known.list.checked != round {
             known.list.expect(&stat);
-            self.questions.follow_up(path.clone(), What::Children, flight.round);
+            self.pending_reads.follow_up(path.clone(), ReadKind::Children, flight.round);
         }
     }
 
     /// Applies a list of children.
-    fn list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, flight: &Flight) {
-        let round = self.questions.round();
+    fn list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, flight: &InFlight) {
+        let round = self.pending_reads.round();
         let is_valid = !flight.is_dirty && flight.round == round;
         let is_known = match (self.nodes.get(path), stat) {
             // Another node may have replaced the known one without an event. The cache lists the
@@ -345,7 +346,7 @@ impl Mirror {
         if !is_known {
             let Some(stat) = stat.filter(|_| *path == self.scope.root && !self.scope.shows_root) else {
                 // The list belongs to another node than the known one, which has to be read first.
-                return self.questions.follow_up(path.clone(), What::Node, flight.round);
+                return self.pending_reads.follow_up(path.clone(), ReadKind::Node, flight.round);
             };
             self.remove(path);
             let node = Arc::new(CachedNode { data: Bytes::new(), stat: *stat });
@@ -369,7 +370,7 @@ impl Mirror {
             let child = child(path, name);
             let is_new = before.binary_search_by(|known| (**known).cmp(&child)).is_err();
             if is_new && self.scope.contains(&child) {
-                self.questions.follow_up(child.into(), What::Node, flight.round);
+                self.pending_reads.follow_up(child.into(), ReadKind::Node, flight.round);
             }
         }
     }

@@ -136,7 +136,7 @@ impl Nodes {
 
     /// Returns the paths of a node's children, sorted.
     pub(super) fn children(&self, path: &str) -> impl Iterator<Item = &Arc<str>> {
-        let Below { from: above, to } = Below::of(path);
+        let DescendantRange { from: above, to } = DescendantRange::of(path);
         let mut from = Bound::Excluded(above.clone());
         std::iter::from_fn(move || {
             loop {
@@ -158,7 +158,7 @@ impl Nodes {
     pub(super) fn remove_tree(&mut self, path: &str) -> Vec<(Arc<str>, KnownNode)> {
         self.recent_parent = None;
         let Some(first) = self.nodes.remove_entry(path) else { return Vec::new() };
-        let Below { from, to } = Below::of(path);
+        let DescendantRange { from, to } = DescendantRange::of(path);
         let range = (Bound::Excluded(&*from), Bound::Excluded(&*to));
         let below: Vec<Arc<str>> = self.nodes.range::<str, _>(range).rev().map(|(path, _)| path.clone()).collect();
         let below = below.iter().filter_map(|path| self.nodes.remove_entry(path));
@@ -167,12 +167,12 @@ impl Nodes {
 }
 
 /// The paths of all nodes below a node lie between these two.
-pub(crate) struct Below {
+pub(crate) struct DescendantRange {
     pub(crate) from: String,
     pub(crate) to: String,
 }
 
-impl Below {
+impl DescendantRange {
     pub(crate) fn of(path: &str) -> Self {
         let above = if path == "/" { "" } else { path };
         // The character behind the slash.

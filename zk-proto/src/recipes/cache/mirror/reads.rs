@@ -18,7 +18,7 @@ use crate::{
 
 /// What can be read of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum What {
+pub(crate) enum ReadKind {
     /// Its data and `Stat`.
     Node,
     /// The names of its children.
@@ -45,7 +45,7 @@ pub(crate) enum Answer {
 
 /// How to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum ReadMode {
     /// With a watch.
     Watched,
     /// Without a watch.
@@ -69,16 +69,26 @@ pub(crate) enum Read {
 
 impl Read {
     /// Sends a request.
-    pub(crate) fn send(client: &Client, path: &str, what: What, form: Form, keeps_data: bool) -> Self {
-        match (what, form) {
-            (What::Node, Form::Watched) if keeps_data => Self::WatchedData(client.get_data(path).watch().send()),
-            (What::Node, Form::Watched) => Self::WatchedStat(client.exists(path).watch().send()),
-            (What::Node, Form::Plain | Form::Brief) if keeps_data => Self::Data(client.get_data(path).send()),
-            (What::Node, Form::Plain | Form::Brief) => Self::Stat(client.exists(path).send()),
-            (What::Children, Form::Watched) => Self::WatchedList(client.get_children(path).watch().send()),
-            (What::Children, Form::Plain) => Self::List(client.get_children(path).send()),
-            (What::Children, Form::Brief) => Self::Names(client.request(GetChildren::new(path)).send()),
-            (What::Presence, _) => Self::Presence(client.exists(path).watch().send()),
+    pub(crate) fn send(
+        client: &Client,
+        path: &str,
+        read_kind: ReadKind,
+        read_mode: ReadMode,
+        keeps_data: bool,
+    ) -> Self {
+        match (read_kind, read_mode) {
+            (ReadKind::Node, ReadMode::Watched) if keeps_data => {
+                Self::WatchedData(client.get_data(path).watch().send())
+            }
+            (ReadKind::Node, ReadMode::Watched) => Self::WatchedStat(client.exists(path).watch().send()),
+            (ReadKind::Node, ReadMode::Plain | ReadMode::Brief) if keeps_data => {
+                Self::Data(client.get_data(path).send())
+            }
+            (ReadKind::Node, ReadMode::Plain | ReadMode::Brief) => Self::Stat(client.exists(path).send()),
+            (ReadKind::Children, ReadMode::Watched) => Self::WatchedList(client.get_children(path).watch().send()),
+            (ReadKind::Children, ReadMode::Plain) => Self::List(client.get_children(path).send()),
+            (ReadKind::Children, ReadMode::Brief) => Self::Names(client.request(GetChildren::new(path)).send()),
+            (ReadKind::Presence, _) => Self::Presence(client.exists(path).watch().send()),
         }
     }
 

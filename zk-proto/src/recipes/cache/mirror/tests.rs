@@ -24,14 +24,14 @@ fn list(names: &[&str], stat: Stat) -> Answer {
 }
 
 /// Checks the next read, and answers it. The answer contains only what the read asks for.
-fn answer(mirror: &mut Mirror, path: &str, what: What, answer: Answer) {
-    let question = mirror.next().expect("something is asked");
-    assert_eq!((&*question.path, question.what), (path, what));
-    let answer = match (answer, mirror.form(&question)) {
-        (Answer::Children(names, _), Form::Brief) => Answer::Children(names, None),
+fn answer(mirror: &mut Mirror, path: &str, read_kind: ReadKind, answer: Answer) {
+    let pending = mirror.next().expect("something is asked");
+    assert_eq!((&*pending.path, pending.read_kind), (path, read_kind));
+    let answer = match (answer, mirror.read_mode(&pending)) {
+        (Answer::Children(names, _), ReadMode::Brief) => Answer::Children(names, None),
         (answer, _) => answer,
     };
-    mirror.answer(question, answer);
+    mirror.answer(pending, answer);
 }
 
 fn shown(mirror: &Mirror) -> Vec<(&str, i64, i64)> {
@@ -45,14 +45,14 @@ fn changed(mirror: &mut Mirror) -> Vec<String> {
 /// Reads `/r`, `/r/a` and `/r/a/b`.
 fn filled(watching: Watching) -> Mirror {
     let mut mirror = mirror(watching);
-    answer(&mut mirror, "/r", What::Node, node(stat(1, 1, 1, 2)));
-    answer(&mut mirror, "/r", What::Children, list(&["a"], stat(1, 1, 1, 2)));
-    answer(&mut mirror, "/r/a", What::Node, node(stat(2, 2, 1, 3)));
-    answer(&mut mirror, "/r/a", What::Children, list(&["b"], stat(2, 2, 1, 3)));
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
+    answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
+    answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 2, 1, 3)));
+    answer(&mut mirror, "/r/a", ReadKind::Children, list(&["b"], stat(2, 2, 1, 3)));
     assert!(!mirror.is_complete());
-    answer(&mut mirror, "/r/a/b", What::Node, node(stat(3, 3, 0, 3)));
+    answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
     if watching == Watching::Each {
-        answer(&mut mirror, "/r/a/b", What::Children, list(&[], stat(3, 3, 0, 3)));
+        answer(&mut mirror, "/r/a/b", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
     }
     assert!(mirror.is_complete());
     assert_eq!(mirror.next(), None);
@@ -70,7 +70,7 @@ fn a_tree_is_read_from_the_root_and_a_recursive_watch_saves_the_lists_of_leaves(
 #[test]
 fn a_reply_in_flight_does_not_restore_a_deleted_node() {
     let mut mirror = filled(Watching::Whole);
-    mirror.touch("/r/a/b", What::Node);
+    mirror.touch("/r/a/b", ReadKind::Node);
     let late = mirror.next().unwrap();
     mirror.remove_deleted("/r/a/b");
     assert_eq!(changed(&mut mirror), ["/r/a/b"]);
@@ -84,37 +84,37 @@ fn a_reply_in_flight_does_not_restore_a_deleted_node() {
 #[test]
 fn a_node_created_again_before_a_late_reply_is_read_again() {
     let mut mirror = filled(Watching::Whole);
-    mirror.touch("/r/a/b", What::Node);
+    mirror.touch("/r/a/b", ReadKind::Node);
     let late = mirror.next().unwrap();
     mirror.remove_deleted("/r/a/b");
-    mirror.touch("/r/a/b", What::Node);
+    mirror.touch("/r/a/b", ReadKind::Node);
 
     mirror.answer(late, node(stat(3, 9, 0, 3)));
 
     assert_eq!(mirror.get("/r/a/b"), None);
-    answer(&mut mirror, "/r/a/b", What::Node, node(stat(11, 11, 0, 11)));
+    answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(11, 11, 0, 11)));
     assert_eq!(shown(&mirror)[2], ("/r/a/b", 11, 11));
 }
 
 #[test]
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     let mut mirror = filled(Watching::Whole);
-    mirror.touch("/r", What::Node);
+    mirror.touch("/r", ReadKind::Node);
     let earlier = mirror.next().unwrap();
     mirror.rescan();
     mirror.remove_deleted("/r");
-    mirror.touch("/r", What::Node);
+    mirror.touch("/r", ReadKind::Node);
     mirror.answer(earlier, Answer::Lost);
     for path in ["/r/a", "/r/a/b"] {
-        answer(&mut mirror, path, What::Node, Answer::Absent);
+        answer(&mut mirror, path, ReadKind::Node, Answer::Absent);
     }
     let late = mirror.next().unwrap();
     mirror.remove_deleted("/r");
-    mirror.touch("/r", What::Node);
+    mirror.touch("/r", ReadKind::Node);
     mirror.answer(late, node(stat(9, 9, 0, 9)));
     assert!(!mirror.is_complete());
 
-    answer(&mut mirror, "/r", What::Node, node(stat(12, 12, 0, 12)));
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(12, 12, 0, 12)));
 
     assert!(mirror.is_complete());
     assert_eq!(shown(&mirror), [("/r", 12, 12)]);
@@ -123,16 +123,16 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
 #[test]
 fn many_events_during_a_read_cause_one_more_read() {
     let mut mirror = filled(Watching::Whole);
-    mirror.touch("/r/a", What::Node);
+    mirror.touch("/r/a", ReadKind::Node);
     let first = mirror.next().unwrap();
     for _ in 0..9 {
-        mirror.touch("/r/a", What::Node);
+        mirror.touch("/r/a", ReadKind::Node);
     }
     assert_eq!(mirror.next(), None);
 
     mirror.answer(first, node(stat(2, 10, 1, 3)));
 
-    answer(&mut mirror, "/r/a", What::Node, node(stat(2, 19, 1, 3)));
+    answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 19, 1, 3)));
     assert_eq!(mirror.next(), None);
     assert_eq!(changed(&mut mirror), ["/r/a", "/r/a"]);
 }
@@ -144,15 +144,15 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
         mirror.forget_watches();
         mirror.rescan();
         // Deleted and created again with another child, so the versions are the same.
-        answer(&mut mirror, "/r", What::Node, node(Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
-        answer(&mut mirror, "/r/a", What::Node, node(stat(12, 12, 1, 13)));
+        answer(&mut mirror, "/r", ReadKind::Node, node(Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
+        answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 1, 13)));
         assert_eq!(changed(&mut mirror), ["/r/a/b", "/r/a", "/r/a"]);
-        answer(&mut mirror, "/r/a/b", What::Node, Answer::Absent);
-        answer(&mut mirror, "/r", What::Children, list(&["a"], Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
-        answer(&mut mirror, "/r/a", What::Children, list(&["c"], stat(12, 12, 1, 13)));
-        answer(&mut mirror, "/r/a/c", What::Node, node(stat(13, 13, 0, 13)));
+        answer(&mut mirror, "/r/a/b", ReadKind::Node, Answer::Absent);
+        answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
+        answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(12, 12, 1, 13)));
+        answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(13, 13, 0, 13)));
         if watching == Watching::Each {
-            answer(&mut mirror, "/r/a/c", What::Children, list(&[], stat(13, 13, 0, 13)));
+            answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(13, 13, 0, 13)));
         }
         assert!(mirror.is_complete());
         assert_eq!(shown(&mirror), [("/r", 1, 1), ("/r/a", 12, 12), ("/r/a/c", 13, 13)]);
@@ -163,9 +163,9 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
 fn children_are_not_listed_again_when_the_stat_is_the_same() {
     let mut mirror = filled(Watching::Whole);
     mirror.rescan();
-    answer(&mut mirror, "/r", What::Node, node(stat(1, 1, 1, 2)));
-    answer(&mut mirror, "/r/a", What::Node, node(stat(2, 2, 1, 3)));
-    answer(&mut mirror, "/r/a/b", What::Node, node(stat(3, 3, 0, 3)));
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
+    answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 2, 1, 3)));
+    answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
     assert!(mirror.is_complete());
     assert_eq!((mirror.next(), changed(&mut mirror)), (None, vec![]));
 }
@@ -174,62 +174,62 @@ fn children_are_not_listed_again_when_the_stat_is_the_same() {
 fn a_child_created_when_the_counter_is_at_its_end_is_found() {
     let mut mirror = filled(Watching::Whole);
     mirror.rescan();
-    answer(&mut mirror, "/r", What::Node, node(stat(1, 1, 1, 2)));
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
     // There is one more child, but `pzxid` is the same.
-    answer(&mut mirror, "/r/a", What::Node, node(stat(2, 2, 2, 3)));
-    answer(&mut mirror, "/r/a/b", What::Node, node(stat(3, 3, 0, 3)));
-    answer(&mut mirror, "/r/a", What::Children, list(&["b", "c"], stat(2, 2, 2, 3)));
-    answer(&mut mirror, "/r/a/c", What::Node, node(stat(9, 9, 0, 9)));
+    answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 2, 2, 3)));
+    answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
+    answer(&mut mirror, "/r/a", ReadKind::Children, list(&["b", "c"], stat(2, 2, 2, 3)));
+    answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(9, 9, 0, 9)));
     assert_eq!(mirror.children("/r/a").count(), 2);
 }
 
 #[test]
 fn a_lost_read_is_repeated_and_a_list_counts_only_after_it_has_arrived() {
     let mut mirror = mirror(Watching::Whole);
-    answer(&mut mirror, "/r", What::Node, node(stat(1, 1, 1, 2)));
-    answer(&mut mirror, "/r", What::Children, Answer::Lost);
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
+    answer(&mut mirror, "/r", ReadKind::Children, Answer::Lost);
     assert!(!mirror.is_complete());
     mirror.rescan();
-    answer(&mut mirror, "/r", What::Children, list(&["a"], stat(1, 1, 1, 2)));
-    answer(&mut mirror, "/r", What::Node, node(stat(1, 1, 1, 2)));
-    answer(&mut mirror, "/r/a", What::Node, Answer::Lost);
+    answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
+    answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Lost);
     assert!(!mirror.is_complete());
-    answer(&mut mirror, "/r/a", What::Node, node(stat(2, 2, 0, 2)));
+    answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 2, 0, 2)));
     assert!(mirror.is_complete());
 }
 
 #[test]
 fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
     let mut mirror = mirror(Watching::Whole);
-    answer(&mut mirror, "/r", What::Node, node(stat(1, 1, 2, 3)));
-    answer(&mut mirror, "/r", What::Children, list(&["a", "b"], stat(1, 1, 2, 3)));
-    answer(&mut mirror, "/r/a", What::Node, Answer::Absent);
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
+    answer(&mut mirror, "/r", ReadKind::Children, list(&["a", "b"], stat(1, 1, 2, 3)));
+    answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Absent);
     let refused = Error::Server(crate::code::ErrorCode::NoAuth);
-    answer(&mut mirror, "/r/b", What::Node, Answer::Refused(refused.clone()));
+    answer(&mut mirror, "/r/b", ReadKind::Node, Answer::Refused(refused.clone()));
     assert!(mirror.is_complete());
     assert_eq!(mirror.errors().iter().map(|(path, error)| (&**path, error)).next(), Some(("/r/b", &refused)));
 
     mirror.retry();
-    answer(&mut mirror, "/r/b", What::Node, Answer::Refused(refused));
+    answer(&mut mirror, "/r/b", ReadKind::Node, Answer::Refused(refused));
     mirror.rescan();
-    answer(&mut mirror, "/r", What::Node, node(stat(1, 1, 2, 3)));
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
     assert!(!mirror.is_complete());
-    answer(&mut mirror, "/r/b", What::Node, node(stat(3, 3, 0, 3)));
+    answer(&mut mirror, "/r/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
     assert!(mirror.errors().is_empty() && mirror.is_complete());
 }
 
 #[test]
 fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
     let mut whole = mirror(Watching::Whole);
-    answer(&mut whole, "/r", What::Node, Answer::Absent);
+    answer(&mut whole, "/r", ReadKind::Node, Answer::Absent);
     assert!(whole.is_complete() && whole.next().is_none());
 
     let mut each = mirror(Watching::Each);
-    answer(&mut each, "/r", What::Node, Answer::Absent);
+    answer(&mut each, "/r", ReadKind::Node, Answer::Absent);
     assert!(!each.is_complete());
-    answer(&mut each, "/r", What::Presence, Answer::Present);
-    answer(&mut each, "/r", What::Node, Answer::Absent);
-    answer(&mut each, "/r", What::Presence, Answer::Absent);
+    answer(&mut each, "/r", ReadKind::Presence, Answer::Present);
+    answer(&mut each, "/r", ReadKind::Node, Answer::Absent);
+    answer(&mut each, "/r", ReadKind::Presence, Answer::Absent);
     assert!(each.is_complete() && each.next().is_none());
 }
 
@@ -237,9 +237,9 @@ fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
 fn a_list_of_a_replaced_node_is_not_applied() {
     let mut mirror = filled(Watching::Each);
     mirror.touch_list("/r/a");
-    answer(&mut mirror, "/r/a", What::Children, list(&[], stat(12, 12, 0, 12)));
+    answer(&mut mirror, "/r/a", ReadKind::Children, list(&[], stat(12, 12, 0, 12)));
     assert_eq!(shown(&mirror).len(), 3, "the list belongs to a new node, which has to be read first");
-    answer(&mut mirror, "/r/a", What::Node, node(stat(12, 12, 0, 12)));
+    answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 0, 12)));
     assert_eq!(shown(&mirror), [("/r", 1, 1), ("/r/a", 12, 12)]);
 }
 
@@ -248,16 +248,16 @@ fn the_window_limits_the_reads_in_flight() {
     let mut mirror = mirror(Watching::Whole);
     mirror.window = 3;
     let names: Vec<String> = (0..10).map(|name| name.to_string()).collect();
-    answer(&mut mirror, "/r", What::Node, node(stat(1, 1, 10, 11)));
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 10, 11)));
     answer(
         &mut mirror,
         "/r",
-        What::Children,
+        ReadKind::Children,
         Answer::Children(names.iter().map(String::as_str).collect(), Some(stat(1, 1, 10, 11))),
     );
     let mut asked = Vec::new();
-    while let Some(question) = mirror.next() {
-        asked.push(question);
+    while let Some(pending) = mirror.next() {
+        asked.push(pending);
     }
     assert_eq!(asked.len(), 3);
 }

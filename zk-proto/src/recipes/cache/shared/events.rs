@@ -13,9 +13,9 @@ use std::{
 use super::super::{
     mirror::{
         Mirror,
-        nodes::{Below, CachedNode},
+        nodes::{CachedNode, DescendantRange},
     },
-    view::Standing,
+    view::SyncState,
 };
 use crate::{Zxid, path};
 
@@ -79,7 +79,7 @@ impl CacheEvent {
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     published: BTreeMap<Arc<str>, Arc<CachedNode>>,
-    standing: Option<Standing>,
+    sync_state: Option<SyncState>,
     /// Published nodes that may be gone or replaced by now.
     going: BTreeSet<Arc<str>>,
     /// Nodes that may be new or changed.
@@ -99,7 +99,7 @@ impl Reader {
     }
 
     /// Returns the next event, given what the cache knows now.
-    pub(crate) fn next(&mut self, mirror: &Mirror, standing: Standing) -> Option<CacheEvent> {
+    pub(crate) fn next(&mut self, mirror: &Mirror, sync_state: SyncState) -> Option<CacheEvent> {
         // The deepest nodes are removed first.
         while let Some(path) = self.going.pop_last() {
             let Some(published) = self.published.get(&path) else { continue };
@@ -127,24 +127,24 @@ impl Reader {
                 Some(_) => {}
             }
         }
-        let is_news = match (self.standing, standing) {
-            (None, Standing::Stale) => false,
+        let is_news = match (self.sync_state, sync_state) {
+            (None, SyncState::Stale) => false,
             (published, now) => published != Some(now),
         };
         if !is_news {
             return None;
         }
-        self.standing = Some(standing);
-        Some(match standing {
-            Standing::Synced(zxid) => CacheEvent::Synced { zxid },
-            Standing::Stale => CacheEvent::Stale,
+        self.sync_state = Some(sync_state);
+        Some(match sync_state {
+            SyncState::Synced(zxid) => CacheEvent::Synced { zxid },
+            SyncState::Stale => CacheEvent::Stale,
         })
     }
 }
 
 /// Returns the last path below another one.
 fn last_below(nodes: &BTreeMap<Arc<str>, Arc<CachedNode>>, path: &str) -> Option<Arc<str>> {
-    let Below { from, to } = Below::of(path);
+    let DescendantRange { from, to } = DescendantRange::of(path);
     let range = (Bound::Excluded(&*from), Bound::Excluded(&*to));
     nodes.range::<str, _>(range).next_back().map(|(path, _)| path.clone())
 }

@@ -11,7 +11,7 @@ use std::{
 
 use super::{
     mirror::{Mirror, nodes::CachedNode},
-    view::{CacheView, Standing},
+    view::{CacheView, SyncState},
 };
 use crate::{
     Zxid,
@@ -31,7 +31,7 @@ pub(super) struct Shared(Mutex<Known>);
 #[derive(Debug)]
 pub(super) struct Known {
     pub(super) mirror: Mirror,
-    standing: Standing,
+    sync_state: SyncState,
     is_initialized: bool,
     /// Whether the background task has ended, so that nothing can change any more.
     is_over: bool,
@@ -57,7 +57,7 @@ impl Shared {
     pub(super) fn new(mirror: Mirror) -> Self {
         Self(Mutex::new(Known {
             mirror,
-            standing: Standing::Stale,
+            sync_state: SyncState::Stale,
             is_initialized: false,
             is_over: false,
             is_unwanted: false,
@@ -82,10 +82,10 @@ impl Shared {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Known) -> T) -> T {
         let (result, waiting) = {
             let mut known = self.lock();
-            let before = (known.standing, known.is_over, known.mirror.errors().len(), known.mirror.has_root());
+            let before = (known.sync_state, known.is_over, known.mirror.errors().len(), known.mirror.has_root());
             let result = change(&mut known);
             let changed = known.mirror.take_changed();
-            let after = (known.standing, known.is_over, known.mirror.errors().len(), known.mirror.has_root());
+            let after = (known.sync_state, known.is_over, known.mirror.errors().len(), known.mirror.has_root());
             if changed.is_empty() && before == after {
                 return result;
             }
@@ -94,7 +94,7 @@ impl Shared {
             known.readers.values_mut().for_each(|reader| reader.note(&changed));
             known.remember(changed);
             let mut waiting = std::mem::take(&mut known.waiting);
-            if known.standing != Standing::Stale || known.is_over {
+            if known.sync_state != SyncState::Stale || known.is_over {
                 waiting.append(&mut known.waiting_for_all);
             }
             (result, waiting)
@@ -141,10 +141,10 @@ impl Shared {
     pub(super) async fn synced(&self, client: &Client) -> Result<Arc<CacheView>, Error> {
         let view = poll_fn(|cx| {
             let mut known = self.lock();
-            match known.standing {
-                Standing::Synced(_) => Poll::Ready(Some(known.view())),
-                Standing::Stale if known.is_over => Poll::Ready(None),
-                Standing::Stale => {
+            match known.sync_state {
+                SyncState::Synced(_) => Poll::Ready(Some(known.view())),
+                SyncState::Stale if known.is_over => Poll::Ready(None),
+                SyncState::Stale => {
                     wait(&mut known.waiting_for_all, cx);
                     Poll::Pending
                 }
@@ -182,8 +182,8 @@ impl Shared {
 impl Known {
     /// Notes that all nodes were read, and the transaction that the server had reached by then.
     pub(super) fn set_synced(&mut self, zxid: Zxid) {
-        if self.standing == Standing::Stale {
-            self.standing = Standing::Synced(zxid);
+        if self.sync_state == SyncState::Stale {
+            self.sync_state = SyncState::Synced(zxid);
             if !self.is_initialized {
                 self.is_initialized = true;
                 self.begin_anew();
@@ -201,12 +201,12 @@ impl Known {
 
     /// Notes that changes may have been missed.
     pub(super) fn set_stale(&mut self) {
-        self.standing = Standing::Stale;
+        self.sync_state = SyncState::Stale;
     }
 
     /// Notes that the background task has ended.
     pub(super) fn set_over(&mut self) {
-        self.standing = Standing::Stale;
+        self.sync_state = SyncState::Stale;
         self.is_over = true;
     }
 
@@ -220,7 +220,7 @@ impl Known {
         let view = Arc::new(CacheView {
             nodes: self.shown.get_or_insert_with(all).clone(),
             has_root: mirror.has_root(),
-            standing: self.standing,
+            sync_state: self.sync_state,
             is_initialized: self.is_initialized,
             errors: mirror.errors().clone(),
             version: self.version,
@@ -262,7 +262,7 @@ impl Known {
     /// Waits for the next event of a reader. Returns `None` when no more follow.
     pub(super) fn poll_reader(&mut self, number: u64, cx: &Context<'_>) -> Poll<Option<CacheEvent>> {
         let reader = self.readers.get_mut(&number);
-        match reader.and_then(|reader| reader.next(&self.mirror, self.standing)) {
+        match reader.and_then(|reader| reader.next(&self.mirror, self.sync_state)) {
             Some(event) => Poll::Ready(Some(event)),
             None if self.is_over => Poll::Ready(None),
             None => {

@@ -29,7 +29,7 @@ const MAX_ATTEMPTS: usize = 16;
 
 /// What happens when a receipt is dropped.
 #[derive(Debug)]
-pub(crate) enum Fate {
+pub(crate) enum OnDrop {
     /// Nothing: the receipt was not created, or was deleted with its session.
     Nothing,
     /// The receipt is deleted.
@@ -58,13 +58,13 @@ pub(crate) struct Receipt {
     client: Client,
     session: SessionId,
     path: String,
-    pub(crate) fate: Fate,
+    pub(crate) on_drop: OnDrop,
 }
 
 impl Receipt {
     /// Prepares a receipt. Sends nothing.
-    pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, fate: Fate) -> Self {
-        Self { client: client.clone(), session, path: child(parent, guid), fate }
+    pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, on_drop: OnDrop) -> Self {
+        Self { client: client.clone(), session, path: child(parent, guid), on_drop }
     }
 
     pub(crate) fn session(&self) -> SessionId {
@@ -90,10 +90,10 @@ impl Receipt {
 impl Drop for Receipt {
     fn drop(&mut self) {
         let (client, session) = (&self.client, self.session);
-        match std::mem::replace(&mut self.fate, Fate::Nothing) {
-            Fate::Nothing => {}
-            Fate::Delete => clean_up(client, session, Leftover::Node { path: std::mem::take(&mut self.path) }),
-            Fate::PutBack(entry) => {
+        match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
+            OnDrop::Nothing => {}
+            OnDrop::Delete => clean_up(client, session, Leftover::Node { path: std::mem::take(&mut self.path) }),
+            OnDrop::PutBack(entry) => {
                 let path = std::mem::take(&mut self.path);
                 client.spawn(move |client| async move {
                     // When the session has ended, the client cannot find out whether the entry was

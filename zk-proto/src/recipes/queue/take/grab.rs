@@ -3,7 +3,7 @@
 use super::{
     super::entries::{
         item::Item,
-        receipt::{self, Fate, Receipt},
+        receipt::{self, OnDrop, Receipt},
         store::Store,
     },
     wait_limit::WaitLimit,
@@ -12,7 +12,7 @@ use crate::{SessionId, client::Error, code::ErrorCode, recipes::guid::Guid};
 
 /// The result of [`Store::grab`].
 #[derive(Debug)]
-pub(super) enum Grab {
+pub(super) enum TakeOutcome {
     Ours(Item),
     /// Another client has deleted it.
     Gone,
@@ -48,14 +48,14 @@ impl Store {
         name: &str,
         wait_limit: &mut WaitLimit,
         is_overtaken: impl Fn() -> bool,
-    ) -> Result<Option<Grab>, Error> {
+    ) -> Result<Option<TakeOutcome>, Error> {
         loop {
             // In layouts other than native, names repeat when the queue's node is created again. So
             // the entry is deleted right after it was read, in the same session, or read again.
             let Some(read) = wait_limit.wait_for(self.read(session, name)).await? else { return Ok(None) };
-            let Some(item) = read? else { return Ok(Some(Grab::Gone)) };
+            let Some(item) = read? else { return Ok(Some(TakeOutcome::Gone)) };
             if is_overtaken() {
-                return Ok(Some(Grab::Overtaken));
+                return Ok(Some(TakeOutcome::Overtaken));
             }
             let deleted = match &self.receipts {
                 Some(receipts) => {
@@ -73,10 +73,10 @@ impl Store {
                 },
             };
             match deleted {
-                Deleted::Done => return Ok(Some(Grab::Ours(item))),
-                Deleted::Gone => return Ok(Some(Grab::Gone)),
+                Deleted::Done => return Ok(Some(TakeOutcome::Ours(item))),
+                Deleted::Gone => return Ok(Some(TakeOutcome::Gone)),
                 Deleted::NotYet => {}
-                Deleted::Unknown => return Ok(Some(Grab::Unknown(item))),
+                Deleted::Unknown => return Ok(Some(TakeOutcome::Unknown(item))),
             }
         }
     }
@@ -105,14 +105,14 @@ impl Store {
             data: item.raw().clone(),
             acl: self.acl.clone(),
         };
-        let mut receipt = Receipt::new(&self.client, session, receipts, &guid, Fate::PutBack(entry));
+        let mut receipt = Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
         let multi = self.client.multi().delete(item.path(), item.version()).op(receipt.op()).in_session(session);
         let Err(error) = multi.await else {
-            receipt.fate = Fate::Delete;
+            receipt.on_drop = OnDrop::Delete;
             return Ok(Deleted::Done);
         };
         if let Error::Multi(failure) = &error {
-            receipt.fate = Fate::Nothing;
+            receipt.on_drop = OnDrop::Nothing;
             return match (failure.index, failure.error) {
                 (0, ErrorCode::NoNode) => Ok(Deleted::Gone),
                 (0, ErrorCode::BadVersion) => Ok(Deleted::NotYet),
@@ -121,19 +121,19 @@ impl Store {
             };
         }
         if error.is_certainly_not_applied() {
-            receipt.fate = Fate::Nothing;
+            receipt.on_drop = OnDrop::Nothing;
             return Err(error);
         }
         match receipt.is_there().await {
             Ok(true) => {
-                receipt.fate = Fate::Delete;
+                receipt.on_drop = OnDrop::Delete;
                 return Ok(Deleted::Done);
             }
             Ok(false) => {
-                receipt.fate = Fate::Nothing;
+                receipt.on_drop = OnDrop::Nothing;
                 return Ok(Deleted::NotYet);
             }
-            Err(_) => receipt.fate = Fate::Nothing,
+            Err(_) => receipt.on_drop = OnDrop::Nothing,
         }
         // The server has deleted the receipt with the session. Only an entry that still exists
         // proves something: that it was not deleted.

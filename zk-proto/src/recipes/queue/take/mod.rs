@@ -22,7 +22,7 @@ use crate::{
     recipes::{lock::Lock, session::ErrorClass},
 };
 
-use grab::Grab;
+use grab::TakeOutcome;
 
 pub(super) use wait_limit::WaitLimit;
 
@@ -176,11 +176,11 @@ impl Store {
         let due = entries.partition_point(|entry| options.until_due(entry).is_zero());
         for entry in shuffled(&self.client, &entries[..due], options.among) {
             match self.grab(session, entry.name, wait_limit, || false).await {
-                Ok(Some(Grab::Ours(item))) => return Ok(Found::Taken(Taken::Item(item))),
-                Ok(Some(Grab::Unknown(item))) => return Ok(Found::Taken(Taken::Unknown(item))),
+                Ok(Some(TakeOutcome::Ours(item))) => return Ok(Found::Taken(Taken::Item(item))),
+                Ok(Some(TakeOutcome::Unknown(item))) => return Ok(Found::Taken(Taken::Unknown(item))),
                 // The queue has changed, so a more urgent entry may have been put.
-                Ok(Some(Grab::Gone)) if self.form.is_ranked() => return Ok(Found::Stale),
-                Ok(Some(Grab::Gone | Grab::Overtaken)) => {}
+                Ok(Some(TakeOutcome::Gone)) if self.form.is_ranked() => return Ok(Found::Stale),
+                Ok(Some(TakeOutcome::Gone | TakeOutcome::Overtaken)) => {}
                 Ok(None) => return Ok(Found::TimeIsUp),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Found::Stale),
                 Err(error) => return Err(error),
@@ -205,13 +205,13 @@ impl Store {
             let is_certain = std::mem::replace(&mut is_up_to_date, true);
             let is_overtaken = || !is_certain && chosen.is_overtaken();
             match self.grab(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
-                Ok(Some(Grab::Ours(item))) => {
+                Ok(Some(TakeOutcome::Ours(item))) => {
                     chosen.leave();
                     return Ok(Found::Taken(Taken::Item(item)));
                 }
-                Ok(Some(Grab::Unknown(item))) => return Ok(Found::Taken(Taken::Unknown(item))),
-                Ok(Some(Grab::Gone)) => chosen.leave(),
-                Ok(Some(Grab::Overtaken)) => {}
+                Ok(Some(TakeOutcome::Unknown(item))) => return Ok(Found::Taken(Taken::Unknown(item))),
+                Ok(Some(TakeOutcome::Gone)) => chosen.leave(),
+                Ok(Some(TakeOutcome::Overtaken)) => {}
                 Ok(None) => return Ok(Found::TimeIsUp),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
                     self.backlog.forget();

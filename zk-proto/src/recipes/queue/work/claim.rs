@@ -41,7 +41,7 @@ enum Created {
 
 /// An entry to claim.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted<'a> {
+pub(super) struct ClaimTarget<'a> {
     /// The entry's path.
     pub(super) entry: &'a str,
     /// The parent of the claims.
@@ -54,7 +54,7 @@ pub(super) struct Wanted<'a> {
     pub(super) counted: Option<&'a Item>,
 }
 
-impl Wanted<'_> {
+impl ClaimTarget<'_> {
     /// Returns the operation that makes the transaction fail when the entry is gone, and that
     /// counts the claim.
     fn condition(&self) -> Op<'_> {

@@ -2,7 +2,7 @@
 
 use super::{
     super::entries::{item::Item, store::Store},
-    settle::{Aim, Case, Settled},
+    settle::{Case, Disposition, Settled},
 };
 use crate::{
     Instant, SessionId,
@@ -87,7 +87,7 @@ impl Delivery {
     ///
     /// When the client has ended, or the server refuses. The claim is released then.
     pub async fn ack(self) -> Result<Settled, Error> {
-        self.settle(Aim::Delete).await
+        self.settle(Disposition::Delete).await
     }
 
     /// Releases the claim. The item keeps its place in the queue, and another worker gets it.
@@ -108,12 +108,12 @@ impl Delivery {
     /// As [`ack`](Self::ack).
     pub async fn requeue_at_tail(self) -> Result<Settled, Error> {
         let to = self.store.path.clone();
-        self.settle(Aim::Move { to: &to }).await
+        self.settle(Disposition::Move { to: &to }).await
     }
 
-    pub(super) async fn settle(self, aim: Aim<'_>) -> Result<Settled, Error> {
+    pub(super) async fn settle(self, disposition: Disposition<'_>) -> Result<Settled, Error> {
         let Self { store, item, held, is_counted } = &self;
-        let settled = Case { store, held, item, is_counted: *is_counted }.settle(aim).await?;
+        let settled = Case { store, held, item, is_counted: *is_counted }.settle(disposition).await?;
         if settled == Settled::Done {
             self.held.into_own().forget();
         }

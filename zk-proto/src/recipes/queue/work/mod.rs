@@ -33,8 +33,8 @@ use crate::{
     request::Children,
 };
 
-use claim::{Claimed, Wanted};
-use settle::Aim;
+use claim::{ClaimTarget, Claimed};
+use settle::Disposition;
 
 pub use delivery::Delivery;
 pub use settle::Settled;
@@ -446,7 +446,7 @@ impl WorkQueue {
             match self.claim(session, entry.name).await {
                 Ok(Some(delivery)) if self.is_too_often(&delivery) => {
                     // In any case, the claim is gone, or the item is.
-                    _ = delivery.settle(Aim::Move { to: &self.dead_letters().store.path }).await?;
+                    _ = delivery.settle(Disposition::Move { to: &self.dead_letters().store.path }).await?;
                 }
                 Ok(Some(delivery)) => return Ok(Found::Delivery(Box::new(delivery))),
                 Ok(None) => {}
@@ -463,10 +463,10 @@ impl WorkQueue {
         let client = &self.store.client;
         let path = self.store.child(name);
         let (above, acl) = (self.store.form.above(), self.store.acl());
-        let wanted = Wanted { entry: &path, claims: &self.claims, above, acl, counted: None };
+        let wanted = ClaimTarget { entry: &path, claims: &self.claims, above, acl, counted: None };
         let (own, item) = if self.most_claims.is_some() {
             let Some(item) = self.store.read(session, name).await? else { return Ok(self.note_gone(name)) };
-            match (Wanted { counted: Some(&item), ..wanted }).claim(client, session).await? {
+            match (ClaimTarget { counted: Some(&item), ..wanted }).claim(client, session).await? {
                 Claimed::Ours(own) => (own, item.set_again()),
                 Claimed::Gone => return Ok(self.note_gone(name)),
                 Claimed::Theirs | Claimed::Changed => return Ok(None),

@@ -31,7 +31,7 @@ pub enum Settled {
 
 /// What to do with an item.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Aim<'a> {
+pub(super) enum Disposition<'a> {
     /// Delete it.
     Delete,
     /// Move it to the end of the entries below this node.
@@ -50,7 +50,7 @@ pub(super) struct Case<'a> {
 
 impl Case<'_> {
     /// Deletes or moves the item and deletes the claim, if the claim is still held.
-    pub(super) async fn settle(&self, aim: Aim<'_>) -> Result<Settled, Error> {
+    pub(super) async fn settle(&self, disposition: Disposition<'_>) -> Result<Settled, Error> {
         let Self { store, held, item, is_counted } = *self;
         let version = if is_counted { item.version() } else { Version::Any };
         // Another entry may have this name by now, if a client has deleted the queue's node and the
@@ -62,9 +62,9 @@ impl Case<'_> {
             if may_be_another && !store.is_there(item).await? {
                 return Ok(self.without_item().await);
             }
-            let moved = match aim {
-                Aim::Delete => None,
-                Aim::Move { to } => Some(child(to, &store.form.prefix(item.label(), &guid))),
+            let moved = match disposition {
+                Disposition::Delete => None,
+                Disposition::Move { to } => Some(child(to, &store.form.prefix(item.label(), &guid))),
             };
             let mut multi = held.transaction().delete(item.path(), version);
             if let Some(path) = &moved {
@@ -74,14 +74,14 @@ impl Case<'_> {
             }
             let Err(error) = multi.delete(held.path(), None).await else { return Ok(Settled::Done) };
             if let Error::Multi(failure) = &error {
-                match (failure.index, failure.error, aim) {
+                match (failure.index, failure.error, disposition) {
                     (0, ErrorCode::NoNode, _) => return Ok(Settled::ClaimLost),
                     (1, ErrorCode::BadVersion, _) => {
                         let is_gone = matches!(store.is_there(item).await, Ok(false));
                         return Ok(if is_gone { self.without_item().await } else { Settled::ClaimLost });
                     }
                     (1, ErrorCode::NoNode, _) => return Ok(Settled::Gone),
-                    (2, ErrorCode::NoNode, Aim::Move { to }) => store.ensure(to).await?,
+                    (2, ErrorCode::NoNode, Disposition::Move { to }) => store.ensure(to).await?,
                     _ => return Err(error),
                 }
             } else if !error.is_certainly_not_applied() {

@@ -12,7 +12,7 @@ use zk_proto::{
 };
 
 use super::{on_an_old_server, path};
-use crate::support::{Greeting, Pair, settings};
+use crate::support::{Handshake, Pair, settings};
 
 #[test]
 fn a_plain_create_replaces_create2_on_servers_without_it() {
@@ -24,8 +24,8 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
         assert_eq!(asked.op, OpCode::Create2);
 
         pair.refuse_unknown(&asked);
-        assert_eq!(pair.told(), ["Suspended(Left)"], "the request is not over");
-        pair.connect(&Greeting::default());
+        assert_eq!(pair.reported(), ["Suspended(Left)"], "the request is not over");
+        pair.connect(&Handshake::default());
 
         let again = pair.ask();
         assert_eq!((again.op, again.body.clone()), (OpCode::Create, asked.body));
@@ -69,13 +69,13 @@ fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_cl
     pair.tick();
     let asked = pair.ask();
     pair.refuse_unknown(&asked);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     let asked = pair.asked();
     assert_eq!(asked.iter().map(|asked| asked.op).collect::<Vec<_>>(), [OpCode::Create, OpCode::CloseSession]);
     pair.answer(&asked[0], &path("/a"));
     pair.answer(&asked[1], &[]);
-    assert_eq!(pair.told(), ["Suspended(Left)", "Connected resumed", "a: Ok", "Ended(Closed)"]);
+    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed", "a: Ok", "Ended(Closed)"]);
 }
 
 #[test]
@@ -88,8 +88,8 @@ fn a_create_that_waits_to_go_again_has_not_been_sent() {
 
     pair.pass(Duration::from_secs(2));
 
-    assert_eq!(pair.told(), ["Suspended(Left)", "a: TimedOut { sent: No }"]);
-    pair.connect(&Greeting::default());
+    assert_eq!(pair.reported(), ["Suspended(Left)", "a: TimedOut { sent: No }"]);
+    pair.connect(&Handshake::default());
     assert_eq!(pair.ops(), []);
     assert_eq!(pair.session().metrics().queued_bytes, 0);
 }
@@ -100,7 +100,7 @@ fn a_create_in_flight_on_a_server_that_knows_it_is_in_doubt() {
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.flush();
     pair.reconnect();
-    assert_eq!(pair.told(), ["a: Lost", "Suspended(Hangup)", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["a: Lost", "Suspended(Hangup)", "Connected resumed"]);
     assert_eq!(pair.ops(), []);
     assert_eq!(pair.session().metrics().queued_bytes, 0);
 }

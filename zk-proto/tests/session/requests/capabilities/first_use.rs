@@ -8,7 +8,7 @@ use zk_proto::{
 };
 
 use super::{created, set};
-use crate::support::{Greeting, Pair, data, record};
+use crate::support::{Handshake, Pair, data, record};
 
 #[test]
 fn no_request_is_lost_beside_the_first_create_on_an_old_server() {
@@ -24,8 +24,8 @@ fn no_request_is_lost_beside_the_first_create_on_an_old_server() {
     assert_eq!(ops, [OpCode::GetData, OpCode::Create2, OpCode::GetData, OpCode::Create2], "the write waits");
 
     pair.refuse_unknown(&asked[1]);
-    assert_eq!(pair.told(), ["Suspended(Left)"]);
-    pair.connect(&Greeting::default());
+    assert_eq!(pair.reported(), ["Suspended(Left)"]);
+    pair.connect(&Handshake::default());
 
     let again = pair.asked();
     let seen: Vec<_> = again.iter().map(|asked| (asked.op, asked.path())).collect();
@@ -69,7 +69,7 @@ fn a_server_that_supports_something_may_lack_what_is_newer() {
     let mut pair = Pair::connected();
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.answer_next(&created("/a"));
-    pair.told();
+    pair.reported();
 
     pair.submit(&set("/a"), 's');
     pair.submit(&WhoAmI, 'w');
@@ -79,8 +79,8 @@ fn a_server_that_supports_something_may_lack_what_is_newer() {
     assert_eq!(asked[0].op, OpCode::WhoAmI);
     pair.refuse_unknown(&asked[0]);
 
-    assert_eq!(pair.told(), ["s: Ok", "w: Server(Unimplemented)", "Suspended(Left)"]);
-    pair.connect(&Greeting::default());
+    assert_eq!(pair.reported(), ["s: Ok", "w: Server(Unimplemented)", "Suspended(Left)"]);
+    pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/b", b""), 'b');
     pair.submit(&set("/b"), 's');
     assert_eq!(pair.ops(), [OpCode::GetData, OpCode::Create2, OpCode::SetData]);
@@ -95,8 +95,8 @@ fn a_first_create_waits_for_an_operation_that_is_newer_and_the_other_way_round()
     let asked = pair.ask();
     assert_eq!(pair.ops(), [], "a server that lacks the one may have the other, and would lose its reply");
     pair.refuse_unknown(&asked);
-    assert_eq!(pair.told(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
-    pair.connect(&Greeting::default());
+    assert_eq!(pair.reported(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
+    pair.connect(&Handshake::default());
     assert_eq!(pair.ops(), [OpCode::Create2]);
 
     let mut pair = Pair::connected();
@@ -111,17 +111,17 @@ fn no_request_is_lost_beside_the_removal_of_a_watch_on_an_old_server() {
     let mut pair = Pair::connected();
     let watch = pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
-    pair.told();
+    pair.reported();
 
     pair.app(|session| session.unwatch(watch));
     pair.submit(&set("/a"), 's');
     let asked = pair.ask();
     assert_eq!(asked.op, OpCode::RemoveWatches);
     pair.refuse_unknown(&asked);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     assert_eq!(pair.ops(), [OpCode::SetData]);
-    assert_eq!(pair.told(), ["Suspended(Left)", "Connected resumed"]);
+    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed"]);
 }
 
 #[test]
@@ -133,15 +133,15 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
     pair.dial();
     // The server comes back with another release.
     pair.cut();
-    pair.connect(&Greeting::default());
-    pair.told();
+    pair.connect(&Handshake::default());
+    pair.reported();
 
     pair.submit(&set("/a"), 's');
     let asked = pair.ask();
     assert_eq!(asked.op, OpCode::SetWatches2);
     pair.refuse_unknown(&asked);
-    assert_eq!(pair.told(), ["w: Unsupported /a", "Suspended(Left)"]);
+    assert_eq!(pair.reported(), ["w: Unsupported /a", "Suspended(Left)"]);
 
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     assert_eq!(pair.ops(), [OpCode::SetData]);
 }

@@ -9,10 +9,10 @@ use zk_proto::{
     request::{AddWatch, Create2, GetData, SetData, Version, WhoAmI},
 };
 
-use crate::support::{Greeting, Pair, data, record, settings};
+use crate::support::{Handshake, Pair, data, record, settings};
 
-fn keeper() -> Greeting {
-    Greeting { read_only: None, ..Greeting::default() }
+fn keeper() -> Handshake {
+    Handshake { read_only: None, ..Handshake::default() }
 }
 
 /// Returns a session on a server that publishes these feature flags.
@@ -20,7 +20,7 @@ fn connected(flags: &[u8]) -> Pair {
     let mut pair = Pair::new(settings());
     pair.connect(&keeper());
     pair.answer_next(&data(flags));
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new"]);
     pair
 }
 
@@ -41,7 +41,7 @@ fn keeper_is_asked_for_its_features_before_any_request() {
     assert_eq!(pair.ops(), []);
     pair.refuse(&asked, ErrorCode::NoNode);
     assert_eq!(pair.ops(), [OpCode::Create, OpCode::GetData]);
-    assert_eq!(pair.told(), ["Connected new"]);
+    assert_eq!(pair.reported(), ["Connected new"]);
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn keeper_is_pinged_while_it_does_not_answer_that_question() {
     assert_eq!(pair.ops(), [OpCode::Ping]);
     pair.pass(Duration::from_secs(10));
 
-    assert_eq!(pair.told(), ["Connected new", "Suspended(Silence)"]);
+    assert_eq!(pair.reported(), ["Connected new", "Suspended(Silence)"]);
 }
 
 #[test]
@@ -85,14 +85,14 @@ fn recursive_watches_are_refused_on_keeper_if_events_lack_the_changed_node() {
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "p");
 
     assert_eq!(pair.ask().record::<AddWatchRequest>().mode, AddWatchMode::Persistent);
-    assert_eq!(pair.told(), ["r: Server(Unimplemented)"]);
+    assert_eq!(pair.reported(), ["r: Server(Unimplemented)"]);
 }
 
 #[test]
 fn on_keeper_reads_do_not_keep_the_session_alive() {
     let mut pair = connected(&[0xFF, 0xFF]);
     let valid_until = |pair: &Pair| pair.session().valid_until().unwrap();
-    let greeted = valid_until(&pair);
+    let accepted = valid_until(&pair);
 
     let mut pings = 0;
     for _ in 0..30 {
@@ -104,17 +104,17 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
                 _ => pair.answer(&asked, &data(b"")),
             }
         }
-        assert_eq!(valid_until(&pair), greeted);
+        assert_eq!(valid_until(&pair), accepted);
     }
     assert_eq!(pings, 3, "one in each third of the timeout");
 
     pair.submit(&SetData { path: "/a", data: b""[..].into(), version: Version::Any }, 's');
     let asked = pair.ask();
     pair.answer(&asked, &record(&Stat::default()));
-    assert_eq!(valid_until(&pair), greeted + Duration::from_secs(30));
+    assert_eq!(valid_until(&pair), accepted + Duration::from_secs(30));
     pair.pass(Duration::from_secs(1));
     pair.pong();
-    assert_eq!(valid_until(&pair), greeted + Duration::from_secs(30), "an answer to a ping of before");
+    assert_eq!(valid_until(&pair), accepted + Duration::from_secs(30), "an answer to a ping of before");
 }
 
 #[test]
@@ -140,13 +140,13 @@ fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
 
     pair.pong();
     pair.answer(&asked, &data(b""));
-    assert_eq!(pair.told(), ["a: Ok"]);
+    assert_eq!(pair.reported(), ["a: Ok"]);
 
     pair.app(zk_proto::Session::close);
     pair.tick();
     assert_eq!(pair.ops(), [OpCode::CloseSession]);
     pair.cut();
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Ended(Closed)"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Closed)"]);
 }
 
 #[test]
@@ -154,8 +154,8 @@ fn a_server_that_starts_another_session_ends_the_old_one() {
     let mut pair = connected(&[]);
     pair.cut();
 
-    let asked = pair.connect(&Greeting { session: 0x5E56, password: [0; 16], ..keeper() });
+    let asked = pair.connect(&Handshake { session: 0x5E56, password: [0; 16], ..keeper() });
 
     assert_eq!(asked.passwd.as_bytes().len(), 16, "anything else is refused");
-    assert_eq!(pair.told(), ["Suspended(Hangup)", "Ended(Expired)"]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Expired)"]);
 }

@@ -6,7 +6,7 @@ use zk_proto::{
 };
 
 use super::{on_an_old_server, path};
-use crate::support::{Greeting, Pair, servers, settings, settings_with};
+use crate::support::{Handshake, Pair, servers, settings, settings_with};
 
 #[test]
 fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
@@ -20,7 +20,7 @@ fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
 
     assert_eq!(pair.ops(), [OpCode::GetData, OpCode::GetData]);
     let refused = ["p", "w", "c"].map(|tag| format!("{tag}: Server(Unimplemented)"));
-    assert_eq!(pair.told(), refused);
+    assert_eq!(pair.reported(), refused);
     assert_eq!((pair.session().watch_count(), pair.session().backlog_len()), (0, 0));
     assert_eq!(pair.session().metrics().queued_bytes, 0);
 }
@@ -34,18 +34,18 @@ fn what_one_server_does_not_support_is_still_asked_of_the_others() {
     pair.refuse_unknown(&asked);
 
     assert_eq!(pair.dial().host, old.host, "it can do it otherwise");
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.answer_next(&path("/a"));
 
     pair.cut();
     assert_ne!(pair.dial().host, old.host);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/b", b""), 'b');
     assert_eq!(pair.ops(), [OpCode::Create2]);
 
     pair.cut();
     assert_eq!(pair.dial().host, old.host);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/c", b""), 'c');
     assert_eq!(pair.ops(), [OpCode::Create], "the old one is still known");
 }
@@ -57,7 +57,7 @@ fn a_server_that_was_down_may_be_a_newer_one() {
     pair.dial();
 
     pair.cut();
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
 
     pair.submit(&Create2::new("/a", b""), 'a');
     assert_eq!(pair.ops(), [OpCode::Create2]);

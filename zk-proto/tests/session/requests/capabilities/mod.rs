@@ -20,7 +20,7 @@ use zk_proto::{
     session::SubmitOptions,
 };
 
-use crate::support::{Greeting, Pair, record};
+use crate::support::{Handshake, Pair, record};
 
 /// Returns the body of a reply to a plain create.
 fn path(path: &str) -> Bytes {
@@ -50,8 +50,8 @@ fn on_an_old_server(config: Config) -> Pair {
     pair.submit(&Create2::new("/first", b""), 'f');
     let asked = pair.ask();
     pair.refuse_unknown(&asked);
-    pair.connect(&Greeting::default());
+    pair.connect(&Handshake::default());
     pair.answer_next(&path("/first"));
-    assert_eq!(pair.told(), ["Suspended(Left)", "Connected resumed", "f: Ok"]);
+    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed", "f: Ok"]);
     pair
 }

@@ -25,7 +25,7 @@ fn plain_creates_replace_create2_in_a_multi_too() {
     let ops = vec![Op::Create(Create2::new("/c", b"").mode(CreateMode::Container))];
     pair.submit(&Multi { ops }, 'c');
     assert_eq!(pair.ops(), []);
-    assert_eq!(pair.told(), ["c: Server(Unimplemented)"]);
+    assert_eq!(pair.reported(), ["c: Server(Unimplemented)"]);
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_multi_that_an_old_server_cannot_read_goes_again_ahead_of_everything_behind_
     assert_eq!(again[0].record::<MultiRequest>().entries[0].header.op, OpCode::Create);
     assert_eq!(again[1].path(), "/a");
     pair.refuse(&again[0], ErrorCode::MarshallingError);
-    assert_eq!(pair.told(), ["s: Ok", "m: Server(MarshallingError)"], "then it was for another reason");
+    assert_eq!(pair.reported(), ["s: Ok", "m: Server(MarshallingError)"], "then it was for another reason");
     pair.submit(&Create2::new("/b", b""), 'c');
     assert_eq!(pair.ops(), [OpCode::Create], "in any case it is known now");
 }
@@ -60,10 +60,10 @@ fn a_multi_with_a_ttl_that_an_old_server_cannot_read_is_refused() {
     pair.refuse(&asked, ErrorCode::MarshallingError);
 
     assert_eq!(pair.ops(), []);
-    assert_eq!(pair.told(), ["m: Server(Unimplemented)"]);
+    assert_eq!(pair.reported(), ["m: Server(Unimplemented)"]);
     pair.submit(&create, 'c');
     assert_eq!(pair.ops(), []);
-    assert_eq!(pair.told(), ["c: Server(Unimplemented)"]);
+    assert_eq!(pair.reported(), ["c: Server(Unimplemented)"]);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_multi_of_old_operations_says_nothing_about_the_server() {
 
     pair.refuse(&asked, ErrorCode::MarshallingError);
 
-    assert_eq!(pair.told(), ["m: Server(MarshallingError)"]);
+    assert_eq!(pair.reported(), ["m: Server(MarshallingError)"]);
     pair.submit(&Create2::new("/b", b""), 'c');
     assert_eq!(pair.ops(), [OpCode::Create2]);
 }

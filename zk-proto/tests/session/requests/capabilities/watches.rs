@@ -32,10 +32,10 @@ fn persistent_watches_end_without_being_asked_for_where_the_server_is_known_to_l
     pair.refuse_unknown(&asked);
     pair.reconnect();
     pair.reconnect();
-    pair.told();
+    pair.reported();
     pair.watch(&GetData::new("/once"), 'a', "once");
     pair.answer_next(&data(b""));
-    pair.told();
+    pair.reported();
 
     // A server that lacks whoAmI may support the rest.
     pair.reconnect();
@@ -50,12 +50,12 @@ fn a_server_that_cannot_read_the_request_for_a_persistent_watch_has_none() {
     pair.watch(&persistent, 'p', "p");
     let asked = pair.ask();
     pair.refuse(&asked, ErrorCode::MarshallingError);
-    assert_eq!(pair.told(), ["p: Server(Unimplemented)"]);
+    assert_eq!(pair.reported(), ["p: Server(Unimplemented)"]);
 
     pair.watch(&persistent, 'q', "q");
     pair.submit(&WhoAmI, 'w');
     assert_eq!(pair.ops(), [OpCode::WhoAmI], "it is not asked again, and knows everything else");
-    assert_eq!(pair.told(), ["q: Server(Unimplemented)"]);
+    assert_eq!(pair.reported(), ["q: Server(Unimplemented)"]);
 }
 
 #[test]
@@ -66,12 +66,12 @@ fn a_persistent_watch_ends_where_it_cannot_be_set_again_and_the_others_live() {
     pair.watch(&GetData::new("/a"), 'd', "d");
     pair.answer_next(&data(b""));
     pair.reconnect();
-    pair.told();
+    pair.reported();
 
     let asked = pair.ask();
     assert_eq!(asked.op, OpCode::SetWatches2);
     pair.refuse(&asked, ErrorCode::MarshallingError);
 
     pair.send(&event(EventType::NodeDataChanged, "/a", -1));
-    assert_eq!(pair.told(), ["p: Unsupported /a", "d: NodeDataChanged /a"]);
+    assert_eq!(pair.reported(), ["p: Unsupported /a", "d: NodeDataChanged /a"]);
 }

@@ -85,7 +85,7 @@ pub(super) struct Connection {
     /// When the server drops it for lack of progress.
     deadline: Option<Instant>,
     is_ready: bool,
-    last_helping: usize,
+    last_transmit: usize,
 }
 
 /// The statistics of a connection for four-letter words.
@@ -122,7 +122,7 @@ impl Connection {
     /// Reserves room for replies, about as much as the last ones took.
     fn make_room(&mut self) {
         if self.out.capacity() == 0 {
-            self.out.reserve(self.last_helping.min(ROOM_LIMIT_BYTES));
+            self.out.reserve(self.last_transmit.min(ROOM_LIMIT_BYTES));
         }
     }
 }
@@ -161,7 +161,7 @@ impl Connections {
             record: Record { established_ms, ..Record::default() },
             deadline: None,
             is_ready: false,
-            last_helping: 0,
+            last_transmit: 0,
         }));
         id
     }
@@ -251,7 +251,7 @@ impl Connections {
         if connection.out.len() > TRANSMIT_BYTES {
             return Some(connection.out.split_to(TRANSMIT_BYTES).freeze());
         }
-        connection.last_helping = connection.out.len();
+        connection.last_transmit = connection.out.len();
         Some(std::mem::take(&mut connection.out).freeze())
     }
 
@@ -331,9 +331,9 @@ mod tests {
         let id = add(&mut connections);
         connections.get_mut(id.slot).unwrap().out.extend_from_slice(&vec![7; TRANSMIT_BYTES + 1]);
 
-        let helpings: Vec<_> = std::iter::from_fn(|| connections.poll_transmit(id.slot)).collect();
+        let transmits: Vec<_> = std::iter::from_fn(|| connections.poll_transmit(id.slot)).collect();
 
-        assert_eq!(helpings.iter().map(Bytes::len).collect::<Vec<_>>(), [TRANSMIT_BYTES, 1]);
+        assert_eq!(transmits.iter().map(Bytes::len).collect::<Vec<_>>(), [TRANSMIT_BYTES, 1]);
     }
 
     #[test]

@@ -116,11 +116,11 @@ impl Table {
     /// As [`fire`](Self::fire), but returns each mode separately, with the watched path: recursive
     /// watches first, from the bottom up.
     fn fire_apart(&mut self, path: &str, event: EventType) -> Vec<(String, Slot)> {
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         let mut tell = |table: &Self, path: &str, mode| {
             let watchers = table.by_path.get(path).into_iter().flatten();
             let meant = watchers.filter(|(_, modes)| modes.contains(mode));
-            told.extend(meant.map(|(connection, _)| (path.to_owned(), *connection)));
+            reported.extend(meant.map(|(connection, _)| (path.to_owned(), *connection)));
         };
         if event != EventType::NodeChildrenChanged {
             for path in std::iter::successors(Some(path), |path| above(path)) {
@@ -132,18 +132,18 @@ impl Table {
         for connection in self.by_path.get(path).into_iter().flatten().map(|(slot, _)| *slot).collect::<Vec<_>>() {
             self.set_modes(path, connection, self.modes(path, connection).without(WatchMode::OneShot));
         }
-        told
+        reported
     }
 
     /// Returns the connections that get an event for `path`, and removes the one-shot watches that
     /// fire.
     fn fire(&mut self, path: &str, event: EventType) -> BTreeSet<Slot> {
-        let mut told = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         let mut used_up = Vec::new();
         for (connection, modes) in self.by_path.get(path).into_iter().flatten() {
             // Only 3.8 keeps recursive watches in the table of children.
             if *modes != Modes::of(WatchMode::PersistentRecursive) || event != EventType::NodeChildrenChanged {
-                told.insert(*connection);
+                reported.insert(*connection);
             }
             if modes.contains(WatchMode::OneShot) {
                 used_up.push((*connection, modes.without(WatchMode::OneShot)));
@@ -156,10 +156,10 @@ impl Table {
             for above in std::iter::successors(above(path), |path| above(path)) {
                 let watchers = self.by_path.get(above).into_iter().flatten();
                 let recursive = watchers.filter(|(_, modes)| modes.contains(WatchMode::PersistentRecursive));
-                told.extend(recursive.map(|(connection, _)| *connection));
+                reported.extend(recursive.map(|(connection, _)| *connection));
             }
         }
-        told
+        reported
     }
 }
 
@@ -344,8 +344,8 @@ mod tests {
         let mut watches = Watches::new(Version::V3_9);
         watches.add_persistent("/a", ME, WatchMode::PersistentRecursive);
 
-        for (path, is_told) in [("/a", true), ("/a/b", true), ("/a/b/c", true), ("/ab", false), ("/", false)] {
-            assert_eq!(watches.fire(List::Data, path, NodeCreated).contains(&ME), is_told, "{path}");
+        for (path, is_reported) in [("/a", true), ("/a/b", true), ("/a/b/c", true), ("/ab", false), ("/", false)] {
+            assert_eq!(watches.fire(List::Data, path, NodeCreated).contains(&ME), is_reported, "{path}");
         }
         assert_eq!(watches.fire(List::Children, "/a", NodeChildrenChanged), [].into());
     }
@@ -384,9 +384,9 @@ mod tests {
             watches.add_persistent("/a", ME, WatchMode::Persistent);
             watches.add(List::Data, "/a", ME, WatchMode::OneShot);
 
-            let told = (0..3).filter(|_| watches.fire(List::Data, "/a", NodeDataChanged).contains(&ME)).count();
+            let reported = (0..3).filter(|_| watches.fire(List::Data, "/a", NodeDataChanged).contains(&ME)).count();
 
-            assert_eq!(told, heard, "{version:?}");
+            assert_eq!(reported, heard, "{version:?}");
             assert_eq!(watches.fire(List::Children, "/a", NodeChildrenChanged), [ME].into(), "{version:?}");
         }
     }

@@ -81,8 +81,8 @@ pub(super) async fn make<R: Request, T>(client: &Client, call: Call<'_, R, T>, m
             drop(call.send());
             CallOutcome::Cancelled
         }
-        Style::Abandon(patience) => {
-            let (mut call, mut sleep) = (pin!(call.into_future()), pin!(client.sleep(patience)));
+        Style::Abandon(time_limit) => {
+            let (mut call, mut sleep) = (pin!(call.into_future()), pin!(client.sleep(time_limit)));
             poll_fn(|cx| match call.as_mut().poll(cx) {
                 Poll::Ready(result) => Poll::Ready(CallOutcome::Returned(result)),
                 Poll::Pending => sleep.as_mut().poll(cx).map(|_| CallOutcome::Ignored),

@@ -73,11 +73,13 @@ impl Stream {
         self.covered = Some(covered);
         let first = self.first_behind(covered);
         let early = std::mem::take(&mut self.early);
-        let is_told = |count: &usize| {
-            let (told, due) = (&early[early.len() - count..], self.due.get(first..first + count));
-            due.is_some_and(|due| told.iter().zip(due).all(|((kind, path, zxid), due)| is_it(due, *kind, path, *zxid)))
+        let is_reported = |count: &usize| {
+            let (reported, due) = (&early[early.len() - count..], self.due.get(first..first + count));
+            due.is_some_and(|due| {
+                reported.iter().zip(due).all(|((kind, path, zxid), due)| is_it(due, *kind, path, *zxid))
+            })
         };
-        self.next = (0..=early.len()).filter(is_told).map(|count| first + count).collect();
+        self.next = (0..=early.len()).filter(is_reported).map(|count| first + count).collect();
     }
 
     /// Checks an event. `path` is the server's path.
@@ -235,8 +237,8 @@ mod tests {
             for left_out in 0..events.len() {
                 let mut lacking = stream();
                 let rest = [&events[..left_out], &events[left_out + 1..]].concat();
-                let told = check_event(&mut lacking, &rest, &oracle);
-                assert!(told.is_err() || lacking.check(Zxid(5), &oracle).is_err(), "{is_recursive}: {left_out}");
+                let reported = check_event(&mut lacking, &rest, &oracle);
+                assert!(reported.is_err() || lacking.check(Zxid(5), &oracle).is_err(), "{is_recursive}: {left_out}");
             }
         }
     }

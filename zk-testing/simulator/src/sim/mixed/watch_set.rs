@@ -127,8 +127,8 @@ impl WatchSet {
         let mut over = Vec::new();
         for (watch, armed) in &mut self.armed {
             loop {
-                let told = pin!(armed.watcher.changed()).poll(&mut cx);
-                match told {
+                let reported = pin!(armed.watcher.changed()).poll(&mut cx);
+                match reported {
                     Poll::Pending => break,
                     Poll::Ready(Ok(event)) => {
                         process.count_in(armed.known.name(), names::event(event.kind));

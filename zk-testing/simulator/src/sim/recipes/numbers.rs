@@ -449,13 +449,14 @@ async fn transfer(process: &Process, client: &Client, audit: &mut Audit) {
 
 /// Changes the log in a random way.
 async fn log(process: &Process, client: &Client, audit: &mut Audit) {
-    let is_telling = process.rng(|rng| rng.once_in(2));
-    let line = if is_telling { format!("{}.{}\n", process.number(), process.rng(Rng::number)) } else { "x\n".into() };
+    let has_unique_writes = process.rng(|rng| rng.once_in(2));
+    let line =
+        if has_unique_writes { format!("{}.{}\n", process.number(), process.rng(Rng::number)) } else { "x\n".into() };
     let effect = process
         .rng(|rng| rng.choose(&[Effect::AtMostOnce, Effect::AtMostOnce, Effect::AtLeastOnce, Effect::ExactlyOnce]));
     let retry = process.rng(policy);
     let mut update = Update::new(client, LOG).expect("the path is fine").effect(effect).retry(retry);
-    if is_telling {
+    if has_unique_writes {
         update = update.unique_writes();
     }
     let what = process.rng(|rng| rng.below(12));
@@ -490,7 +491,7 @@ async fn log(process: &Process, client: &Client, audit: &mut Audit) {
     let changes = audit.check(LOG, reported, effect);
     match reported {
         Reported::Applied if is_deletion => process.count("log deleted"),
-        Reported::Applied => process.count(if is_telling { "logged by a telling write" } else { "logged" }),
+        Reported::Applied => process.count(if has_unique_writes { "logged by a telling write" } else { "logged" }),
         Reported::NotApplied(Reason::Declined) => process.count("not logged: declined"),
         Reported::NotApplied(_) => process.count("not logged: gave up"),
         Reported::Unknown => process.count(if changes > 0 { "unknown, and logged" } else { "unknown, and not logged" }),

@@ -205,7 +205,8 @@ impl Entry {
             ids.sort_unstable();
             ids
         };
-        let are = |told: &[std::sync::Arc<str>], ids: &[&str]| told.iter().map(|id| &**id).eq(ids.iter().copied());
+        let are =
+            |reported: &[std::sync::Arc<str>], ids: &[&str]| reported.iter().map(|id| &**id).eq(ids.iter().copied());
         let is_known = are(&state.members, &ids(&|other| other.set == self.set))
             && are(&state.dissenters, &ids(&|other| other.set != self.set))
             && state.refusal.is_none();

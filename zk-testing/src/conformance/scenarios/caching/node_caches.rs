@@ -35,7 +35,7 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
 
     let mut view = current_view(&cache).await;
     assert_eq!(view.node, NodeState::Absent);
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for round in 0..3 {
         for data in [format!("{round}.0"), format!("{round}.1")] {
             match other.create("/node", data.as_bytes()).await {
@@ -43,16 +43,16 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
                 Err(_) => _ = other.set_data("/node", data.as_bytes()).await.unwrap(),
             }
             view = in_time(cache.changed(&view)).await.unwrap();
-            told.push(view.data().cloned());
+            reported.push(view.data().cloned());
         }
         other.delete("/node").await.unwrap();
         view = in_time(cache.changed(&view)).await.unwrap();
-        told.push(view.data().cloned());
+        reported.push(view.data().cloned());
     }
 
     let expected = ["0.0", "0.1", "-", "1.0", "1.1", "-", "2.0", "2.1", "-"];
-    let told: Vec<_> = told.iter().map(|data| data.as_deref().unwrap_or(b"-")).collect();
-    assert_eq!(told, expected.map(str::as_bytes));
+    let reported: Vec<_> = reported.iter().map(|data| data.as_deref().unwrap_or(b"-")).collect();
+    assert_eq!(reported, expected.map(str::as_bytes));
     assert_eq!(other.exists("/node").await.unwrap(), None, "it creates nothing");
     assert!(NodeCache::new(&client, "node").is_err(), "no path");
 }

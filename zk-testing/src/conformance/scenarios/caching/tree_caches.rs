@@ -39,11 +39,11 @@ async fn expect_events<const N: usize>(events: &mut CacheEvents, expected: [&str
 
 /// Returns the events until the whole tree was read.
 async fn until_synced(events: &mut CacheEvents) -> Vec<String> {
-    let mut told: Vec<String> = Vec::new();
-    while told.last().is_none_or(|last| last != "synced") {
-        told.push(written(in_time(events.next()).await.expect("there is more to come")));
+    let mut reported: Vec<String> = Vec::new();
+    while reported.last().is_none_or(|last| last != "synced") {
+        reported.push(written(in_time(events.next()).await.expect("there is more to come")));
     }
-    told
+    reported
 }
 
 /// Waits until the cache shows a view that meets a condition, and is not stale.
@@ -87,15 +87,15 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
         }
         multi.await.unwrap();
 
-        let mut told = BTreeMap::new();
+        let mut reported = BTreeMap::new();
         for turn in 0..all.len() {
-            told.insert(written(in_time(events.next()).await.unwrap()), turn);
+            reported.insert(written(in_time(events.next()).await.unwrap()), turn);
         }
-        assert_eq!(told.len(), all.len());
+        assert_eq!(reported.len(), all.len());
         for (below, above) in
             [("/root/a/b/c", "/root/a/b"), ("/root/a/b", "/root/a"), ("/root/a-b", "/root"), ("/root/a", "/root")]
         {
-            assert!(told[&format!("-{below}")] < told[&format!("-{above}")], "{told:?}");
+            assert!(reported[&format!("-{below}")] < reported[&format!("-{above}")], "{reported:?}");
         }
     }
 }
@@ -123,11 +123,11 @@ pub async fn nodes_recreated_while_disconnected_are_reported_despite_equal_versi
 
         let gone = ["-/root/leaf", "-/root/dir/old", "-/root/dir"];
         let come = ["+/root/dir=", "+/root/dir/new=", "+/root/leaf="];
-        let told = until_synced(&mut events).await;
+        let reported = until_synced(&mut events).await;
         for expected in gone.iter().chain(&come) {
-            assert_eq!(told.iter().filter(|event| event == expected).count(), 1, "{told:?}");
+            assert_eq!(reported.iter().filter(|event| event == expected).count(), 1, "{reported:?}");
         }
-        assert_eq!(told.len(), 7, "nothing else: {told:?}");
+        assert_eq!(reported.len(), 7, "nothing else: {reported:?}");
         let after = ["/root/leaf", "/root/dir"].map(|path| cache.get(path).unwrap().stat);
         for (before, after) in before.iter().zip(after) {
             assert_eq!((before.version, before.cversion.max(1)), (after.version, after.cversion.max(1)));

@@ -89,16 +89,16 @@ fn answered_requests(metrics: &Metrics, op: OpCode) -> u64 {
 
 /// Returns the next changes.
 async fn next_changes(events: &mut CacheEvents, count: usize) -> Vec<String> {
-    let mut told = Vec::new();
-    while told.len() < count {
+    let mut reported = Vec::new();
+    while reported.len() < count {
         match in_time(events.next()).await.unwrap() {
-            CacheEvent::Added { path, .. } => told.push(format!("+{path}")),
-            CacheEvent::Updated { path, .. } => told.push(format!("*{path}")),
-            CacheEvent::Removed { path, .. } => told.push(format!("-{path}")),
+            CacheEvent::Added { path, .. } => reported.push(format!("+{path}")),
+            CacheEvent::Updated { path, .. } => reported.push(format!("*{path}")),
+            CacheEvent::Removed { path, .. } => reported.push(format!("-{path}")),
             _ => {}
         }
     }
-    told
+    reported
 }
 
 /// Creates a tree of 300 nodes with 233 children each.
@@ -137,11 +137,11 @@ pub async fn more_nodes_than_16_bits_count_are_read_and_followed(context: TestCo
         eprintln!("{count} nodes are read in {:?}", begun.elapsed());
 
         let mut events = cache.events();
-        let mut told = 0;
+        let mut reported = 0;
         while !matches!(in_time(events.next()).await, Some(CacheEvent::Synced { .. })) {
-            told += 1;
+            reported += 1;
         }
-        assert_eq!(told, count);
+        assert_eq!(reported, count);
         client.set_data("/big/299/232", b"last").await.unwrap();
         let changed = in_time(events.next()).await.unwrap();
         assert_eq!(changed.path(), Some("/big/299/232"));

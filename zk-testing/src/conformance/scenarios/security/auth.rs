@@ -20,12 +20,12 @@ pub async fn only_the_creator_may_use_a_node_with_the_creators_list(context: Tes
     let servers = context.servers();
     let owner = in_time(context.builder(&servers).auth(alice()).connect()).await.unwrap();
     let other = in_time(context.builder(&servers).auth(AuthInfo::digest("alice", "wrong")).connect()).await.unwrap();
-    let nobody = context.connect(&servers).await;
+    let anonymous = context.connect(&servers).await;
 
     owner.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
 
     assert_eq!(owner.get_data("/mine").await.unwrap().0, "secret");
-    for client in [other, nobody] {
+    for client in [other, anonymous] {
         assert_eq!(error_code(client.get_data("/mine").await), ErrorCode::NoAuth);
         assert_eq!(error_code(client.get_data("/mine").watch().await), ErrorCode::NoAuth);
         assert_eq!(error_code(client.get_children("/mine").await), ErrorCode::NoAuth);
@@ -149,20 +149,20 @@ pub async fn refused_credentials_end_the_session(context: TestContext) {
 pub async fn a_server_that_requires_credentials_ends_sessions_without_any(context: TestContext) {
     let server = context.server_with(Settings::DigestRequired);
     let servers = server.connect_string();
-    let welcome = in_time(context.builder(&servers).auth(alice()).connect()).await.unwrap();
-    welcome.create("/node", b"").await.unwrap();
+    let authorized = in_time(context.builder(&servers).auth(alice()).connect()).await.unwrap();
+    authorized.create("/node", b"").await.unwrap();
 
     let error = in_time(context.builder(&servers).connect()).await.unwrap_err();
     assert_eq!(error, AuthFailure::Required.into());
 
-    let unwelcome = context.builder(&servers).connect_lazy();
-    let error = in_time(unwelcome.exists("/node")).await.unwrap_err();
+    let unauthorized = context.builder(&servers).connect_lazy();
+    let error = in_time(unauthorized.exists("/node")).await.unwrap_err();
 
     assert!(
         matches!(error, Error::Ended { end: End::AuthFailed, .. })
             || error == Error::Server(ErrorCode::SessionClosedRequireSaslAuth),
         "{error:?}"
     );
-    let mut states = unwelcome.states();
+    let mut states = unauthorized.states();
     wait_for_state(&mut states, |state| *state == State::Ended(End::AuthFailed)).await;
 }

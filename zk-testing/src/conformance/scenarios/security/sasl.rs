@@ -34,14 +34,14 @@ pub async fn a_client_with_the_right_password_is_authenticated(context: TestCont
     let server = context.server_with(Settings::Sasl);
     let servers = server.connect_string();
     let bob = in_time(bob(&context, &servers).connect()).await.unwrap();
-    let nobody = context.connect(&servers).await;
+    let anonymous = context.connect(&servers).await;
 
     bob.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
     bob.create("/ours", b"").acl(&[Acl::sasl(Perms::READ, "bob"), Acl::digest(Perms::ALL, "ann:hash")]).await.unwrap();
 
     assert_eq!(bob.get_data("/mine").await.unwrap().0, "secret");
     assert_eq!(bob.get_acl("/mine").await.unwrap().0, [Acl::sasl(Perms::ALL, "bob")]);
-    assert_eq!(error_code(nobody.get_data("/mine").await), ErrorCode::NoAuth);
+    assert_eq!(error_code(anonymous.get_data("/mine").await), ErrorCode::NoAuth);
     assert!(bob.get_data("/ours").await.is_ok());
     assert_eq!(error_code(bob.set_data("/ours", b"").await), ErrorCode::NoAuth);
     let infos = bob.who_am_i().await;
@@ -135,8 +135,8 @@ pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestC
     let wrong = DigestMd5::new("bob", "wrong");
     let error = in_time(context.builder(&servers).sasl(Arc::new(wrong)).connect()).await.unwrap_err();
     assert_eq!(error, AuthFailure::Refused(ErrorCode::SessionClosedRequireSaslAuth).into());
-    let welcome = in_time(bob(&context, &servers).connect()).await.unwrap();
-    welcome.create("/node", b"").await.unwrap();
+    let authorized = in_time(bob(&context, &servers).connect()).await.unwrap();
+    authorized.create("/node", b"").await.unwrap();
 }
 
 pub async fn names_and_passwords_may_contain_quotes_and_non_ascii_text(context: TestContext) {

@@ -70,12 +70,15 @@ pub async fn server_and_client_authenticate_by_certificates(context: TestContext
 pub async fn a_client_without_a_certificate_is_anonymous_where_none_is_required(context: TestContext) {
     let server = server(&context, Clients::Invited);
     let servers = server.address().to_string();
-    let nobody = in_time(context.builder(&servers).tls(server.trusting().build().unwrap()).connect()).await.unwrap();
+    let anonymous = in_time(context.builder(&servers).tls(server.trusting().build().unwrap()).connect()).await.unwrap();
     let alice = in_time(context.builder(&servers).tls(server.trusting_as("alice")).connect()).await.unwrap();
 
     alice.create("/mine", b"").acl(&[Acl::creator(Perms::ALL)]).await.unwrap();
-    assert_eq!(error_code(nobody.get_data("/mine").await), ErrorCode::NoAuth);
-    assert_eq!(error_code(nobody.create("/theirs", b"").acl(&[Acl::creator(Perms::ALL)]).await), ErrorCode::InvalidAcl);
+    assert_eq!(error_code(anonymous.get_data("/mine").await), ErrorCode::NoAuth);
+    assert_eq!(
+        error_code(anonymous.create("/theirs", b"").acl(&[Acl::creator(Perms::ALL)]).await),
+        ErrorCode::InvalidAcl
+    );
 
     let stranger = Authority::new("another authority").issue(["alice"]);
     let stranger = server.trusting().identity(&stranger.certificates, &stranger.key).build().unwrap();

@@ -37,11 +37,11 @@ pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: Test
     let ended = Error::Ended { end: End::Closed, sent: Sent::No };
     assert_eq!(in_time(clone.exists("/")).await.unwrap_err(), ended);
     assert_eq!(owner.state(), State::Ended(End::Closed));
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     while let Some(item) = in_time(watcher.next()).await {
-        told.push(item);
+        reported.push(item);
     }
-    assert_eq!(told.pop(), Some(Err(WatchEnd::Session(End::Closed))));
+    assert_eq!(reported.pop(), Some(Err(WatchEnd::Session(End::Closed))));
     in_time(clone.close()).await;
 }
 

@@ -221,9 +221,9 @@ pub async fn a_watcher_that_falls_behind_is_told_to_read_again(context: TestCont
         client.create(&format!("/{number}"), b"").await.unwrap();
     }
 
-    let told = received_events(&mut tree);
-    assert_eq!(told[0], (Resync, "/".to_string()));
-    assert!(told.len() <= 5, "{told:?}");
+    let reported = received_events(&mut tree);
+    assert_eq!(reported[0], (Resync, "/".to_string()));
+    assert!(reported.len() <= 5, "{reported:?}");
     client.create("/next", b"").await.unwrap();
     assert_eq!(next_event(&mut tree).await, (NodeCreated, "/next".to_string()));
 }
@@ -248,15 +248,15 @@ pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: Tes
         made
     });
 
-    let mut told = 0;
+    let mut reported = 0;
     while !writer.is_finished() {
         drop(client.get_data("/node").watch().await.unwrap());
         drop(client.get_children("/node").watch().await.unwrap());
-        told += received_events(&mut tree).len();
+        reported += received_events(&mut tree).len();
     }
     // All events of earlier changes come before this reply.
     client.sync("/node").await.unwrap();
-    told += received_events(&mut tree).len();
+    reported += received_events(&mut tree).len();
 
-    assert_eq!(told, 2 * writer.await, "each is created, and deleted");
+    assert_eq!(reported, 2 * writer.await, "each is created, and deleted");
 }

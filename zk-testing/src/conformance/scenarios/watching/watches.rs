@@ -113,8 +113,8 @@ pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_
         let (_, stat, mut watcher) = reader.get_data("/node").watch().await.unwrap();
         version = stat.version;
         let (_, later) = reader.get_data("/node").await.unwrap();
-        let is_told = !received_events(&mut watcher).is_empty();
-        assert!(is_told || later.version == version, "version {} is shown, {version} was watched", later.version);
+        let is_reported = !received_events(&mut watcher).is_empty();
+        assert!(is_reported || later.version == version, "version {} is shown, {version} was watched", later.version);
     }
     in_time(write).await.unwrap();
 }

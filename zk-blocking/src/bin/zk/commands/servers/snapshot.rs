@@ -44,7 +44,7 @@ pub(crate) struct Snapshot {
     files: Vec<PathBuf>,
 
     #[command(flatten)]
-    what: What,
+    what: Selection,
 
     /// Only this node and all nodes below it. With --export, this is the exported node
     #[arg(long, value_name = "PATH", default_value = "/")]
@@ -63,7 +63,7 @@ pub(crate) struct Snapshot {
 
 #[derive(Args, Debug)]
 #[group(multiple = false)]
-struct What {
+struct Selection {
     /// Print the nodes, one per line
     #[arg(long)]
     list: bool,

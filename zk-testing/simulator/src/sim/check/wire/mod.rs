@@ -45,7 +45,7 @@ pub(crate) struct Wire {
 #[derive(Debug, Default)]
 struct History {
     /// The last transaction that a session's clients have seen in replies.
-    told: BTreeMap<SessionId, Zxid>,
+    reported: BTreeMap<SessionId, Zxid>,
     /// The credentials that each process has ever presented.
     credentials: BTreeMap<u32, BTreeSet<Bytes>>,
     /// The last transaction that each process has seen on read-only servers.
@@ -73,8 +73,8 @@ impl Notes<'_> {
 
 impl History {
     /// Returns the last transaction that a session's clients have seen in replies.
-    fn last_told(&self, session: SessionId) -> Zxid {
-        self.told.get(&session).copied().unwrap_or_default()
+    fn last_reported(&self, session: SessionId) -> Zxid {
+        self.reported.get(&session).copied().unwrap_or_default()
     }
 }
 
@@ -117,11 +117,11 @@ impl Wire {
         is_excused: impl Fn(u32, Instant) -> bool,
     ) -> Result<(), Violation> {
         let is_late = |link: &Link| {
-            let patience = match link.auths {
+            let time_limit = match link.auths {
                 0 => link.timeout * 2 / 3,
                 _ => link.asked_timeout.max(Duration::from_secs(5)),
             };
-            let limit = patience * 11 / 10 + Duration::from_millis(100);
+            let limit = time_limit * 11 / 10 + Duration::from_millis(100);
             let is_open = matches!(link.stage, Stage::Open(_));
             is_open && now.saturating_since(link.read_at) > limit && !is_excused(link.process, link.read_at)
         };
@@ -193,7 +193,7 @@ impl Wire {
                 heartbeats.connected(*session, link.timeout, link.connect_requested_at);
             }
             if let (true, Stage::Open(session)) = (link.is_read_only, &link.stage) {
-                history.local.insert(link.process, history.last_told(*session));
+                history.local.insert(link.process, history.last_reported(*session));
             }
         }
         Ok(())

@@ -70,7 +70,7 @@ impl Link {
         self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         if session != asked {
             // The last zxid of a local session applies to the session that follows it.
-            history.told.insert(session, self.seen_at_connect);
+            history.reported.insert(session, self.seen_at_connect);
         }
         Ok(())
     }
@@ -116,7 +116,7 @@ impl Link {
         if op == OpCode::Sasl {
             return Ok(());
         }
-        let last = history.told.entry(session).or_default();
+        let last = history.reported.entry(session).or_default();
         if zxid < *last && zxid.0 > 0 {
             return Err(self.wrong(format!("is told {zxid} behind {last}")));
         }

@@ -52,7 +52,7 @@ impl Link {
         // Other servers do not know a local session of a read-only server, but the client must keep
         // the last zxid that it has seen there.
         let is_local = session == SessionId(0) && seen == self.local;
-        let known = history.last_told(session);
+        let known = history.last_reported(session);
         if seen != known && !is_local {
             return Err(self.wrong(format!("connects to {session} with zxid {seen}, the replies showed {known}")));
         }
@@ -83,7 +83,7 @@ impl Link {
             }
             (OpCode::SetWatches | OpCode::SetWatches2, SET_WATCHES) => {
                 let since = Zxid(Decoder::new(body).long().unwrap_or_default());
-                self.check_replay(since, history.last_told(session))?;
+                self.check_replay(since, history.last_reported(session))?;
             }
             (OpCode::CloseSession, _) => _ = history.closing.insert(session),
             (OpCode::Sasl, _) => {}
@@ -97,11 +97,11 @@ impl Link {
         Ok(())
     }
 
-    /// Checks the transaction from which the client sets its watches again. `told` is the last one
+    /// Checks the transaction from which the client sets its watches again. `reported` is the last one
     /// that the replies have shown.
-    fn check_replay(&self, since: Zxid, told: Zxid) -> Result<(), Violation> {
-        if since > told.max(self.seen_at_connect) {
-            let known = told.max(self.seen_at_connect);
+    fn check_replay(&self, since: Zxid, reported: Zxid) -> Result<(), Violation> {
+        if since > reported.max(self.seen_at_connect) {
+            let known = reported.max(self.seen_at_connect);
             return Err(self.wrong(format!("sets watches again from {since}, the replies showed {known}")));
         }
         if !self.has_asked && since < self.earliest {

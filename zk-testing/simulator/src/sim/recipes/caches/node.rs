@@ -74,14 +74,14 @@ impl Application for NodeCacheApp {
     }
 
     fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        for ((process, _), (client, cache, told)) in self.final_caches.borrow().iter() {
+        for ((process, _), (client, cache, reported)) in self.final_caches.borrow().iter() {
             if is_over(client) {
                 continue;
             }
             let view = cache.current();
             let path = cache.path();
             let wrong = |what: &str| {
-                Err(Violation::new("node cache", format!("P{process} {what} of {path}: {view:?}, told {told:?}")))
+                Err(Violation::new("node cache", format!("P{process} {what} of {path}: {view:?}, told {reported:?}")))
             };
             if view.is_stale || view.trouble.is_some() {
                 return wrong("does not trust its view");
@@ -89,7 +89,7 @@ impl Application for NodeCacheApp {
             if !is_shown(oracle.node(path), &view.node) {
                 return wrong("has a wrong view");
             }
-            if view.node.revision() != told.node.revision() || told.is_stale {
+            if view.node.revision() != reported.node.revision() || reported.is_stale {
                 return wrong("has not told its last view");
             }
         }
@@ -119,8 +119,8 @@ async fn follow(process: Process, client: Client, number: usize, final_caches: F
         let path = process.rng(|rng| rng.choose(&NODES));
         let cache = NodeCache::new(&client, path).expect("the path is fine");
         let mut view = cache.current();
-        let patience = process.rng(|rng| rng.between(1, 12));
-        for _ in 0..patience {
+        let time_limit = process.rng(|rng| rng.between(1, 12));
+        for _ in 0..time_limit {
             if process.phase() > Phase::Trouble {
                 break;
             }
@@ -147,8 +147,8 @@ async fn follow(process: Process, client: Client, number: usize, final_caches: F
         final_caches.borrow_mut().insert(key, (client.clone(), cache.clone(), view.clone()));
         while let Some(Ok(next)) = before(&process, Phase::Leaving, cache.changed(&view)).await {
             look(&process, path, &mut view, next);
-            if let Some((_, _, told)) = final_caches.borrow_mut().get_mut(&key) {
-                *told = view.clone();
+            if let Some((_, _, reported)) = final_caches.borrow_mut().get_mut(&key) {
+                *reported = view.clone();
             }
         }
         final_caches.borrow_mut().remove(&key);

@@ -58,8 +58,8 @@ impl Replay {
                 self.check_node(oracle, &path, &node)?;
                 let is_later = old.stat.czxid == node.stat.czxid && old.stat.mzxid < node.stat.mzxid;
                 match self.nodes.insert(path.clone(), node) {
-                    Some(told) if told == old && is_later => Ok(()),
-                    told => Err(format!("{path} is updated from {old:?}, and there was {told:?}")),
+                    Some(reported) if reported == old && is_later => Ok(()),
+                    reported => Err(format!("{path} is updated from {old:?}, and there was {reported:?}")),
                 }
             }
             CacheEvent::Removed { path, node } => {
@@ -68,8 +68,8 @@ impl Replay {
                     return Err(format!("{path} is removed before {below}"));
                 }
                 match self.nodes.remove(&path) {
-                    Some(told) if told == node => Ok(()),
-                    told => Err(format!("{path} is removed as {node:?}, and there was {told:?}")),
+                    Some(reported) if reported == node => Ok(()),
+                    reported => Err(format!("{path} is removed as {node:?}, and there was {reported:?}")),
                 }
             }
             CacheEvent::Synced { zxid } => {
@@ -99,10 +99,10 @@ impl Replay {
     fn check_synced(&self, oracle: &Oracle, zxid: Zxid) -> Result<(), String> {
         for path in self.paths(oracle) {
             let (Some(then), Some(now)) = (oracle.node_at(path, zxid), oracle.node(path)) else { continue };
-            let is_told = self.nodes.get(path).is_some_and(|node| node.stat.mzxid >= then.mzxid);
+            let is_reported = self.nodes.get(path).is_some_and(|node| node.stat.mzxid >= then.mzxid);
             // A node that was deleted since may be missing, even if another one was created in its
             // place.
-            if then.czxid == now.czxid && !is_told {
+            if then.czxid == now.czxid && !is_reported {
                 return Err(format!(
                     "it is as of {zxid}, when {path} was {then:?}, but it has {:?}",
                     self.nodes.get(path)
@@ -138,10 +138,10 @@ impl Replay {
         &self,
         view: impl Iterator<Item = (&'a str, &'a Arc<CachedNode>)>,
     ) -> Result<(), Violation> {
-        let told = self.nodes.values().map(|node| &**node);
+        let reported = self.nodes.values().map(|node| &**node);
         let view: Vec<(&str, &CachedNode)> = view.map(|(path, node)| (path::name(path), &**node)).collect();
         let names = self.nodes.keys().map(|path| path::name(path));
-        if names.zip(told).eq(view.iter().copied()) {
+        if names.zip(reported).eq(view.iter().copied()) {
             return Ok(());
         }
         let what = format!("events make {:?}, and the cache has {view:?}", self.nodes);

@@ -83,7 +83,7 @@ struct Observer {
     group: usize,
     members: Members,
     /// The members according to the events.
-    told: BTreeMap<String, Member>,
+    reported: BTreeMap<String, Member>,
     is_synced: bool,
 }
 
@@ -214,7 +214,7 @@ impl Observer {
         }
         let seen: BTreeMap<String, Member> =
             view.iter().map(|member| (member.name.to_string(), member.clone())).collect();
-        for (source, members) in [("the view", &seen), ("what the events have told", &self.told)] {
+        for (source, members) in [("the view", &seen), ("what the events have told", &self.reported)] {
             let there = oracle.children(path).count();
             let is_right = |(name, member): (&String, &Member)| {
                 oracle.node(&format!("{path}/{name}")).is_some_and(|node| is_same(member, name, node))
@@ -249,7 +249,7 @@ impl Worker {
             client: self.client.clone(),
             group: self.number,
             members,
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             is_synced: false,
         };
         self.ledger.borrow_mut().observers.insert(number, observer);
@@ -260,15 +260,15 @@ impl Worker {
                 let text = format!("{event:?}");
                 let (name, was_there) = match event {
                     GroupEvent::Joined(member) => {
-                        ("event: Joined", observer.told.insert(member.name.to_string(), member).is_none())
+                        ("event: Joined", observer.reported.insert(member.name.to_string(), member).is_none())
                     }
                     GroupEvent::Updated(member) => {
-                        ("event: Updated", observer.told.insert(member.name.to_string(), member).is_some())
+                        ("event: Updated", observer.reported.insert(member.name.to_string(), member).is_some())
                     }
                     GroupEvent::Rejoined(member) => {
-                        ("event: Rejoined", observer.told.insert(member.name.to_string(), member).is_some())
+                        ("event: Rejoined", observer.reported.insert(member.name.to_string(), member).is_some())
                     }
-                    GroupEvent::Left(member) => ("event: Left", observer.told.remove(&*member.name).is_some()),
+                    GroupEvent::Left(member) => ("event: Left", observer.reported.remove(&*member.name).is_some()),
                     GroupEvent::Synced => ("event: Synced", !std::mem::replace(&mut observer.is_synced, true)),
                     GroupEvent::Stale => ("event: Stale", std::mem::replace(&mut observer.is_synced, false)),
                     _ => ("event: Joined", false),

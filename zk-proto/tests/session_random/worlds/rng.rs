@@ -2,29 +2,29 @@
 
 /// A source of random numbers: first the given bytes, then SplitMix64.
 #[derive(Clone, Debug)]
-pub(crate) struct Dice {
+pub(crate) struct Rng {
     /// Whether a fuzzer gave the bytes, and so decides when a world has had enough.
-    pub(crate) is_told: bool,
-    told: Vec<u8>,
+    pub(crate) is_fuzzed: bool,
+    input: Vec<u8>,
     /// How many of the bytes were used.
     used: usize,
     state: u64,
 }
 
-impl Dice {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { is_told: false, told: Vec::new(), used: 0, state: seed }
+        Self { is_fuzzed: false, input: Vec::new(), used: 0, state: seed }
     }
 
     /// Returns the given bytes as random numbers, and pseudo-random ones when they are used up.
-    pub(crate) fn told(bytes: &[u8]) -> Self {
+    pub(crate) fn from_input(bytes: &[u8]) -> Self {
         let state = bytes.iter().fold(bytes.len() as u64, |state, byte| state.rotate_left(8) ^ u64::from(*byte));
-        Self { is_told: true, told: bytes.to_vec(), used: 0, state }
+        Self { is_fuzzed: true, input: bytes.to_vec(), used: 0, state }
     }
 
     /// Returns how many of the bytes are left.
     pub(crate) fn left(&self) -> usize {
-        self.told.len() - self.used
+        self.input.len() - self.used
     }
 
     fn next(&mut self) -> u64 {
@@ -38,7 +38,7 @@ impl Dice {
     /// Returns a number below `n`, which is not 0.
     pub(crate) fn below(&mut self, n: usize) -> usize {
         let wanted = if n <= 1 << 8 { 1 } else { 3 };
-        match self.told[self.used..].split_at_checked(wanted) {
+        match self.input[self.used..].split_at_checked(wanted) {
             Some((bytes, _)) => {
                 self.used += wanted;
                 bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)) % n
