@@ -14,16 +14,18 @@ jobs:
       matrix:
         stages:
           - scenarios newer-server old-servers kerberos comparison
-          - worlds
+          - sessions worlds
           - mistakes interleavings chaos-mistakes
-          - soak chaos
+          - blocked-runtime losses soak chaos
           - fuzz
           - mutants
-          - features instructions miri platforms newest
+          - features instructions miri platforms newest released
     runs-on: ubuntu-latest
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # `released` needs the released commit
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: rustup toolchain install nightly --profile minimal
       - run: .ci/nightly ${{ matrix.stages }}
