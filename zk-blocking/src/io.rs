@@ -14,14 +14,14 @@ use std::{
 use bytes::BytesMut;
 use mio::{Interest, Registry, Token, event::Event, net::TcpStream};
 #[cfg(target_os = "linux")]
-use socket2::{Socket, Type};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 #[cfg(target_os = "linux")]
 use zk_proto::{Delivery, client::ask_inet_diag};
 use zk_proto::{Instant, client::Io};
 
 use crate::connector::Connect;
 
-/// The maximum number of bytes in a read.
+/// The maximum number of bytes that are zeroed for a read.
 const READ_BYTES: usize = 64 * 1024;
 
 /// If more time than this has passed since the last turn, sockets are read without an event: the
@@ -201,10 +201,9 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
     #[cfg(target_os = "linux")]
     fn delivery(&self, Connection { stream, .. }: &Connection) -> Option<Delivery> {
         let (local, peer) = (stream.local_addr().ok()?, stream.peer_addr().ok()?);
-        // `AF_NETLINK` and `NETLINK_SOCK_DIAG`.
-        let netlink = Socket::new(16.into(), Type::DGRAM, Some(4.into())).ok()?;
-        netlink.set_nonblocking(true).ok()?;
-        ask_inet_diag(netlink, local, peer).ok()
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let netlink = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(netlink::SOCK_DIAG)).ok()?;
+        ask_inet_diag(std::fs::File::from(netlink), local, peer).ok()
     }
 
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -242,16 +241,13 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         if connection.checked == events {
             return Poll::Pending;
         }
-        let length = input.len();
-        let room = READ_BYTES.min(input.capacity() - length);
-        input.resize(length + room, 0);
-        let polled = unless_blocked(connection.stream.read(&mut input[length..]));
-        let (count, is_empty) = match polled {
-            Poll::Ready(Ok(count)) => (count, IS_SHORT_READ_LAST && count < room && last_end <= connection.checked),
-            Poll::Ready(Err(_)) => (0, false),
-            Poll::Pending => (0, true),
+        let room = READ_BYTES.min(input.capacity() - input.len());
+        let polled = unless_blocked(read_into(&connection.stream, input, room));
+        let is_empty = match polled {
+            Poll::Ready(Ok(count)) => IS_SHORT_READ_LAST && count < room && last_end <= connection.checked,
+            Poll::Ready(Err(_)) => false,
+            Poll::Pending => true,
         };
-        input.truncate(length + count);
         if is_empty {
             connection.checked = events;
         }
@@ -277,6 +273,26 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         state.deadline = Some(state.deadline.map_or(deadline, |other| other.min(deadline)));
         Poll::Pending
     }
+}
+
+/// Appends available bytes to `input`, with room for at least `room` of them.
+fn read_into(mut stream: &TcpStream, input: &mut BytesMut, room: usize) -> io::Result<usize> {
+    let length = input.len();
+    // The rest of a large frame is read without zeroing its memory, which safe code can only do
+    // through a vector. The conversions copy nothing, unless other slices of the memory exist.
+    #[cfg(unix)]
+    if length >= READ_BYTES {
+        let spare = input.capacity() - length;
+        let mut memory = Vec::from(std::mem::take(input));
+        memory.reserve(spare);
+        let read = rustix::io::read(stream, rustix::buffer::spare_capacity(&mut memory));
+        *input = bytes::Bytes::from(memory).into();
+        return Ok(read?);
+    }
+    input.resize(length + room, 0);
+    let read = stream.read(&mut input[length..]);
+    input.truncate(length + read.as_ref().unwrap_or(&0));
+    read
 }
 
 fn unless_blocked(result: io::Result<usize>) -> Poll<io::Result<usize>> {
