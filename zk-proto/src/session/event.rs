@@ -102,7 +102,7 @@ impl Reply {
     /// # Errors
     ///
     /// When the bytes are not such a reply. The server has processed the request nevertheless.
-    #[inline]
+    #[inline(always)]
     pub fn decode<R: Request>(self) -> Result<R::Reply, DecodeError> {
         R::decode(&mut Decoder::new(self.body).with_root(self.root))
     }

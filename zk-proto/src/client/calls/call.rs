@@ -163,6 +163,7 @@ impl<'a, R: Request, T> Call<'a, R, T> {
 
     /// Queues the request now, without ever waiting for a place. If that is not possible, the
     /// returned future fails at once, for example with [`Error::Full`].
+    #[inline]
     pub fn send(mut self) -> ResponseFuture<T> {
         if let Some(error) = self.options.error.take() {
             return ResponseFuture::failed(*error, self.finish);
@@ -182,6 +183,7 @@ impl<'a, R: Request, T> Call<'a, R, T> {
         response.traced(span)
     }
 
+    #[inline(always)]
     fn submit(
         &self,
         inner: &mut ClientState,
@@ -307,6 +309,7 @@ enum Attempt<T> {
 }
 
 impl<R: Request, T> Unsent<'_, R, T> {
+    #[inline]
     fn attempt(&mut self, cx: &mut Context<'_>) -> Attempt<T> {
         if let Some(error) = self.call.options.error.take() {
             return Attempt::Done(Err(*error));

@@ -56,11 +56,13 @@ impl Client {
     /// The data is a slice of the read buffer and keeps that alive: copy small data that you keep
     /// for long. Null data reads as empty; to tell them apart, pass [`GetData`] to
     /// [`request`](Self::request).
+    #[inline]
     pub fn get_data<'a>(&'a self, path: &'a str) -> Call<'a, GetData<'a>, (Bytes, Stat)> {
         Call::new(self, GetData::new(path), |outcome| Ok(data(outcome.reply::<GetData<'_>>()?)))
     }
 
     /// Replaces a node's data.
+    #[inline]
     pub fn set_data<'a>(&'a self, path: &'a str, data: impl Into<Payload<'a>>) -> Call<'a, SetData<'a>, Stat> {
         self.request(SetData { path, data: data.into(), version: Version::Any })
     }

@@ -97,6 +97,7 @@ impl<T> Future for ResponseFuture<T> {
     /// # Panics
     ///
     /// When it is polled after it has completed.
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         const AGAIN: &str = "`ResponseFuture` polled after completion";
         let Self { progress, finish, parent, span } = &mut *self;
@@ -111,7 +112,11 @@ impl<T> Future for ResponseFuture<T> {
         let (session_ref, key) = (&submitted.session_ref, submitted.key.expect(AGAIN));
         session_ref.shared.poll(cx, |inner, _| inner.collect(key)).map(|outcome| {
             submitted.key = None;
-            let result = finish(Outcome::new(outcome, &submitted.session_ref)).map_err(|error| error.below(parent));
+            let mut result = finish(Outcome::new(outcome, &submitted.session_ref));
+            // In place, because `map_err` would copy each successful reply.
+            if let Err(error) = &mut result {
+                *error = error.clone().below(parent);
+            }
             span.end(&result);
             result
         })
@@ -144,7 +149,7 @@ impl<'a> Outcome<'a> {
     }
 
     /// Decodes the reply of a request without a watch.
-    #[inline]
+    #[inline(always)]
     pub(super) fn reply<R: Request>(self) -> Result<R::Reply, Error> {
         Ok(self.outcome.result?.decode::<R>()?)
     }

@@ -98,6 +98,7 @@ impl Requests {
 
 impl ClientState {
     /// Queues a request.
+    #[inline(always)]
     pub(crate) fn submit<R: Request>(
         &mut self,
         by: RefKind,
@@ -150,7 +151,7 @@ impl ClientState {
     }
 
     /// Takes the outcome of a request. While it is missing, returns the place for the waker.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn collect(&mut self, key: Key) -> Result<Outcome, &mut Option<Waker>> {
         const KEPT: &str = "a request keeps its slot until its outcome is taken";
         let slots = &mut self.requests.0;

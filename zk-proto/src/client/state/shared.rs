@@ -38,6 +38,7 @@ impl Shared {
 
     /// Runs `work` under the lock, distributes the events that result from it, and wakes the
     /// waiting tasks after the release.
+    #[inline]
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut ClientState, &mut DeferredWakes) -> T) -> T {
         let mut wakes = DeferredWakes::default();
         let result = {
@@ -70,6 +71,7 @@ impl Shared {
         self.poll_with(Some(cx.waker().clone()), cx, look)
     }
 
+    #[inline(always)]
     fn poll_with<T>(
         &self,
         mut fresh: Option<Waker>,

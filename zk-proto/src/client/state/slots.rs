@@ -46,7 +46,7 @@ impl<T> Slots<T> {
     }
 
     /// Adds a value.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn insert(&mut self, value: T) -> Key {
         let key = self.next_key();
         let taken = Slot::Taken { use_number: key.use_number, value };

@@ -109,11 +109,12 @@ impl Writer {
         Self(frame)
     }
 
+    #[inline]
     pub(in crate::session) fn push(&mut self, frame: &[u8]) {
-        let (head, read) = frame.split_at_checked(HEAD_BYTES).unwrap_or_default();
-        self.0.put_slice(head.get(8..).unwrap_or_default());
-        self.0.put_slice(&READ_HEAD);
-        self.0.put_slice(read);
+        let Some((head, read)) = frame.split_first_chunk::<HEAD_BYTES>() else { return };
+        self.0.extend_from_slice(&head[8..]);
+        self.0.extend_from_slice(&READ_HEAD);
+        self.0.extend_from_slice(read);
     }
 
     pub(in crate::session) fn finish(mut self) -> Bytes {
@@ -124,6 +125,7 @@ impl Writer {
 
 /// Takes the next result from the reply to a `multiRead`, in the form of a reply to a single read.
 /// Returns `None` when there is none.
+#[inline(always)]
 pub(super) fn take_result(reply: &mut Bytes, read: OpCode) -> Option<(ErrorCode, Bytes)> {
     let head: [u8; RESULT_HEAD_BYTES + 4] = *reply.first_chunk()?;
     let [a, b, c, d, done, _, _, _, _, value @ ..] = head;
@@ -143,9 +145,8 @@ pub(super) fn take_result(reply: &mut Bytes, read: OpCode) -> Option<(ErrorCode,
     if end > reply.len() {
         return None;
     }
-    let mut result = reply.split_to(end);
-    result.advance(RESULT_HEAD_BYTES);
-    Some((ErrorCode::Ok, result))
+    reply.advance(RESULT_HEAD_BYTES);
+    Some((ErrorCode::Ok, reply.split_to(end - RESULT_HEAD_BYTES)))
 }
 
 /// Returns where a buffer or string ends that begins at `start`.

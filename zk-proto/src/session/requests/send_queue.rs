@@ -113,6 +113,7 @@ impl<T> SendQueue<T> {
     }
 
     /// Encodes a frame at the end of the buffer. It does not count until [`push`](Self::push).
+    #[inline(always)]
     pub(super) fn draft(
         &mut self,
         xid: i32,
@@ -148,7 +149,7 @@ impl<T> SendQueue<T> {
     }
 
     /// Accepts a draft, which must be the latest one.
-    #[inline]
+    #[inline(always)]
     pub(in crate::session) fn push(&mut self, draft: Draft, id: RequestId, owner: Owner<T>, resend: bool, timed: bool) {
         let len = self.buffer.len() - draft.start;
         let frame = if self.splices.is_empty() {

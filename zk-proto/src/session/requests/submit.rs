@@ -1,4 +1,7 @@
 //! Submitting requests: from the caller's call to the send queue.
+//!
+//! The functions on the path of a request are inlined, here and in the client. Otherwise each call
+//! copies a value that was just written, and the processor stalls on that copy.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -53,6 +56,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns the reason and the tag when the request is invalid, too large or bound to another
     /// session, or when the send queue is full or the session has ended. Then nothing is sent, and
     /// no event follows.
+    #[inline]
     pub fn submit<R: Request + ?Sized>(
         &mut self,
         request: &R,
@@ -175,6 +179,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Encodes a request that was checked.
+    #[inline(always)]
     fn draft(
         &mut self,
         op: OpCode,
@@ -197,6 +202,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Adds an encoded request to the send queue.
+    #[inline(always)]
     fn accept(
         &mut self,
         draft: Draft,

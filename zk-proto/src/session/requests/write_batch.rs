@@ -214,7 +214,7 @@ impl<T> SendQueue<T> {
         let first = self.entries.front().map_or(0, |entry| entry.xid);
         let own_bytes = self.entries.iter().take(reads).map(|entry| entry.bytes).sum();
         let mut bundle = bundle::Writer::new(first, reads, own_bytes);
-        for (index, mut entry) in self.entries.drain(..reads).enumerate() {
+        for (index, entry) in self.entries.range_mut(..reads).enumerate() {
             let own = match core::mem::replace(&mut entry.frame, Frame::Gone) {
                 Frame::Buffered { len } => piece.split_to(len),
                 Frame::OnePiece(own) => own,
@@ -227,8 +227,9 @@ impl<T> SendQueue<T> {
                 entry.bundled = u16::try_from(reads).unwrap_or(u16::MAX);
                 entry.later = UnsupportedOps::of(OpCode::MultiRead);
             }
-            sent(entry);
         }
+        // In a second pass, because copying an entry right after changing it stalls the processor.
+        self.entries.drain(..reads).for_each(sent);
         let frame = bundle.finish();
         let bytes = frame.len();
         transmit.push(frame);
