@@ -37,6 +37,10 @@ const SOCKETS: std::ops::Range<usize> = 1..2;
 /// How long the background thread waits before it takes over from a thread that has led.
 const PAUSE: Duration = Duration::from_millis(2);
 
+/// After this many turns in a row, the leader looks for events and may give up the lead, although
+/// the driver has more to do. The next leader begins with a turn.
+const TURNS_PER_POLL: u32 = 8;
+
 /// The states of the leader; see [`ClientThread::leader`].
 mod leader {
     /// The leader turns the driver, or is about to.
@@ -135,6 +139,7 @@ impl ClientThread {
     /// Turns the driver, and sleeps until there is more to do. Returns when `is_done` returns true
     /// or the client has ended.
     fn turn_until(&self, event_loop: &mut Option<EventLoop>, deadline: Option<Instant>, is_done: impl Fn() -> bool) {
+        let mut turns = 0;
         while let Some(EventLoop { poll, events, driver }) = event_loop {
             self.leader.store(leader::AWAKE, SeqCst);
             // Only a caller's waker can panic here. The panic ends the client, but not the thread
@@ -143,17 +148,21 @@ impl ClientThread {
                 *event_loop = None;
                 return;
             }
-            if self.leader.swap(leader::ASLEEP, SeqCst) == leader::CALLED {
+            let is_called = self.leader.swap(leader::ASLEEP, SeqCst) == leader::CALLED;
+            turns += 1;
+            if is_called && turns < TURNS_PER_POLL {
                 continue;
             }
+            turns = 0;
             // A caller that is notified after this check finds the leader asleep, and wakes it.
             let is_over = is_done() || self.waiting.load(SeqCst) > 0;
             if is_over && self.leader.compare_exchange(leader::ASLEEP, leader::NONE, SeqCst, SeqCst).is_ok() {
                 return;
             }
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            let timeout = [driver.timeout(), left, is_called.then_some(Duration::ZERO)].into_iter().flatten().min();
             // This only fails when a signal interrupts it. Then there are no events.
-            _ = poll.poll(events, driver.timeout().into_iter().chain(left).min());
+            _ = poll.poll(events, timeout);
             events.iter().for_each(|event| _ = driver.handle(event));
         }
     }

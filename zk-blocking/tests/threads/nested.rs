@@ -6,6 +6,7 @@ use std::{
     sync::{Arc, Mutex, mpsc},
     task::{Context, Poll, Wake, Waker},
     thread,
+    time::Duration,
 };
 
 use zk_blocking::{Client, End, Error, Wait};
@@ -150,6 +151,24 @@ fn work_in_the_background_goes_on_while_a_thread_does_the_drivers_work() {
     }
 
     assert_eq!(server.children("/").unwrap().len(), 201);
+}
+
+#[test]
+fn a_background_task_that_keeps_yielding_holds_up_no_caller() {
+    let server = TestServer::start().unwrap();
+    let client = connect(&server);
+    let (sender, receiver) = mpsc::channel();
+    client.spawn(|_| {
+        poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+    });
+
+    // In another thread, because a caller that is held up would miss its own time limit too.
+    thread::spawn(move || sender.send((0..500).all(|_| client.exists("/").wait().is_ok())));
+
+    assert_eq!(receiver.recv_timeout(Duration::from_secs(30)), Ok(true));
 }
 
 #[test]
