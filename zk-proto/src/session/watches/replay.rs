@@ -37,6 +37,8 @@ pub(in super::super) struct ReplayCursor {
     kinds: usize,
     /// Whether the replay has reached the watches on lists of children beside recursive watches.
     is_second_round: bool,
+    /// Whether the first round has left out such a watch.
+    needs_second_round: bool,
 }
 
 impl<W: Clone> Registry<W> {
@@ -54,7 +56,7 @@ impl<W: Clone> Registry<W> {
         limit_bytes: usize,
     ) -> Option<Chunk> {
         let chunk = self.next_of_round(cursor, relative, limit_bytes);
-        if chunk.is_some() || cursor.is_second_round || self.recursive.count == 0 {
+        if chunk.is_some() || cursor.is_second_round || !cursor.needs_second_round {
             return chunk;
         }
         *cursor = ReplayCursor { is_second_round: true, ..ReplayCursor::default() };
@@ -69,9 +71,12 @@ impl<W: Clone> Registry<W> {
             let done = if next - 1 == cursor.path { cursor.kinds } else { 0 };
             let mut kinds = self.kinds_to_set(path);
             if kinds & bit(WatchKind::PersistentRecursive) != 0 {
+                cursor.needs_second_round |= kinds & bit(WatchKind::Child) != 0;
                 kinds &= if cursor.is_second_round { bit(WatchKind::Child) } else { !bit(WatchKind::Child) };
             } else if cursor.is_second_round {
-                kinds = 0;
+                // The recursive watch may have been given up since the first round.
+                let is_missing = self.paths.get(path).on_server & List::Child.bit() == 0;
+                kinds &= if is_missing { bit(WatchKind::Child) } else { 0 };
             }
             let both = bit(WatchKind::PersistentRecursive) | bit(WatchKind::Persistent);
             let is_followed = kinds & both == both;

@@ -396,6 +396,27 @@ fn no_watch_is_left_out_behind_a_path_that_was_given_up_halfway() {
     assert!(set.iter().any(|(_, [data, ..])| data.contains(&"/next".to_owned())), "{set:?}");
 }
 
+#[test]
+fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_given_up_halfway() {
+    let mut config = settings();
+    config.limits.helping_bytes = 1;
+    let mut pair = Pair::connected_with(config);
+    let recursive = pair.watch(&AddWatch { path: "/a", mode: RECURSIVE }, 'a', "w");
+    pair.asked().iter().for_each(|asked| pair.answer(asked, &stat()));
+    set(&mut pair, &GetChildren::new("/a"), ErrorCode::Ok);
+    pair.reconnect();
+    let link = pair.link_id();
+    pair.flush_once(link);
+
+    pair.app(|session| session.unwatch(recursive));
+
+    let mut sent = pair.asked();
+    sent.iter().for_each(|asked| pair.answer(asked, &stat()));
+    sent.extend(pair.asked());
+    let set: Vec<_> = sent.iter().filter(|asked| asked.op == OpCode::SetWatches).map(paths_of).collect();
+    assert!(set.iter().any(|(_, [_, _, children, ..])| children == &["/a"]), "{sent:?}");
+}
+
 fn set(pair: &mut Pair, request: &impl Watched, error: ErrorCode) {
     pair.watch(request, 'a', "w");
     let asked = pair.asked();
