@@ -4,6 +4,7 @@
 //! servers, and the clients of a dead server over all others.
 
 use alloc::{boxed::Box, vec::Vec};
+use core::net::IpAddr;
 
 use super::migration::{Decision, Lists, Migration};
 use super::{Preference, Server, Servers};
@@ -147,14 +148,14 @@ impl Rotation {
         }
     }
 
-    /// Returns the next server to ask whether it is writable. Never the current one, unless its
-    /// name stands for several; `None` if there is no other.
+    /// Returns the next server to ask whether it is writable. That is the current one only if
+    /// there is no other and it has a name, which may have or get further addresses.
     pub(crate) fn peek_probe(&mut self) -> Option<Server> {
         let mut index = self.behind(self.probed);
         if Some(index) == self.current {
             index = self.behind(Some(index));
         }
-        if Some(index) == self.current && self.servers_per_name() == 1 {
+        if Some(index) == self.current && self.stops[index].server.host.parse::<IpAddr>().is_ok() {
             return None;
         }
         self.probed = Some(index);
@@ -353,7 +354,7 @@ mod tests {
     #[test]
     fn a_single_server_leaves_none_to_probe() {
         let mut rng = rng(7);
-        let mut rotation = Rotation::new(&hosts(0..1), &mut rng);
+        let mut rotation = Rotation::new(&"10.0.0.1".parse().unwrap(), &mut rng);
         rotation.next(&mut rng);
         rotation.connected();
 

@@ -275,8 +275,9 @@ pub trait Machine {
     /// Reports the step that a link being opened has reached: [`Stage::Lookup`], [`Stage::Connect`]
     /// or [`Stage::Tls`].
     ///
-    /// This call is optional. It lets the machine report the slow step when a link fails, and try
-    /// the next address sooner if one does not answer.
+    /// This call is optional. It lets the machine report the slow step when a link fails, try the
+    /// next address sooner if one does not answer, and ask all addresses of a name before it
+    /// concludes that the ensemble has lost the session.
     fn handle_stage(&mut self, link: LinkId, stage: Stage, now: Instant) {
         let _ = (link, stage, now);
     }

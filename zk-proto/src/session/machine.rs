@@ -37,7 +37,12 @@ impl<T, W: Clone> Machine for Session<T, W> {
         attempt.stage = Some(stage);
         match stage {
             Stage::Connect { addresses } => {
+                let before = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
+                // Servers that are behind are known by their position among the addresses.
+                if self.rotation.servers_per_name() != before {
+                    self.rejections = None;
+                }
                 attempt.addresses = addresses;
                 attempt.answer_by = None;
             }

@@ -10,6 +10,7 @@ use core::{
 };
 use std::io;
 
+use super::addresses::order_for_attempt;
 use crate::{Server, client::Io};
 
 /// How long an address may take before the next one is tried in parallel.
@@ -27,8 +28,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// When the name has no address, or none of its addresses can be reached.
 pub async fn dial<I: Io>(io: &I, server: &Server) -> Result<I::Stream, DialError> {
     let mut addresses = look_up(io, server).await.map_err(DialError::Resolve)?;
-    let first = server.first_address(addresses.len());
-    addresses.rotate_left(first);
+    order_for_attempt(&mut addresses, server);
     Ok(open(io, server, addresses).await?.stream)
 }
 

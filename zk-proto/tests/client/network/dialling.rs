@@ -135,6 +135,20 @@ fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name()
 }
 
 #[test]
+fn a_client_of_a_read_only_server_finds_an_address_that_the_name_gets_later() {
+    let mut config = config();
+    config.read_only = true;
+    let mut world = World::new(Network::new(&[("h1", &ADDRESSES[..1])]), config);
+    world.net.set(&ADDRESSES[..1], Listener::ReadOnly);
+    connect(&mut world);
+
+    world.net.state().names.insert("h1".to_owned(), ADDRESSES.map(address).into());
+    (0..100).for_each(|_| world.advance(MOMENT));
+
+    assert!(matches!(world.client().state(), State::Connected { read_only: false, .. }));
+}
+
+#[test]
 fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
     for seed in 0..6 {
         let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);

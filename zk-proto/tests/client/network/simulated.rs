@@ -65,7 +65,7 @@ impl Connection {
 
 pub(super) struct State {
     now: Instant,
-    names: HashMap<String, Vec<SocketAddr>>,
+    pub(super) names: HashMap<String, Vec<SocketAddr>>,
     /// The servers that SRV records list, by name.
     services: HashMap<String, Vec<Server>>,
     listeners: HashMap<SocketAddr, Listener>,

@@ -154,13 +154,13 @@ fn a_probe_ends_with_its_link() {
 }
 
 #[test]
-fn a_server_that_is_alone_looks_for_no_other_until_the_list_has_one() {
+fn a_client_with_one_ip_address_looks_for_no_other_until_the_list_has_one() {
     let stays = |seed| {
-        let mut pair = Pair::seeded(config("a"), seed);
+        let mut pair = Pair::seeded(config("10.0.0.1"), seed);
         pair.connect(&Handshake::read_only());
         pair.idle(Duration::from_secs(100));
         assert_eq!(pair.session().wants_probe(), None);
-        pair.app(|session| session.set_servers(servers("a,b")));
+        pair.app(|session| session.set_servers(servers("10.0.0.1,b")));
         pair.tick();
         (pair.reported() == ["Connected new read-only"]).then_some(pair)
     };
