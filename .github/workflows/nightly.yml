@@ -19,13 +19,13 @@ jobs:
           - blocked-runtime losses soak chaos
           - fuzz
           - mutants
-          - features instructions miri platforms newest released
+          - features instructions miri platforms newest released api
     runs-on: ubuntu-latest
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # `released` needs the released commit
+          fetch-depth: 0 # `released` and `api` need the released commit
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: rustup toolchain install nightly --profile minimal
       - run: .ci/nightly ${{ matrix.stages }}

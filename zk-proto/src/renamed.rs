@@ -2,6 +2,9 @@
 //! contains the new name.
 //!
 //! Modules re-export the types that were renamed in them.
+//!
+//! Enums are re-exported, because `use Alias::Variant` does not compile with a type alias. The
+//! compiler does not warn about deprecated re-exports.
 #![expect(missing_docs, reason = "the new names have the documentation")]
 
 use crate::{config, path};
@@ -16,10 +19,10 @@ pub type Root = path::Chroot;
 pub type Refused<T> = crate::session::SubmitError<T>;
 
 #[deprecated(note = "renamed to `SubmitErrorKind`")]
-pub type Refusal = crate::session::SubmitErrorKind;
+pub use crate::session::SubmitErrorKind as Refusal;
 
 #[deprecated(note = "renamed to `DisconnectReason`")]
-pub type Cause = crate::session::DisconnectReason;
+pub use crate::session::DisconnectReason as Cause;
 
 #[cfg(feature = "client")]
 #[deprecated(note = "renamed to `ResponseFuture`")]
@@ -47,7 +50,7 @@ pub type Inside = crate::recipes::DoubleBarrierGuard;
 
 #[cfg(feature = "recipes")]
 #[deprecated(note = "renamed to `LockStatus`")]
-pub type Tenure = crate::recipes::LockStatus;
+pub use crate::recipes::LockStatus as Tenure;
 
 #[cfg(feature = "recipes")]
 #[deprecated(note = "renamed to `IdAllocator`")]
@@ -59,7 +62,7 @@ pub type Releases<C> = crate::recipes::ConfigReleases<C>;
 
 #[cfg(feature = "recipes")]
 #[deprecated(note = "renamed to `LeadOutcome`")]
-pub type Led<T> = crate::recipes::LeadOutcome<T>;
+pub use crate::recipes::LeadOutcome as Led;
 
 #[cfg(feature = "recipes")]
 #[deprecated(note = "renamed to `Candidate`")]

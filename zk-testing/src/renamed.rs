@@ -1,5 +1,8 @@
 //! Names of the first release. Programs that use them still compile, and the compiler tells the new
 //! name.
+//!
+//! Enums are re-exported, because `use Alias::Variant` does not compile with a type alias. The
+//! compiler does not warn about deprecated re-exports.
 #![expect(missing_docs, reason = "the new names have the documentation")]
 
 #[deprecated(note = "renamed to `TestContext`")]
@@ -9,4 +12,4 @@ pub type Ground = crate::conformance::TestContext;
 pub type Bent<I> = crate::conformance::FaultyIo<I>;
 
 #[deprecated(note = "renamed to `IoFault`")]
-pub type Bend = crate::conformance::IoFault;
+pub use crate::conformance::IoFault as Bend;
