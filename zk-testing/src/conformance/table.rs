@@ -34,8 +34,8 @@ pub(super) struct Group {
     pub(super) scenarios: &'static [Scenario],
 }
 
-/// Defines the table, and a macro that calls another macro for each group. That macro writes its
-/// own variables with `$dollar`.
+/// Defines the table, and a macro that calls another macro for each group. `$dollar` is a literal
+/// `$`, which the generated macro needs for its own variables.
 macro_rules! scenarios {
     ($dollar:tt $(
         $group:ident: $layer:ident $(needs [$($all:ident),+])? {

@@ -42,7 +42,7 @@ impl IdQueue {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when the path cannot be one.
+    /// [`Error::Invalid`] when `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         WorkQueue::of_ids(client, path).map(Self)
     }
@@ -51,7 +51,7 @@ impl IdQueue {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when the path cannot be one.
+    /// [`Error::Invalid`] when `path` is not a valid path.
     pub fn claims_below(self, path: &str) -> Result<Self, Error> {
         self.0.claims_below(path).map(Self)
     }

@@ -168,7 +168,7 @@ pub(super) fn node_name(key: &str) -> String {
     name
 }
 
-/// Returns the key of a setting's node, or `None` if the name is not one of those.
+/// Returns the key of a setting's node, or `None` if [`node_name`] cannot produce this name.
 pub(super) fn key(name: &str) -> Option<String> {
     if name == "%" {
         return Some(String::new());

@@ -46,7 +46,7 @@ impl<T> SharedView<T> {
     }
 
     /// Returns whether the value may be outdated: the client has no connection, or has not read the
-    /// node again since the last one was lost.
+    /// node again since it reconnected.
     pub fn is_stale(&self) -> bool {
         self.is_stale
     }

@@ -151,8 +151,8 @@ impl Complete {
     }
 }
 
-/// Returns the paths of nodes that begin with `prefix`. If there is only one, and it has children, a
-/// slash follows it.
+/// Returns the paths of nodes that begin with `prefix`. If there is only one, and it has children,
+/// a slash follows it.
 pub(super) fn candidates(client: &Client, request_timeout: Duration, prefix: &str) -> Result<Vec<String>, Error> {
     let Some((parent, name)) = prefix.rsplit_once('/') else { return Ok(Vec::new()) };
     let (children, _) =

@@ -1,8 +1,7 @@
 //! The changes of a cache as events.
 //!
 //! Events are the differences between what a reader has received and what the cache knows now. So
-//! the cache keeps at most one mark for each node for a slow reader, however many changes there
-//! are.
+//! for a slow reader, the cache only records which paths have changed, however often they did.
 
 use core::ops::Bound;
 use std::{
@@ -81,27 +80,27 @@ pub(crate) struct Reader {
     published: BTreeMap<Arc<str>, Arc<CachedNode>>,
     sync_state: Option<SyncState>,
     /// Published nodes that may be gone or replaced by now.
-    going: BTreeSet<Arc<str>>,
+    maybe_removed: BTreeSet<Arc<str>>,
     /// Nodes that may be new or changed.
-    coming: BTreeSet<Arc<str>>,
+    maybe_changed: BTreeSet<Arc<str>>,
 }
 
 impl Reader {
     /// Creates a reader that has yet to receive all nodes.
     pub(crate) fn new(mirror: &Mirror) -> Self {
-        Self { coming: mirror.nodes().map(|(path, _)| path.clone()).collect(), ..Self::default() }
+        Self { maybe_changed: mirror.nodes().map(|(path, _)| path.clone()).collect(), ..Self::default() }
     }
 
     /// Notes that nodes may have changed.
     pub(crate) fn note(&mut self, changed: &[Arc<str>]) {
-        self.going.extend(changed.iter().filter(|path| self.published.contains_key(*path)).cloned());
-        self.coming.extend(changed.iter().cloned());
+        self.maybe_removed.extend(changed.iter().filter(|path| self.published.contains_key(*path)).cloned());
+        self.maybe_changed.extend(changed.iter().cloned());
     }
 
     /// Returns the next event, given what the cache knows now.
     pub(crate) fn next(&mut self, mirror: &Mirror, sync_state: SyncState) -> Option<CacheEvent> {
         // The deepest nodes are removed first.
-        while let Some(path) = self.going.pop_last() {
+        while let Some(path) = self.maybe_removed.pop_last() {
             let Some(published) = self.published.get(&path) else { continue };
             if mirror.get(&path).is_some_and(|now| now.stat.czxid == published.stat.czxid) {
                 continue;
@@ -109,8 +108,8 @@ impl Reader {
             // A published node below it may belong to the node that has replaced this one.
             let path = match last_below(&self.published, &path) {
                 Some(below) => {
-                    self.going.insert(path);
-                    self.coming.insert(below.clone());
+                    self.maybe_removed.insert(path);
+                    self.maybe_changed.insert(below.clone());
                     below
                 }
                 None => path,
@@ -119,7 +118,7 @@ impl Reader {
             return Some(CacheEvent::Removed { path, node });
         }
         // The highest nodes are added first.
-        while let Some(path) = self.coming.pop_first() {
+        while let Some(path) = self.maybe_changed.pop_first() {
             let Some(node) = mirror.get(&path).cloned() else { continue };
             match self.published.insert(path.clone(), node.clone()) {
                 None => return Some(CacheEvent::Added { path, node }),
@@ -142,7 +141,7 @@ impl Reader {
     }
 }
 
-/// Returns the last path below another one.
+/// Returns the descendant of `path` that sorts last.
 fn last_below(nodes: &BTreeMap<Arc<str>, Arc<CachedNode>>, path: &str) -> Option<Arc<str>> {
     let DescendantRange { from, to } = DescendantRange::of(path);
     let range = (Bound::Excluded(&*from), Bound::Excluded(&*to));

@@ -21,15 +21,16 @@ use crate::{
 
 use events::{CacheEvent, Reader};
 
-/// The cache remembers the paths of so many changed nodes, for recipes that look only at these.
+/// How many changed paths, and how many versions, the cache remembers at most. Recipes use them to
+/// process only the nodes that have changed.
 const REMEMBERED_CHANGES: usize = 4096;
 
 /// State shared by the background task, which reads, and all handles, views and readers.
 #[derive(Debug)]
-pub(super) struct Shared(Mutex<Known>);
+pub(super) struct Shared(Mutex<CacheState>);
 
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct CacheState {
     pub(super) mirror: Mirror,
     sync_state: SyncState,
     is_initialized: bool,
@@ -40,10 +41,10 @@ pub(super) struct Known {
     version: u64,
     view: Option<Arc<CacheView>>,
     /// The nodes of the latest view. `None` until a caller asks for the first one.
-    shown: Option<PersistentMap<Arc<CachedNode>>>,
+    view_nodes: Option<PersistentMap<Arc<CachedNode>>>,
     /// The paths that have changed with each of the latest versions.
     changes: VecDeque<(u64, Vec<Arc<str>>)>,
-    /// How many paths these are.
+    /// The total number of paths in `changes`.
     change_count: usize,
     readers: BTreeMap<u64, Reader>,
     next_reader: u64,
@@ -55,7 +56,7 @@ pub(super) struct Known {
 
 impl Shared {
     pub(super) fn new(mirror: Mirror) -> Self {
-        Self(Mutex::new(Known {
+        Self(Mutex::new(CacheState {
             mirror,
             sync_state: SyncState::Stale,
             is_initialized: false,
@@ -63,7 +64,7 @@ impl Shared {
             is_unwanted: false,
             version: 0,
             view: None,
-            shown: None,
+            view_nodes: None,
             changes: VecDeque::new(),
             change_count: 0,
             readers: BTreeMap::new(),
@@ -74,12 +75,12 @@ impl Shared {
         }))
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Known> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, CacheState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the state, and wakes the callers that wait for such a change.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Known) -> T) -> T {
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut CacheState) -> T) -> T {
         let (result, waiting) = {
             let mut known = self.lock();
             let before = (known.sync_state, known.is_over, known.mirror.errors().len(), known.mirror.has_root());
@@ -121,7 +122,7 @@ impl Shared {
         Some(between.flat_map(|(_, paths)| paths).cloned().collect())
     }
 
-    /// Waits until there is another view than this one.
+    /// Waits for a view that is newer than `known`.
     pub(super) async fn changed(&self, known: &CacheView, client: &Client) -> Result<Arc<CacheView>, Error> {
         let is_new = poll_fn(|cx| {
             let mut now = self.lock();
@@ -179,22 +180,22 @@ impl Shared {
     }
 }
 
-impl Known {
+impl CacheState {
     /// Notes that all nodes were read, and the transaction that the server had reached by then.
     pub(super) fn set_synced(&mut self, zxid: Zxid) {
         if self.sync_state == SyncState::Stale {
             self.sync_state = SyncState::Synced(zxid);
             if !self.is_initialized {
                 self.is_initialized = true;
-                self.begin_anew();
+                self.reset_view();
             }
         }
     }
 
     /// Lets the next view be built from all nodes. Views that were built while nodes were still
-    /// being read would make each later change dearer: see [`PersistentMap`].
-    fn begin_anew(&mut self) {
-        self.shown = None;
+    /// being read would make later changes more expensive: see [`PersistentMap`].
+    fn reset_view(&mut self) {
+        self.view_nodes = None;
         self.changes.clear();
         self.change_count = 0;
     }
@@ -218,7 +219,7 @@ impl Known {
         let mirror = &self.mirror;
         let all = || mirror.nodes().map(|(path, node)| (path.clone(), node.clone())).collect();
         let view = Arc::new(CacheView {
-            nodes: self.shown.get_or_insert_with(all).clone(),
+            nodes: self.view_nodes.get_or_insert_with(all).clone(),
             has_root: mirror.has_root(),
             sync_state: self.sync_state,
             is_initialized: self.is_initialized,
@@ -229,14 +230,14 @@ impl Known {
         view
     }
 
-    /// Updates the nodes of the view with what the present version has changed.
+    /// Applies the changes of the current version to `view_nodes`, and records their paths in `changes`.
     fn remember(&mut self, changed: Vec<Arc<str>>) {
         // Without a view, there is nothing to compare with.
-        let Some(shown) = &mut self.shown else { return };
+        let Some(view_nodes) = &mut self.view_nodes else { return };
         for path in &changed {
             match self.mirror.get(path) {
-                Some(node) => shown.insert(path.clone(), node.clone()),
-                None => _ = shown.remove(path),
+                Some(node) => view_nodes.insert(path.clone(), node.clone()),
+                None => _ = view_nodes.remove(path),
             }
         }
         self.change_count += changed.len();
@@ -273,7 +274,7 @@ impl Known {
     }
 }
 
-/// Registers a waker, once.
+/// Registers the task's waker, unless it is already registered.
 fn wait(waiting: &mut Vec<Waker>, cx: &Context<'_>) {
     if !waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
         waiting.push(cx.waker().clone());

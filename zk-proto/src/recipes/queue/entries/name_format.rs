@@ -91,7 +91,7 @@ impl NameFormat {
     /// must stay when they are empty. If the server deleted them, numbers would start from zero
     /// again, and a consumer that is about to take an entry could take another one of the same
     /// name. Kazoo's workers also fail when the node that they wait at is deleted.
-    pub(crate) fn above(self) -> CreateMode {
+    pub(crate) fn parent_mode(self) -> CreateMode {
         if self.is_unique() { CreateMode::Container } else { CreateMode::Persistent }
     }
 

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// How many numbers that are in use the client skips before it gives up putting an entry back.
-const MAX_ATTEMPTS: usize = 16;
+const MAX_SKIPPED_NUMBERS: usize = 16;
 
 /// What happens when a receipt is dropped.
 #[derive(Debug)]
@@ -43,11 +43,11 @@ pub(crate) enum OnDrop {
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) path: String,
-    /// The beginning of a new path, for when an entry of the same name has been created below a new
-    /// parent.
+    /// The prefix for a new sequential node, used if `path` is taken: the queue's node was created
+    /// again, and has an entry of the same name.
     pub(crate) prefix: String,
     /// The mode of the queue's node, if that has to be created again.
-    pub(crate) above: CreateMode,
+    pub(crate) parent_mode: CreateMode,
     pub(crate) data: Bytes,
     pub(crate) acl: Option<Arc<[Acl]>>,
 }
@@ -105,21 +105,22 @@ impl Drop for Receipt {
     }
 }
 
-/// Checks a whole name, as [`cleanup::search`](crate::recipes::cleanup::search) does a prefix. The
-/// sync makes sure that a node that is missing now will not appear later.
+/// Returns whether the node exists. Syncs first, so that a node that is missing now will not appear
+/// later. [`cleanup::search`](crate::recipes::cleanup::search) does the same for a prefix.
 async fn is_there(client: &Client, session: SessionId, path: &str) -> Result<bool, Error> {
     Ok(exists_now(client, session, path).await?.is_some())
 }
 
-/// Puts an entry back in its place, if the transaction with this receipt has deleted it.
+/// Puts an entry back in its place, if the transaction with this receipt has deleted it. If its
+/// name is taken by now, the entry gets a new number.
 async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &Entry) -> Result<(), Error> {
-    let (mut mode, mut taken) = (CreateMode::Persistent, 0);
+    let (mut mode, mut skipped) = (CreateMode::Persistent, 0);
     let placeholder = format!("{}-placeholder", entry.path);
     while is_there(client, session, receipt).await? {
         let path = if mode.is_sequential() { &entry.prefix } else { &entry.path };
         let mut create = Create2::new(path, &entry.data).mode(mode);
         create.acl = entry.acl.as_deref();
-        let back = pass_over(client.multi(), &placeholder, taken)
+        let back = pass_over(client.multi(), &placeholder, skipped)
             .create_with(create)
             .delete(receipt, None)
             .in_session(session)
@@ -127,12 +128,12 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
         match back {
             Err(error) if error.code() == Some(ErrorCode::NoNode) => {
                 let queue = path::parent(&entry.path).unwrap_or("/");
-                ensure_path_as(client, queue, entry.acl.as_deref(), entry.above).await?;
+                ensure_path_as(client, queue, entry.acl.as_deref(), entry.parent_mode).await?;
             }
             Err(error) if error.code() == Some(ErrorCode::NodeExists) && !mode.is_sequential() => {
                 mode = CreateMode::PersistentSequential;
             }
-            Err(error) if error.code() == Some(ErrorCode::NodeExists) && taken < MAX_ATTEMPTS => taken += 1,
+            Err(error) if error.code() == Some(ErrorCode::NodeExists) && skipped < MAX_SKIPPED_NUMBERS => skipped += 1,
             Err(error) if ErrorClass::of(&error) == ErrorClass::InDoubt => {}
             outcome => return outcome.map(|_| ()),
         }

@@ -70,7 +70,7 @@ impl Store {
     /// Creates the node at `path` if it is missing: the queue's own, or the parent of receipts or
     /// claims.
     pub(crate) async fn ensure(&self, path: &str) -> Result<(), Error> {
-        let mode = if self.receipts.as_deref() == Some(path) { CreateMode::Container } else { self.form.above() };
+        let mode = if self.receipts.as_deref() == Some(path) { CreateMode::Container } else { self.form.parent_mode() };
         ensure_path_as(&self.client, path, self.acl(), mode).await
     }
 

@@ -26,8 +26,9 @@ use grab::TakeOutcome;
 
 pub(super) use wait_limit::WaitLimit;
 
-/// How often a waiting consumer reads the wall clock at least, because clocks can be set.
-const LONGEST_LOOK_AWAY: Duration = Duration::from_secs(60);
+/// The longest time that a consumer waits for an entry to become due before it reads the wall clock
+/// again, because the clock may have been set.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A function that returns the wall-clock time.
 #[derive(Clone)]
@@ -42,17 +43,17 @@ impl fmt::Debug for WallClock {
 /// The settings of a queue for its consumers.
 #[derive(Clone, Debug)]
 pub(super) struct TakeOptions {
-    /// A random one of so many first entries is taken.
+    /// The consumer picks at random among this many entries at the head of the queue.
     pub(super) among: usize,
     /// The lock at which waiting consumers queue, if they do.
-    pub(super) turn: Option<Lock>,
+    pub(super) consumer_lock: Option<Lock>,
     /// The clock that decides which entries are due, in a delay queue.
     pub(super) clock: Option<WallClock>,
 }
 
 impl TakeOptions {
     pub(super) fn new() -> Self {
-        Self { among: 1, turn: None, clock: None }
+        Self { among: 1, consumer_lock: None, clock: None }
     }
 
     /// Returns the time until an entry is due.
@@ -85,13 +86,13 @@ enum Found {
         /// How many entries had been added to the kept list by then.
         arrivals: u64,
     },
-    TimeIsUp,
+    TimedOut,
 }
 
 impl Store {
-    /// Takes the first entry, and waits for one. Returns `None` when the time is up.
+    /// Takes the first entry, waiting for one if necessary. Returns `None` on timeout.
     pub(super) async fn take(&self, options: &TakeOptions, mut wait_limit: WaitLimit) -> Result<Option<Taken>, Error> {
-        let turn = match &options.turn {
+        let consumer_lock = match &options.consumer_lock {
             Some(lock) => match wait_limit.wait_for(lock.acquire()).await? {
                 Some(held) => Some(held?),
                 None => return Ok(None),
@@ -103,7 +104,7 @@ impl Store {
             if keeps_list? {
                 match self.take_kept(options, &mut wait_limit).await? {
                     Found::Taken(taken) => break taken,
-                    Found::TimeIsUp => return Ok(None),
+                    Found::TimedOut => return Ok(None),
                     Found::Stale => {}
                     Found::Nothing { until_due, arrivals } => {
                         let changed = async {
@@ -123,7 +124,7 @@ impl Store {
             let (session, (names, mut watcher)) = listed?;
             let until_due = match self.take_from(session, names.iter(), options, &mut wait_limit).await? {
                 Found::Taken(taken) => break taken,
-                Found::TimeIsUp => return Ok(None),
+                Found::TimedOut => return Ok(None),
                 Found::Stale => continue,
                 Found::Nothing { until_due, .. } => until_due,
             };
@@ -134,7 +135,7 @@ impl Store {
             }
         };
         // Releases the lock in the background, so that the next consumer can go on.
-        drop(turn);
+        drop(consumer_lock);
         Ok(Some(taken))
     }
 
@@ -145,7 +146,7 @@ impl Store {
                 match self.take_kept(options, &mut WaitLimit::unlimited()).await? {
                     Found::Taken(taken) => return Ok(Some(taken)),
                     Found::Stale => continue,
-                    Found::Nothing { .. } | Found::TimeIsUp => return Ok(None),
+                    Found::Nothing { .. } | Found::TimedOut => return Ok(None),
                 }
             }
             let list = in_one_session(&self.client, |session| self.names(session, &self.path));
@@ -153,7 +154,7 @@ impl Store {
             match self.take_from(session, names.iter(), options, &mut WaitLimit::unlimited()).await? {
                 Found::Taken(taken) => return Ok(Some(taken)),
                 Found::Stale => {}
-                Found::Nothing { .. } | Found::TimeIsUp => return Ok(None),
+                Found::Nothing { .. } | Found::TimedOut => return Ok(None),
             }
         }
     }
@@ -181,7 +182,7 @@ impl Store {
                 // The queue has changed, so a more urgent entry may have been put.
                 Ok(Some(TakeOutcome::Gone)) if self.form.is_ranked() => return Ok(Found::Stale),
                 Ok(Some(TakeOutcome::Gone | TakeOutcome::Overtaken)) => {}
-                Ok(None) => return Ok(Found::TimeIsUp),
+                Ok(None) => return Ok(Found::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Found::Stale),
                 Err(error) => return Err(error),
             }
@@ -189,7 +190,7 @@ impl Store {
         Ok(Found::Stale)
     }
 
-    /// Takes an entry of the kept list.
+    /// Takes an entry from the kept list: the client's cached list of a long queue.
     async fn take_kept(&self, options: &TakeOptions, wait_limit: &mut WaitLimit) -> Result<Found, Error> {
         // After the first reply, the kept list is as new as a list that is read for this take. The
         // order does not matter when one of several entries is taken.
@@ -212,7 +213,7 @@ impl Store {
                 Ok(Some(TakeOutcome::Unknown(item))) => return Ok(Found::Taken(Taken::Unknown(item))),
                 Ok(Some(TakeOutcome::Gone)) => chosen.leave(),
                 Ok(Some(TakeOutcome::Overtaken)) => {}
-                Ok(None) => return Ok(Found::TimeIsUp),
+                Ok(None) => return Ok(Found::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
                     self.backlog.forget();
                     return Ok(Found::Stale);
@@ -229,7 +230,7 @@ impl Store {
         changed: impl Future<Output = Result<T, WatchEnd>>,
     ) -> Result<(), Error> {
         let mut wait_limit = match until_due {
-            Some(until_due) => WaitLimit::until_in(&self.client, until_due.min(LONGEST_LOOK_AWAY)),
+            Some(until_due) => WaitLimit::until_in(&self.client, until_due.min(CLOCK_CHECK_INTERVAL)),
             None => WaitLimit::unlimited(),
         };
         // If the session has ended, the next list reports it.

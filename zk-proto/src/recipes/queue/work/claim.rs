@@ -47,7 +47,7 @@ pub(super) struct ClaimTarget<'a> {
     /// The parent of the claims.
     pub(super) claims: &'a str,
     /// The mode of missing nodes above the claims.
-    pub(super) above: CreateMode,
+    pub(super) parent_mode: CreateMode,
     pub(super) acl: Option<&'a [Acl]>,
     /// The entry as it was read, if claims are counted. Each claim then writes the same data again,
     /// so that the entry's version is the count.
@@ -74,7 +74,7 @@ impl ClaimTarget<'_> {
         let claim = child(self.claims, path::name(self.entry));
         let remains = Leftover::Shared { path: claim.clone(), token: token.clone() };
         let mut own = OwnNode::expected(client, session, claim.clone(), remains);
-        let ensure = || ensure_path_as(client, self.claims, self.acl, self.above);
+        let ensure = || ensure_path_as(client, self.claims, self.acl, self.parent_mode);
         let create = || with_parents(ensure, || self.create(client, session, &claim, &token));
         let find = || async { Ok(search_shared(client, session, &claim, &token).await?.map(Created::Done)) };
         match own.create(create, find).await? {

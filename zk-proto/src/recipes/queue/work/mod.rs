@@ -462,8 +462,8 @@ impl WorkQueue {
     async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let client = &self.store.client;
         let path = self.store.child(name);
-        let (above, acl) = (self.store.form.above(), self.store.acl());
-        let wanted = ClaimTarget { entry: &path, claims: &self.claims, above, acl, counted: None };
+        let (parent_mode, acl) = (self.store.form.parent_mode(), self.store.acl());
+        let wanted = ClaimTarget { entry: &path, claims: &self.claims, parent_mode, acl, counted: None };
         let (own, item) = if self.most_claims.is_some() {
             let Some(item) = self.store.read(session, name).await? else { return Ok(self.note_gone(name)) };
             match (ClaimTarget { counted: Some(&item), ..wanted }).claim(client, session).await? {

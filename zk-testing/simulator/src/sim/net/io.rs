@@ -13,7 +13,7 @@ use zk_proto::{Instant, client::Io};
 use super::Net;
 use crate::sim::clock::Clock;
 
-/// What the world lends to a client: [`Io`] in virtual time.
+/// A client's [`Io`] on the simulated network, in virtual time.
 #[derive(Clone)]
 pub(crate) struct SimIo {
     pub(crate) net: Rc<RefCell<Net>>,
@@ -33,27 +33,27 @@ impl Drop for Stream {
     }
 }
 
-/// A timer, forgotten when it is dropped.
-pub(crate) struct Alarm {
+/// A timer; dropping it cancels it.
+pub(crate) struct SimTimer {
     net: Rc<RefCell<Net>>,
     timer: u32,
 }
 
-impl Drop for Alarm {
+impl Drop for SimTimer {
     fn drop(&mut self) {
         self.net.borrow_mut().timers.remove(&self.timer);
     }
 }
 
 impl SimIo {
-    /// Waits for a time of the world.
+    /// Waits until `at` by the simulation's clock, not by that of the process.
     async fn until(&self, at: Instant) {
         let alarm = self.timer();
         poll_fn(|cx| self.net.borrow_mut().poll_until(alarm.timer, at, cx.waker())).await;
     }
 }
 
-/// A dial under way; dropping it gives it up.
+/// A dial in progress; dropping it cancels it.
 struct Dialing {
     net: Rc<RefCell<Net>>,
     dial: u32,
@@ -67,7 +67,7 @@ impl Drop for Dialing {
 
 impl Io for SimIo {
     type Stream = Stream;
-    type Timer = Alarm;
+    type Timer = SimTimer;
 
     fn now(&self) -> Instant {
         self.clock.read(self.net.borrow().now)
@@ -94,12 +94,12 @@ impl Io for SimIo {
         self.net.borrow_mut().write(stream.connection, chunks, cx.waker())
     }
 
-    fn timer(&self) -> Alarm {
+    fn timer(&self) -> SimTimer {
         let timer = self.net.borrow_mut().new_number();
-        Alarm { net: self.net.clone(), timer }
+        SimTimer { net: self.net.clone(), timer }
     }
 
-    fn poll_timer(&self, timer: &mut Alarm, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
+    fn poll_timer(&self, timer: &mut SimTimer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         self.net.borrow_mut().poll_until(timer.timer, self.clock.when(deadline), cx.waker())
     }
 }

@@ -16,22 +16,23 @@ use crate::{
     ensemble::Direction,
 };
 
-/// The counts of a server and of this process when no client exists.
-struct Idle<'a> {
+/// How many connections the server has, and how many tasks this process, when no client exists.
+struct Baseline<'a> {
     context: &'a TestContext,
     server: &'a OwnServer,
     connections: i64,
     tasks: usize,
 }
 
-impl<'a> Idle<'a> {
+impl<'a> Baseline<'a> {
     fn new(context: &'a TestContext, server: &'a OwnServer) -> Self {
         let connections = server.monitored("zk_num_alive_connections");
         Self { context, server, connections, tasks: context.tasks() }
     }
 
-    /// Waits until the counts are the same again.
-    async fn wait_until_unchanged(&self) {
+    /// Waits until both counts are back at these values and the server has no session. Then asserts
+    /// that no watch and no ephemeral node is left.
+    async fn wait_until_restored(&self) {
         wait_until(|| {
             self.server.monitored("zk_num_alive_connections") == self.connections
                 && self.server.monitored("zk_global_sessions") == 0
@@ -54,18 +55,18 @@ async fn connect(context: &TestContext, server: &OwnServer) -> Client {
 
 pub async fn an_idle_client_leaves_nothing(context: TestContext) {
     let server = context.server();
-    let idle = Idle::new(&context, &server);
+    let idle = Baseline::new(&context, &server);
 
     let client = connect(&context, &server).await;
     assert_eq!(server.monitored("zk_global_sessions"), 1);
     drop(client);
 
-    idle.wait_until_unchanged().await;
+    idle.wait_until_restored().await;
 }
 
 pub async fn requests_and_watches_in_flight_leave_nothing(context: TestContext) {
     let server = context.server();
-    let idle = Idle::new(&context, &server);
+    let idle = Baseline::new(&context, &server);
 
     let client = connect(&context, &server).await;
     let pending: Vec<_> = (0..100).map(|_| client.create("/n-", b"").ephemeral().sequential().send()).collect();
@@ -73,12 +74,12 @@ pub async fn requests_and_watches_in_flight_leave_nothing(context: TestContext) 
     assert!(within(Duration::ZERO, client.get_data("/").into_future()).await.is_none());
     drop((client, watched, pending));
 
-    idle.wait_until_unchanged().await;
+    idle.wait_until_restored().await;
 }
 
 pub async fn watchers_leave_nothing(context: TestContext) {
     let server = context.server();
-    let idle = Idle::new(&context, &server);
+    let idle = Baseline::new(&context, &server);
 
     let client = connect(&context, &server).await;
     let watchers = [
@@ -88,12 +89,12 @@ pub async fn watchers_leave_nothing(context: TestContext) {
     ];
     drop((client, watchers));
 
-    idle.wait_until_unchanged().await;
+    idle.wait_until_restored().await;
 }
 
 pub async fn background_work_leaves_nothing(context: TestContext) {
     let server = context.server();
-    let idle = Idle::new(&context, &server);
+    let idle = Baseline::new(&context, &server);
 
     let settings = builder_with_long_timeout(&context, &server.connect_string()).close_timeout(Duration::from_secs(1));
     let client = in_time(settings.connect()).await.unwrap();
@@ -106,24 +107,24 @@ pub async fn background_work_leaves_nothing(context: TestContext) {
     client.exists("/").await.unwrap();
     drop(client);
 
-    idle.wait_until_unchanged().await;
+    idle.wait_until_restored().await;
 }
 
 pub async fn a_closing_client_leaves_nothing(context: TestContext) {
     let server = context.server();
-    let idle = Idle::new(&context, &server);
+    let idle = Baseline::new(&context, &server);
 
     let client = connect(&context, &server).await;
     client.create("/own", b"").ephemeral().await.unwrap();
     drop(client.close());
     drop(client);
 
-    idle.wait_until_unchanged().await;
+    idle.wait_until_restored().await;
 }
 
 pub async fn a_disconnected_client_leaves_only_its_session_to_expire(context: TestContext) {
     let server = context.server();
-    let idle = Idle::new(&context, &server);
+    let idle = Baseline::new(&context, &server);
     let proxy = context.proxy_to(server.address());
 
     let settings = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(1));
@@ -138,14 +139,14 @@ pub async fn a_disconnected_client_leaves_only_its_session_to_expire(context: Te
     // The ends of the connections arrive now too.
     proxy.allow().unwrap();
 
-    idle.wait_until_unchanged().await;
+    idle.wait_until_restored().await;
     wait_until(|| proxy.connections() == 0).await;
 }
 
 pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: TestContext) {
     let server = context.server();
     let servers = server.connect_string();
-    let idle = Idle::new(&context, &server);
+    let idle = Baseline::new(&context, &server);
 
     drop(builder_with_long_timeout(&context, &servers).connect_lazy());
     for delay_us in 0..100 {
@@ -158,7 +159,7 @@ pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: 
         drop((lazy, pending));
     }
 
-    idle.wait_until_unchanged().await;
+    idle.wait_until_restored().await;
 }
 
 pub async fn a_client_dropped_while_disconnected_stops_connecting(context: TestContext) {
@@ -169,10 +170,10 @@ pub async fn a_client_dropped_while_disconnected_stops_connecting(context: TestC
     proxy.black_hole(Direction::Both);
     proxy.cut();
     wait_for_state(&mut states, is_suspended).await;
-    let greeting = settings.connect_lazy();
+    let connecting = settings.connect_lazy();
     wait_until(|| proxy.connections() == 2).await;
 
-    drop((suspended, greeting));
+    drop((suspended, connecting));
 
     assert_eq!(in_time(states.next()).await, Some(State::Ended(End::Closed)));
     assert_eq!(in_time(states.next()).await, None);

@@ -179,7 +179,7 @@ impl Quota {
         Ok(())
     }
 
-    /// Deletes both nodes, and parents that have no other children.
+    /// Deletes the quota's limits and usage nodes, and parents that have no other children.
     fn remove(&self, session: &Session, quota: &str) -> Result<(), Failure> {
         let delete = |path: &str| session.without_chroot.delete(path).timeout(session.request_timeout).wait();
         for node in [LIMITS, USAGE] {

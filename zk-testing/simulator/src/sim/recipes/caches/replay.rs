@@ -27,7 +27,7 @@ impl Replay {
 
     /// Applies an event.
     pub(super) fn apply(&mut self, process: &Process, event: CacheEvent) {
-        process.note(|| format!("is told {event:?}"));
+        process.note(|| format!("receives {event:?}"));
         process.count(match &event {
             CacheEvent::Added { .. } if self.is_synced => "added",
             CacheEvent::Added { .. } => "added before everything was read",
@@ -37,11 +37,11 @@ impl Replay {
             CacheEvent::Synced { .. } => "synced",
             _ => "stale",
         });
-        let found = process.oracle(|oracle| self.take(oracle, event));
+        let found = process.oracle(|oracle| self.check_and_apply(oracle, event));
         process.expect(found.map_err(|what| Violation::new("events", what)));
     }
 
-    fn take(&mut self, oracle: &Oracle, event: CacheEvent) -> Result<(), String> {
+    fn check_and_apply(&mut self, oracle: &Oracle, event: CacheEvent) -> Result<(), String> {
         match event {
             CacheEvent::Added { path, node } => {
                 self.check_node(oracle, &path, &node)?;
@@ -78,19 +78,19 @@ impl Replay {
             }
             CacheEvent::Stale => {
                 let was_synced = std::mem::replace(&mut self.is_synced, false);
-                if was_synced { Ok(()) } else { Err("it is stale, and was not synced".to_owned()) }
+                if was_synced { Ok(()) } else { Err("the cache became stale without being synced".to_owned()) }
             }
-            other => Err(format!("what is {other:?}?")),
+            other => Err(format!("unknown event {other:?}")),
         }
     }
 
     /// Checks that a reported node existed.
     fn check_node(&self, oracle: &Oracle, path: &str, node: &CachedNode) -> Result<(), String> {
-        let is_so = oracle.node_at(path, node.stat.mzxid).is_some_and(|state| self.is_shown(state, node));
-        if is_so { Ok(()) } else { Err(format!("{path} was never {node:?}")) }
+        let existed = oracle.node_at(path, node.stat.mzxid).is_some_and(|state| self.matches(state, node));
+        if existed { Ok(()) } else { Err(format!("{path} was never {node:?}")) }
     }
 
-    fn is_shown(&self, state: &NodeState, node: &CachedNode) -> bool {
+    fn matches(&self, state: &NodeState, node: &CachedNode) -> bool {
         (state.czxid, state.mzxid, state.version) == (node.stat.czxid, node.stat.mzxid, node.stat.version)
             && (!self.has_data || state.data.as_deref().unwrap_or_default() == &*node.data)
     }
@@ -119,16 +119,16 @@ impl Replay {
     /// Checks that the tree equals the committed one, once nothing changes any more.
     pub(super) fn check_at_rest(&self, oracle: &Oracle) -> Result<(), String> {
         if !self.is_synced {
-            return Err("its events do not end with everything being read".to_owned());
+            return Err("the cache is not synced after its last event".to_owned());
         }
         for path in self.paths(oracle) {
             let node = self.nodes.get(path);
-            if !node.is_some_and(|node| oracle.node(path).is_some_and(|state| self.is_shown(state, node))) {
-                return Err(format!("{path} is {:?}, and was told as {node:?}", oracle.node(path)));
+            if !node.is_some_and(|node| oracle.node(path).is_some_and(|state| self.matches(state, node))) {
+                return Err(format!("{path} is {:?}, but the events reported {node:?}", oracle.node(path)));
             }
         }
         match self.nodes.keys().find(|path| oracle.node(path).is_none()) {
-            Some(path) => Err(format!("{path} is gone, and was not told to be")),
+            Some(path) => Err(format!("{path} was deleted, but no event reported that")),
             None => Ok(()),
         }
     }
