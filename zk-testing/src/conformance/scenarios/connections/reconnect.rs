@@ -281,7 +281,7 @@ pub async fn a_session_survives_repeated_cuts(context: TestContext) {
         context.spawn(async move {
             let mut done = 0;
             while done < 100 || lost.load(Relaxed) < 20 {
-                match client.create("/list/n-", b"").sequential().await {
+                match in_time(client.create("/list/n-", b"").sequential()).await {
                     Ok(_) => done += 1,
                     Err(Error::Lost) => _ = lost.fetch_add(1, Relaxed),
                     Err(error) => panic!("{error}"),
@@ -296,7 +296,8 @@ pub async fn a_session_survives_repeated_cuts(context: TestContext) {
         wait_for_resume(&mut states).await;
     }
 
-    let (done, lost) = (in_time(writer).await, lost.load(Relaxed));
+    // Each write has its own time limit: byte by byte, a hundred take a minute on a busy machine.
+    let (done, lost) = (writer.await, lost.load(Relaxed));
     let created = in_time(client.get_children("/list")).await.unwrap().0.len();
     assert!((done..=done + lost).contains(&created), "{done} done, {lost} in doubt, {created} created");
     assert_eq!(client.session(), session);
