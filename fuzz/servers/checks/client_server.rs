@@ -49,7 +49,7 @@ struct Link {
     up: BytesMut,
     down: BytesMut,
     /// What the server was given and has left.
-    heard: BytesMut,
+    server_input: BytesMut,
     /// What the session was given and has left.
     input: BytesMut,
 }
@@ -158,16 +158,16 @@ impl World {
         }
         if let Some(id) = wanted {
             let connection = self.server.connect(([127, 0, 0, 1], 50_000).into(), self.now);
-            let [up, down, heard, input] = Default::default();
-            self.link = Some(Link { id, connection, up, down, heard, input });
+            let [up, down, server_input, input] = Default::default();
+            self.link = Some(Link { id, connection, up, down, server_input, input });
             self.session.handle_connected(id, self.now);
         }
     }
 
     fn write(&mut self) {
         let Some(link) = &mut self.link else { return };
-        while let Some(helping) = self.session.poll_transmit(link.id, self.now) {
-            link.up.put(helping);
+        while let Some(transmit) = self.session.poll_transmit(link.id, self.now) {
+            link.up.put(transmit);
         }
     }
 
@@ -175,8 +175,8 @@ impl World {
         let most = self.rng.choose(&[1, 7, 100, usize::MAX]);
         let Some(link) = &mut self.link else { return };
         let piece = link.up.split_to(most.min(link.up.len()));
-        link.heard.unsplit(piece);
-        self.server.handle_input(link.connection, &mut link.heard, self.now);
+        link.server_input.unsplit(piece);
+        self.server.handle_input(link.connection, &mut link.server_input, self.now);
         self.collect();
     }
 
@@ -243,8 +243,8 @@ impl World {
         self.write();
         if let Some(link) = &mut self.link {
             let sent = link.up.split();
-            link.heard.unsplit(sent);
-            self.server.handle_input(link.connection, &mut link.heard, self.now);
+            link.server_input.unsplit(sent);
+            self.server.handle_input(link.connection, &mut link.server_input, self.now);
         }
         self.collect();
         if let Some(link) = &mut self.link {
@@ -305,7 +305,9 @@ impl World {
                 assert!(self.session.renew(), "an expired session is renewed");
                 self.fetch();
             }
-            if self.ledger.open.is_empty() && self.session.in_flight_len() == 0 && self.has_session() {
+            // The session's own requests count too: one may remove a watch.
+            let is_idle = self.session.in_flight_len() + self.session.backlog_len() == 0;
+            if self.ledger.open.is_empty() && is_idle && self.has_session() {
                 return;
             }
         }
@@ -347,7 +349,7 @@ impl World {
     }
 }
 
-/// Writes a frame: a greeting, or a request.
+/// Writes a frame: a connect request, or another request.
 pub(super) fn put<T: Jute>(out: &mut BytesMut, op: Option<OpCode>, record: &T) {
     let mut body = BytesMut::new();
     let mut encoder = Encoder::new(&mut body);

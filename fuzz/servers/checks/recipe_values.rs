@@ -118,10 +118,12 @@ async fn write_and_read(client: &Client, choice: u8, parts: &Parts) -> Result<()
             let map = SharedMap::new(client, "/map", Utf8)?;
             let Outcome::Applied(_) = map.set(text, other).await? else { return Ok(()) };
             let mut seen = map.ready().await?;
-            while seen.get(text).is_none() {
+            // A node without data is no entry.
+            let expected = Some(other).filter(|value| !value.is_empty());
+            while seen.get(text).is_none() && expected.is_some() {
                 seen = map.changed(&seen).await?;
             }
-            same(&seen, seen.get(text) == Some(other));
+            same(&seen, seen.get(text) == expected);
         }
     }
     Ok(())
