@@ -130,7 +130,9 @@ impl Link {
     /// such requests ahead of others.
     fn take_asked(&mut self, xid: i32, err: ErrorCode) -> Option<Asked> {
         let index = self.asked.iter().position(|asked| asked.xid == xid)?;
-        let may_overtake = err == ErrorCode::Unimplemented || self.asked[index].op == OpCode::Sasl;
+        let may_overtake = err == ErrorCode::Unimplemented
+            || (err == ErrorCode::NotReadOnly && self.is_read_only)
+            || self.asked[index].op == OpCode::Sasl;
         if index > 0 && !may_overtake {
             return None;
         }
