@@ -13,10 +13,10 @@ use crate::{memory_client, server_pair::ServerPair};
 const FOREVER: Duration = Duration::from_secs(86_400);
 
 /// The longest session timeout.
-const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(600);
+const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60_000);
 
 /// A session timeout in milliseconds that no run reaches, however busy the machine is.
-pub(crate) const LONG_MS: i32 = 300_000;
+pub(crate) const LONG_MS: i32 = 30_000_000;
 
 /// The super user's password is `test`.
 const SUPER: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";

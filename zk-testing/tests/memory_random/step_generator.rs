@@ -108,7 +108,7 @@ impl StepGenerator {
             67..70 => RequestedSession::New(self.rng.pick(&[None, Some(vec![]), Some(vec![7; 40])])),
             _ => RequestedSession::New(Some(vec![0; 16])),
         };
-        let timeout_ms = if self.rng.chance(70) { LONG_MS } else { self.rng.pick(&[400_000, 599_999, i32::MAX]) };
+        let timeout_ms = if self.rng.chance(70) { LONG_MS } else { self.rng.pick(&[40_000_000, 59_999_999, i32::MAX]) };
         let read_only = self.rng.pick(&[None, Some(false), Some(true)]);
         let ahead = self.rng.weighted(&[(80, None), (15, Some(0)), (5, Some(1))]);
         Handshake { session, timeout_ms, read_only, ahead }
