@@ -393,7 +393,7 @@ impl<W: Clone> Registry<W> {
             self.paths.forget(path);
             self.followed.remove(&path);
             // Another path may get the same key.
-            self.list_notified = self.list_notified.filter(|told| *told != path);
+            self.list_notified = self.list_notified.filter(|notified| *notified != path);
         }
     }
 

@@ -35,9 +35,9 @@ impl<T, W: Clone> Session<T, W> {
             return Ok(());
         };
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
-        let (events, told) = (&mut self.events, &mut self.stats.watch_events);
+        let (events, count) = (&mut self.events, &mut self.stats.watch_events);
         let emit_event = |watch, event| {
-            *told += 1;
+            *count += 1;
             events.push_back(Event::Watch { watch, event });
         };
         for removal in self.watches.fire(kind, &path, zxid, emit_event) {
@@ -73,7 +73,15 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Reads the lists of children that persistent watches follow beside recursive ones.
+    #[inline]
     pub(in crate::session) fn read_lists(&mut self) {
+        if !self.watches.lists_to_read.is_empty() {
+            self.submit_list_reads();
+        }
+    }
+
+    #[cold]
+    fn submit_list_reads(&mut self) {
         while let Some((list, path)) = self.watches.known().and_then(|watches| watches.next_list_to_read()) {
             if self.closing.is_none() {
                 self.submit_internal(OpCode::Exists, Internal::ReadList(list), |out| {
@@ -91,9 +99,9 @@ impl<T, W: Clone> Session<T, W> {
         mut input: Decoder,
     ) -> Result<(), Violation> {
         let outcome = if error == ErrorCode::Ok { Ok(input.get()?) } else { Err(error) };
-        let (events, told) = (&mut self.events, &mut self.stats.watch_events);
+        let (events, count) = (&mut self.events, &mut self.stats.watch_events);
         let emit_event = |watch, event| {
-            *told += 1;
+            *count += 1;
             events.push_back(Event::Watch { watch, event });
         };
         if let Some((path, since)) = self.watches.list_was_read(list, outcome, self.last_zxid, emit_event) {
@@ -121,8 +129,15 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Queues the removal of a watch that no watcher uses any more.
+    #[inline]
     pub(in crate::session) fn remove_from_server(&mut self, removal: Option<Removal>) {
-        let Some(Removal { path, watcher_type }) = removal else { return };
+        if let Some(removal) = removal {
+            self.submit_removal(removal);
+        }
+    }
+
+    #[inline(never)]
+    fn submit_removal(&mut self, Removal { path, watcher_type }: Removal) {
         let Phase::Ready(ready) = &self.phase else { return };
         // A server that was not asked for its capabilities yet has no watch yet.
         let can_remove = !ready.unsupported.contains(OpCode::RemoveWatches);
