@@ -16,11 +16,15 @@ impl<W: Clone> Registry<W> {
     /// Passes an event from the server to every watch that gets it, in the order in which the
     /// watches were made, and drops the one-shot ones. Returns the watches to remove from the
     /// server because only dropped ones used them.
+    ///
+    /// `may_be_replayed` says that the event may answer a request that sets a watch again. Such an
+    /// event uses up no watch on the server.
     pub(in super::super) fn fire(
         &mut self,
         kind: WatchedEventKind,
         server_path: &Text,
         zxid: Option<Zxid>,
+        may_be_replayed: bool,
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> [Option<Removal>; 2] {
         // Servers before 3.9 send no transaction id.
@@ -28,7 +32,9 @@ impl<W: Clone> Registry<W> {
         self.events_have_zxid |= zxid.is_some();
         let list_notified = self.list_notified.take();
         let removal = self.paths.find(server_path).and_then(|path| {
-            self.paths.get_mut(path).on_server &= !fired_lists(kind);
+            if !may_be_replayed {
+                self.paths.get_mut(path).on_server &= !fired_lists(kind);
+            }
             let notifies_persistent = self.notifies_followers(kind, path, zxid, list_notified == Some(path));
             let receives = |watch: &Watch<W>| {
                 receives(watch.kind, kind) && (notifies_persistent || watch.kind != WatchKind::Persistent)

@@ -35,12 +35,14 @@ impl<T, W: Clone> Session<T, W> {
             return Ok(());
         };
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
+        let may_be_replayed =
+            zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.is_setting_a_watch());
         let (events, count) = (&mut self.events, &mut self.stats.watch_events);
         let emit_event = |watch, event| {
             *count += 1;
             events.push_back(Event::Watch { watch, event });
         };
-        for removal in self.watches.fire(kind, &path, zxid, emit_event) {
+        for removal in self.watches.fire(kind, &path, zxid, may_be_replayed, emit_event) {
             self.remove_from_server(removal);
         }
         self.read_lists();
@@ -186,6 +188,12 @@ impl<T, W: Clone> Session<T, W> {
 const PAUSE: Duration = Duration::from_millis(200);
 
 impl<T> Ready<T> {
+    /// Returns whether the next reply is that to a request that sets a single watch again.
+    fn is_setting_a_watch(&self) -> bool {
+        let owner = self.in_flight.front().map(|entry| &entry.owner);
+        matches!(owner, Some(Owner::Session(Internal::SetWatch { .. } | Internal::SetList(_))))
+    }
+
     /// Defers a frame of watches, and all requests with it, because the server has refused the
     /// frame as too busy.
     ///
