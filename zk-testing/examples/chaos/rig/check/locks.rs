@@ -59,7 +59,11 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
         // The holder that was certain for the longest time so far.
         let mut longest: Option<(Time, &Op, u64)> = None;
         for (op, acquired, token) in holders {
-            if let Some((held_until, holder, by)) = longest.filter(|(held_until, ..)| *held_until > acquired) {
+            // A process that is halted while it gets the lock may return from the call after its
+            // successor. It must not be certain of the lock then.
+            let is_certain = held_until.get(&token).is_some_and(|until| *until > acquired);
+            let overlapping = longest.filter(|(until, _, by)| *until > acquired && (is_certain || token > *by));
+            if let Some((held_until, holder, by)) = overlapping {
                 let what = format!(
                     "{token} has {lock} at {:.4}, and {by} was certain of it until {:.4}",
                     super::super::history::seconds(acquired),
@@ -174,6 +178,19 @@ mod tests {
 
         history.observation(Observation::LockLost { token: 10, at: 15 * SECOND });
         assert_violations(0, check, &history);
+    }
+
+    #[test]
+    fn a_holder_that_returns_after_its_successor_must_not_be_certain() {
+        let mut history = HistoryBuilder::default();
+        acquire(&mut history, 1, (1, 20), 10);
+        holds(&mut history, 10, 6);
+        acquire(&mut history, 2, (15, 16), 11);
+        holds(&mut history, 11, 30);
+        assert_violations(0, check, &history);
+
+        holds(&mut history, 10, 21);
+        assert_violations(1, check, &history);
     }
 
     #[test]
