@@ -44,8 +44,12 @@ fn every_scenario_that_is_written_is_in_the_table() {
     zk_testing::conformance_groups!([note][listed]);
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/conformance/scenarios");
     let mut written = BTreeSet::new();
-    for entry in fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
+    let mut paths = vec![directory];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+            continue;
+        }
         let group = path.file_stem().unwrap().to_str().unwrap().to_owned();
         let text = fs::read_to_string(path).unwrap();
         let names = text.lines().filter_map(|line| line.strip_prefix("pub async fn ")?.split_once('('));
