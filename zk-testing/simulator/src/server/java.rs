@@ -26,10 +26,11 @@ pub(super) fn read_lossy(mut raw: &[u8]) -> String {
                 let (valid, rest) = raw.split_at(error.valid_up_to());
                 text.push_str(std::str::from_utf8(valid).unwrap_or_default());
                 text.push(char::REPLACEMENT_CHARACTER);
-                // Java replaces the three bytes of a lone surrogate by one character, where Rust
-                // writes three.
+                // Java replaces a surrogate, or its first two bytes, by one character. Rust writes
+                // one for each byte.
                 let skipped = match *rest {
                     [0xED, 0xA0..=0xBF, 0x80..=0xBF, ..] => 3,
+                    [0xED, 0xA0..=0xBF, ..] => 2,
                     _ => error.error_len().unwrap_or(rest.len()),
                 };
                 raw = &rest[skipped..];
@@ -143,9 +144,11 @@ mod tests {
 
     #[test]
     fn invalid_utf_8_is_decoded_as_java_does() {
-        let table: [(&[u8], &str); 4] = [
+        let table: [(&[u8], &str); 6] = [
             (b"a\xFFb", "a\u{FFFD}b"),
             (b"\xED\xA0\xBD\xED\xB8\x80", "\u{FFFD}\u{FFFD}"),
+            (b"\xED\xA0a", "\u{FFFD}a"),
+            (b"\xED\xB8", "\u{FFFD}"),
             (b"\xF0\x9F", "\u{FFFD}"),
             ("é".as_bytes(), "é"),
         ];
