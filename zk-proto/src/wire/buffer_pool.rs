@@ -123,8 +123,12 @@ impl BufferPool {
 
     /// Returns an unused buffer of this size. Prefers the one that was used last, which may still
     /// be in the processor's cache.
+    ///
+    /// A much larger buffer is not used: a payload would keep all of it alive, and a read would
+    /// fill it with more frames than the cache holds.
     fn take(&mut self, bytes: usize) -> Large {
-        let index = self.buffers.iter_mut().rposition(|large| large.buffer.try_reclaim(bytes));
+        let index =
+            self.buffers.iter_mut().rposition(|large| large.bytes / 2 <= bytes && large.buffer.try_reclaim(bytes));
         let used = index.and_then(|index| self.buffers.remove(index));
         used.unwrap_or_else(|| Large { buffer: BytesMut::with_capacity(bytes), bytes })
     }
@@ -213,6 +217,21 @@ mod tests {
         // The allocator alone might return the same memory.
         assert!((1..4).contains(&buffer_pool.buffers.len()), "{} kept", buffer_pool.buffers.len());
         assert!(places.len() <= 4, "{} places for 40 frames", places.len());
+    }
+
+    #[test]
+    fn the_memory_of_a_much_larger_frame_is_not_used_again() {
+        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
+        input.extend_from_slice(&u32::try_from(3 * FRAME_BYTES).unwrap().to_be_bytes());
+        input.extend_from_slice(&alloc::vec![7; 3 * FRAME_BYTES]);
+        assert!(buffer_pool.split_frame(&mut input, LIMIT_BYTES).unwrap().is_some());
+
+        let rooms = [(); 4].map(|()| {
+            receive(&mut buffer_pool, &mut input);
+            input.capacity()
+        });
+
+        assert_eq!(rooms, [4 + FRAME_BYTES; 4]);
     }
 
     #[test]
