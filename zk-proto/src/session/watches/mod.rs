@@ -207,7 +207,7 @@ impl<W: Clone> Registry<W> {
         for watch in self.watches(path) {
             // The server has set a persistent watch even if its caller dropped it before the reply.
             if watch.stage != Stage::Abandoned || watch.kind.is_persistent() {
-                kinds |= bit(watch.kind);
+                kinds |= bit(watch.requested_kind());
             }
         }
         kinds |= persistent_kinds(self.paths.get(path).on_server);
@@ -275,7 +275,7 @@ impl<W: Clone> Registry<W> {
     /// Returns whether a watch that can carry those of `kind` was requested and not answered yet,
     /// even if only for the sake of others.
     fn has_pending_carrier(&self, path: PathKey, kind: WatchKind) -> bool {
-        self.watches(path).any(|watch| watch.stage != Stage::Set && can_carry(bit(watch.kind), kind))
+        self.watches(path).any(|watch| watch.stage != Stage::Set && can_carry(bit(watch.requested_kind()), kind))
     }
 
     /// Returns whether other requested watches depend on this one, which is not answered either, to

@@ -63,6 +63,14 @@ impl<W> Watch<W> {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
+    /// Returns the kind of watch that its unanswered request sets on the server, or else its own.
+    pub(super) fn requested_kind(&self) -> WatchKind {
+        match self.kind {
+            WatchKind::Persistent if self.carried && self.stage != Stage::Set => WatchKind::PersistentRecursive,
+            kind => kind,
+        }
+    }
+
     /// Returns the given path as the watch's owner names it. It is the watch's own path or one
     /// below it.
     pub(super) fn path_of(&self, server_path: &Text) -> Text {

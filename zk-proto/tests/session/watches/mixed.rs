@@ -57,6 +57,24 @@ fn a_one_shot_watch_beside_a_persistent_one_is_not_set_on_the_server() {
 }
 
 #[test]
+fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
+    let persistent = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
+    let mut pair = Pair::connected();
+    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, 'r', "tree");
+    let recursive = pair.ask();
+    pair.watch(&persistent, '1', "first");
+    pair.refuse(&recursive, ErrorCode::NoAuth);
+
+    pair.watch(&persistent, '2', "second");
+    pair.watch(&GetChildren::new("/a"), 'c', "once");
+
+    let asked = pair.asked();
+    let modes = [0, 1].map(|index| asked[index].record::<AddWatchRequest>().mode);
+    assert_eq!(modes, [AddWatchMode::PersistentRecursive; 2], "the second must not replace the first");
+    assert!(asked[2].record::<GetChildrenRequest>().watch, "neither can carry it");
+}
+
+#[test]
 fn one_event_reaches_both_watches() {
     for zxid in [OLD, NEW] {
         let mut pair = both(zxid).0;
