@@ -19,7 +19,7 @@ Usage: chaos [flags]
   --rate N            reads and writes of registers a second, all together (default 600)
   --trouble WHERE     where faults happen: servers, clients, or all (default all)
   --timeout SECONDS   the timeout of sessions, 2 to 60 (default 6)
-  --out DIR           where the summary and the drawing go (default target/chaos)
+  --out DIR           where the summary, the drawing and the evidence of violations go (default target/chaos)
   --mistake NAME      a mistake to make in the client, if it was built with --cfg zk_broken
   --help              this text";
 

@@ -68,6 +68,7 @@ fn chaos(args: args::Args) -> std::io::Result<bool> {
         session_timeout: args.timeout,
         client_process,
         mistake: args.mistake,
+        evidence: args.out.clone(),
     };
     let report = rig::run(&plan)?;
     println!("{report}");

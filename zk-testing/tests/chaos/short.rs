@@ -24,6 +24,7 @@ fn every_promise_is_kept_for_half_a_minute() {
         session_timeout: Duration::from_secs(6),
         client_process,
         mistake: None,
+        evidence: concat!(env!("CARGO_TARGET_TMPDIR"), "/chaos").into(),
     };
 
     let report = rig::run(&plan).expect("the servers can be hurt and mended");

@@ -5,6 +5,7 @@ mod check;
 pub(crate) mod client_process;
 mod clock;
 mod collector;
+mod evidence;
 mod faults;
 mod history;
 mod plot;

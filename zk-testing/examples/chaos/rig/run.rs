@@ -1,6 +1,7 @@
 //! A run from its beginning to its end.
 
 use std::io;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
@@ -10,6 +11,7 @@ use super::admin::Admin;
 use super::check::{Violation, check};
 use super::client_process::{Adapter, COMPARE, EXIT, FINISH};
 use super::clock;
+use super::evidence;
 use super::history::Op;
 use super::report::Report;
 use super::schedule::{FaultSchedule, FaultTargets};
@@ -43,6 +45,8 @@ pub(crate) struct Plan {
     /// The command of a process that only calls [`run_if_client_process`](super::run_if_client_process).
     pub(crate) client_process: fn() -> io::Result<Command>,
     pub(crate) mistake: Option<String>,
+    /// The folder for the history and the servers' logs, which are saved after a violation.
+    pub(crate) evidence: PathBuf,
 }
 
 /// Runs a plan, and checks the history.
@@ -96,6 +100,12 @@ pub(crate) fn run(plan: &Plan) -> io::Result<Report> {
     violations.extend(found);
     violations.sort();
     violations.dedup();
+    if !violations.is_empty() {
+        match evidence::save(&plan.evidence, &history, &schedule.periods(), &testbed.ensemble) {
+            Ok(()) => eprintln!("the history and the servers' logs are in {}", plan.evidence.display()),
+            Err(error) => eprintln!("cannot save the history in {}: {error}", plan.evidence.display()),
+        }
+    }
     Ok(Report::new(plan, &history, schedule.periods().clone(), violations, checked, start_time))
 }
 
