@@ -462,3 +462,38 @@ fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol(
 
     assert_eq!(shape(&pair.asked()), ["a", "b", "c"]);
 }
+
+#[test]
+fn a_bundle_keeps_to_the_limit_of_frames() {
+    let mut pair = known_with(|config| config.limits.send_frame_bytes = 60);
+
+    read(&mut pair, "abcdef");
+
+    let sizes: Vec<_> = std::iter::from_fn(|| pair.next_frame()).map(|frame| frame.len()).collect();
+    assert!(sizes.len() < 6 && sizes.iter().all(|size| *size <= 60), "{sizes:?}");
+}
+
+#[test]
+fn a_reply_that_is_too_large_still_shows_that_the_session_lives() {
+    let mut pair = known_with(|config| config.limits.receive_frame_bytes = 1000);
+    let before = pair.session().valid_until();
+    pair.pass(SECOND);
+    read(&mut pair, "ab");
+    let asked = pair.ask();
+
+    answer(&mut pair, &asked, &[Ok(&[7; 600][..]); 2]);
+
+    assert_eq!(pair.session().valid_until(), before.map(|before| before + SECOND));
+}
+
+#[test]
+fn a_request_that_is_refused_as_too_large_leaves_the_queue_intact() {
+    let mut pair = known();
+    read(&mut pair, "a");
+    let large = vec![7; 2 << 20];
+    let request = SetData { path: "/w", data: large[..].into(), version: Version::Any };
+
+    assert!(pair.submit_with(&request, 'w', SubmitOptions::default()).is_err());
+
+    assert_eq!(shape(&pair.asked()), ["a"]);
+}
