@@ -125,12 +125,11 @@ fn judge_others(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -
         return (cause, is_certain && lost.servers > 1);
     }
     if has(Obstacle::Refused) && !is_waiting {
-        let mut down: Vec<_> = attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Refused).collect();
-        down.dedup_by(|one, other| one.server.same_place(other.server));
-        if down.len() >= lost.servers {
+        let down = count_refusing(&attempts);
+        if down >= lost.servers {
             return (LossCause::ServersDown, all(&|obstacle| obstacle == Obstacle::Refused));
         }
-        let is_majority = down.len() * 2 > lost.servers;
+        let is_majority = down * 2 > lost.servers;
         if is_majority && lasted >= lost.timeout / 3 {
             return (LossCause::NoQuorum { lasted }, false);
         }
@@ -162,6 +161,17 @@ fn judge_others(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -
         _ if !silent.is_zero() => (judge_connection(&attempts, lost).0, false),
         _ => (LossCause::Unclear, false),
     }
+}
+
+/// Returns how many different servers have refused a connection.
+fn count_refusing(attempts: &[Attempts<'_>]) -> usize {
+    let mut servers: Vec<&Server> = Vec::new();
+    for Attempts { server, obstacle, .. } in attempts {
+        if *obstacle == Obstacle::Refused && !servers.iter().any(|known| known.same_place(server)) {
+            servers.push(server);
+        }
+    }
+    servers.len()
 }
 
 /// Judges only by the lost connection and by attempts with the same server.
@@ -302,5 +312,49 @@ mod tests {
 
         let (cause, _) = judge(&[closed_at_once(20, 30)], &silent, None, at(20));
         assert!(matches!(cause, LossCause::ElectionTooLong { .. }), "{cause}");
+    }
+
+    #[test]
+    fn a_server_that_refuses_in_two_ways_counts_once() {
+        let facts = ["b", "a", "b"].map(refused);
+
+        assert_eq!(judge(&facts, &lost(DisconnectReason::Hangup, 11), None, at(20)).0.name(), "no-quorum");
+    }
+
+    #[test]
+    fn a_short_stall_does_not_explain_a_long_outage() {
+        let late = Fact { at: at(12), what: FactKind::DriverLate(SECOND * 2) };
+        let facts = [refused("a"), refused("b"), refused("c"), late];
+        let cause = |until| judge(&facts, &lost(DisconnectReason::Hangup, 11), None, at(until)).0;
+
+        assert_eq!(cause(13), LossCause::ProgramStalled { late: SECOND * 2 });
+        assert_eq!(cause(30), LossCause::ServersDown);
+    }
+
+    #[test]
+    fn a_server_that_closes_connections_proves_nothing_about_the_others() {
+        let lost = |servers| Lost { servers, ..lost(DisconnectReason::Hangup, 11) };
+        let facts = [closed_at_once(12, 5)];
+        let cause =
+            |servers| judge(&facts, &Lost { server: Server::new("b", 1), ..lost(servers) }, None, at(12)).0.name();
+
+        assert_eq!([cause(3), cause(1)], ["server-closed", "no-quorum"]);
+    }
+
+    #[test]
+    fn an_election_is_too_long_from_three_quarters_of_the_timeout() {
+        let lost = lost(DisconnectReason::Hangup, 11);
+        let cause = |until| judge(&[closed_at_once(until, 9)], &lost, None, at(until)).0.name();
+
+        assert_eq!([cause(15), cause(16)], ["no-quorum", "election-too-long"]);
+    }
+
+    #[test]
+    fn one_silent_server_does_not_prove_that_the_network_is_lost() {
+        let (server, reason, took) = (Server::new("a", 1), DisconnectReason::Silence, SECOND * 2);
+        let what = FactKind::Failed { server, stage: None, reason, took, spent: took, times: 1 };
+        let lost = Lost { servers: 1, ..lost(DisconnectReason::Silence, 14) };
+
+        assert_eq!(judge(&[Fact { at: at(16), what }], &lost, None, at(16)), (LossCause::NetworkLost, false));
     }
 }
