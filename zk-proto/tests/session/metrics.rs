@@ -229,3 +229,19 @@ fn nothing_is_slow_without_a_limit() {
     assert_eq!((metrics.slow, of(&metrics, OpCode::GetData).latency.count()), (0, 1));
     assert!(metrics.at > Instant::ORIGIN);
 }
+
+#[test]
+fn the_report_of_a_loss_stays_after_the_reconnect_and_counts_time_from_the_loss() {
+    let mut pair = Pair::connected();
+    pair.cut();
+    pair.dial();
+    pair.pass(Duration::from_millis(100));
+    pair.cut();
+    pair.connect(&Handshake::default());
+
+    let report = format!("{:#}", pair.session().last_loss().expect("a connection was lost"));
+
+    let lines: Vec<_> = report.lines().collect();
+    assert!(lines[1].starts_with("  +0.000 s  connection to"), "{report}");
+    assert!(lines[2].starts_with("  +") && lines[2].contains("could not connect"), "{report}");
+}

@@ -265,4 +265,11 @@ mod tests {
         let attempt = |usual| remainder(0).attempt(silent, Duration::from_millis(usual)).as_millis();
         assert_eq!([0, 300, 5_000].map(attempt), [200, 600, 1_600]);
     }
+
+    #[test]
+    fn a_round_after_the_expiry_takes_three_quarters_of_the_timeout() {
+        let attempts = [true, false, false].map(|is_favoured| attempt_after_expiry(TIMEOUT, 3, is_favoured).as_secs());
+
+        assert_eq!(attempts, [8, 2, 2]);
+    }
 }

@@ -159,3 +159,30 @@ fn an_answer_to_credentials_that_were_not_presented_costs_the_link() {
         assert_eq!(pair.reported(), [format!("LinkFailed a:2181 Violation(Unasked({xid}))")]);
     }
 }
+
+#[test]
+fn credentials_may_fill_a_frame_to_the_last_byte() {
+    let mut pair = Pair::connected();
+    let limit = pair.session().config().limits.send_frame_bytes;
+    // The header, the type, two lengths and the scheme take 26 bytes.
+    let secret = vec![0; limit - 26];
+
+    pair.app(|session| session.add_auth(AuthInfo::new("digest", &secret), 'x').unwrap());
+
+    assert_eq!(pair.next_frame().map(|frame| frame.len()), Some(limit));
+}
+
+#[test]
+fn known_credentials_count_as_accepted_only_when_the_next_server_has_answered() {
+    let mut config = settings();
+    config.auth.push(AuthInfo::digest("b", "2"));
+    let mut pair = Pair::new(config);
+    pair.connect(&Handshake::default());
+    pair.flush();
+
+    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+
+    pair.assert_quiet();
+    pair.send(&accepted());
+    assert_eq!(pair.reported(), ["b: Ok", "Connected new"]);
+}

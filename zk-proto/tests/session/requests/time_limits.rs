@@ -201,3 +201,18 @@ fn limited(pair: &mut Pair, tag: char, seconds: u64) {
     let options = SubmitOptions { timeout: Some(Duration::from_secs(seconds)), ..SubmitOptions::default() };
     pair.submit_with(&GetData::new("/a"), tag, options).unwrap();
 }
+
+#[test]
+fn a_queued_request_keeps_its_limit_when_another_one_is_answered() {
+    let mut pair = Pair::connected();
+    limited(&mut pair, 'a', 5);
+    let asked = pair.ask();
+    limited(&mut pair, 'b', 5);
+    pair.tick();
+
+    pair.answer(&asked, &data(b""));
+    pair.pause(5 * SECOND);
+    pair.tick();
+
+    assert_eq!(pair.reported(), ["a: Ok", "b: TimedOut { sent: No }"]);
+}

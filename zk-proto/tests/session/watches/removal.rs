@@ -300,3 +300,15 @@ fn assert_removes(asked: &ReceivedRequest, path: &str, watcher_type: WatcherType
     let request: RemoveWatchesRequest = asked.record();
     assert_eq!((request.path.as_deref(), request.watcher_type), (Some(path), watcher_type));
 }
+
+#[test]
+fn the_deletion_of_a_node_leaves_no_watch_to_remove() {
+    let mut pair = Pair::connected();
+    confirmed(&mut pair, &GetData::new("/a"), "data");
+    confirmed(&mut pair, &GetChildren::new("/a"), "list");
+
+    pair.send(&event(EventType::NodeDeleted, "/a", 7));
+
+    assert_eq!(pair.reported(), ["data: NodeDeleted /a", "list: NodeDeleted /a"]);
+    assert_eq!(pair.ops(), []);
+}
