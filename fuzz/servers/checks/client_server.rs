@@ -23,9 +23,19 @@ const PATHS: [&str; 6] = ["/a", "/b", "/a/x", "/a/y", "/b/z", "/e"];
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
+    run(data, World::step);
+    check_one_path(data);
+}
+
+/// Checks one input in which all watches are on one path, where they replace and carry each other.
+pub fn check_one_path(data: &[u8]) {
+    run(data, World::step_on_one_path);
+}
+
+fn run(data: &[u8], step: fn(&mut World)) {
     let mut world = World::new(Rng::from_input(data));
     while world.rng.left() > 0 {
-        world.step();
+        step(&mut world);
     }
     world.heal();
     world.assert_nothing_was_missed();
@@ -92,6 +102,37 @@ impl World {
         self.dial();
     }
 
+    fn step_on_one_path(&mut self) {
+        let (path, child) = ("/a", "/a/x");
+        match self.rng.below(32) {
+            0 => self.submit_watched(&GetData::new(path), Some(Read::Data)),
+            1 => self.submit_watched(&Exists::new(path), Some(Read::Exists)),
+            2 | 3 => self.submit_watched(&GetChildren2::new(path), Some(Read::Children)),
+            4 | 5 => self.submit_watched(&AddWatch { path, mode: AddWatchMode::Persistent }, None),
+            6 | 7 => self.submit_watched(&AddWatch { path, mode: AddWatchMode::PersistentRecursive }, None),
+            8 | 9 => self.submit(&GetData::new(path), Some((Read::Data, path))),
+            10 | 11 => self.submit(&Create2::new(path, path.as_bytes()), None),
+            12 => self.submit(&Create2::new(child, child.as_bytes()), None),
+            13 => self.submit(&Delete { path: child, version: Version::Any }, None),
+            14 => self.other_writes_to(path),
+            15 | 16 => self.other_writes_to(child),
+            17..20 => self.give_up(),
+            20 => self.withdraw(),
+            21 => self.write(),
+            22 => self.carry_up(),
+            23 => self.carry_down(),
+            24 => {
+                self.break_link();
+                self.pass(Duration::from_secs(1));
+            }
+            _ => {
+                self.turn();
+                self.fetch();
+            }
+        }
+        self.dial();
+    }
+
     fn ask(&mut self) {
         let path = self.rng.choose(&PATHS);
         match self.rng.below(12) {
@@ -141,6 +182,16 @@ impl World {
         if let Some(handle) = self.session.unwatch(id) {
             assert_eq!(handle, name);
             self.ledger.gave_up(name);
+        }
+    }
+
+    fn withdraw(&mut self) {
+        let requests: Vec<_> = self.ledger.open.values().filter_map(|open| open.id).collect();
+        if requests.is_empty() {
+            return;
+        }
+        if let Some(tag) = self.session.withdraw(self.rng.choose(&requests)) {
+            self.ledger.withdrew(tag);
         }
     }
 
@@ -259,6 +310,10 @@ impl World {
     /// Lets another client change a node.
     fn other_writes(&mut self) {
         let path = self.rng.choose(&PATHS);
+        self.other_writes_to(path);
+    }
+
+    fn other_writes_to(&mut self, path: &str) {
         let name = || Some(Text::from(path));
         let data = || Some(path.as_bytes().to_vec().into());
         let mut input = BytesMut::new();

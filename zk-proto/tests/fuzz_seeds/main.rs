@@ -86,6 +86,16 @@ fn changed_seeds_pass_their_target() {
 }
 
 #[test]
+fn no_watch_is_lost_among_many_on_one_path() {
+    let mut rng = zk_testing::sim::Rng::new(1);
+    for _ in 0..5_000 {
+        let data: Vec<_> = (0..rng.between(30, 120)).map(|_| u8::try_from(rng.between(0, 255)).unwrap()).collect();
+        let outcome = panic::catch_unwind(|| server_checks::client_server::check_one_path(&data));
+        assert!(outcome.is_ok(), "client_server fails on {data:02x?}");
+    }
+}
+
+#[test]
 fn every_target_is_replayed() {
     let folders = ["fuzz_targets", "servers/fuzz_targets"].map(|folder| Path::new(FUZZ).join(folder));
     let files = folders.iter().flat_map(|folder| fs::read_dir(folder).unwrap()).map(|entry| entry.unwrap().path());

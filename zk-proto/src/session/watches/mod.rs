@@ -226,6 +226,7 @@ impl<W: Clone> Registry<W> {
         let modes_apart = self.modes_apart;
         let Some(watch) = self.slots.get_mut(id) else { return Confirmed::default() };
         watch.kind = kind;
+        let requested = watch.requested_kind();
         let (path, carried, is_used) = (watch.path, watch.carried, watch.stage != Stage::Abandoned);
         if is_used {
             watch.stage = Stage::Set;
@@ -244,11 +245,13 @@ impl<W: Clone> Registry<W> {
             // replaced them.
             let has_replaced_children = list == Some(List::Recursive) && !modes_apart;
             self.slots.for_each_mut(record.watches, |watch| match watch.kind {
-                WatchKind::Child if has_replaced_children && watch.stage == Stage::Set => {
+                // Its request is written already, and decides what the server will set.
+                _ if watch.stage != Stage::Set => {}
+                WatchKind::Child if has_replaced_children => {
                     watch.carried = false;
                     missing = Some(WatchKind::Child);
                 }
-                _ => watch.carried |= can_carry(bit(kind), watch.kind),
+                _ => watch.carried |= can_carry(bit(requested), watch.kind),
             });
         }
         self.without_persistent &= !kind.is_persistent();
@@ -279,10 +282,19 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Returns whether other requested watches depend on this one, which is not answered either, to
-    /// carry them.
+    /// carry them, or to keep them from replacing a persistent watch.
     pub(super) fn is_needed_as_carrier(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
-        watch.kind.is_persistent() && self.watches(watch.path).any(Watch::needs_carrier)
+        let is_shield = watch.requested_kind() == WatchKind::PersistentRecursive
+            && self.will_be_set(watch.path, WatchKind::Child)
+            && (self.paths.get(watch.path).on_server & List::Persistent.bit() != 0
+                || self.will_be_set(watch.path, WatchKind::Persistent));
+        is_shield || watch.kind.is_persistent() && self.watches(watch.path).any(Watch::needs_carrier)
+    }
+
+    /// Returns whether an unanswered request asks the server for a watch of this kind.
+    fn will_be_set(&self, path: PathKey, kind: WatchKind) -> bool {
+        self.watches(path).any(|watch| watch.kind == kind && watch.stage != Stage::Set && !watch.carried)
     }
 
     /// Removes a watch because its request failed or was never sent. Returns the watch to remove

@@ -134,6 +134,14 @@ impl<W: Clone> Registry<W> {
         if needs_carrier && !can_carry(kinds, WatchKind::Data) && !self.without_persistent {
             kinds |= bit(WatchKind::Persistent);
         }
+        // A watch on the list was requested beside a recursive watch that is gone. Before 3.9, it
+        // would replace the persistent watch there, unless that is set as a recursive one.
+        if kinds & bit(WatchKind::Persistent) != 0
+            && self.will_be_set(path, WatchKind::Child)
+            && !self.will_be_set(path, WatchKind::Persistent)
+        {
+            kinds |= bit(WatchKind::PersistentRecursive);
+        }
         self.slots.for_each_mut(self.paths.get(path).watches, |watch| {
             if watch.stage == Stage::Set {
                 watch.carried = can_carry(kinds, watch.kind);

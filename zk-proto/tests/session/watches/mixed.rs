@@ -75,6 +75,37 @@ fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
 }
 
 #[test]
+fn a_persistent_watch_that_is_set_as_recursive_carries_an_earlier_one() {
+    let persistent = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
+    let mut pair = Pair::connected();
+    confirmed(&mut pair, &persistent, "first");
+    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, 'r', "tree");
+    let recursive = pair.ask();
+    pair.watch(&persistent, '2', "second");
+    pair.refuse(&recursive, ErrorCode::NoAuth);
+    answer_all(&mut pair);
+    pair.reported();
+
+    pair.send(&event(EventType::NodeCreated, "/a/b", OLD));
+
+    assert_eq!(pair.reported(), ["first: NodeChildrenChanged /a", "second: NodeChildrenChanged /a"]);
+}
+
+#[test]
+fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_withdrawn() {
+    let mut pair = Pair::connected();
+    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "stays");
+    let recursive = AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive };
+    let (request, _) =
+        pair.app(|session| session.submit_watched(&recursive, 'r', "tree", SubmitOptions::default()).unwrap());
+    pair.watch(&GetChildren::new("/a"), 'c', "once");
+
+    assert_eq!(pair.app(|session| session.withdraw(request)), Some('r'));
+
+    assert_eq!(pair.ops(), [OpCode::AddWatch, OpCode::GetChildren]);
+}
+
+#[test]
 fn one_event_reaches_both_watches() {
     for zxid in [OLD, NEW] {
         let mut pair = both(zxid).0;
