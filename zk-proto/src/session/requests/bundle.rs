@@ -49,6 +49,7 @@ impl BundleTerms {
     /// Returns how reads may share frames now, if they may.
     pub(in crate::session) fn new(limits: &Limits, sizes: &ReplySizes) -> Option<Self> {
         let reads = limits.bundled_reads.min(sizes.fitting(REPLY_BYTES.min(limits.receive_frame_bytes / 2)));
+        // The bundle adds a header and an end to its reads.
         let bytes = REQUEST_BYTES.min(limits.send_frame_bytes.saturating_sub(HEAD_BYTES + END.len()));
         (reads >= 2).then_some(Self { reads, bytes })
     }

@@ -233,11 +233,7 @@ impl<W: Clone> Registry<W> {
         }
         let record = self.paths.get_mut(path);
         let has_carrier = can_carry(persistent_kinds(record.on_server), kind);
-        let list = match (carried, kind) {
-            (false, _) => Some(List::of(kind)),
-            (true, WatchKind::Persistent) => Some(List::Recursive),
-            (true, _) => None,
-        };
+        let list = (!carried || kind.is_persistent()).then(|| List::of(requested));
         record.on_server |= list.map_or(0, List::bit);
         let mut missing = None;
         if kind.is_persistent() && (is_used || !modes_apart) {
@@ -245,7 +241,7 @@ impl<W: Clone> Registry<W> {
             // replaced them.
             let has_replaced_children = list == Some(List::Recursive) && !modes_apart;
             self.slots.for_each_mut(record.watches, |watch| match watch.kind {
-                // Its request is written already, and decides what the server will set.
+                // An unanswered request is already encoded, so it sets what it asked for.
                 _ if watch.stage != Stage::Set => {}
                 WatchKind::Child if has_replaced_children => {
                     watch.carried = false;
@@ -285,11 +281,12 @@ impl<W: Clone> Registry<W> {
     /// carry them, or to keep them from replacing a persistent watch.
     pub(super) fn is_needed_as_carrier(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
-        let is_shield = watch.requested_kind() == WatchKind::PersistentRecursive
+        let protects_persistent = watch.requested_kind() == WatchKind::PersistentRecursive
             && self.will_be_set(watch.path, WatchKind::Child)
             && (self.paths.get(watch.path).on_server & List::Persistent.bit() != 0
                 || self.will_be_set(watch.path, WatchKind::Persistent));
-        is_shield || watch.kind.is_persistent() && self.watches(watch.path).any(Watch::needs_carrier)
+        let carries = watch.kind.is_persistent() && self.watches(watch.path).any(Watch::needs_carrier);
+        carries || protects_persistent
     }
 
     /// Returns whether an unanswered request asks the server for a watch of this kind.

@@ -63,7 +63,8 @@ impl<W> Watch<W> {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
-    /// Returns the kind of watch that its unanswered request sets on the server, or else its own.
+    /// Returns the kind that the server sees: a carried persistent watch is requested as a
+    /// recursive one. After the reply, returns the watch's own kind.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
             WatchKind::Persistent if self.carried && self.stage != Stage::Set => WatchKind::PersistentRecursive,
