@@ -43,7 +43,8 @@ fn connections_and_malformed_requests_are_treated_as_by_a_real_server() {
         run.connect("a");
         run.call("a", OpCode::Create, &create("/e", "", CreateMode::Ephemeral));
         run.call("a", OpCode::GetData, &get("/e", true));
-        run.resume("a", "b", |request| request.timeout_ms = 3000);
+        // This session stays open. If it expired during the test, that would be a transaction.
+        run.resume("a", "b", |request| request.timeout_ms = 59_000);
         run.hang_up("a", "replaced");
         run.call("b", OpCode::SetData, &set("/e", "1", -1));
         run.call("b", OpCode::GetEphemerals, &GetEphemeralsRequest { prefix_path: None });
