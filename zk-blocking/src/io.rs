@@ -110,6 +110,9 @@ pub(crate) struct Connection {
     stream: TcpStream,
     /// [`State::events`] when the socket was last found empty.
     checked: u64,
+    /// Whether the last read filled a large buffer. If that completed a frame, the session has made
+    /// room for another one of this size.
+    has_filled: bool,
 }
 
 impl Drop for Connection {
@@ -164,7 +167,7 @@ impl<const BY_NAME: bool> MioIo<BY_NAME> {
         let Reactor { registry, tokens, .. } = &*self.reactor;
         let token = tokens.clone().next().ok_or_else(|| io::Error::other("there is no token for the socket"))?;
         let checked = self.reactor.state().events;
-        let mut connection = Connection { reactor: self.reactor.clone(), stream, checked };
+        let mut connection = Connection { reactor: self.reactor.clone(), stream, checked, has_filled: false };
         registry.register(&mut connection.stream, Token(token), Interest::READABLE | Interest::WRITABLE)?;
         poll_fn(|_| {
             if self.reactor.state().events == checked {
@@ -241,8 +244,13 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         if connection.checked == events {
             return Poll::Pending;
         }
-        let room = READ_BYTES.min(input.capacity() - input.len());
+        let is_large = cfg!(unix) && (input.len() >= READ_BYTES || (input.is_empty() && connection.has_filled));
+        let spare = input.capacity() - input.len();
+        let room = if is_large { spare } else { spare.min(READ_BYTES) };
         let polled = unless_blocked(read_into(&connection.stream, input, room));
+        if polled.is_ready() {
+            connection.has_filled = input.len() > READ_BYTES && input.len() == input.capacity();
+        }
         let is_empty = match polled {
             Poll::Ready(Ok(count)) => IS_SHORT_READ_LAST && count < room && last_end <= connection.checked,
             Poll::Ready(Err(_)) => false,
@@ -260,7 +268,7 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         _: &mut Context<'_>,
         chunks: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        unless_blocked(connection.stream.write_vectored(chunks))
+        unless_blocked(send(&connection.stream, chunks))
     }
 
     fn timer(&self) {}
@@ -278,13 +286,12 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
 /// Appends available bytes to `input`, with room for at least `room` of them.
 fn read_into(mut stream: &TcpStream, input: &mut BytesMut, room: usize) -> io::Result<usize> {
     let length = input.len();
-    // The rest of a large frame is read without zeroing its memory, which safe code can only do
-    // through a vector. The conversions copy nothing, unless other slices of the memory exist.
+    // A large frame is read without zeroing its memory, which safe code can only do through a
+    // vector. The conversions copy nothing, unless other slices of the memory exist.
     #[cfg(unix)]
-    if length >= READ_BYTES {
-        let spare = input.capacity() - length;
+    if room > READ_BYTES {
         let mut memory = Vec::from(std::mem::take(input));
-        memory.reserve(spare);
+        memory.reserve(room);
         let read = rustix::io::read(stream, rustix::buffer::spare_capacity(&mut memory));
         *input = bytes::Bytes::from(memory).into();
         return Ok(read?);
@@ -293,6 +300,18 @@ fn read_into(mut stream: &TcpStream, input: &mut BytesMut, room: usize) -> io::R
     let read = stream.read(&mut input[length..]);
     input.truncate(length + read.as_ref().unwrap_or(&0));
     read
+}
+
+/// Writes without raising `SIGPIPE`, which ends a program that does not ignore it.
+fn send(mut stream: &TcpStream, chunks: &[IoSlice<'_>]) -> io::Result<usize> {
+    match chunks {
+        [chunk] => stream.write(chunk),
+        #[cfg(all(unix, not(target_vendor = "apple")))]
+        _ => Ok(rustix::net::sendmsg(stream, chunks, &mut Default::default(), rustix::net::SendFlags::NOSIGNAL)?),
+        // Windows has no signals, and on Apple's systems, sockets are opened with `SO_NOSIGPIPE`.
+        #[cfg(not(all(unix, not(target_vendor = "apple"))))]
+        _ => stream.write_vectored(chunks),
+    }
 }
 
 fn unless_blocked(result: io::Result<usize>) -> Poll<io::Result<usize>> {
@@ -394,6 +413,23 @@ mod tests {
                 }
                 read.extend(bytes);
             }
+        }
+    }
+
+    #[cfg(all(unix, feature = "cli"))]
+    #[test]
+    fn a_write_to_a_closed_connection_raises_no_signal() {
+        let mut signals = signal_hook::iterator::Signals::new([signal_hook::consts::SIGPIPE]).unwrap();
+        let mut bench = Bench::new();
+        let (mut connection, _peer) = bench.connect();
+        connection.stream.shutdown(Shutdown::Write).unwrap();
+
+        for count in [1, 2] {
+            let chunks = vec![IoSlice::new(b"request"); count];
+            let written = bench.io.poll_write(&mut connection, &mut Context::from_waker(Waker::noop()), &chunks);
+
+            assert_eq!(written.map_err(|error| error.kind()), Poll::Ready(Err(ErrorKind::BrokenPipe)));
+            assert_eq!(signals.pending().count(), 0, "{count} chunks");
         }
     }
 
