@@ -30,8 +30,8 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_MESSAGE_DELAY: Duration = Duration::from_millis(800);
 
 thread_local! {
-    /// The session that all commands of the shell share, without the chroot.
-    static SHELL_SESSION: RefCell<Option<Client>> = const { RefCell::new(None) };
+    /// The session that all commands of the shell share, without the chroot, and its settings.
+    static SHELL_SESSION: RefCell<Option<(Client, Builder)>> = const { RefCell::new(None) };
 }
 
 /// The session of a command, with its output.
@@ -43,6 +43,8 @@ pub(crate) struct Session {
     pub(crate) request_timeout: Duration,
     pub(crate) output: Output,
     pub(crate) failures: NonFatalFailures,
+    /// The settings of the session. Credentials from a pipe cannot be read a second time.
+    builder: Builder,
 }
 
 impl Session {
@@ -54,15 +56,27 @@ impl Session {
     /// Returns the same session with a separate output, so that a command can read trees while it
     /// prints results.
     pub(crate) fn with_own_output(&self, options: &Options) -> Self {
-        let Self { client, without_chroot, request_timeout, output: _, failures } = self;
+        let Self { client, without_chroot, request_timeout, output: _, failures, builder } = self;
         let (client, without_chroot, failures) = (client.clone(), without_chroot.clone(), failures.clone());
-        Self { client, without_chroot, request_timeout: *request_timeout, output: Output::new(options), failures }
+        Self {
+            client,
+            without_chroot,
+            request_timeout: *request_timeout,
+            output: Output::new(options),
+            failures,
+            builder: builder.clone(),
+        }
+    }
+
+    /// Begins to open another session with the same servers, credentials and chroot.
+    pub(crate) fn open_another(&self) -> Result<Client, Error> {
+        self.builder.clone().connect_lazy().chroot(self.client.root().as_str())
     }
 
     /// Opens a session with other servers. Both share the reported failures.
     pub(crate) fn connect_to(&self, options: &Options, servers: &str) -> Result<Self, Failure> {
         let servers = parse(servers)?;
-        let without_chroot = connect(options, &servers, OnExpiry::Renew)?;
+        let (without_chroot, builder) = connect(options, &servers, OnExpiry::Renew)?;
         let client = without_chroot.chroot(servers.root.as_str())?;
         let failures = NonFatalFailures { client: client.clone(), ..self.failures.clone() };
         Ok(Self {
@@ -71,6 +85,7 @@ impl Session {
             request_timeout: self.request_timeout,
             output: Output::new(options),
             failures,
+            builder,
         })
     }
 }
@@ -134,12 +149,12 @@ pub(crate) fn run_with(
     work: impl FnOnce(&mut Session) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let servers = parse(&options.servers())?;
-    if let Some(shared) = SHELL_SESSION.with_borrow(Clone::clone).filter(|_| !options.needs_own_session()) {
-        return run_in(options, shared, &servers.root, work).1;
+    if let Some((shared, builder)) = SHELL_SESSION.with_borrow(Clone::clone).filter(|_| !options.needs_own_session()) {
+        return run_in(options, shared, builder, &servers.root, work).1;
     }
-    let without_chroot = connect(options, &servers, on_expiry)?;
+    let (without_chroot, builder) = connect(options, &servers, on_expiry)?;
     interrupt::close_at_signals(&without_chroot)?;
-    let (client, outcome) = run_in(options, without_chroot, &servers.root, work);
+    let (client, outcome) = run_in(options, without_chroot, builder, &servers.root, work);
     // If closing takes too long, the session expires on the server.
     _ = client.close().wait_timeout(CLOSE_TIMEOUT);
     interrupt::end_if_interrupted();
@@ -150,6 +165,7 @@ pub(crate) fn run_with(
 fn run_in(
     options: &Options,
     without_chroot: Client,
+    builder: Builder,
     chroot: &Chroot,
     work: impl FnOnce(&mut Session) -> Result<(), Failure>,
 ) -> (Client, Result<(), Failure>) {
@@ -158,8 +174,14 @@ fn run_in(
         Err(error) => return (without_chroot, Err(error.into())),
     };
     let failures = NonFatalFailures::new(client.clone(), options.json);
-    let mut session =
-        Session { client, without_chroot, request_timeout: options.timeout(), output: Output::new(options), failures };
+    let mut session = Session {
+        client,
+        without_chroot,
+        request_timeout: options.timeout(),
+        output: Output::new(options),
+        failures,
+        builder,
+    };
     let outcome = work(&mut session).and_then(|()| session.output.flush());
     let outcome = session.failures.command_result(outcome).map_err(|failure| session.failures.with_server(failure));
     (session.without_chroot, outcome)
@@ -180,7 +202,7 @@ pub(crate) fn print_why_lost(client: &Client, path: &str) {
 
 /// Shares a session with all commands of this thread while `work` runs.
 pub(crate) fn share<T>(session: &Session, work: impl FnOnce() -> T) -> T {
-    SHELL_SESSION.set(Some(session.without_chroot.clone()));
+    SHELL_SESSION.set(Some((session.without_chroot.clone(), session.builder.clone())));
     let outcome = work();
     SHELL_SESSION.set(None);
     outcome
@@ -196,10 +218,10 @@ pub(crate) fn parse(servers: &str) -> Result<ConnectString, Failure> {
     servers.parse().map_err(|error| Error::from(error).into())
 }
 
-/// Waits for a session, and prints a message when that takes long.
-fn connect(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> Result<Client, Failure> {
+/// Waits for a session, and prints a message when that takes long. Also returns its settings.
+fn connect(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> Result<(Client, Builder), Failure> {
     let builder = builder(options, servers, on_expiry)?;
-    let mut connecting = pin!(builder.connect());
+    let mut connecting = pin!(builder.clone().connect());
     let connected = match connecting.as_mut().wait_timeout(CONNECT_MESSAGE_DELAY) {
         Ok(connected) => connected,
         Err(_) => {
@@ -210,7 +232,7 @@ fn connect(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> R
             connecting.wait()
         }
     };
-    Ok(connected?)
+    Ok((connected?, builder))
 }
 
 /// Prepares a session as the options want it.

@@ -5,6 +5,7 @@ mod doctor;
 mod editing;
 mod events;
 mod holding;
+mod many_acls;
 mod mirroring;
 mod nodes;
 mod running;

@@ -1,6 +1,7 @@
 //! Reads, compares, writes and deletes trees. A copy reads nodes with [`walk`], translates their
 //! paths with [`rebase`], and passes them to a [`writer`].
 
+pub(crate) mod acls;
 pub(crate) mod bulk;
 pub(crate) mod compare;
 pub(crate) mod deletion;

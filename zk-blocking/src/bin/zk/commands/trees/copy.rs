@@ -11,8 +11,9 @@ use crate::{
     session,
     session::Session,
     tree::{
+        acls::AclOptions,
         rebase::{rebase, relative_path},
-        walk::{Position, contents, except_reserved_node, skip_unreadable, walk_tree},
+        walk::{Position, except_reserved_node, skip_unreadable, walk_tree},
         writer::{MASKED_ACL, Node, WriteOptions, Writer, has_masked_users},
     },
 };
@@ -35,11 +36,14 @@ pub(crate) struct Cp {
 
     #[command(flatten)]
     write: WriteOptions,
+
+    #[command(flatten)]
+    acls: AclOptions,
 }
 
 impl Cp {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        let Self { from, to, recursive, write: _ } = &self;
+        let Self { from, to, recursive, .. } = &self;
         if from == to || *recursive && relative_path(to, from).is_some() {
             return Err(Failure::usage(format_args!("cannot copy a node into itself, to {to}")).about(from));
         }
@@ -63,7 +67,7 @@ impl Cp {
         let walk = walk_tree(&session.client, session, &self.from)?.filter(except_reserved_node(&session.client));
         let walk = walk.max_depth(if self.recursive { usize::MAX } else { 0 });
         let mut left_out = 0;
-        for found in skip_unreadable(contents(walk, &self.from, !self.write.no_acl), session) {
+        for found in skip_unreadable(self.acls.contents(session, walk, &self.from, !self.write.no_acl), session) {
             let (Position { path, .. }, content) = found?;
             if content.is_ephemeral() && self.recursive {
                 left_out += 1;

@@ -9,9 +9,10 @@ use crate::{
     output::{note, progress::Progress},
     session,
     tree::{
+        acls::AclOptions,
         export_file,
         rebase::relative_path,
-        walk::{Position, contents, except_reserved_node, skip_unreadable, walk_tree},
+        walk::{Position, except_reserved_node, skip_unreadable, walk_tree},
         writer::{MASKED_ACL, has_masked_users},
     },
 };
@@ -40,6 +41,9 @@ pub(crate) struct Export {
     /// Include the access control lists
     #[arg(long)]
     acl: bool,
+
+    #[command(flatten)]
+    acls: AclOptions,
 }
 
 impl Export {
@@ -48,7 +52,8 @@ impl Export {
             let mut progress = Progress::of_printing_walk("exporting", session, &self.path);
             let (mut separator, mut left_out) = ("[\n", 0);
             let walk = walk_tree(&session.client, session, &self.path)?.filter(except_reserved_node(&session.client));
-            for found in skip_unreadable(contents(walk, &self.path, self.acl), session) {
+            let reader = session.with_own_output(options);
+            for found in skip_unreadable(self.acls.contents(&reader, walk, &self.path, self.acl), session) {
                 let (Position { path, depth, .. }, content) = found?;
                 if content.is_ephemeral() && depth > 0 {
                     left_out += 1;

@@ -1,0 +1,158 @@
+//! Adds access control lists to the nodes of a walk, over several connections if there are many.
+//!
+//! `multiRead` cannot carry these reads. A server takes one request from each connection whenever
+//! its selector wakes up, so the requests of several connections share that cost.
+
+use std::{collections::VecDeque, iter::Fuse};
+
+use clap::Args;
+use zk_blocking::{Acl, Client, Error, ErrorCode, ResponseFuture, Stat, State, Wait, recipes::TreeWalk};
+
+use super::walk::{Content, Position, Walked, contents};
+use crate::{
+    failure::{About, Failure, ReadError},
+    interrupt,
+    session::{CLOSE_TIMEOUT, Session},
+};
+
+/// More sessions are opened after this many nodes. Opening one is a write for the ensemble.
+const MANY_NODES: usize = 5000;
+/// The most nodes that wait for their lists. Servers throttle above 1,000 requests by default.
+const AHEAD: usize = 960;
+/// The same for the size of their data.
+const AHEAD_BYTES: usize = 16 << 20;
+
+type AclRequest = ResponseFuture<(Vec<Acl>, Stat)>;
+
+/// How a command reads access control lists.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct AclOptions {
+    /// Read the access control lists of more than 5000 nodes over this many connections
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=32))]
+    connections: u8,
+}
+
+impl AclOptions {
+    /// As [`contents`], for a walk of this session.
+    pub(crate) fn contents<'a>(
+        self,
+        session: &'a Session,
+        walk: TreeWalk,
+        path: &str,
+        with_acl: bool,
+    ) -> Box<dyn Iterator<Item = Walked<Content>> + 'a> {
+        if !with_acl || self.connections == 1 {
+            return contents(walk, path, with_acl);
+        }
+        Box::new(WithAcls {
+            nodes: contents(walk, path, false).fuse(),
+            session,
+            connections: self.connections.into(),
+            more_clients: Vec::new(),
+            pending: VecDeque::new(),
+            pending_bytes: 0,
+            count: 0,
+        })
+    }
+}
+
+struct WithAcls<'a> {
+    nodes: Fuse<Box<dyn Iterator<Item = Walked<Content>>>>,
+    session: &'a Session,
+    connections: usize,
+    more_clients: Vec<Client>,
+    /// In the order of the walk.
+    pending: VecDeque<Walked<(Content, AclRequest)>>,
+    pending_bytes: usize,
+    /// The number of nodes that the walk has returned.
+    count: usize,
+}
+
+impl WithAcls<'_> {
+    /// Takes nodes from the walk, and divides the requests among the connected clients.
+    fn request_ahead(&mut self) {
+        let mut nodes = Vec::new();
+        while self.pending.len() + nodes.len() < AHEAD && self.pending_bytes < AHEAD_BYTES {
+            let Some(walked) = self.nodes.next() else { break };
+            if let Ok((_, Ok(content))) = &walked {
+                self.pending_bytes += size(content);
+            }
+            nodes.push(walked);
+        }
+        self.count += nodes.len();
+        if self.count > MANY_NODES && self.more_clients.is_empty() {
+            self.more_clients.extend((1..self.connections).filter_map(|_| self.session.open_another().ok()));
+        }
+        // A server may refuse more connections from this address.
+        let connected = self.more_clients.iter().filter(|client| matches!(client.state(), State::Connected { .. }));
+        let clients: Vec<_> = connected.chain([&self.session.client]).collect();
+        let share = nodes.len().div_ceil(clients.len());
+        for (index, walked) in nodes.into_iter().enumerate() {
+            let requested = walked.map(|(position, content)| {
+                let content = content.map(|content| (content, self.request(clients[index / share], &position)));
+                (position, content)
+            });
+            self.pending.push_back(requested);
+        }
+    }
+
+    fn request(&self, client: &Client, position: &Position) -> AclRequest {
+        client.get_acl(&position.path).resend().timeout(self.session.request_timeout).send()
+    }
+
+    /// Waits for the list of a node that the walk has read with this `stat`.
+    ///
+    /// Another session may have ended, or its server may lag behind. So after an error or an older
+    /// state, the session of the walk asks again.
+    fn wait(&self, request: AclRequest, position: &Position, stat: &Stat) -> Result<Result<Vec<Acl>, Error>, Failure> {
+        Ok(match interrupt::wait(request)? {
+            Ok((acl, seen)) if seen.czxid == stat.czxid && seen.aversion == stat.aversion => Ok(acl),
+            _ => interrupt::wait(self.request(&self.session.client, position))?.map(|(acl, _)| acl),
+        })
+    }
+
+    fn try_next(&mut self) -> Result<Option<(Position, Result<Content, Failure>)>, Failure> {
+        loop {
+            if self.pending.len() <= AHEAD / 2 {
+                self.request_ahead();
+            }
+            let Some((position, requested)) = self.pending.pop_front().transpose()? else { return Ok(None) };
+            let (content, request) = match requested {
+                Ok(requested) => requested,
+                Err(failure) => return Ok(Some((position, Err(failure)))),
+            };
+            self.pending_bytes -= size(&content);
+            let acl = match self.wait(request, &position, &content.node.stat)? {
+                Err(Error::Server(ErrorCode::NoNode)) if position.depth > 0 => continue,
+                acl @ (Ok(_) | Err(Error::Server(_))) => acl.map_err(ReadError).about(&position.path),
+                Err(error) => return Err(ReadError(error)).about(&position.path),
+            };
+            return Ok(Some((position, acl.map(|acl| Content { acl: Some(acl), ..content }))));
+        }
+    }
+}
+
+impl Iterator for WithAcls<'_> {
+    type Item = Walked<Content>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.try_next().transpose()
+    }
+}
+
+impl Drop for WithAcls<'_> {
+    fn drop(&mut self) {
+        let closing: Vec<_> = self.more_clients.iter().map(Client::close).collect();
+        let closed = async {
+            for closing in closing {
+                closing.await;
+            }
+        };
+        // If closing takes too long, the sessions expire on the server.
+        _ = closed.wait_timeout(CLOSE_TIMEOUT);
+    }
+}
+
+fn size(content: &Content) -> usize {
+    content.node.data.as_ref().map_or(0, |data| data.len())
+}
