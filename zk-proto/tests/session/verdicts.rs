@@ -370,3 +370,13 @@ fn verdicts_name_one_of_two_causes() {
     assert!(all.right * 100 >= all.all * 95);
     assert_eq!(all.wrong_with_certainty, 0);
 }
+
+#[test]
+fn a_report_says_probably_only_if_it_is_not_certain() {
+    let mut report = World::new(&[Fault::Stopped], 0).run().unwrap();
+    for is_certain in [true, false] {
+        report.is_certain = is_certain;
+
+        assert_eq!(report.to_string().contains("probably"), !is_certain, "{report}");
+    }
+}

@@ -357,4 +357,20 @@ mod tests {
 
         assert_eq!(judge(&[Fact { at: at(16), what }], &lost, None, at(16)), (LossCause::NetworkLost, false));
     }
+
+    #[test]
+    fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
+        let waited = |stage, took| {
+            let (server, reason) = (Server::new("b", 1), DisconnectReason::Silence);
+            Fact { at: at(30), what: FactKind::Failed { server, stage, reason, took, spent: took, times: 1 } }
+        };
+        let delivery = Delivery { unacknowledged: 12, retransmissions: 4, last_acknowledged: SECOND * 4 };
+        let lost = Lost { delivery: Some(delivery), ..lost(DisconnectReason::Silence, 14) };
+        let judge = |slow| {
+            let facts = [waited(None, SECOND * 8), waited(Some(Stage::Handshake), SECOND * slow)];
+            judge(&facts, &lost, None, at(30))
+        };
+
+        assert_eq!([judge(2), judge(3)], [(LossCause::NetworkLost, true), (LossCause::NetworkLost, false)]);
+    }
 }

@@ -377,4 +377,11 @@ mod tests {
         assert_eq!(memory.0.len(), SERVERS);
         assert_eq!(memory.recall(&Server::new("zk", 100), Instant::ORIGIN), OLD);
     }
+
+    #[test]
+    fn an_operation_that_is_found_missing_twice_stays_missing() {
+        let (more, fewer) = (UnsupportedOps::with(OpCode::MultiRead), UnsupportedOps::with(OpCode::WhoAmI));
+
+        assert_eq!(fewer.and(more), more);
+    }
 }

@@ -102,4 +102,19 @@ mod tests {
         assert!(asked.get() <= 40_000, "{} looks for 10,000 requests", asked.get());
         assert_eq!(deadlines.next(), Some(Instant::ORIGIN + SECOND));
     }
+
+    #[test]
+    fn limits_of_finished_requests_do_not_pile_up_behind_many_unfinished_ones() {
+        let mut deadlines = Deadlines::default();
+        (0..500).for_each(|request| deadlines.add(RequestId(request), SECOND));
+
+        for request in 500..5_000 {
+            deadlines.add(RequestId(request), 2 * SECOND);
+            deadlines.begin(Instant::ORIGIN);
+            deadlines.finished(|other| other >= RequestId(500));
+        }
+
+        let kept = deadlines.0.unwrap().running.len();
+        assert!((500..=1_000).contains(&kept), "{kept} are kept");
+    }
 }

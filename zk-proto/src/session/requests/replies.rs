@@ -239,7 +239,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Drops the link to a server that does not support an operation, and dials the same server
     /// again.
     ///
-    /// Leaves the link after an unsupported operation, because the server is about to close it.
+    /// The server is about to close the link.
     /// Replies that still arrive belong to later requests, and do not show their effect.
     pub(super) fn leave_for_unsupported(&mut self) {
         if let Some((_, server)) = self.phase.link() {

@@ -400,4 +400,20 @@ mod tests {
         assert!(send_queue.entries.len() < 70, "{} entries left for one request", send_queue.entries.len());
         assert_eq!(drain_into(&mut send_queue, usize::MAX, usize::MAX).1, frame(&[3; 10]));
     }
+
+    #[test]
+    fn withdrawing_all_requests_moves_no_more_entries_than_there_are() {
+        let mut send_queue = SendQueue::new();
+        (0..1000).for_each(|number| push(&mut send_queue, number, 'x', &Payload::from(&[3; 10][..])));
+
+        let mut moved = 0;
+        for number in 0..1000 {
+            send_queue.remove(id(number));
+            if send_queue.dead == 0 {
+                moved += send_queue.len();
+            }
+        }
+
+        assert!((1..=1000).contains(&moved), "{moved} entries");
+    }
 }

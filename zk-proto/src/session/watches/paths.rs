@@ -201,4 +201,22 @@ mod tests {
         assert_eq!((paths.records.capacity(), paths.text.capacity()), (0, 0));
         assert_eq!(paths.find("/1"), None);
     }
+
+    #[test]
+    fn forgetting_all_paths_copies_no_more_than_their_length() {
+        let mut paths = Paths::new(HashKey::new([1, 2]));
+        let names = (0..5_000).map(|number| format!("/{number:020}"));
+        let keys: Vec<PathKey> = names.map(|name| paths.add(paths.locate(&name), &name)).collect();
+        let length = paths.text.len();
+
+        let mut copied = 0;
+        for key in keys {
+            paths.forget(key);
+            if paths.holes == 0 {
+                copied += paths.text.len();
+            }
+        }
+
+        assert!((1..=length).contains(&copied), "{copied} of {length} bytes");
+    }
 }

@@ -326,4 +326,17 @@ mod tests {
         let newer = slots.add(&mut chain, Watch::new(path, "/a", &Chroot::default(), WatchKind::Data, false, 'e'));
         assert!(slots.get(old).is_none() && slots.get(new).is_none() && slots.get(newer).is_some());
     }
+
+    #[test]
+    fn many_slots_are_released_only_with_the_last_watch() {
+        let (mut slots, mut chain, ids) = three();
+        slots.slots.reserve(KEPT_SLOTS);
+
+        let left = ids.map(|id| {
+            slots.remove(id, &mut chain);
+            slots.len()
+        });
+
+        assert_eq!((left, slots.slots.capacity()), ([2, 1, 0], 0));
+    }
 }

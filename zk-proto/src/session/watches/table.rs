@@ -151,4 +151,15 @@ mod tests {
         assert!(table.places.len() <= 2 * KEPT_PLACES, "{}", table.places.len());
         assert!((9_990..10_000).all(|number| table.find(number, |_| true) == Some(number)));
     }
+
+    #[test]
+    fn a_search_begins_near_its_number() {
+        let (mut table, mut rng) = (Table::new(), Rng::new([1; 32]));
+        (0..1_000).for_each(|number| table.add(rng.below(1 << 32) as u32, number));
+
+        let taken = table.places.iter().enumerate().filter(|(_, place)| place.number != NONE);
+        let steps: usize = taken.map(|(at, place)| table.distance(table.home(place.hash), at)).sum();
+
+        assert!(steps < 2_000, "{steps} steps for 1,000 numbers");
+    }
 }

@@ -2,9 +2,25 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use zk_proto::{Backoff, Config, Machine, code::ErrorCode, request::GetData};
+use zk_proto::{Backoff, Config, Machine, Stage, code::ErrorCode, request::GetData};
 
 use crate::support::{Handshake, Pair, data, servers, settings_with};
+
+#[test]
+fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
+    let mut pair = Pair::new(config("ensemble"));
+    pair.dial();
+    for _ in 0..5 {
+        let (link, now) = (pair.link_id(), pair.now);
+        pair.app(|session| session.handle_stage(link, Stage::Connect { addresses: 5 }, now));
+        pair.open();
+
+        pair.cut();
+        pair.dial();
+
+        assert!(pair.now.saturating_since(now) <= Backoff::default().initial);
+    }
+}
 
 #[test]
 fn every_server_of_a_round_is_dialled_once_and_knows_how_often_it_was() {

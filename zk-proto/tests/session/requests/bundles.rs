@@ -497,3 +497,22 @@ fn a_request_that_is_refused_as_too_large_leaves_the_queue_intact() {
 
     assert_eq!(shape(&pair.asked()), ["a"]);
 }
+
+#[test]
+fn a_bundle_behind_other_requests_keeps_to_the_limit_of_requests_in_flight() {
+    let mut pair = known_with(|config| config.limits.in_flight_requests = 4);
+    write(&mut pair, 'w');
+    read(&mut pair, "abcdef");
+
+    assert_eq!(shape(&pair.asked()), ["=", "(abc)"]);
+}
+
+#[test]
+fn the_last_place_in_flight_goes_to_a_single_read() {
+    let mut pair = known_with(|config| config.limits.in_flight_requests = 2);
+    write(&mut pair, 'w');
+    read(&mut pair, "abc");
+
+    assert_eq!(shape(&pair.asked()), ["=", "a"]);
+    assert!(!pair.session().has_output());
+}

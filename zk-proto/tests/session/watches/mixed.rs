@@ -516,6 +516,26 @@ fn a_one_shot_request_that_is_sent_again_stays_carried() {
     assert_eq!(pair.reported(), ["stays: NodeDataChanged /a", "once: NodeDataChanged /a"]);
 }
 
+#[test]
+fn a_one_shot_watch_whose_carrier_was_refused_waits_for_the_next_one() {
+    let mut pair = Pair::connected();
+    let add = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
+    confirmed(&mut pair, &AddWatch { path: "/b", ..add }, "shows that the server supports it");
+    pair.watch(&add, '1', "refused");
+    pair.watch(&GetData::new("/a"), 'o', "once");
+    pair.watch(&add, '2', "stays");
+    let asked = pair.asked();
+
+    pair.refuse(&asked[0], ErrorCode::NoAuth);
+    pair.answer(&asked[1], &data(b""));
+
+    assert_eq!(pair.ops(), [], "a one-shot watch would replace the persistent one");
+    pair.answer(&asked[2], &stat());
+    pair.reported();
+    pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
+    assert_eq!(pair.reported(), ["once: NodeDataChanged /a", "stays: NodeDataChanged /a"]);
+}
+
 /// Answers the question how often the list of `/a` has changed, and sets the watch on it.
 fn follow(pair: &mut Pair, cversion: i32) {
     let read = pair.ask();

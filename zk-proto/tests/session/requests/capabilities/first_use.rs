@@ -5,6 +5,7 @@ use zk_proto::{
     code::{AddWatchMode, ErrorCode, OpCode},
     record::Stat,
     request::{AddWatch, Create2, GetData, WhoAmI},
+    session::SubmitOptions,
 };
 
 use super::{created, set};
@@ -144,4 +145,16 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
 
     pair.connect(&Handshake::default());
     assert_eq!(pair.ops(), [OpCode::SetData]);
+}
+
+#[test]
+fn a_write_also_waits_for_a_first_use_that_is_sent_again() {
+    let mut pair = Pair::connected();
+    pair.submit_with(&WhoAmI, 'w', SubmitOptions { resend: true, ..SubmitOptions::default() }).unwrap();
+    assert_eq!(pair.ops(), [OpCode::WhoAmI]);
+
+    pair.reconnect();
+    pair.submit(&set("/a"), 's');
+
+    assert_eq!(pair.ops(), [OpCode::WhoAmI]);
 }

@@ -6,6 +6,7 @@ use zk_proto::{
     code::{CreateMode, ErrorCode, OpCode},
     record::{MultiRequest, Stat},
     request::{Create2, Multi, Op, Version},
+    session::SubmitOptions,
 };
 
 use super::{on_an_old_server, set};
@@ -78,4 +79,17 @@ fn a_multi_of_old_operations_says_nothing_about_the_server() {
     assert_eq!(pair.reported(), ["m: Server(MarshallingError)"]);
     pair.submit(&Create2::new("/b", b""), 'c');
     assert_eq!(pair.ops(), [OpCode::Create2]);
+}
+
+#[test]
+fn a_multi_that_may_be_resent_fails_if_the_server_cannot_read_it() {
+    let mut pair = Pair::connected();
+    let options = SubmitOptions { resend: true, ..SubmitOptions::default() };
+    pair.submit_with(&Multi { ops: vec![Op::Check { path: "/a", version: Version::Any }] }, 'm', options).unwrap();
+    let asked = pair.ask();
+
+    pair.refuse(&asked, ErrorCode::MarshallingError);
+
+    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.reported(), ["m: Server(MarshallingError)"]);
 }
