@@ -82,6 +82,7 @@ pub async fn run<C: Client>(order: Order) {
         Workload::Idle
         | Workload::Tree
         | Workload::Bulk
+        | Workload::Growth
         | Workload::Reconnect
         | Workload::Lock
         | Workload::LockChain => order.refuse(),

@@ -53,6 +53,8 @@ workloads! {
     Tree = "tree",
     /// Small nodes that are created and deleted. Real servers only.
     Bulk = "bulk",
+    /// Operations of recipes among few and among many entries. Real servers only.
+    Growth = "growth",
     /// Sessions with a cache of a tree each, while the server restarts. Real servers only.
     Reconnect = "reconnect",
     /// A lock without other contenders, acquired again and again on a server with delayed replies:
@@ -127,6 +129,7 @@ impl Order {
             | Workload::Rewatch
             | Workload::Tree
             | Workload::Bulk
+            | Workload::Growth
             | Workload::Reconnect
             | Workload::Lock
             | Workload::LockChain => 0,

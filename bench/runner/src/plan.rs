@@ -223,6 +223,22 @@ const PLANS: &[Plan] = &[
         ],
     },
     Plan {
+        name: "growth",
+        title: "Growth: the time of an operation among 50,000 entries, divided by that among 500",
+        workload: Workload::Growth,
+        operations: 50_000,
+        slow_operations: 50_000,
+        placement: Placement::Free,
+        metrics: &[
+            metric("queue", "Queue", 2),
+            metric("work_queue", "WorkQueue", 2),
+            metric("tree_cache", "TreeCache", 2),
+            metric("children_cache", "ChildrenCache", 2),
+            metric("map", "SharedMap", 2),
+            metric("group", "Group", 2),
+        ],
+    },
+    Plan {
         name: "reconnect",
         title: "Reconnect: 50 sessions with a cache of 2000 nodes each, the server restarts",
         workload: Workload::Reconnect,
@@ -264,7 +280,7 @@ impl Plan {
         // The result per watch depends on the number of watches, so all but the slowest clients use
         // the same number.
         let is_fixed = matches!(self.workload, Workload::Watches | Workload::Rewatch | Workload::Idle);
-        if matches!(self.workload, Workload::Tree | Workload::Bulk | Workload::Reconnect) {
+        if matches!(self.workload, Workload::Tree | Workload::Bulk | Workload::Growth | Workload::Reconnect) {
             return ((self.operations as f64 * options.scale) as usize).max(TREE_CHILDREN + 1);
         }
         let operations = match (pace, options.is_real) {
@@ -285,7 +301,7 @@ impl Plan {
 /// When an unknown workload is selected.
 pub(crate) fn plans(options: &Options) -> Outcome<Vec<&'static Plan>> {
     let is_possible = |plan: &&Plan| match plan.name {
-        "tree" | "bulk" | "reconnect" => options.is_real,
+        "tree" | "bulk" | "growth" | "reconnect" => options.is_real,
         name => !options.is_real || matches!(name, "w1" | "w2" | "w3" | "w4"),
     };
     let mut plans: Vec<_> = PLANS.iter().filter(is_possible).collect();

@@ -20,7 +20,7 @@ use crate::{
 pub(crate) type Samples = BTreeMap<String, Vec<f64>>;
 
 /// A client that takes longer than this in one run is stopped, in seconds.
-const LIMIT_S: &str = "120";
+const LIMIT_S: &str = "300";
 
 /// Runs every client once in each round. The order rotates from round to round.
 pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Outcome<Vec<(String, Samples)>> {

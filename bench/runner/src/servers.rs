@@ -50,7 +50,9 @@ impl Server {
     /// Starts a real ZooKeeper with the nodes of the workloads. `tree` is the number of nodes in
     /// the tree.
     pub(crate) fn start_real(tree: usize) -> Outcome<Self> {
-        let server = ensemble::Server::start()?;
+        // Servers for tests have a small heap and no optimizing compiler. The watches of other
+        // clients' caches do not fit that heap. These options override the command line's.
+        let server = ensemble::Builder::new().env("_JAVA_OPTIONS", "-Xmx2g -XX:TieredStopAtLevel=4").start()?;
         let client = zk_blocking::connect(&server.connect_string())?;
         client.create("/bench", b"").wait()?;
         client.create(SMALL, &SMALL_DATA).wait()?;

@@ -28,6 +28,7 @@ const ORDER: &[&str] = &[
     "w10-chain",
     "tree",
     "bulk",
+    "growth",
     "reconnect",
 ];
 

@@ -50,7 +50,12 @@ fn main() -> io::Result<()> {
             let mut wire = Wire::handshake(tls::connect(&order.server)?)?;
             run_big(&mut wire, &order, &requests::set_data(BIG, &vec![b'z'; BIG_BYTES]))
         }
-        Workload::Tree | Workload::Bulk | Workload::Reconnect | Workload::Lock | Workload::LockChain => order.refuse(),
+        Workload::Tree
+        | Workload::Bulk
+        | Workload::Growth
+        | Workload::Reconnect
+        | Workload::Lock
+        | Workload::LockChain => order.refuse(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! This project's client: the code that all runtimes share.
 
+pub mod growth;
 mod locks;
 mod trees;
 

@@ -145,7 +145,7 @@ pub(crate) async fn reconnect<R: Runtime>(clients: &[Client], order: &Order) {
     print_metric("caches", views.filter(|view| !view.is_stale() && view.len() == nodes).count());
 }
 
-async fn write(client: &Client, ops: Vec<Op<'static>>) {
+pub(crate) async fn write(client: &Client, ops: Vec<Op<'static>>) {
     let mut writes = BulkWrites::new(client, ops);
     while let Some(written) = writes.next().await {
         written.result.expect("it succeeds");

@@ -45,5 +45,8 @@ fn main() {
         _ => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = builder.worker_threads(2).enable_all().build().expect("the system has a poll");
+    if order.workload == Workload::Growth {
+        return runtime.block_on(zk_client::growth::run::<Tokio>(order));
+    }
     runtime.block_on(async { tokio::spawn(zk_client::run::<Tokio>(order)).await }).expect("nothing panics");
 }
