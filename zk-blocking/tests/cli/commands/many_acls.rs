@@ -1,12 +1,12 @@
 //! Access control lists of large trees, which are read over several connections.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, process::Command};
 
 use serde_json::{Value, json};
 use zk_proto::code::OpCode;
 use zk_testing::TestServer;
 
-use crate::support::{Zk, in_memory, on_each_server};
+use crate::support::{Outcome, Zk, in_memory, on_each_server};
 
 const NODES: usize = 9_000;
 const LISTS: [&str; 3] = ["world:anyone:r", "world:anyone:ra", "world:anyone:rwa"];
@@ -63,6 +63,18 @@ fn a_server_that_refuses_more_connections_gives_the_same_result() {
     create_tree(&zk, 0);
 
     assert_each_has_its_list(&zk.ok("export --acl /t"));
+}
+
+#[test]
+fn a_process_with_few_file_descriptors_gives_the_same_result() {
+    let (_server, zk) = in_memory();
+    create_tree(&zk, 0);
+    let mut shell = Command::new("sh");
+    shell.args(["-c", r#"ulimit -n 20 && exec "$0" export --acl /t"#, env!("CARGO_BIN_EXE_zk")]);
+
+    let output = shell.env("ZK_SERVERS", zk.servers()).output().unwrap();
+
+    assert_each_has_its_list(&Outcome::of(output).ok());
 }
 
 #[test]

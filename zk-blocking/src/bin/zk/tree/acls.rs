@@ -23,6 +23,8 @@ const AHEAD: usize = 960;
 const AHEAD_BYTES: usize = 16 << 20;
 
 type AclRequest = ResponseFuture<(Vec<Acl>, Stat)>;
+/// A node, or why it cannot be read.
+type Found = (Position, Result<Content, Failure>);
 
 /// How a command reads access control lists.
 #[derive(Args, Clone, Copy, Debug)]
@@ -79,10 +81,11 @@ impl WithAcls<'_> {
             }
             nodes.push(walked);
         }
-        self.count += nodes.len();
-        if self.count > MANY_NODES && self.more_clients.is_empty() {
-            self.more_clients.extend((1..self.connections).filter_map(|_| self.session.open_another().ok()));
+        if (self.count..self.count + nodes.len()).contains(&MANY_NODES) {
+            let more = possible_clients(self.connections - 1);
+            self.more_clients.extend((0..more).filter_map(|_| self.session.open_another().ok()));
         }
+        self.count += nodes.len();
         // A server may refuse more connections from this address.
         let connected = self.more_clients.iter().filter(|client| matches!(client.state(), State::Connected { .. }));
         let clients: Vec<_> = connected.chain([&self.session.client]).collect();
@@ -111,7 +114,7 @@ impl WithAcls<'_> {
         })
     }
 
-    fn try_next(&mut self) -> Result<Option<(Position, Result<Content, Failure>)>, Failure> {
+    fn try_next(&mut self) -> Result<Option<Found>, Failure> {
         loop {
             if self.pending.len() <= AHEAD / 2 {
                 self.request_ahead();
@@ -151,6 +154,15 @@ impl Drop for WithAcls<'_> {
         // If closing takes too long, the sessions expire on the server.
         _ = closed.wait_timeout(CLOSE_TIMEOUT);
     }
+}
+
+/// Returns for how many of the `wanted` clients the process has file descriptors. Starting a client
+/// without them panics.
+fn possible_clients(wanted: usize) -> usize {
+    /// A poll, its registry, its waker, a socket, and one for a name lookup.
+    const EACH: usize = 5;
+    let descriptors: Vec<_> = (0..wanted * EACH).map_while(|_| mio::Poll::new().ok()).collect();
+    descriptors.len() / EACH
 }
 
 fn size(content: &Content) -> usize {
