@@ -38,6 +38,7 @@ fn keeper_is_asked_for_its_features_before_any_request() {
         GetDataRequest { path: Some("/keeper/feature_flags".into()), watch: false }
     );
     pair.submit(&GetData::new("/b"), 'b');
+    assert!(!pair.session().has_output());
     assert_eq!(pair.ops(), []);
     pair.refuse(&asked, ErrorCode::NoNode);
     assert_eq!(pair.ops(), [OpCode::Create, OpCode::GetData]);
