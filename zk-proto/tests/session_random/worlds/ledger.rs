@@ -78,6 +78,8 @@ pub(crate) struct Ledger {
     pub(crate) ended: bool,
     /// Whether a request was lost since the state last changed.
     has_lost: bool,
+    /// Whether the last answer on this link said that the server does not know an operation.
+    was_unsupported: bool,
     /// Transactions that only created or deleted a child that the session may not read.
     pub(crate) hidden: BTreeSet<i64>,
     /// Watches that must get the event of such a transaction although a reply has shown it first.
@@ -137,13 +139,17 @@ impl Ledger {
             Event::Watch { watch, event } => self.fired(watch, &event),
             Event::State(State::Connected { .. }) => {
                 self.has_lost = false;
+                self.was_unsupported = false;
                 let stays = |watch: &Watch| watch.is_set && watch.kind.is_persistent();
                 self.resync = self.watches.iter().filter(|(_, watch)| stays(watch)).map(|(name, _)| *name).collect();
                 // They do not get the events that they missed.
                 self.watches.values_mut().filter(|watch| stays(watch)).for_each(|watch| watch.known.clear());
             }
             Event::State(State::Suspended { cause, .. }) => {
-                assert!(cause != DisconnectReason::Left || !self.has_lost, "left with requests in flight");
+                // A damaged refusal looks like the answer of a server that knows the operation. The
+                // session then sends other requests behind it, and loses them at the next refusal.
+                let was_misled = !self.honest && self.was_unsupported;
+                assert!(cause != DisconnectReason::Left || !self.has_lost || was_misled, "left with requests in flight");
                 self.resync.clear();
                 self.has_lost = false;
             }
@@ -161,7 +167,11 @@ impl Ledger {
 
     fn replied(&mut self, open: &Open, result: Result<Reply, RequestError>) {
         let answered = matches!(result, Ok(_) | Err(RequestError::Server(_)));
-        let overtakes = matches!(result, Err(RequestError::Server(ErrorCode::Unimplemented))) || open.id.is_none();
+        let is_unsupported = matches!(result, Err(RequestError::Server(ErrorCode::Unimplemented)));
+        if answered {
+            self.was_unsupported = is_unsupported;
+        }
+        let overtakes = is_unsupported || open.id.is_none();
         if answered && !overtakes {
             assert!(self.last_answered < open.id || !self.honest, "{open:?} was answered out of order");
             self.last_answered = open.id;
