@@ -15,7 +15,8 @@ pub enum End {
     /// The client closed it, or detached from it.
     #[error("closed")]
     Closed,
-    /// The server expired it. Its ephemeral nodes are gone.
+    /// The server expired it. Its ephemeral nodes are gone, or will be: a leader that was replaced
+    /// without knowing it can report an expiry before the ensemble ends the session.
     #[error("expired")]
     Expired,
     /// A server refused the credentials or requires some, or a SASL mechanism failed. The

@@ -239,8 +239,8 @@ impl<T, W: Clone> Session<T, W> {
     /// Drops the link to a server that does not support an operation, and dials the same server
     /// again.
     ///
-    /// The server is about to close the link.
-    /// Replies that still arrive belong to later requests, and do not show their effect.
+    /// The server is about to close the link. Replies that still arrive belong to later requests,
+    /// and do not show their effect.
     pub(super) fn leave_for_unsupported(&mut self) {
         if let Some((_, server)) = self.phase.link() {
             let server = server.clone();

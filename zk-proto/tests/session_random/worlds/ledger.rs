@@ -149,7 +149,10 @@ impl Ledger {
                 // A damaged refusal looks like the answer of a server that knows the operation. The
                 // session then sends other requests behind it, and loses them at the next refusal.
                 let was_misled = !self.honest && self.was_unsupported;
-                assert!(cause != DisconnectReason::Left || !self.has_lost || was_misled, "left with requests in flight");
+                assert!(
+                    cause != DisconnectReason::Left || !self.has_lost || was_misled,
+                    "left with requests in flight"
+                );
                 self.resync.clear();
                 self.has_lost = false;
             }
