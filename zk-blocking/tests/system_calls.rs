@@ -44,7 +44,7 @@ fn a_request_of_a_lone_thread_is_one_write_one_poll_and_one_read() {
 /// Returns whether nearly all calls were for writing requests, waiting for replies and reading
 /// them, so that no thread had to wake another.
 fn is_plain(calls: &Calls) -> bool {
-    let steps = ["writev", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
+    let steps = ["sendto", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
     let others = calls.counts.values().sum::<usize>().saturating_sub(3 * REQUESTS);
     // On a slower machine, there are more of these checks for each request.
     let looks = (calls.seconds / LOOK_SECONDS) as usize;
