@@ -11,6 +11,9 @@ use zk_proto::{
     },
 };
 
+/// The end of the reply to an unknown operation: zxid -1, and the code of `Unimplemented`.
+const REFUSAL: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xfa";
+
 /// A request that was accepted and has not ended.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Open {
@@ -78,8 +81,9 @@ pub(crate) struct Ledger {
     pub(crate) ended: bool,
     /// Whether a request was lost since the state last changed.
     has_lost: bool,
-    /// Whether the last answer on this link said that the server does not know an operation.
-    was_unsupported: bool,
+    /// Whether a server that is not honest has said that it does not know an operation. If an
+    /// earlier refusal was damaged, the session has sent other requests behind it, which are lost.
+    may_be_misled: bool,
     /// Transactions that only created or deleted a child that the session may not read.
     pub(crate) hidden: BTreeSet<i64>,
     /// Watches that must get the event of such a transaction although a reply has shown it first.
@@ -129,6 +133,11 @@ impl Ledger {
         self.over.clear();
     }
 
+    /// Notes the bytes that the session gets. The refusal of a withdrawn request causes no event.
+    pub(crate) fn on_input(&mut self, input: &[u8]) {
+        self.may_be_misled |= !self.honest && input.windows(REFUSAL.len()).any(|bytes| bytes == REFUSAL);
+    }
+
     pub(crate) fn on_event(&mut self, event: Event<u32, u32>) {
         match event {
             Event::Reply { tag, result } => {
@@ -139,18 +148,14 @@ impl Ledger {
             Event::Watch { watch, event } => self.fired(watch, &event),
             Event::State(State::Connected { .. }) => {
                 self.has_lost = false;
-                self.was_unsupported = false;
                 let stays = |watch: &Watch| watch.is_set && watch.kind.is_persistent();
                 self.resync = self.watches.iter().filter(|(_, watch)| stays(watch)).map(|(name, _)| *name).collect();
                 // They do not get the events that they missed.
                 self.watches.values_mut().filter(|watch| stays(watch)).for_each(|watch| watch.known.clear());
             }
             Event::State(State::Suspended { cause, .. }) => {
-                // A damaged refusal looks like the answer of a server that knows the operation. The
-                // session then sends other requests behind it, and loses them at the next refusal.
-                let was_misled = !self.honest && self.was_unsupported;
                 assert!(
-                    cause != DisconnectReason::Left || !self.has_lost || was_misled,
+                    cause != DisconnectReason::Left || !self.has_lost || self.may_be_misled,
                     "left with requests in flight"
                 );
                 self.resync.clear();
@@ -158,9 +163,9 @@ impl Ledger {
             }
             Event::State(State::Ended(_)) => {
                 assert!(self.open.is_empty(), "open at the end: {:?}", self.open);
-                let Self { honest, silent, given_up, mut over, watches, .. } = std::mem::take(self);
+                let Self { honest, may_be_misled, silent, given_up, mut over, watches, .. } = std::mem::take(self);
                 over.extend(watches.values().map(|watch| watch.id));
-                *self = Self { honest, silent, given_up, over, ended: true, ..Self::default() };
+                *self = Self { honest, may_be_misled, silent, given_up, over, ended: true, ..Self::default() };
             }
             Event::State(State::Connecting) => self.ended = false,
             Event::State(_) | Event::LinkFailed { .. } | Event::Challenge { .. } => {}
@@ -170,11 +175,7 @@ impl Ledger {
 
     fn replied(&mut self, open: &Open, result: Result<Reply, RequestError>) {
         let answered = matches!(result, Ok(_) | Err(RequestError::Server(_)));
-        let is_unsupported = matches!(result, Err(RequestError::Server(ErrorCode::Unimplemented)));
-        if answered {
-            self.was_unsupported = is_unsupported;
-        }
-        let overtakes = is_unsupported || open.id.is_none();
+        let overtakes = matches!(result, Err(RequestError::Server(ErrorCode::Unimplemented))) || open.id.is_none();
         if answered && !overtakes {
             assert!(self.last_answered < open.id || !self.honest, "{open:?} was answered out of order");
             self.last_answered = open.id;

@@ -160,6 +160,7 @@ impl World {
                 piece[at] ^= 1 << self.rng.below(8);
             }
             link.input.extend_from_slice(&piece);
+            self.ledger.on_input(&link.input);
             if link.is_open && (self.session.wants_input() || self.rng.once_in(4)) {
                 self.session.handle_input(id, &mut link.input, self.now);
             }
@@ -254,6 +255,7 @@ impl World {
             _ if is_old || self.behaviour == ServerBehaviour::Hostile => {
                 let garbage: Vec<u8> = (0..self.rng.below(40)).map(|_| self.rng.below(256) as u8).collect();
                 let mut input = BytesMut::from(&[&[0, 0, 0, 30][..], &garbage].concat()[..]);
+                self.ledger.on_input(&input);
                 self.session.handle_input(id, &mut input, earlier);
             }
             _ => {}
@@ -333,6 +335,7 @@ impl World {
             }
             let outgoing = link.connection.outgoing.split();
             link.input.extend_from_slice(&outgoing);
+            self.ledger.on_input(&link.input);
             self.session.handle_input(id, &mut link.input, self.now);
             if link.connection.is_closed() && link.input.is_empty() {
                 self.session.handle_disconnected(id, self.now);
