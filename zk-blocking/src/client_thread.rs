@@ -9,14 +9,21 @@
 //!
 //! When that thread has its reply, it probably sends another request soon. So the background thread
 //! takes over again only after [`PAUSE`], or at once when other replies are missing.
+//!
+//! A thread that has had the client to itself for a while sleeps in a read instead of the poll, which
+//! saves a system call. Other threads cannot interrupt that read, so the thread goes back to the poll
+//! when one has tried.
 
 use std::{
     cell::Cell,
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::SeqCst},
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError,
+        atomic::{
+            AtomicBool, AtomicU8, AtomicU32, AtomicUsize,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     task::{Wake, Waker},
     thread::{self, Thread},
@@ -29,6 +36,7 @@ use zk_proto::{client::Driver, session::End};
 use crate::{
     io::MioIo,
     mio_driver::{Driving, MioDriver, Role},
+    socket::LONGEST_READ_AHEAD,
 };
 
 const WAKER: Token = Token(0);
@@ -40,6 +48,9 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// After this many turns in a row, the leader looks for events and may give up the lead, although
 /// the driver has more to do. The next leader begins with a turn.
 const TURNS_PER_POLL: u32 = 8;
+
+/// After sleeping this many times in a row without an interruption, a caller sleeps in a read.
+const UNDISTURBED_SLEEPS: u32 = 64;
 
 /// The states of the leader; see [`ClientThread::leader`].
 mod leader {
@@ -60,8 +71,12 @@ pub(crate) struct ClientThread {
     leader: AtomicU8,
     /// Whether a caller has led since the background thread last checked.
     has_caller_led: AtomicBool,
+    /// Whether the background thread sleeps without a timeout, because a caller has led for long.
+    is_background_parked: AtomicBool,
     /// How many threads wait for the lead. The leader gives it up for them.
     waiting: AtomicUsize,
+    /// How often callers have slept since a thread interrupted a leader, or a read found nothing.
+    undisturbed_sleeps: AtomicU32,
     unanswered: Box<dyn Fn() -> usize + Send + Sync>,
     poll_waker: mio::Waker,
     background: OnceLock<Thread>,
@@ -73,6 +88,16 @@ struct EventLoop {
     driver: MioDriver,
 }
 
+/// The thread that leads.
+#[derive(Clone, Copy)]
+enum Leader {
+    Background,
+    /// A thread that waits for a reply, at most until its deadline.
+    Caller {
+        deadline: Option<Instant>,
+    },
+}
+
 impl ClientThread {
     /// Starts the thread of a client, which `drive` drives.
     pub(crate) fn start(driver: Driver, drive: impl FnOnce(Driver, MioIo) -> Driving) -> io::Result<()> {
@@ -81,7 +106,9 @@ impl ClientThread {
             event_loop: Mutex::new(None),
             leader: AtomicU8::new(leader::NONE),
             has_caller_led: AtomicBool::new(false),
+            is_background_parked: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
+            undisturbed_sleeps: AtomicU32::new(0),
             unanswered: Box::new(driver.unanswered()),
             poll_waker: mio::Waker::new(poll.registry(), WAKER)?,
             background: OnceLock::new(),
@@ -98,6 +125,23 @@ impl ClientThread {
         self.event_loop.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Takes the lead for the background thread. If a caller has it, that caller unparks the
+    /// background thread when it is done.
+    ///
+    /// Waiting for the lock would cost a busy caller a system call for each request, because it takes
+    /// the lock again before the background thread has woken up.
+    fn lead_in_background(&self) -> Option<MutexGuard<'_, Option<EventLoop>>> {
+        // A swap, so that this thread sees the unlocking of a caller that has missed the flag.
+        self.is_background_parked.swap(true, SeqCst);
+        let event_loop = match self.event_loop.try_lock() {
+            Ok(event_loop) => event_loop,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => return None,
+        };
+        self.is_background_parked.store(false, SeqCst);
+        Some(event_loop)
+    }
+
     /// The loop of the background thread.
     fn run(&self, event_loop: EventLoop) {
         _ = self.background.set(thread::current());
@@ -106,8 +150,11 @@ impl ClientThread {
             while self.has_caller_led.swap(false, SeqCst) || self.waiting.load(SeqCst) > 0 {
                 thread::park_timeout(PAUSE);
             }
-            let mut event_loop = self.lead();
-            self.turn_until(&mut event_loop, None, || self.has_caller_led.load(SeqCst));
+            let Some(mut event_loop) = self.lead_in_background() else {
+                thread::park();
+                continue;
+            };
+            self.turn_until(&mut event_loop, Leader::Background, || self.has_caller_led.load(SeqCst));
             if event_loop.is_none() {
                 return;
             }
@@ -127,18 +174,25 @@ impl ClientThread {
         let mut event_loop = self.lead();
         self.waiting.fetch_sub(1, SeqCst);
         self.has_caller_led.store(true, SeqCst);
-        self.turn_until(&mut event_loop, deadline, is_over);
+        self.turn_until(&mut event_loop, Leader::Caller { deadline }, is_over);
         // The background thread may have looked meanwhile.
         self.has_caller_led.store(true, SeqCst);
         drop(event_loop);
+        let is_parked = self.is_background_parked.swap(false, SeqCst);
         if !is_done() || (self.unanswered)() > 0 {
             self.call_background();
+        } else if is_parked {
+            self.unpark_background();
         }
     }
 
     /// Turns the driver, and sleeps until there is more to do. Returns when `is_done` returns true
     /// or the client has ended.
-    fn turn_until(&self, event_loop: &mut Option<EventLoop>, deadline: Option<Instant>, is_done: impl Fn() -> bool) {
+    fn turn_until(&self, event_loop: &mut Option<EventLoop>, leader: Leader, is_done: impl Fn() -> bool) {
+        let (is_caller, deadline) = match leader {
+            Leader::Background => (false, None),
+            Leader::Caller { deadline } => (true, deadline),
+        };
         let mut turns = 0;
         while let Some(EventLoop { poll, events, driver }) = event_loop {
             self.leader.store(leader::AWAKE, SeqCst);
@@ -161,10 +215,25 @@ impl ClientThread {
             }
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
             let timeout = [driver.timeout(), left, is_called.then_some(Duration::ZERO)].into_iter().flatten().min();
+            if is_caller && timeout.is_none_or(|timeout| timeout > LONGEST_READ_AHEAD) && self.is_undisturbed() {
+                if !driver.read_ahead() {
+                    self.undisturbed_sleeps.store(0, Relaxed);
+                }
+                continue;
+            }
             // This only fails when a signal interrupts it. Then there are no events.
             _ = poll.poll(events, timeout);
             events.iter().for_each(|event| _ = driver.handle(event));
         }
+    }
+
+    /// Counts a caller's sleep. Returns whether another thread is unlikely to interrupt it.
+    fn is_undisturbed(&self) -> bool {
+        let is_undisturbed = self.undisturbed_sleeps.load(Relaxed) >= UNDISTURBED_SLEEPS;
+        if !is_undisturbed {
+            self.undisturbed_sleeps.fetch_add(1, Relaxed);
+        }
+        is_undisturbed
     }
 
     /// Makes a thread turn the driver: the leader, if there is one.
@@ -184,6 +253,7 @@ impl ClientThread {
     }
 
     fn wake_poll(&self) {
+        self.undisturbed_sleeps.store(0, Relaxed);
         // This only fails when the poll is gone.
         _ = self.poll_waker.wake();
     }
@@ -191,6 +261,10 @@ impl ClientThread {
     /// Makes the background thread lead as soon as no other thread does.
     fn call_background(&self) {
         self.has_caller_led.store(false, SeqCst);
+        self.unpark_background();
+    }
+
+    fn unpark_background(&self) {
         if let Some(thread) = self.background.get() {
             thread.unpark();
         }

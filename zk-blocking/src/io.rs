@@ -2,7 +2,7 @@
 
 use std::{
     future::poll_fn,
-    io::{self, ErrorKind, IoSlice, Read, Write},
+    io::{self, ErrorKind, IoSlice},
     net::{IpAddr, SocketAddr, ToSocketAddrs},
     ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
@@ -19,10 +19,10 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 use zk_proto::{Delivery, client::ask_inet_diag};
 use zk_proto::{Instant, client::Io};
 
-use crate::connector::Connect;
-
-/// The maximum number of bytes that are zeroed for a read.
-const READ_BYTES: usize = 64 * 1024;
+use crate::{
+    connector::Connect,
+    socket::{READ_BYTES, ReadAhead, Socket},
+};
 
 /// If more time than this has passed since the last turn, sockets are read without an event: the
 /// process may have been stopped, and the driver must see what the server has sent meanwhile before
@@ -45,7 +45,7 @@ pub(crate) struct Reactor {
     state: Mutex<State>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct State {
     /// How many events there were so far. A long pause counts as one.
     events: u64,
@@ -56,6 +56,10 @@ struct State {
     now: Instant,
     /// When the driver has to be turned next.
     deadline: Option<Instant>,
+    /// The sockets of all connections, also of those that are still being opened.
+    sockets: Vec<Arc<Socket>>,
+    /// Whether the last write found no room, so that the driver waits for an event.
+    is_write_blocked: bool,
 }
 
 impl Reactor {
@@ -91,6 +95,18 @@ impl Reactor {
         is_own
     }
 
+    /// Waits a short time in a read instead of the poll, if the driver waits for nothing but the bytes
+    /// of one socket. Returns whether there is something for the driver's next turn.
+    pub(crate) fn read_ahead(&self) -> bool {
+        let mut state = self.state();
+        let read = match &state.sockets[..] {
+            [socket] if !state.is_write_blocked => socket.read_ahead(),
+            _ => ReadAhead::Nothing,
+        };
+        state.events += u64::from(read == ReadAhead::Part);
+        read != ReadAhead::Nothing
+    }
+
     /// Returns the time until the driver has to be turned.
     pub(crate) fn timeout(&self) -> Option<Duration> {
         let deadline = self.state().deadline?;
@@ -107,7 +123,7 @@ impl Reactor {
 #[derive(Debug)]
 pub(crate) struct Connection {
     reactor: Arc<Reactor>,
-    stream: TcpStream,
+    socket: Arc<Socket>,
     /// [`State::events`] when the socket was last found empty.
     checked: u64,
     /// Whether the last read filled a large buffer. If that completed a frame, the session has made
@@ -117,8 +133,11 @@ pub(crate) struct Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // If this fails, the poll may report events of a socket that is closed.
-        _ = self.reactor.registry.deregister(&mut self.stream);
+        self.reactor.state().sockets.retain(|socket| !Arc::ptr_eq(socket, &self.socket));
+        if let Some(socket) = Arc::get_mut(&mut self.socket) {
+            // If this fails, the poll may report events of a socket that is closed.
+            _ = self.reactor.registry.deregister(&mut socket.stream);
+        }
     }
 }
 
@@ -163,26 +182,28 @@ impl<const BY_NAME: bool> MioIo<BY_NAME> {
 
     /// Registers a connection, and waits until it is open: by the steps that [`TcpStream::connect`]
     /// names.
-    async fn open(&self, stream: TcpStream) -> io::Result<Connection> {
+    async fn open(&self, mut stream: TcpStream) -> io::Result<Connection> {
         let Reactor { registry, tokens, .. } = &*self.reactor;
         let token = tokens.clone().next().ok_or_else(|| io::Error::other("there is no token for the socket"))?;
         let checked = self.reactor.state().events;
-        let mut connection = Connection { reactor: self.reactor.clone(), stream, checked, has_filled: false };
-        registry.register(&mut connection.stream, Token(token), Interest::READABLE | Interest::WRITABLE)?;
+        registry.register(&mut stream, Token(token), Interest::READABLE | Interest::WRITABLE)?;
+        let socket = Arc::new(Socket::new(stream));
+        self.reactor.state().sockets.push(socket.clone());
+        let connection = Connection { reactor: self.reactor.clone(), socket, checked, has_filled: false };
         poll_fn(|_| {
             if self.reactor.state().events == checked {
                 return Poll::Pending;
             }
-            if let Some(error) = connection.stream.take_error()? {
+            if let Some(error) = connection.socket.stream.take_error()? {
                 return Poll::Ready(Err(error));
             }
-            match connection.stream.peer_addr() {
+            match connection.socket.stream.peer_addr() {
                 Err(error) if error.kind() == ErrorKind::NotConnected => Poll::Pending,
                 result => Poll::Ready(result),
             }
         })
         .await?;
-        connection.stream.set_nodelay(true)?;
+        connection.socket.configure()?;
         Ok(connection)
     }
 }
@@ -202,7 +223,8 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
     }
 
     #[cfg(target_os = "linux")]
-    fn delivery(&self, Connection { stream, .. }: &Connection) -> Option<Delivery> {
+    fn delivery(&self, connection: &Connection) -> Option<Delivery> {
+        let stream = &connection.socket.stream;
         let (local, peer) = (stream.local_addr().ok()?, stream.peer_addr().ok()?);
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let netlink = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(netlink::SOCK_DIAG)).ok()?;
@@ -240,6 +262,9 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         _: &mut Context<'_>,
         input: &mut BytesMut,
     ) -> Poll<io::Result<usize>> {
+        if let Some(read) = connection.socket.take_ahead(input) {
+            return Poll::Ready(read);
+        }
         let State { events, last_end, .. } = *self.reactor.state();
         if connection.checked == events {
             return Poll::Pending;
@@ -247,7 +272,7 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         let is_large = cfg!(unix) && (input.len() >= READ_BYTES || (input.is_empty() && connection.has_filled));
         let spare = input.capacity() - input.len();
         let room = if is_large { spare } else { spare.min(READ_BYTES) };
-        let polled = unless_blocked(read_into(&connection.stream, input, room));
+        let polled = unless_blocked(connection.socket.read(input, room));
         if polled.is_ready() {
             connection.has_filled = input.len() > READ_BYTES && input.len() == input.capacity();
         }
@@ -268,7 +293,9 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         _: &mut Context<'_>,
         chunks: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        unless_blocked(send(&connection.stream, chunks))
+        let polled = unless_blocked(connection.socket.write(chunks));
+        self.reactor.state().is_write_blocked = polled.is_pending();
+        polled
     }
 
     fn timer(&self) {}
@@ -283,37 +310,6 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
     }
 }
 
-/// Appends available bytes to `input`, with room for at least `room` of them.
-fn read_into(mut stream: &TcpStream, input: &mut BytesMut, room: usize) -> io::Result<usize> {
-    let length = input.len();
-    // A large frame is read without zeroing its memory, which safe code can only do through a
-    // vector. The conversions copy nothing, unless other slices of the memory exist.
-    #[cfg(unix)]
-    if room > READ_BYTES {
-        let mut memory = Vec::from(std::mem::take(input));
-        memory.reserve(room);
-        let read = rustix::io::read(stream, rustix::buffer::spare_capacity(&mut memory));
-        *input = bytes::Bytes::from(memory).into();
-        return Ok(read?);
-    }
-    input.resize(length + room, 0);
-    let read = stream.read(&mut input[length..]);
-    input.truncate(length + read.as_ref().unwrap_or(&0));
-    read
-}
-
-/// Writes without raising `SIGPIPE`, which ends a program that does not ignore it.
-fn send(mut stream: &TcpStream, chunks: &[IoSlice<'_>]) -> io::Result<usize> {
-    match chunks {
-        [chunk] => stream.write(chunk),
-        #[cfg(all(unix, not(target_vendor = "apple")))]
-        _ => Ok(rustix::net::sendmsg(stream, chunks, &mut Default::default(), rustix::net::SendFlags::NOSIGNAL)?),
-        // Windows has no signals, and on Apple's systems, sockets are opened with `SO_NOSIGPIPE`.
-        #[cfg(not(all(unix, not(target_vendor = "apple"))))]
-        _ => stream.write_vectored(chunks),
-    }
-}
-
 fn unless_blocked(result: io::Result<usize>) -> Poll<io::Result<usize>> {
     match result {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
@@ -324,6 +320,7 @@ fn unless_blocked(result: io::Result<usize>) -> Poll<io::Result<usize>> {
 #[cfg(test)]
 mod tests {
     use std::{
+        io::Write,
         net::{self, Shutdown, TcpListener},
         pin::pin,
         task::Waker,
@@ -390,7 +387,7 @@ mod tests {
         let (mut connection, mut peer) = bench.connect();
         assert_eq!(bench.read_at(&mut connection, 100), None);
         peer.write_all(b"bytes").unwrap();
-        while connection.stream.peek(&mut [0]).is_err() {}
+        while connection.socket.stream.peek(&mut [0]).is_err() {}
 
         assert_eq!(bench.read_at(&mut connection, 105), None, "there was no event yet");
         assert_eq!(bench.read_at(&mut connection, 5000), Some(b"bytes".to_vec()), "as after a process was stopped");
@@ -416,13 +413,88 @@ mod tests {
         }
     }
 
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn bytes_that_were_read_ahead_come_first_and_the_rest_needs_no_event() {
+        let mut bench = Bench::new();
+        let (mut connection, mut peer) = bench.connect();
+        let sent: Vec<u8> = (0..10_000).map(|index| (index % 251) as u8).collect();
+        peer.write_all(&sent).unwrap();
+        while connection.socket.stream.peek(&mut [0; 10_000]).ok() != Some(sent.len()) {}
+
+        assert!(bench.io.reactor.read_ahead());
+        assert!(!bench.io.reactor.read_ahead(), "the driver has not taken the first bytes yet");
+
+        let read: Vec<u8> = std::iter::from_fn(|| bench.read_at(&mut connection, 1)).flatten().collect();
+        assert_eq!(read, sent);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_read_ahead_passes_on_the_end_of_the_stream_and_its_error() {
+        for is_reset in [false, true] {
+            let mut bench = Bench::new();
+            let (mut connection, peer) = bench.connect();
+            rustix::net::sockopt::set_socket_linger(&peer, is_reset.then_some(Duration::ZERO)).unwrap();
+            drop(peer);
+
+            while !bench.io.reactor.read_ahead() {}
+
+            let mut input = BytesMut::with_capacity(1024);
+            let read = bench.io.poll_read(&mut connection, &mut Context::from_waker(Waker::noop()), &mut input);
+            let expected = if is_reset { Err(ErrorKind::ConnectionReset) } else { Ok(0) };
+            assert_eq!(read.map_err(|error| error.kind()), Poll::Ready(expected));
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn nothing_is_read_ahead_from_a_silent_peer_beside_another_socket_or_behind_a_blocked_write() {
+        let mut bench = Bench::new();
+        let (mut connection, mut peer) = bench.connect();
+        assert!(!bench.io.reactor.read_ahead(), "the peer is silent");
+
+        let other = bench.connect();
+        peer.write_all(b"bytes").unwrap();
+        while connection.socket.stream.peek(&mut [0]).is_err() {}
+        assert!(!bench.io.reactor.read_ahead(), "there are two sockets");
+        drop(other);
+        assert!(bench.io.reactor.read_ahead());
+        assert_eq!(bench.read_at(&mut connection, 1), Some(b"bytes".to_vec()));
+
+        let (mut cx, chunk) = (Context::from_waker(Waker::noop()), vec![0; 1 << 20]);
+        while bench.io.poll_write(&mut connection, &mut cx, &[IoSlice::new(&chunk)]).is_ready() {}
+        peer.write_all(b"more").unwrap();
+        while connection.socket.stream.peek(&mut [0]).is_err() {}
+        assert!(!bench.io.reactor.read_ahead(), "the driver waits for room to write");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_read_ahead_does_not_take_the_error_of_an_attempt_to_connect() {
+        let mut bench = Bench::new();
+        // Bound but not listening: the port refuses connections, and no other test can take it.
+        let refusing = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+        rustix::net::bind(&refusing, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let address = rustix::net::getsockname(&refusing).unwrap().try_into().unwrap();
+        let io = MioIo::<false>::new(bench.io.reactor.clone(), None);
+        let (mut connecting, mut cx) = (pin!(io.connect(address)), Context::from_waker(Waker::noop()));
+        assert!(connecting.as_mut().poll(&mut cx).is_pending());
+        bench.poll();
+
+        assert!(!bench.io.reactor.read_ahead());
+
+        let connected = connecting.poll(&mut cx).map_ok(drop).map_err(|error| error.kind());
+        assert_eq!(connected, Poll::Ready(Err(ErrorKind::ConnectionRefused)));
+    }
+
     #[cfg(all(unix, feature = "cli"))]
     #[test]
     fn a_write_to_a_closed_connection_raises_no_signal() {
         let mut signals = signal_hook::iterator::Signals::new([signal_hook::consts::SIGPIPE]).unwrap();
         let mut bench = Bench::new();
         let (mut connection, _peer) = bench.connect();
-        connection.stream.shutdown(Shutdown::Write).unwrap();
+        connection.socket.stream.shutdown(Shutdown::Write).unwrap();
 
         for count in [1, 2] {
             let chunks = vec![IoSlice::new(b"request"); count];

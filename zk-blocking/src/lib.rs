@@ -67,6 +67,7 @@ mod connector;
 mod dns_srv;
 mod io;
 mod mio_driver;
+mod socket;
 mod wait;
 
 use std::hash::{BuildHasher, RandomState};

@@ -101,6 +101,11 @@ impl MioDriver {
         self.reactor.handle(event)
     }
 
+    /// Waits for bytes without the poll; see [`Reactor::read_ahead`].
+    pub(crate) fn read_ahead(&self) -> bool {
+        self.reactor.read_ahead()
+    }
+
     /// Does all pending work without waiting. Returns how the client has ended, if it has.
     ///
     /// Call this after events, after the waker was called, and when the [`timeout`](Self::timeout)

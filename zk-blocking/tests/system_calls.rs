@@ -35,21 +35,22 @@ const SERVERS: &str = "ZK_BLOCKING_TRACED";
 const ATTEMPTS: usize = 10;
 
 #[test]
-fn a_request_of_a_lone_thread_is_one_write_one_poll_and_one_read() {
+fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
     let attempts: Vec<_> = (0..ATTEMPTS).map(|_| trace_ping_pong()).take_while(|calls| !is_plain(calls)).collect();
 
     assert!(attempts.len() < ATTEMPTS, "{REQUESTS} requests cost {attempts:?}");
 }
 
 /// Returns whether nearly all calls were for writing requests, waiting for replies and reading
-/// them, so that no thread had to wake another.
+/// them, so that no thread had to wake another, and whether most requests needed no poll.
 fn is_plain(calls: &Calls) -> bool {
-    let steps = ["sendto", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
-    let others = calls.counts.values().sum::<usize>().saturating_sub(3 * REQUESTS);
+    let [writes, polls, reads] =
+        ["sendto", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
+    let others = calls.counts.values().sum::<usize>().saturating_sub(2 * REQUESTS + polls);
     // On a slower machine, there are more of these checks for each request.
     let looks = (calls.seconds / LOOK_SECONDS) as usize;
-    // There may be a few heartbeats.
-    steps.into_iter().all(|count| count >= REQUESTS) && others <= looks + REQUESTS / 50
+    // The thread polls for a while after each reply that was late. There may be a few heartbeats.
+    writes >= REQUESTS && reads >= REQUESTS && polls <= REQUESTS / 2 && others <= looks + REQUESTS / 50
 }
 
 #[test]

@@ -1,0 +1,164 @@
+//! The system calls on a connection's socket.
+//!
+//! Only [`Socket::read_ahead`] waits. For its sake, sockets on Linux are in blocking mode, and every
+//! other call has the flag `MSG_DONTWAIT`. Not all systems heed that flag for writes.
+
+use std::{
+    io::{self, ErrorKind, IoSlice},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use bytes::BytesMut;
+use mio::net::TcpStream;
+#[cfg(unix)]
+use rustix::{buffer::spare_capacity, net::RecvFlags};
+
+/// The maximum number of bytes that are zeroed for a read.
+pub(crate) const READ_BYTES: usize = 64 * 1024;
+
+/// The most bytes that [`Socket::read_ahead`] takes. They are copied once more than others.
+const AHEAD_BYTES: usize = 4096;
+
+/// How long [`Socket::read_ahead`] waits. The kernel rounds it up to its ticks.
+#[cfg(target_os = "linux")]
+const AHEAD_TIMEOUT: Duration = Duration::from_millis(2);
+
+/// The longest time for which [`Socket::read_ahead`] waits, with ticks of 10 ms.
+pub(crate) const LONGEST_READ_AHEAD: Duration = Duration::from_millis(20);
+
+/// A socket, and what was read from it before the driver asked.
+#[derive(Debug)]
+pub(crate) struct Socket {
+    pub(crate) stream: TcpStream,
+    ahead: Mutex<Ahead>,
+}
+
+#[derive(Debug, Default)]
+struct Ahead {
+    /// Until the socket has connected, a read would take the error of the attempt.
+    is_open: bool,
+    bytes: Vec<u8>,
+    /// The system reports an error only once.
+    error: Option<io::Error>,
+}
+
+/// The result of [`Socket::read_ahead`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadAhead {
+    /// Nothing was read.
+    Nothing,
+    /// All bytes that had arrived were read.
+    All,
+    /// The socket has more bytes, or has ended.
+    Part,
+}
+
+impl Socket {
+    pub(crate) fn new(stream: TcpStream) -> Self {
+        Self { stream, ahead: Mutex::default() }
+    }
+
+    fn ahead(&self) -> MutexGuard<'_, Ahead> {
+        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the options of a socket that has connected.
+    pub(crate) fn configure(&self) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::net::sockopt::{Timeout, set_socket_timeout};
+            set_socket_timeout(&self.stream, Timeout::Recv, Some(AHEAD_TIMEOUT))?;
+            rustix::io::ioctl_fionbio(&self.stream, false)?;
+        }
+        self.ahead().is_open = true;
+        self.stream.set_nodelay(true)
+    }
+
+    /// Waits a short time for bytes, and keeps them for [`take_ahead`](Self::take_ahead). This is one
+    /// system call where a poll and a read are two, but no waker can interrupt it.
+    pub(crate) fn read_ahead(&self) -> ReadAhead {
+        let ahead = &mut *self.ahead();
+        if !ahead.is_open || !ahead.bytes.is_empty() || ahead.error.is_some() {
+            return ReadAhead::Nothing;
+        }
+        ahead.bytes.reserve_exact(AHEAD_BYTES);
+        match receive_blocking(&self.stream, &mut ahead.bytes) {
+            Ok(1..AHEAD_BYTES) => ReadAhead::All,
+            Ok(_) => ReadAhead::Part,
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => ReadAhead::Nothing,
+            Err(error) => {
+                ahead.error = Some(error);
+                ReadAhead::Part
+            }
+        }
+    }
+
+    /// Moves what was read ahead to `input`, as far as that has room. `None` if there is nothing.
+    pub(crate) fn take_ahead(&self, input: &mut BytesMut) -> Option<io::Result<usize>> {
+        let ahead = &mut *self.ahead();
+        if ahead.bytes.is_empty() {
+            return ahead.error.take().map(Err);
+        }
+        let count = ahead.bytes.len().min(input.capacity() - input.len());
+        input.extend_from_slice(ahead.bytes.drain(..count).as_slice());
+        Some(Ok(count))
+    }
+
+    /// Appends available bytes to `input`, with room for at least `room` of them.
+    pub(crate) fn read(&self, input: &mut BytesMut, room: usize) -> io::Result<usize> {
+        let length = input.len();
+        // A large frame is read without zeroing its memory, which safe code can only do through a
+        // vector. The conversions copy nothing, unless other slices of the memory exist.
+        #[cfg(unix)]
+        if room > READ_BYTES {
+            let mut memory = Vec::from(std::mem::take(input));
+            memory.reserve(room);
+            let read = rustix::net::recv(&self.stream, spare_capacity(&mut memory), RecvFlags::DONTWAIT);
+            *input = bytes::Bytes::from(memory).into();
+            return Ok(read?.0);
+        }
+        input.resize(length + room, 0);
+        let read = receive(&self.stream, &mut input[length..]);
+        input.truncate(length + read.as_ref().unwrap_or(&0));
+        read
+    }
+
+    /// Writes without raising `SIGPIPE`, which ends a program that does not ignore it.
+    #[cfg(all(unix, not(target_vendor = "apple")))]
+    pub(crate) fn write(&self, chunks: &[IoSlice<'_>]) -> io::Result<usize> {
+        use rustix::net::{SendFlags, send, sendmsg};
+        let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
+        self.stream.try_io(|| match chunks {
+            [chunk] => Ok(send(&self.stream, chunk, flags)?),
+            _ => Ok(sendmsg(&self.stream, chunks, &mut Default::default(), flags)?),
+        })
+    }
+
+    /// Writes. Windows has no signals, and on Apple's systems, sockets have `SO_NOSIGPIPE`.
+    #[cfg(not(all(unix, not(target_vendor = "apple"))))]
+    pub(crate) fn write(&self, chunks: &[IoSlice<'_>]) -> io::Result<usize> {
+        io::Write::write_vectored(&mut &self.stream, chunks)
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn receive(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    Ok(rustix::net::recv(stream, buffer, RecvFlags::DONTWAIT)?.0)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn receive(mut stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    io::Read::read(&mut stream, buffer)
+}
+
+#[cfg(target_os = "linux")]
+fn receive_blocking(stream: &TcpStream, buffer: &mut Vec<u8>) -> io::Result<usize> {
+    Ok(rustix::net::recv(stream, spare_capacity(buffer), RecvFlags::empty())?.0)
+}
+
+/// Only sockets on Linux can block.
+#[cfg(not(target_os = "linux"))]
+fn receive_blocking(_: &TcpStream, _: &mut Vec<u8>) -> io::Result<usize> {
+    Err(ErrorKind::WouldBlock.into())
+}
