@@ -144,6 +144,7 @@ mod config;
 mod errors;
 #[cfg(feature = "arbitrary")]
 pub mod fuzzing;
+mod hash;
 mod hosts;
 mod ids;
 mod machine;

@@ -273,6 +273,12 @@ impl Client {
         self.session_ref.shared.lock().session.fill_random(bytes);
     }
 
+    /// Returns a key for tables of paths, which other clients cannot know.
+    #[cfg(feature = "recipes")]
+    pub(crate) fn hash_key(&self) -> crate::hash::HashKey {
+        self.with_state(|inner| inner.session.hash_key())
+    }
+
     fn with_state<T>(&self, question: impl FnOnce(&ClientState) -> T) -> T {
         question(&self.session_ref.shared.lock())
     }

@@ -362,6 +362,12 @@ impl<T, W: Clone> Session<T, W> {
         self.rng.fill(bytes);
     }
 
+    /// Returns the key with which the session hashes paths.
+    #[cfg(feature = "recipes")]
+    pub(crate) fn hash_key(&self) -> crate::hash::HashKey {
+        self.watches.key
+    }
+
     /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<Event<T, W>> {
         self.events.pop_front().or_else(|| self.next_resync())

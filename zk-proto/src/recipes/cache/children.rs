@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{
     WINDOW,
     event_stream::CacheEvents,
-    mirror::{Mirror, Watching, nodes::CachedNode, scope::Scope},
+    mirror::{Watching, nodes::CachedNode, scope::Scope},
     tree::Handle,
     view::CacheView,
 };
@@ -87,7 +87,7 @@ impl ChildrenCache {
         let scope = Scope { root, shows_root: false, depth: 1, keeps_data, accept: None, descend: None };
         // A recursive watch would also report nodes below the children. The engine uses one when
         // the list is long.
-        Ok(Self(Handle::start(client, Mirror::new(scope, Watching::Each, WINDOW))))
+        Ok(Self(Handle::start(client, scope, Watching::Each, WINDOW)))
     }
 
     /// Returns the path of the parent.

@@ -226,14 +226,14 @@ impl TreeCacheBuilder {
 
     /// Starts the cache, in the background.
     pub fn start(self) -> TreeCache {
-        TreeCache(Handle::start(&self.client, Mirror::new(self.scope, self.watching, self.window)))
+        TreeCache(Handle::start(&self.client, self.scope, self.watching, self.window))
     }
 }
 
 impl Handle {
-    pub(super) fn start(client: &Client, mirror: Mirror) -> Arc<Self> {
-        let root = mirror.scope.root.clone();
-        let shared = Arc::new(Shared::new(mirror));
+    pub(super) fn start(client: &Client, scope: Scope, watching: Watching, window: usize) -> Arc<Self> {
+        let root = scope.root.clone();
+        let shared = Arc::new(Shared::new(Mirror::new(scope, watching, window, client.hash_key())));
         let publisher = Publisher(shared.clone());
         client.spawn(|client| follow(client, publisher));
         Arc::new(Self { client: client.clone(), root, shared })

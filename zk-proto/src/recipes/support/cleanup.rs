@@ -244,6 +244,6 @@ pub(crate) async fn search_shared(
 
 /// Returns the path of a child.
 pub(crate) fn child(parent: &str, name: &str) -> String {
-    // Caches join the paths of all nodes. This takes a tenth of the time of `format!`.
+    // Walks join the paths of all nodes. This takes a tenth of the time of `format!`.
     if parent == "/" { ["/", name].concat() } else { [parent, "/", name].concat() }
 }

@@ -18,24 +18,21 @@
 
 mod fire;
 mod follow;
-mod hash;
 mod lists;
 mod paths;
 pub(super) mod replay;
 mod slots;
-mod table;
 mod upkeep;
 
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
 use core::ops::{Deref, DerefMut};
 
 use follow::Followed;
-use hash::HashKey;
 use lists::{List, PERSISTENT_LISTS, bit, can_carry, persistent_kinds};
 use paths::{Found, Paths};
 use slots::{PathKey, Slots, Stage, Watch};
 
-use crate::{Chroot, Zxid, code::WatcherType, request::WatchKind, rng::Rng, wire::Text};
+use crate::{Chroot, Zxid, code::WatcherType, hash::HashKey, request::WatchKind, rng::Rng, wire::Text};
 
 pub(super) use follow::ListId;
 pub use slots::WatchId;
@@ -69,7 +66,7 @@ pub(super) struct Confirmed {
 
 /// The registry of a session. `None` until there is a watch.
 pub(super) struct Watches<W> {
-    key: HashKey,
+    pub(super) key: HashKey,
     registry: Option<Box<Registry<W>>>,
 }
 

@@ -5,11 +5,8 @@
 
 use alloc::{string::String, vec::Vec};
 
-use super::{
-    hash::HashKey,
-    slots::{Chain, PathKey},
-    table::Table,
-};
+use super::slots::{Chain, PathKey};
+use crate::hash::{HashKey, Table};
 
 /// The result of looking for a path. Valid until a path is added or forgotten.
 #[derive(Clone, Copy, Debug)]

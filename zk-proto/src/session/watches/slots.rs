@@ -266,7 +266,7 @@ impl<W> Slots<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::watches::{hash::HashKey, paths::Paths};
+    use crate::{hash::HashKey, session::watches::paths::Paths};
 
     fn three() -> (Slots<char>, Chain, [WatchId; 3]) {
         let mut paths = Paths::new(HashKey::new([1, 2]));

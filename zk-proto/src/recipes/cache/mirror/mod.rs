@@ -27,9 +27,9 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{client::Error, path, recipes::cleanup::child, record::Stat, request::Children};
+use crate::{client::Error, hash::HashKey, path, record::Stat, request::Children};
 
-use nodes::{CachedNode, KnownNode, List, Nodes};
+use nodes::{CachedNode, DescendantRange, KnownNode, List, Nodes};
 use pending_reads::{InFlight, PendingRead, PendingReads};
 use reads::{Answer, ReadKind, ReadMode};
 use scope::Scope;
@@ -61,13 +61,13 @@ pub(super) struct Mirror {
 }
 
 impl Mirror {
-    pub(super) fn new(scope: Scope, watching: Watching, window: usize) -> Self {
+    pub(super) fn new(scope: Scope, watching: Watching, window: usize, hash_key: HashKey) -> Self {
         Self {
             scope,
             watching,
             window: window.max(1),
             nodes: Nodes::default(),
-            pending_reads: PendingReads::default(),
+            pending_reads: PendingReads::new(hash_key),
             is_in_doubt: true,
             errors: BTreeMap::new(),
             changed: Vec::new(),
@@ -181,9 +181,8 @@ impl Mirror {
     /// in the order of the changes.
     pub(super) fn remove_deleted(&mut self, path: &str) {
         let round = self.pending_reads.round();
-        let deleted = path.into();
         for read_kind in [ReadKind::Node, ReadKind::Children] {
-            if let Some(flight) = self.pending_reads.flight_mut(&deleted, read_kind) {
+            if let Some(flight) = self.pending_reads.flight_mut(path, read_kind) {
                 flight.is_dead = true;
                 // A read of an earlier round has to be repeated in any case.
                 flight.is_dirty = flight.round != round;
@@ -366,11 +365,14 @@ impl Mirror {
                 self.remove(child);
             }
         }
+        let mut child = DescendantRange::of(path).from;
+        let prefix_len = child.len();
         for name in names {
-            let child = child(path, name);
+            child.truncate(prefix_len);
+            child.push_str(name);
             let is_new = before.binary_search_by(|known| (**known).cmp(&child)).is_err();
             if is_new && self.scope.contains(&child) {
-                self.pending_reads.follow_up(child.into(), ReadKind::Node, flight.round);
+                self.pending_reads.follow_up(child.as_str().into(), ReadKind::Node, flight.round);
             }
         }
     }

@@ -1,42 +1,43 @@
 //! What a cache has yet to read, and what it has requested.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::VecDeque, fmt, sync::Arc};
 
 use super::reads::ReadKind;
+use crate::hash::{HashKey, Table};
 
 /// When all reads of a larger table are settled, its memory is released.
 const KEPT: usize = 1024;
 
-/// A read that is due or in flight. It has its index in the table, so its reply needs no search.
+/// A read in flight. It has its index in the table, so its reply needs no search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingRead {
     pub(crate) path: Arc<str>,
     pub(crate) read_kind: ReadKind,
-    index: usize,
+    index: u32,
 }
 
 /// The reads that are due or in flight. Each is in flight at most once at a time.
 ///
 /// The cache begins a new round whenever it may have missed changes, and reads everything again. It
 /// is complete when all reads that the present round requires are answered.
-#[derive(Debug, Default)]
 pub(super) struct PendingReads {
-    open: Vec<State>,
+    open: Vec<Option<State>>,
     /// Which of `open` are not in use.
-    free: Vec<usize>,
-    indices: BTreeMap<(Arc<str>, ReadKind), usize>,
-    /// The order in which to request them.
-    due: VecDeque<PendingRead>,
+    free: Vec<u32>,
+    hash_key: HashKey,
+    /// The indices of `open`, by the hashes of their paths.
+    indices: Table,
+    /// The indices in the order in which to request them.
+    due: VecDeque<u32>,
     round: u32,
     in_flight: usize,
     required: usize,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
 struct State {
+    path: Arc<str>,
+    read_kind: ReadKind,
+    hash: u32,
     is_due: bool,
     /// Whether the cache is incomplete without the answer.
     is_required: bool,
@@ -55,6 +56,23 @@ pub(super) struct InFlight {
 }
 
 impl PendingReads {
+    pub(super) fn new(hash_key: HashKey) -> Self {
+        Self {
+            open: Vec::new(),
+            free: Vec::new(),
+            hash_key,
+            indices: Table::new(),
+            due: VecDeque::new(),
+            round: 0,
+            in_flight: 0,
+            required: 0,
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.open.len() - self.free.len()
+    }
+
     pub(super) fn round(&self) -> u32 {
         self.round
     }
@@ -72,14 +90,13 @@ impl PendingReads {
     /// count.
     pub(super) fn begin_round(&mut self) {
         self.round += 1;
-        for index in self.indices.values() {
-            let state = &mut self.open[*index];
+        for state in self.open.iter_mut().flatten() {
             state.is_required = true;
             if let Some(flight) = &mut state.flight {
                 flight.is_dirty = true;
             }
         }
-        self.required = self.indices.len();
+        self.required = self.len();
     }
 
     /// Queues a read. If it is in flight, it is repeated after its reply.
@@ -106,14 +123,11 @@ impl PendingReads {
         is_required: bool,
         is_outdated: impl FnOnce(&InFlight) -> bool,
     ) {
-        let Self { open, free, indices, .. } = self;
-        let index = *indices.entry((path.clone(), read_kind)).or_insert_with(|| {
-            free.pop().unwrap_or_else(|| {
-                open.push(State::default());
-                open.len() - 1
-            })
+        let hash = self.hash(&path);
+        let index = self.find(hash, &path, read_kind).unwrap_or_else(|| {
+            self.insert(State { path, read_kind, hash, is_due: false, is_required: false, flight: None })
         });
-        let state = &mut self.open[index];
+        let Some(state) = &mut self.open[index as usize] else { return };
         if is_required && !state.is_required {
             state.is_required = true;
             self.required += 1;
@@ -122,31 +136,51 @@ impl PendingReads {
             Some(flight) => flight.is_dirty |= is_outdated(flight),
             None if !state.is_due => {
                 state.is_due = true;
-                self.due.push_back(PendingRead { path, read_kind, index });
+                self.due.push_back(index);
             }
             None => {}
         }
     }
 
+    fn hash(&self, path: &str) -> u32 {
+        // Half of the hash is enough.
+        self.hash_key.hash(path.as_bytes()) as u32
+    }
+
+    fn find(&self, hash: u32, path: &str, read_kind: ReadKind) -> Option<u32> {
+        let is_the_one = |state: &State| state.read_kind == read_kind && *state.path == *path;
+        self.indices.find(hash, |index| self.open[index as usize].as_ref().is_some_and(is_the_one))
+    }
+
+    fn insert(&mut self, state: State) -> u32 {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.open.push(None);
+            u32::try_from(self.open.len() - 1).expect("memory ends before four billion reads")
+        });
+        self.indices.add(state.hash, index);
+        self.open[index as usize] = Some(state);
+        index
+    }
+
     /// Returns the state of this read, if it is in flight.
-    pub(super) fn flight_mut(&mut self, path: &Arc<str>, read_kind: ReadKind) -> Option<&mut InFlight> {
-        let index = self.indices.get(&(path.clone(), read_kind))?;
-        self.open[*index].flight.as_mut()
+    pub(super) fn flight_mut(&mut self, path: &str, read_kind: ReadKind) -> Option<&mut InFlight> {
+        let index = self.find(self.hash(path), path, read_kind)?;
+        self.open[index as usize].as_mut()?.flight.as_mut()
     }
 
     /// Takes the next read to send.
     pub(super) fn next(&mut self) -> Option<PendingRead> {
-        let pending = self.due.pop_front()?;
-        let state = &mut self.open[pending.index];
+        let index = self.due.pop_front()?;
+        let state = self.open[index as usize].as_mut()?;
         state.is_due = false;
         state.flight = Some(InFlight { round: self.round, is_dirty: false, is_dead: false });
         self.in_flight += 1;
-        Some(pending)
+        Some(PendingRead { path: state.path.clone(), read_kind: state.read_kind, index })
     }
 
     /// Takes the request that has come back.
     pub(super) fn take_in_flight(&mut self, pending: &PendingRead) -> Option<InFlight> {
-        let flight = self.open[pending.index].flight.take()?;
+        let flight = self.open[pending.index as usize].as_mut()?.flight.take()?;
         self.in_flight -= 1;
         Some(flight)
     }
@@ -154,21 +188,27 @@ impl PendingReads {
     /// Settles a read after its reply: `is_valid` says whether the answer counts in the present
     /// round, and `asks_again` whether to request it again.
     pub(super) fn settle(&mut self, pending: PendingRead, is_valid: bool, asks_again: bool) {
-        let PendingRead { path, read_kind, index } = pending;
-        let state = &mut self.open[index];
+        let index = pending.index;
+        let Some(state) = &mut self.open[index as usize] else { return };
         if is_valid && std::mem::take(&mut state.is_required) {
             self.required -= 1;
         }
         if asks_again && !state.is_due {
             state.is_due = true;
-            self.due.push_back(PendingRead { path, read_kind, index });
+            self.due.push_back(index);
         } else if !state.is_due && !state.is_required {
-            self.indices.remove(&(path, read_kind));
-            self.open[index] = State::default();
+            self.indices.remove(state.hash, index);
+            self.open[index as usize] = None;
             self.free.push(index);
         }
-        if self.indices.is_empty() && self.open.len() > KEPT {
-            *self = Self { round: self.round, ..Self::default() };
+        if self.len() == 0 && self.open.len() > KEPT {
+            *self = Self { round: self.round, ..Self::new(self.hash_key) };
         }
+    }
+}
+
+impl fmt::Debug for PendingReads {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PendingReads").field("len", &self.len()).field("round", &self.round).finish_non_exhaustive()
     }
 }

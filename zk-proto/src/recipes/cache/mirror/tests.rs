@@ -4,7 +4,7 @@ use crate::Zxid;
 fn mirror(watching: Watching) -> Mirror {
     let root = "/r".into();
     let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
-    let mut mirror = Mirror::new(scope, watching, 64);
+    let mut mirror = Mirror::new(scope, watching, 64, HashKey::new([1, 2]));
     mirror.rescan();
     mirror
 }

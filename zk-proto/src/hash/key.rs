@@ -1,20 +1,20 @@
 //! SipHash-1-3, the keyed hash of the standard library's tables. Its results cannot be predicted
 //! without the key.
 //!
-//! Any client that may create nodes can choose the paths that are watched. With a known hash
+//! Any client that may create nodes can choose the paths that are watched or cached. With a known hash
 //! function, it could choose paths with equal hashes, and every lookup would search through all of
 //! them.
 
 /// The key of a table.
 #[derive(Clone, Copy)]
-pub(super) struct HashKey(u64, u64);
+pub(crate) struct HashKey(u64, u64);
 
 impl HashKey {
-    pub(super) const fn new(words: [u64; 2]) -> Self {
+    pub(crate) const fn new(words: [u64; 2]) -> Self {
         Self(words[0], words[1])
     }
 
-    pub(super) fn hash(self, bytes: &[u8]) -> u64 {
+    pub(crate) fn hash(self, bytes: &[u8]) -> u64 {
         let mut state = Sip([
             self.0 ^ 0x736f_6d65_7073_6575,
             self.1 ^ 0x646f_7261_6e64_6f6d,

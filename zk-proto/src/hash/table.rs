@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-pub(super) struct Table {
+pub(crate) struct Table {
     /// A power of two, or empty.
     places: Vec<Place>,
     len: usize,
@@ -27,12 +27,12 @@ const EMPTY: Place = Place { hash: 0, number: NONE };
 const KEPT_PLACES: usize = 64;
 
 impl Table {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self { places: Vec::new(), len: 0 }
     }
 
     /// Returns the number with this hash for which `is_the_one` returns true.
-    pub(super) fn find(&self, hash: u32, is_the_one: impl Fn(u32) -> bool) -> Option<u32> {
+    pub(crate) fn find(&self, hash: u32, is_the_one: impl Fn(u32) -> bool) -> Option<u32> {
         if self.len == 0 {
             return None;
         }
@@ -47,7 +47,7 @@ impl Table {
     }
 
     /// Adds a number. It must not be in the table yet.
-    pub(super) fn add(&mut self, hash: u32, number: u32) {
+    pub(crate) fn add(&mut self, hash: u32, number: u32) {
         if (self.len + 1) * 5 > self.places.len() * 4 {
             self.resize((self.places.len() * 2).max(KEPT_PLACES));
         }
@@ -56,7 +56,7 @@ impl Table {
     }
 
     /// Removes a number. It must be in the table.
-    pub(super) fn remove(&mut self, hash: u32, number: u32) {
+    pub(crate) fn remove(&mut self, hash: u32, number: u32) {
         let mut hole = self.home(hash);
         while self.places[hole].number != number {
             hole = self.behind(hole);
