@@ -57,6 +57,29 @@ fn more_sessions_are_opened_only_for_the_lists_of_a_large_tree() {
 }
 
 #[test]
+fn a_list_that_times_out_ends_the_command_without_a_second_wait() {
+    let (server, zk) = in_memory();
+    zk.ok("create /t");
+    server.swallow_reply(OpCode::GetAcl);
+
+    zk.run("--timeout 300ms cp /t /u").fails(6, &["zk: /t", "no reply in time"]);
+
+    assert_eq!(server.requests()[&OpCode::GetAcl], 1);
+}
+
+#[test]
+fn a_walk_that_times_out_ends_the_command_before_lists_are_requested() {
+    let (server, zk) = in_memory();
+    zk.ok("create /t");
+    zk.ok("create /t/a");
+    server.swallow_reply(OpCode::GetChildren);
+
+    zk.run("--timeout 300ms cp -r /t /u").fails(6, &["zk: /t", "no reply in time"]);
+
+    assert_eq!(server.requests().get(&OpCode::GetAcl), None);
+}
+
+#[test]
 fn a_server_that_refuses_more_connections_gives_the_same_result() {
     let server = TestServer::builder().options(|options| options.max_connections_per_address = 2).start().unwrap();
     let zk = Zk::on(server.connect_string());

@@ -22,7 +22,12 @@ const AHEAD: usize = 960;
 /// The same for the size of their data.
 const AHEAD_BYTES: usize = 16 << 20;
 
-type AclRequest = ResponseFuture<(Vec<Acl>, Stat)>;
+struct AclRequest {
+    reply: ResponseFuture<(Vec<Acl>, Stat)>,
+    /// Whether the session of the walk has sent it.
+    is_own: bool,
+}
+
 /// A node, or why it cannot be read.
 type Found = (Position, Result<Content, Failure>);
 
@@ -64,7 +69,7 @@ struct WithAcls<'a> {
     connections: usize,
     more_clients: Vec<Client>,
     /// In the order of the walk.
-    pending: VecDeque<Walked<(Content, AclRequest)>>,
+    pending: VecDeque<(Position, Result<(Content, AclRequest), Failure>)>,
     pending_bytes: usize,
     /// The number of nodes that the walk has returned.
     count: usize,
@@ -72,14 +77,16 @@ struct WithAcls<'a> {
 
 impl WithAcls<'_> {
     /// Takes nodes from the walk, and divides the requests among the connected clients.
-    fn request_ahead(&mut self) {
+    ///
+    /// Returns the error that ends the walk at once: after a timeout, each list would take as long.
+    fn request_ahead(&mut self) -> Result<(), Failure> {
         let mut nodes = Vec::new();
         while self.pending.len() + nodes.len() < AHEAD && self.pending_bytes < AHEAD_BYTES {
-            let Some(walked) = self.nodes.next() else { break };
-            if let Ok((_, Ok(content))) = &walked {
+            let Some(found) = self.nodes.next().transpose()? else { break };
+            if let (_, Ok(content)) = &found {
                 self.pending_bytes += size(content);
             }
-            nodes.push(walked);
+            nodes.push(found);
         }
         if (self.count..self.count + nodes.len()).contains(&MANY_NODES) {
             let more = possible_clients(self.connections - 1);
@@ -88,19 +95,20 @@ impl WithAcls<'_> {
         self.count += nodes.len();
         // A server may refuse more connections from this address.
         let connected = self.more_clients.iter().filter(|client| matches!(client.state(), State::Connected { .. }));
-        let clients: Vec<_> = connected.chain([&self.session.client]).collect();
-        let share = nodes.len().div_ceil(clients.len());
-        for (index, walked) in nodes.into_iter().enumerate() {
-            let requested = walked.map(|(position, content)| {
-                let content = content.map(|content| (content, self.request(clients[index / share], &position)));
-                (position, content)
-            });
-            self.pending.push_back(requested);
+        let clients: Vec<_> = connected.collect();
+        let share = nodes.len().div_ceil(clients.len() + 1);
+        for (index, (position, content)) in nodes.into_iter().enumerate() {
+            let other = clients.get(index / share).copied();
+            let requested = content.map(|content| (content, self.request(other, &position)));
+            self.pending.push_back((position, requested));
         }
+        Ok(())
     }
 
-    fn request(&self, client: &Client, position: &Position) -> AclRequest {
-        client.get_acl(&position.path).resend().timeout(self.session.request_timeout).send()
+    /// Requests a list by another client, or else by that of the walk.
+    fn request(&self, other: Option<&Client>, position: &Position) -> AclRequest {
+        let call = other.unwrap_or(&self.session.client).get_acl(&position.path);
+        AclRequest { reply: call.resend().timeout(self.session.request_timeout).send(), is_own: other.is_none() }
     }
 
     /// Waits for the list of a node that the walk has read with this `stat`.
@@ -108,18 +116,21 @@ impl WithAcls<'_> {
     /// Another session may have ended, or its server may lag behind. So after an error or an older
     /// state, the session of the walk asks again.
     fn wait(&self, request: AclRequest, position: &Position, stat: &Stat) -> Result<Result<Vec<Acl>, Error>, Failure> {
-        Ok(match interrupt::wait(request)? {
-            Ok((acl, seen)) if seen.czxid == stat.czxid && seen.aversion == stat.aversion => Ok(acl),
-            _ => interrupt::wait(self.request(&self.session.client, position))?.map(|(acl, _)| acl),
-        })
+        let mut reply = interrupt::wait(request.reply)?;
+        let is_current =
+            reply.as_ref().is_ok_and(|(_, seen)| seen.czxid == stat.czxid && seen.aversion == stat.aversion);
+        if !request.is_own && !is_current {
+            reply = interrupt::wait(self.request(None, position).reply)?;
+        }
+        Ok(reply.map(|(acl, _)| acl))
     }
 
     fn try_next(&mut self) -> Result<Option<Found>, Failure> {
         loop {
             if self.pending.len() <= AHEAD / 2 {
-                self.request_ahead();
+                self.request_ahead()?;
             }
-            let Some((position, requested)) = self.pending.pop_front().transpose()? else { return Ok(None) };
+            let Some((position, requested)) = self.pending.pop_front() else { return Ok(None) };
             let (content, request) = match requested {
                 Ok(requested) => requested,
                 Err(failure) => return Ok(Some((position, Err(failure)))),
