@@ -111,14 +111,28 @@ fn an_event_after_the_last_reply_is_not_left_lying() {
     soon(client.create("/a", b"")).unwrap();
 
     for _ in 0..20 {
-        // By now, the poll no longer watches the socket.
-        for _ in 0..50 {
+        // By now, this thread sleeps in its reads instead of the poll.
+        for _ in 0..100 {
             soon(client.exists("/a")).unwrap();
         }
         let (_, _, mut watcher) = soon(client.get_data("/a").watch()).unwrap();
         soon(other.set_data("/a", b"")).unwrap();
         assert_eq!(soon(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
     }
+}
+
+#[test]
+fn the_background_thread_takes_over_again_after_a_slow_reply() {
+    let server = TestServer::start().unwrap();
+    let (client, other) = (connect(&server), connect(&server));
+    soon(client.create("/a", b"")).unwrap();
+    // Meanwhile, the background thread finds that this thread leads, and stops looking.
+    server.delay_replies(Duration::from_millis(50));
+    let (_, _, mut watcher) = soon(client.get_data("/a").watch()).unwrap();
+
+    soon(other.set_data("/a", b"")).unwrap();
+
+    assert_eq!(soon(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
 }
 
 #[test]
