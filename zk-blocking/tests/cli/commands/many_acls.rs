@@ -72,7 +72,9 @@ fn a_walk_that_times_out_ends_the_command_before_lists_are_requested() {
     let (server, zk) = in_memory();
     zk.ok("create /t");
     zk.ok("create /t/a");
-    server.swallow_reply(OpCode::GetChildren);
+    zk.ok("create /t/b");
+    // The data of the children travels together, after the walk has returned their parent.
+    server.swallow_reply(OpCode::MultiRead);
 
     zk.run("--timeout 300ms cp -r /t /u").fails(6, &["zk: /t", "no reply in time"]);
 
