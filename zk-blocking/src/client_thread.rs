@@ -164,11 +164,11 @@ impl ClientThread {
     /// Leads until `is_done` returns true, or replies for other callers are missing. Another leader
     /// gives up the lead if the caller waits for the only missing reply.
     pub(crate) fn lead_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
-        let is_over = || is_done() || (self.unanswered)() != 1;
         // The leader will send the request, because it was called or has started to lead since.
-        if self.leader.load(SeqCst) != leader::NONE && is_over() {
+        if self.leader.load(SeqCst) != leader::NONE && (is_done() || !self.seems_alone()) {
             return;
         }
+        let is_over = || is_done() || (self.unanswered)() != 1;
         self.waiting.fetch_add(1, SeqCst);
         self.interrupt();
         let mut event_loop = self.lead();
@@ -183,6 +183,15 @@ impl ClientThread {
             self.call_background();
         } else if is_parked {
             self.unpark_background();
+        }
+    }
+
+    /// Returns whether a caller's request is probably the only one. It is mostly not sent yet: on
+    /// another core, the leader takes longer to wake up than the caller to get here.
+    fn seems_alone(&self) -> bool {
+        match (self.unanswered)() {
+            0 => self.waiting.load(SeqCst) == 0,
+            count => count == 1,
         }
     }
 

@@ -13,7 +13,7 @@ use std::{
 use zk_blocking::{AddWatchMode, End, Error, State, Wait, WaitForEvents, WatchedEventKind};
 use zk_testing::TestServer;
 
-use crate::{connect, soon};
+use crate::{connect, eventually, soon};
 
 #[test]
 fn many_threads_share_a_client_and_each_gets_its_own_replies() {
@@ -98,7 +98,7 @@ fn events_reach_a_thread_that_listens_while_another_one_receives() {
             soon(client.create(&format!("/{round}"), b"")).unwrap();
             // The thread that receives stops, and no other thread makes a request.
             if round % 100 == 0 {
-                crate::eventually(|| heard.load(SeqCst) == round + 1);
+                eventually(|| heard.load(SeqCst) == round + 1);
             }
         }
     });
@@ -124,15 +124,17 @@ fn an_event_after_the_last_reply_is_not_left_lying() {
 #[test]
 fn the_background_thread_takes_over_again_after_a_slow_reply() {
     let server = TestServer::start().unwrap();
-    let (client, other) = (connect(&server), connect(&server));
-    soon(client.create("/a", b"")).unwrap();
+    let client = connect(&server);
+    for _ in 0..10 {
+        soon(client.exists("/")).unwrap();
+    }
     // Meanwhile, the background thread finds that this thread leads, and stops looking.
     server.delay_replies(Duration::from_millis(50));
-    let (_, _, mut watcher) = soon(client.get_data("/a").watch()).unwrap();
+    soon(client.exists("/")).unwrap();
 
-    soon(other.set_data("/a", b"")).unwrap();
+    server.cut_connections();
 
-    assert_eq!(soon(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
+    eventually(|| client.last_loss().is_some());
 }
 
 #[test]
