@@ -321,7 +321,9 @@ pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestCon
     assert!(poll_once(led.as_mut()).is_pending());
     drop(led);
     let given_up = Leadership::Lost(next.fencing_token(), LeadershipLoss::GivenUp);
-    assert_eq!(candidacy.leadership(), given_up);
+    // The driver may have won the next term already. `changed` reports the end of this one first.
+    let known = Leadership::Leading(next.clone());
+    assert_eq!(poll_once(candidacy.changed(&known)), Poll::Ready(given_up));
     let third = leads(&candidacy).await;
     assert!(third.fencing_token() > next.fencing_token());
 
