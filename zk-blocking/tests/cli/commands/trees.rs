@@ -243,6 +243,22 @@ fn a_node_is_not_below_another_because_its_name_begins_alike() {
 }
 
 #[test]
+fn an_import_writes_nothing_behind_the_batch_that_has_failed() {
+    // The rest of the file: more than a batch, less than one, and a damaged end.
+    for (count, end) in [(3000, "]"), (1500, "]"), (1500, ", {")] {
+        let (server, zk) = in_memory();
+        let name = |number| if number == 500 { 1 } else { number };
+        let nodes: String =
+            (1..count).map(|number| format!(r#", {{"path": "/{}", "data": ""}}"#, name(number))).collect();
+
+        let outcome = zk.run_with("import /t", format!(r#"[{{"path": "/", "data": ""}}{nodes}{end}"#));
+
+        outcome.fails(4, &["zk: /t/1: node exists", "1000 nodes were written before"]);
+        assert_eq!(server.children("/t").unwrap().len(), 999, "{count} nodes");
+    }
+}
+
+#[test]
 fn ephemeral_nodes_are_not_copied() {
     let (_server, zk) = in_memory();
     create_nodes(&zk);

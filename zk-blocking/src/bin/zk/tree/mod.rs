@@ -4,6 +4,7 @@
 pub(crate) mod acls;
 pub(crate) mod bulk;
 pub(crate) mod compare;
+pub(crate) mod creating;
 pub(crate) mod deletion;
 pub(crate) mod export_file;
 pub(crate) mod rebase;

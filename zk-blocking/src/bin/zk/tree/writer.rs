@@ -12,10 +12,14 @@ use clap::Args;
 use zk_blocking::{
     Acl, Error, ErrorCode, Wait,
     acl::Perms,
-    request::{Create2, GetChildren, Op},
+    request::{GetChildren, Op},
 };
 
-use super::{bulk, window::Window};
+use super::{
+    bulk,
+    creating::{Creating, Node},
+    window::Window,
+};
 use crate::{
     failure::{About, Exit, Failure, ReadError},
     session::Session,
@@ -44,16 +48,6 @@ impl WriteOptions {
     }
 }
 
-/// A node to write.
-#[derive(Clone)]
-pub(crate) struct Node {
-    pub(crate) path: String,
-    pub(crate) data: Option<Bytes>,
-    pub(crate) acl: Option<Vec<Acl>>,
-    /// Whether children may follow.
-    pub(crate) may_have_children: bool,
-}
-
 /// Writes nodes, parents first, many at a time.
 pub(crate) struct Writer<'a> {
     session: &'a Session,
@@ -62,6 +56,8 @@ pub(crate) struct Writer<'a> {
     batch: Vec<Node>,
     /// The size of their data.
     batch_bytes: usize,
+    /// The previous batch, which the server writes while the command reads the next one.
+    creating: Option<Creating>,
     has_written: bool,
     written: u64,
     /// Nodes that still have the writer's entry, with their final lists.
@@ -77,6 +73,7 @@ impl<'a> Writer<'a> {
             write,
             batch: Vec::new(),
             batch_bytes: 0,
+            creating: None,
             has_written: false,
             written: 0,
             temporary_acls: Vec::new(),
@@ -96,9 +93,11 @@ impl<'a> Writer<'a> {
         self.batch_bytes += node.data.as_ref().map_or(0, Bytes::len);
         self.batch.push(node);
         // Writes the first node alone: if that exists already, no children may be written.
-        let is_first = !self.has_written;
-        if is_first || self.batch.len() >= bulk::OPERATIONS || self.batch_bytes >= bulk::BYTES {
+        if !self.has_written {
             return self.write_batch();
+        }
+        if self.batch.len() >= bulk::OPERATIONS || self.batch_bytes >= bulk::BYTES {
+            return self.send_batch();
         }
         Ok(())
     }
@@ -112,10 +111,12 @@ impl<'a> Writer<'a> {
     }
 
     /// Ends after a failure: writes the nodes that came before it, and adds the number of written
-    /// nodes to the failure.
-    pub(crate) fn finish_after(mut self, failure: Failure) -> Failure {
-        if !failure.prevents_further_work() {
-            _ = self.write_batch();
+    /// nodes to the failure. If the batch in flight fails, that failure came first.
+    pub(crate) fn finish_after(mut self, mut failure: Failure) -> Failure {
+        match self.wait_for_creates() {
+            Err(earlier) => failure = earlier,
+            Ok(()) if failure.prevents_further_work() => {}
+            Ok(()) => _ = self.write_batch(),
         }
         if let Err(failure) = self.set_final_acls() {
             self.session.failures.report(failure);
@@ -131,16 +132,25 @@ impl<'a> Writer<'a> {
     }
 
     fn write_batch(&mut self) -> Result<(), Failure> {
+        self.send_batch()?;
+        self.wait_for_creates()
+    }
+
+    /// Begins to write the batch when the previous one has succeeded. Drops it otherwise.
+    fn send_batch(&mut self) -> Result<(), Failure> {
         self.has_written = true;
         self.batch_bytes = 0;
         let mut nodes = mem::take(&mut self.batch);
+        self.wait_for_creates()?;
         if self.write.overwrite {
             let (existing, missing) = self.split_by_existence(nodes)?;
             // These first, because an old list may not allow to create children.
             self.replace(&existing)?;
             nodes = missing;
         }
-        self.create(&nodes)
+        let acls = nodes.iter().map(|node| self.initial_acl(node)).collect::<Result<_, _>>()?;
+        self.creating = Some(Creating::send(self.session, nodes, acls));
+        Ok(())
     }
 
     /// Returns the nodes that exist, and the others.
@@ -161,21 +171,15 @@ impl<'a> Writer<'a> {
         Ok((existing, missing))
     }
 
-    fn create(&mut self, nodes: &[Node]) -> Result<(), Failure> {
-        let mut acls = Vec::with_capacity(nodes.len());
-        for node in nodes {
-            acls.push(self.initial_acl(node)?);
-        }
-        let creates = nodes.iter().zip(&acls).map(|(node, acl)| {
-            Op::Create(Create2 { acl: acl.as_deref(), ..Create2::new(&node.path, node.data.clone()) })
-        });
+    fn wait_for_creates(&mut self) -> Result<(), Failure> {
+        let Some(creating) = self.creating.take() else { return Ok(()) };
         let mut existing = Vec::new();
         let mut outcome = Ok(());
-        for (node, created) in nodes.iter().zip(bulk::apply(self.session, creates)) {
-            match created.result {
-                Ok(_) => self.written += 1,
+        for (node, created) in creating.wait() {
+            match created {
+                Ok(()) => self.written += 1,
                 // Another client has created it meanwhile, or it comes twice.
-                Err(Error::Server(ErrorCode::NodeExists)) if self.write.overwrite => existing.push(node.clone()),
+                Err(Error::Server(ErrorCode::NodeExists)) if self.write.overwrite => existing.push(node),
                 Err(error) => outcome = outcome.and(Err(write_failure(error).about(&node.path))),
             }
         }

@@ -12,9 +12,10 @@ use crate::{
     session::Session,
     tree::{
         acls::AclOptions,
+        creating::Node,
         rebase::{rebase, relative_path},
         walk::{Position, except_reserved_node, skip_unreadable, walk_tree},
-        writer::{MASKED_ACL, Node, WriteOptions, Writer, has_masked_users},
+        writer::{MASKED_ACL, WriteOptions, Writer, has_masked_users},
     },
 };
 

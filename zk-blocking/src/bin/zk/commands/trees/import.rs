@@ -13,10 +13,11 @@ use crate::{
     output::{note, progress::Progress},
     session,
     tree::{
+        creating::Node,
         export_file,
         export_file::Entry,
         rebase::join_path,
-        writer::{MASKED_ACL, Node, WriteOptions, Writer, has_masked_users},
+        writer::{MASKED_ACL, WriteOptions, Writer, has_masked_users},
     },
 };
 

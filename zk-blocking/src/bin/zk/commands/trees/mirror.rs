@@ -26,9 +26,10 @@ use crate::{
     tree::{
         bulk,
         compare::{Difference, TreeRoot, compare},
+        creating::Node,
         rebase::{join_path, rebase, relative_path},
         walk::{Content, ContentRequest, is_reserved_node},
-        writer::{MASKED_ACL, Node, WriteOptions, Writer, has_masked_users},
+        writer::{MASKED_ACL, WriteOptions, Writer, has_masked_users},
     },
 };
 
