@@ -350,6 +350,18 @@ mod tests {
     }
 
     #[test]
+    fn an_attempt_that_fails_at_once_is_a_refusal_unless_there_is_no_route() {
+        for (text, expected) in [
+            ("Connection refused (os error 111)", Obstacle::Refused),
+            ("Network is unreachable (os error 101)", Obstacle::Unreachable),
+            ("No route to host (os error 113)", Obstacle::Unreachable),
+            ("Connection timed out (os error 110)", Obstacle::Unreachable),
+        ] {
+            assert_eq!(obstacle(None, &DisconnectReason::Transport(text.into()), Duration::ZERO), expected, "{text}");
+        }
+    }
+
+    #[test]
     fn one_silent_server_does_not_prove_that_the_network_is_lost() {
         let (server, reason, took) = (Server::new("a", 1), DisconnectReason::Silence, SECOND * 2);
         let what = FactKind::Failed { server, stage: None, reason, took, spent: took, times: 1 };

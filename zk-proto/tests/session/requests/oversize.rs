@@ -92,6 +92,19 @@ fn requests_and_heartbeats_go_on_while_a_reply_is_thrown_away() {
 }
 
 #[test]
+fn the_link_stays_after_the_last_piece_of_a_reply_that_was_thrown_away() {
+    let mut pair = narrow();
+    pair.submit(&GetData::new("/large"), 'l');
+    let asked = pair.ask();
+    let large = reply(asked.xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
+    large.chunks(1000).for_each(|piece| pair.send(piece));
+
+    pair.idle(100 * SECOND);
+
+    assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 5088, limit: 100 }"]);
+}
+
+#[test]
 fn a_reply_that_makes_no_progress_costs_the_link() {
     for len in [200_000_i32, 1 << 28] {
         let mut pair = narrow();
