@@ -120,6 +120,9 @@ impl<T, W: Clone> Session<T, W> {
             let Some(SetAgain { op, internal, frame }) =
                 replay.next(watches, ready.replay_zxid, limits.watch_chunk_bytes)
             else {
+                if let Some(watches) = self.watches.known().filter(|_| replay.is_of_all()) {
+                    watches.fit_queued(&mut self.send_queue);
+                }
                 ready.replay = None;
                 break;
             };

@@ -191,6 +191,28 @@ impl<T> SendQueue<T> {
         }
     }
 
+    /// Replaces the last byte of each frame for which `new_byte` returns one. Visits the entries in
+    /// their order. Such frames must not have payloads.
+    pub(in crate::session) fn change_last_bytes(&mut self, mut new_byte: impl FnMut(&Entry<T>) -> Option<u8>) {
+        let mut end = 0;
+        for entry in &mut self.entries {
+            end += entry.frame.buffered();
+            let Some(byte) = new_byte(entry) else { continue };
+            let kept = match &mut entry.frame {
+                Frame::Buffered { .. } | Frame::Spliced(_) => {
+                    self.buffer[end - 1] = byte;
+                    continue;
+                }
+                Frame::OnePiece(frame) => Some(frame),
+                Frame::Whole(chunks) | Frame::Extra(chunks) => chunks.last_mut(),
+                Frame::Gone => None,
+            };
+            if let Some(kept) = kept {
+                *kept = [&kept[..kept.len() - 1], &[byte]].concat().into();
+            }
+        }
+    }
+
     /// Subtracts a kept frame, because its reply has arrived.
     pub(in crate::session) fn release(&mut self, entry: &Entry<T>) {
         if entry.keeps_frame() {

@@ -20,6 +20,7 @@ mod fire;
 mod follow;
 mod lists;
 mod paths;
+mod queued;
 pub(super) mod replay;
 mod slots;
 mod upkeep;
@@ -208,13 +209,17 @@ impl<W: Clone> Registry<W> {
             }
         }
         kinds |= persistent_kinds(self.paths.get(path).on_server);
-        let asking = match (can_carry(kinds, kind) && !self.without_persistent, kind) {
+        (self.asking_beside(kinds, kind), found)
+    }
+
+    /// Returns how to request a watch on a path that has watches of these `kinds` on the server.
+    fn asking_beside(&self, kinds: u8, kind: WatchKind) -> Asking {
+        match (can_carry(kinds, kind) && !self.without_persistent, kind) {
             (false, _) => Asking::Plainly,
             (true, WatchKind::Persistent) if self.modes_apart => Asking::Plainly,
             (true, WatchKind::Persistent) => Asking::AsRecursive,
             (true, _) => Asking::Unmarked,
-        };
-        (asking, found)
+        }
     }
 
     /// Notes that a watch is set, because its request succeeded. `kind` is the kind of watch that

@@ -134,14 +134,6 @@ impl<W: Clone> Registry<W> {
         if needs_carrier && !can_carry(kinds, WatchKind::Data) && !self.without_persistent {
             kinds |= bit(WatchKind::Persistent);
         }
-        // A watch on the list was requested beside a recursive watch that is gone. Before 3.9, it
-        // would replace the persistent watch there, unless that is set as a recursive one.
-        if kinds & bit(WatchKind::Persistent) != 0
-            && self.will_be_set(path, WatchKind::Child)
-            && !self.will_be_set(path, WatchKind::Persistent)
-        {
-            kinds |= bit(WatchKind::PersistentRecursive);
-        }
         self.slots.for_each_mut(self.paths.get(path).watches, |watch| {
             if watch.stage == Stage::Set {
                 watch.carried = can_carry(kinds, watch.kind);
@@ -182,6 +174,11 @@ pub(in crate::session) struct Replay {
 impl Replay {
     pub(in crate::session) fn of_all() -> Self {
         Self { again: VecDeque::new(), cursor: Some(ReplayCursor::default()) }
+    }
+
+    /// Returns whether this sets all watches, and not only those that a busy server has refused.
+    pub(in crate::session) fn is_of_all(&self) -> bool {
+        self.cursor.is_some()
     }
 
     /// Returns the next frame. It has at most `limit_bytes`, unless a single path is longer.
