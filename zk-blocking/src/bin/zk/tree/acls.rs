@@ -29,7 +29,7 @@ struct AclRequest {
 }
 
 /// A node, or why it cannot be read.
-type Found = (Position, Result<Content, Failure>);
+type Found<N = Content> = (Position, Result<N, Failure>);
 
 /// How a command reads access control lists.
 #[derive(Args, Clone, Copy, Debug)]
@@ -69,7 +69,7 @@ struct WithAcls<'a> {
     connections: usize,
     more_clients: Vec<Client>,
     /// In the order of the walk.
-    pending: VecDeque<(Position, Result<(Content, AclRequest), Failure>)>,
+    pending: VecDeque<Found<(Content, AclRequest)>>,
     pending_bytes: usize,
     /// The number of nodes that the walk has returned.
     count: usize,
