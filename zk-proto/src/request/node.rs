@@ -62,7 +62,7 @@ impl NodeData {
     }
 
     /// As [`decode`](Self::decode), for data at the end of a reply.
-    #[inline]
+    #[inline(always)]
     fn decode_last(body: &mut Decoder) -> Result<Self, DecodeError> {
         let (data, stat) = body.last_buffer_and()?;
         Ok(Self { data, stat })
@@ -112,7 +112,7 @@ macro_rules! path_requests {
                 )?
             }
 
-            #[inline]
+            #[inline(always)]
             fn decode(body: &mut Decoder) -> Result<$reply, DecodeError> {
                 let decode: fn(&mut Decoder) -> Result<$reply, DecodeError> = $decode;
                 decode(body)

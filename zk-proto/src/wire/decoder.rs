@@ -184,7 +184,7 @@ impl Decoder {
     /// Reads a `buffer` and the last value after it. As [`buffer`](Self::buffer) and
     /// [`get`](Self::get), but the buffer takes over the memory instead of sharing it. Afterwards,
     /// there is nothing left to read.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn last_buffer_and<T: Jute>(&mut self) -> Result<(Option<Bytes>, T), DecodeError> {
         let Some(len) = self.length()? else { return Ok((None, self.get()?)) };
         let from = self.at;
