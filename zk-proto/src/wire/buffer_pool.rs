@@ -149,8 +149,9 @@ mod tests {
 
     /// Receives a frame in pieces, as from a socket. Also returns how many of its bytes were moved.
     fn receive(buffer_pool: &mut BufferPool, input: &mut BytesMut) -> (Bytes, usize) {
-        let mut stream = Vec::from(u32::try_from(FRAME_BYTES).unwrap().to_be_bytes());
-        stream.resize(4 + FRAME_BYTES, 7);
+        // In Miri, `resize` would take minutes.
+        let mut stream = alloc::vec![7; 4 + FRAME_BYTES];
+        stream[..4].copy_from_slice(&u32::try_from(FRAME_BYTES).unwrap().to_be_bytes());
         let (mut rest, mut moved_bytes) = (&stream[..], 0);
         loop {
             let place = input.as_ptr();
