@@ -16,7 +16,7 @@ use zk_proto::{
     session::{RequestId, SubmitOptions, WatchId},
 };
 
-use crate::support::{Handshake, Pair, ReceivedRequest, data, event, paths_of, record, reply, stat};
+use crate::support::{Pair, ReceivedRequest, data, event, paths_of, record, reply, stat};
 
 /// The transaction id in an event of a server before 3.9, and in one of a later server.
 const OLD: i64 = -1;
@@ -89,44 +89,6 @@ fn a_persistent_watch_that_is_set_as_recursive_carries_an_earlier_one() {
     pair.send(&event(EventType::NodeCreated, "/a/b", OLD));
 
     assert_eq!(pair.reported(), ["first: NodeChildrenChanged /a", "second: NodeChildrenChanged /a"]);
-}
-
-#[test]
-fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
-    let persistent = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
-    for was_sent in [false, true] {
-        let mut pair = Pair::connected();
-        confirmed(&mut pair, &persistent, "stays");
-        pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, 'r', "tree");
-        pair.ask();
-        let options = SubmitOptions { resend: true, ..SubmitOptions::default() };
-        pair.watch_with(&GetChildren::new("/a"), 'c', "once", options);
-        if was_sent {
-            assert!(pair.ask().record::<GetChildrenRequest>().watch);
-        }
-        pair.cut();
-        pair.watch(&persistent, '2', "second");
-
-        pair.connect(&Handshake::default());
-
-        let asked = pair.asked();
-        let [_, children, second] = &asked[..] else { panic!("{asked:?}") };
-        assert!(!children.record::<GetChildrenRequest>().watch);
-        assert_eq!(second.record::<AddWatchRequest>().mode, AddWatchMode::Persistent);
-    }
-}
-
-#[test]
-fn a_persistent_watch_for_a_new_server_does_not_replace_a_recursive_one_on_the_next() {
-    let mut pair = new_server();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "tree");
-    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "node");
-
-    pair.reconnect();
-
-    let asked = pair.asked();
-    let [_, persistent] = &asked[..] else { panic!("{asked:?}") };
-    assert_eq!(persistent.record::<AddWatchRequest>().mode, AddWatchMode::PersistentRecursive);
 }
 
 #[test]
@@ -586,7 +548,7 @@ fn follow(pair: &mut Pair, cversion: i32) {
     pair.answer(&set, &[]);
 }
 
-fn new_server() -> Pair {
+pub(super) fn new_server() -> Pair {
     let mut pair = Pair::connected();
     pair.send(&event(EventType::NodeCreated, "/elsewhere", NEW));
     pair
@@ -600,7 +562,7 @@ fn both(zxid: i64) -> (Pair, WatchId, WatchId) {
     (pair, stays, once)
 }
 
-fn confirmed(pair: &mut Pair, request: &impl Watched, watch: &'static str) -> WatchId {
+pub(super) fn confirmed(pair: &mut Pair, request: &impl Watched, watch: &'static str) -> WatchId {
     let id = pair.watch(request, 'a', watch);
     answer_all(pair);
     assert_eq!(pair.reported().last().map(String::as_str), Some("a: Ok"));

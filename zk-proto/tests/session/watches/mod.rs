@@ -4,5 +4,6 @@
 
 pub(crate) mod events;
 mod mixed;
+mod queued;
 mod removal;
 mod replay;
