@@ -8,7 +8,7 @@ use std::{
 
 use bench_harness::Workload;
 
-use crate::{Outcome, options::Options};
+use crate::{Outcome, contention::rows::Variant, options::Options};
 
 /// The expected speed of a client.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,6 +130,7 @@ pub(crate) fn find(options: &Options) -> Outcome<Clients> {
             workloads,
         });
     }
+    clients.known.push(Variant::Plain.client().to_owned());
     match options.clients.iter().find(|name| !clients.known.contains(name)) {
         Some(unknown) => Err(format!("no client {unknown:?}; there are {}", clients.known.join(", ")).into()),
         None => Ok(clients),

@@ -2,7 +2,7 @@
 
 use bench_harness::SMALL_DATA;
 use zk_tokio::{
-    recipes::{AtomicNumber, Lock, Queue, QueueLayout, Semaphore, Settled, Taken, WorkQueue, WriteBatcher},
+    recipes::{AtomicNumber, Lock, Queue, Semaphore, Settled, Taken, WorkQueue, WriteBatcher},
     request::Op,
 };
 
@@ -36,7 +36,7 @@ pub(crate) async fn work_queue(worker: Worker, among: Option<usize>) -> Outcome 
 }
 
 pub(crate) async fn queue(worker: Worker) -> Outcome {
-    let queue = Queue::new(&worker.client, &worker.path)?.layout(QueueLayout::Simple);
+    let queue = Queue::new(&worker.client, &worker.path)?;
     loop {
         count(usize::from(matches!(queue.take().await?, Taken::Item(_))));
     }

@@ -30,8 +30,12 @@ const ROUND_TRIP: Duration = Duration::from_millis(10);
 /// hundred of them that each list a long queue are slow to begin.
 const START: Duration = Duration::from_secs(10);
 
+/// How long a row runs before its first measurement, for the server's sake.
+const SERVER_WARM_UP: Duration = Duration::from_secs(6);
+
 /// How long workers run before and during the measurement, unless their queue runs low earlier.
-const WARM_UP: Duration = Duration::from_millis(1_500);
+const WARM_UP: Duration = Duration::from_millis(500);
+const WARM_UP_PER_WORKER: Duration = Duration::from_millis(30);
 const MEASURED: Duration = Duration::from_secs(2);
 
 /// How often the runner looks whether a queue runs low.
@@ -45,7 +49,7 @@ pub(crate) struct Bench {
     proxy: DelayingProxy,
     /// Prepares nodes, without the proxy.
     client: zk_blocking::Client,
-    _server: ensemble::Server,
+    server: ensemble::Server,
     /// The command of Curator's workers, or why there is none.
     curator: Result<Vec<String>, String>,
 }
@@ -66,7 +70,7 @@ impl Bench {
         Ok(Self {
             proxy: DelayingProxy::start(server.address(), ROUND_TRIP)?,
             client: zk_blocking::connect(&server.connect_string())?,
-            _server: server,
+            server,
             curator: clients::java("Contention", clients::CURATOR),
         })
     }
@@ -82,14 +86,16 @@ impl Bench {
                     continue;
                 }
             };
+            if measured.is_empty() {
+                self.warm_server_up(row, variant, &program)?;
+            }
             let mut samples = Samples::new();
             for &workers in row.workers {
                 eprint!("{} {} {workers}: ", row.name, variant.client());
                 let path = format!("/{}-{}-{workers}", row.name, variant.client());
-                let items = row.prepare(&self.client, &path, workers)?;
+                let items = row.prepare(&self.client, &path, variant, workers)?;
                 let time = MEASURED.mul_f64(options.scale);
-                let mut command = Command::new("timeout");
-                command.arg(LIMIT.max(time * 10).as_secs().to_string()).args(&program);
+                let mut command = limited(&program, time);
                 command.args([row.recipe(), &self.proxy.address().to_string(), &path, &workers.to_string()]);
                 match self.run(&mut command, workers, items, time) {
                     Ok((rate, requests)) => {
@@ -103,6 +109,17 @@ impl Bench {
             measured.push((variant.client().to_owned(), samples));
         }
         Ok(measured)
+    }
+
+    /// Runs a row without the proxy, and measures nothing. Otherwise Java's compiler takes a third
+    /// of the processor time during the first measurements.
+    fn warm_server_up(&self, row: &Row, variant: Variant, program: &[String]) -> Outcome<()> {
+        const WORKERS: usize = 5;
+        let path = format!("/{}-warm-up", row.name);
+        let items = row.prepare(&self.client, &path, variant, 100)?;
+        let mut command = limited(program, SERVER_WARM_UP);
+        command.args([row.recipe(), &self.server.address().to_string(), &path, &WORKERS.to_string()]);
+        self.wait(&mut Workers::start(&mut command)?, SERVER_WARM_UP, items / 10 * 9).map(drop)
     }
 
     fn program(&self, variant: Variant) -> Result<Vec<String>, String> {
@@ -124,7 +141,7 @@ impl Bench {
     fn run(&self, command: &mut Command, count: usize, items: u64, time: Duration) -> Outcome<(f64, f64)> {
         let mut workers = Workers::start(command)?;
         self.wait(&mut workers, START, count as u64)?;
-        let first = self.wait(&mut workers, WARM_UP, items / 10 * 3)?;
+        let first = self.wait(&mut workers, WARM_UP + WARM_UP_PER_WORKER * count.min(100) as u32, items / 10 * 3)?;
         let last = self.wait(&mut workers, time, items / 10 * 8)?;
         let operations = (last.operations - first.operations) as f64;
         if operations == 0.0 {
@@ -145,6 +162,13 @@ impl Bench {
             }
         }
     }
+}
+
+/// Returns the command of a program that is stopped if it takes far longer than `time`.
+fn limited(program: &[String], time: Duration) -> Command {
+    let mut command = Command::new("timeout");
+    command.arg(LIMIT.max(time * 10).as_secs().to_string()).args(program);
+    command
 }
 
 /// The counts at one moment.

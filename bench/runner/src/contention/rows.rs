@@ -39,7 +39,7 @@ pub(crate) enum Variant {
 #[derive(Clone, Copy)]
 enum Nodes {
     Nothing,
-    /// The items of a `Queue`, in the layout of Curator's `SimpleDistributedQueue`.
+    /// The items of a `Queue` in its native layout, or of Curator's `SimpleDistributedQueue`.
     Queue,
     WorkQueue,
     /// A node for each worker.
@@ -133,7 +133,7 @@ impl Row {
     /// Creates the nodes of a run. Returns how many operations they are enough for.
     ///
     /// A queue is no longer than its workers need, because some clients list it for each take.
-    pub(super) fn prepare(&self, client: &Client, path: &str, workers: usize) -> Outcome<u64> {
+    pub(super) fn prepare(&self, client: &Client, path: &str, variant: Variant, workers: usize) -> Outcome<u64> {
         client.create(path, b"").wait()?;
         let items = 500 + workers * 150;
         match self.nodes {
@@ -143,10 +143,13 @@ impl Row {
                 return Ok(u64::MAX);
             }
             Nodes::Queue => {
-                let prefix = format!("{path}/qn-");
-                let mut create = Create2::new(&prefix, &SMALL_DATA);
-                create.mode = CreateMode::PersistentSequential;
-                write(client, (0..items).map(|_| Op::Create(create.clone())))?;
+                let prefix = |item: usize| match variant {
+                    Curator => format!("{path}/qn-"),
+                    Recipe | Baseline | Plain => format!("{path}/e-00000000-0000-4000-8000-{item:012x}-"),
+                };
+                let prefixes: Vec<_> = (0..items).map(prefix).collect();
+                let creates = prefixes.iter().map(|prefix| Create2::new(prefix, &SMALL_DATA));
+                write(client, creates.map(|create| Op::Create(create.mode(CreateMode::PersistentSequential))))?;
             }
             Nodes::WorkQueue => {
                 // The baselines need the parent of the claims.
