@@ -282,7 +282,7 @@ fn parse_answer(word: Word, received: io::Result<Vec<u8>>) -> Result<Answer, Str
 /// Returns when a certificate expires, since 1970.
 pub(crate) fn expiry_of(certificate: &CertificateDer<'_>) -> Option<Duration> {
     let certificate = Certificate::from_der(certificate).ok()?;
-    Some(certificate.tbs_certificate().validity().not_after.to_unix_duration())
+    Some(certificate.tbs_certificate.validity.not_after.to_unix_duration())
 }
 
 /// Returns the time since 1970.

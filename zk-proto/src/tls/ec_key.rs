@@ -40,7 +40,7 @@ impl<'a> BareEcKey<'a> {
     /// it loads the result.
     pub(super) fn complete(&self, certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
         let bits = encode(Tag::BitString, Certificate::parse(certificate).ok()?.public_key)?;
-        let public_key = encode(Tag::ContextSpecific { constructed: true, number: TagNumber(1) }, &bits)?;
+        let public_key = encode(Tag::ContextSpecific { constructed: true, number: TagNumber::N1 }, &bits)?;
         Some(PrivateKeyDer::Sec1(encode(Tag::Sequence, &[self.0, &public_key].concat())?.into()))
     }
 }

@@ -2,6 +2,7 @@
 
 mod common_names;
 mod data;
+mod edited_stores;
 mod forms;
 mod large;
 mod reload;

@@ -75,6 +75,13 @@ fn the_client_trusts_the_certificates_of_a_store() {
 }
 
 #[test]
+fn one_store_may_have_both_the_key_and_the_trusted_certificates() {
+    let options = Tls::builder().roots_store(store("key-and-trust.p12")).identity_store(store("key-and-trust.p12"));
+
+    assert_eq!(connect("zk1", options, demanding_server()), Ok(()));
+}
+
+#[test]
 fn the_chain_of_a_key_is_not_trusted() {
     for name in ["keytool.jks", "keytool-key-password.jks", "keytool-sha512.p12", "openssl-with-root.p12"] {
         assert_fails(trust(store(name)), "it contains no trusted certificate");

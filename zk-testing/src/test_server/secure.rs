@@ -96,7 +96,7 @@ impl Channel {
         }
         // The client's own certificate is the first, before those of its issuers.
         let certificate = Certificate::from_der(certificates.first()?).ok()?;
-        Some(certificate.tbs_certificate().subject().to_string())
+        Some(certificate.tbs_certificate.subject.to_string())
     }
 
     /// Encrypts bytes for the next [`write`](Self::write).

@@ -1,9 +1,9 @@
-//! The block ciphers of stores and keys, all in CBC mode.
+//! The block ciphers of the schemes before PBES2, all in CBC mode.
 
 use cbc::cipher::{BlockCipher, BlockDecryptMut, KeyInit, KeyIvInit, block_padding::Pkcs7};
+use der::{AnyRef, Decode, Tag, Tagged};
 
 use super::failure::Failure;
-use crate::tls::asn1::{Der, SEQUENCE};
 
 #[derive(Clone, Copy)]
 pub(super) enum Cipher {
@@ -16,17 +16,6 @@ pub(super) enum Cipher {
 }
 
 impl Cipher {
-    /// Returns the cipher with an object identifier.
-    pub(super) fn of_id(id: &str) -> Result<Self, Failure> {
-        match id {
-            "2.16.840.1.101.3.4.1.2" => Ok(Self::Aes128),
-            "2.16.840.1.101.3.4.1.22" => Ok(Self::Aes192),
-            "2.16.840.1.101.3.4.1.42" => Ok(Self::Aes256),
-            "1.2.840.113549.3.7" => Ok(Self::TripleDes),
-            other => Err(Failure::algorithm(other)),
-        }
-    }
-
     pub(super) fn key_bytes(self) -> usize {
         match self {
             Self::Des => 8,
@@ -44,26 +33,32 @@ impl Cipher {
         }
     }
 
-    /// Decrypts a DER sequence, which every key and safe is.
     pub(super) fn decrypt(self, key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, Failure> {
-        if data.is_empty() || data.len() % self.block_bytes() != 0 {
-            return Err(Failure::Damaged);
-        }
-        let plain = match self {
+        decrypt_sequence(data, self.block_bytes(), || match self {
             Self::Aes128 => cbc::<aes::Aes128Dec>(key, iv, data),
             Self::Aes192 => cbc::<aes::Aes192Dec>(key, iv, data),
             Self::Aes256 => cbc::<aes::Aes256Dec>(key, iv, data),
             Self::Des => cbc::<des::Des>(key, iv, data),
             Self::TripleDes => cbc::<des::TdesEde3>(key, iv, data),
             Self::Rc2 { .. } => cbc::<rc2::Rc2>(key, iv, data),
-        }?;
-        // One wrong password in 256 gives valid padding.
-        let mut values = Der(&plain);
-        if values.value(SEQUENCE).is_ok() && values.is_empty() { Ok(plain) } else { Err(Failure::WrongPassword) }
+        })
     }
 }
 
-fn cbc<C: BlockCipher + BlockDecryptMut + KeyInit>(key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, Failure> {
-    let decryptor = cbc::Decryptor::<C>::new_from_slices(key, iv).map_err(|_| Failure::Damaged)?;
-    decryptor.decrypt_padded_vec_mut::<Pkcs7>(data).map_err(|_| Failure::WrongPassword)
+/// Decrypts a DER sequence, which every key and safe is, and tells damage from a wrong password.
+pub(super) fn decrypt_sequence(
+    data: &[u8],
+    block_bytes: usize,
+    decrypt: impl FnOnce() -> Option<Vec<u8>>,
+) -> Result<Vec<u8>, Failure> {
+    if data.is_empty() || data.len() % block_bytes != 0 {
+        return Err(Failure::Damaged);
+    }
+    // One wrong password in 256 gives valid padding.
+    let is_sequence = |plain: &Vec<u8>| AnyRef::from_der(plain).is_ok_and(|value| value.tag() == Tag::Sequence);
+    decrypt().filter(is_sequence).ok_or(Failure::WrongPassword)
+}
+
+fn cbc<C: BlockCipher + BlockDecryptMut + KeyInit>(key: &[u8], iv: &[u8], data: &[u8]) -> Option<Vec<u8>> {
+    cbc::Decryptor::<C>::new_from_slices(key, iv).ok()?.decrypt_padded_vec_mut::<Pkcs7>(data).ok()
 }

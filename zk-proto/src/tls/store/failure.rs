@@ -1,6 +1,8 @@
 //! Why a store or a key cannot be opened.
 
-use crate::tls::{TlsError, asn1::Malformed};
+use der::{ErrorKind, oid::ObjectIdentifier};
+
+use crate::tls::TlsError;
 
 /// The reason, in words that follow the name of the store or key.
 #[derive(Debug, thiserror::Error)]
@@ -27,8 +29,8 @@ pub(super) enum Failure {
 
 impl Failure {
     /// Names an unsupported algorithm by its object identifier.
-    pub(super) fn algorithm(id: &str) -> Self {
-        Self::Unsupported(match id {
+    pub(super) fn algorithm(id: ObjectIdentifier) -> Self {
+        Self::Unsupported(match id.to_string().as_str() {
             "1.3.6.1.4.1.11591.4.11" => "scrypt".into(),
             "1.2.840.113549.1.5.14" => "PBMAC1".into(),
             "1.2.840.113549.1.12.1.1" | "1.2.840.113549.1.12.1.2" => "RC4".into(),
@@ -52,9 +54,12 @@ impl Failure {
     }
 }
 
-impl From<Malformed> for Failure {
-    fn from(_: Malformed) -> Self {
-        Self::Damaged
+impl From<der::Error> for Failure {
+    fn from(error: der::Error) -> Self {
+        match error.kind() {
+            ErrorKind::OidUnknown { oid } => Self::algorithm(oid),
+            _ => Self::Damaged,
+        }
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! A header is followed by the entries, and by a SHA-1 hash of the password and all of that.
 //! Numbers are big-endian. Only private keys are encrypted.
+//!
+//! The crate `jks` is not used, because it allocates by the counts that a file claims, so a damaged
+//! store aborts the process.
 
 use bytes::Buf;
 use sha1::{Digest, Sha1};

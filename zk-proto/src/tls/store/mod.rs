@@ -1,12 +1,13 @@
 //! Key stores and encrypted keys.
 //!
 //! [`jks`] and [`pkcs12`] read a store into [`Contents`], [`pem_key`] reads encrypted PEM keys, and
-//! [`scheme`] decrypts for all of them. The ciphers and hashes are RustCrypto's. The containers are
-//! read here, because the crates for them bound neither their allocations (`jks`) nor the sum of
-//! their iterations (`p12-keystore`).
+//! [`scheme`] decrypts for all of them. The containers, PBES2 and the key derivation of PKCS #12
+//! come from RustCrypto's `pkcs12`, `cms` and `pkcs5`. `p12-keystore`, which also builds on them,
+//! does not limit the sum of a store's iterations.
 
 mod cipher;
 mod contents;
+mod decode;
 mod failure;
 mod jks;
 mod kdf;

@@ -1,37 +1,39 @@
 //! PKCS #12 (RFC 7292): a list of safes with a MAC over it. Each safe may be encrypted, and
 //! contains bags with one key or certificate each.
 
+use cms::{
+    content_info::{CmsVersion, ContentInfo},
+    enveloped_data::EncryptedContentInfo,
+};
+use der::{Any, AnyRef, Decode, Reader, asn1::OctetStringRef, oid::ObjectIdentifier, referenced::OwnedToRef};
+use hmac::{
+    Mac, SimpleHmac,
+    digest::{Digest, FixedOutputReset, core_api::BlockSizeUser},
+};
+use pkcs12::{
+    cert_type::CertBag,
+    kdf::{Pkcs12KeyType, derive_key},
+    mac_data::MacData,
+    pfx::Pfx,
+    safe_bag::{SafeBag, SafeContents},
+};
+
 use super::{
     contents::{Contents, StoredCertificate, StoredKey},
+    decode::decode,
     failure::Failure,
-    kdf::{Budget, Hash},
+    kdf::{self, Budget},
     scheme,
 };
-use crate::tls::asn1::{Der, EXPLICIT_0, INTEGER, OCTET_STRING, SEQUENCE, SET};
+use crate::tls::asn1::{INTEGER, SEQUENCE};
 
-const DATA: &str = "1.2.840.113549.1.7.1";
-const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
+const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
+const ENCRYPTED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.6");
 
-const KEY_BAG: &str = "1.2.840.113549.1.12.10.1.1";
-const SHROUDED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
-const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
-const X509_CERTIFICATE: &str = "1.2.840.113549.1.9.22.1";
-
-const FRIENDLY_NAME: &str = "1.2.840.113549.1.9.20";
-const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
+const FRIENDLY_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.20");
+const LOCAL_KEY_ID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.21");
 /// Marks Java's trusted entries.
-const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
-
-/// The tag `[0]` in place of that of an octet string.
-const IMPLICIT_0: u8 = 0x80;
-
-/// The attributes of a bag.
-#[derive(Default)]
-struct Attributes {
-    alias: String,
-    key_id: Option<Vec<u8>>,
-    is_trusted: bool,
-}
+const TRUSTED_KEY_USAGE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113894.746875.1.1");
 
 /// Returns whether the bytes begin as a store does: a sequence of definite length, and version 3.
 pub(super) fn is_pkcs12(bytes: &[u8]) -> bool {
@@ -49,87 +51,81 @@ pub(super) fn read(store: &[u8], password: Option<&str>, budget: &mut Budget) ->
 }
 
 fn read_with(store: &[u8], password: &str, budget: &mut Budget) -> Result<Contents, Failure> {
-    let mut fields = Der(store).nested(SEQUENCE)?;
-    let _version = fields.value(INTEGER)?;
-    let (kind, mut content) = fields.identified()?;
-    if kind != DATA {
+    let Pfx { auth_safe, mac_data, .. } = decode(store)?;
+    if auth_safe.content_type != DATA {
         return Err(Failure::Unsupported("a store that is signed with a public key".into()));
     }
-    let safes = content.nested(EXPLICIT_0)?.value(OCTET_STRING)?;
-    if !fields.is_empty() {
-        verify_mac(fields.nested(SEQUENCE)?, safes, password, budget)?;
+    let safes = octets(&auth_safe.content)?;
+    if let Some(mac) = mac_data {
+        verify_mac(&mac, safes, password, budget)?;
     }
 
     let mut contents = Contents::default();
-    let mut safes = Der(safes).nested(SEQUENCE)?;
-    while !safes.is_empty() {
-        let (kind, mut safe) = safes.identified()?;
-        let mut safe = safe.nested(EXPLICIT_0)?;
-        match kind.as_str() {
-            DATA => read_bags(safe.value(OCTET_STRING)?, &mut contents)?,
-            ENCRYPTED_DATA => read_bags(&decrypt_safe(safe, password, budget)?, &mut contents)?,
+    for safe in decode::<Vec<ContentInfo>>(safes)? {
+        let bags: SafeContents = match safe.content_type {
+            DATA => decode(octets(&safe.content)?)?,
+            ENCRYPTED_DATA => decode(&decrypt_safe(&safe.content, password, budget)?)?,
             _ => return Err(Failure::Unsupported("a store that is encrypted with a public key".into())),
-        }
+        };
+        bags.iter().try_for_each(|bag| read_bag(bag, &mut contents))?;
     }
     Ok(contents)
 }
 
-fn verify_mac(mut fields: Der<'_>, data: &[u8], password: &str, budget: &mut Budget) -> Result<(), Failure> {
-    let mut digest = fields.nested(SEQUENCE)?;
-    let hash = Hash::of_digest(&digest.identified()?.0)?;
-    let expected = digest.value(OCTET_STRING)?;
-    let salt = fields.value(OCTET_STRING)?;
-    let iterations = budget.spend(fields.optional(INTEGER)?.unwrap_or(&[1]))?;
-    if hash.is_pkcs12_mac(expected, data, password, salt, iterations) { Ok(()) } else { Err(Failure::WrongPassword) }
+fn verify_mac(mac: &MacData, data: &[u8], password: &str, budget: &mut Budget) -> Result<(), Failure> {
+    let is_valid = match mac.mac.algorithm.oid.to_string().as_str() {
+        "1.3.14.3.2.26" => is_mac::<sha1::Sha1>,
+        "2.16.840.1.101.3.4.2.4" => is_mac::<sha2::Sha224>,
+        "2.16.840.1.101.3.4.2.1" => is_mac::<sha2::Sha256>,
+        "2.16.840.1.101.3.4.2.2" => is_mac::<sha2::Sha384>,
+        "2.16.840.1.101.3.4.2.3" => is_mac::<sha2::Sha512>,
+        _ => return Err(Failure::algorithm(mac.mac.algorithm.oid)),
+    };
+    budget.spend(mac.iterations)?;
+    if is_valid(mac, data, &kdf::terminated_utf_16(password)) { Ok(()) } else { Err(Failure::WrongPassword) }
 }
 
-fn decrypt_safe(mut safe: Der<'_>, password: &str, budget: &mut Budget) -> Result<Vec<u8>, Failure> {
-    let mut fields = safe.nested(SEQUENCE)?;
-    let _version = fields.value(INTEGER)?;
-    let (_, mut content) = fields.identified()?;
-    let (algorithm, parameters) = content.identified()?;
-    scheme::decrypt(&algorithm, parameters, content.value(IMPLICIT_0)?, password, budget)
+fn is_mac<D: Digest + FixedOutputReset + BlockSizeUser>(mac: &MacData, data: &[u8], password: &[u8]) -> bool {
+    let len = <D as Digest>::output_size();
+    let key = derive_key::<D>(password, mac.mac_salt.as_bytes(), Pkcs12KeyType::Mac, mac.iterations, len);
+    let expected = mac.mac.digest.as_bytes();
+    SimpleHmac::<D>::new_from_slice(&key).is_ok_and(|hmac| hmac.chain_update(data).verify_slice(expected).is_ok())
 }
 
-fn read_bags(safe: &[u8], contents: &mut Contents) -> Result<(), Failure> {
-    let mut bags = Der(safe).nested(SEQUENCE)?;
-    while !bags.is_empty() {
-        let (kind, mut bag) = bags.identified()?;
-        let value = bag.value(EXPLICIT_0)?;
-        let Attributes { alias, key_id, is_trusted } = attributes(Der(bag.optional(SET)?.unwrap_or_default()))?;
-        match kind.as_str() {
-            KEY_BAG | SHROUDED_KEY_BAG => {
-                let is_encrypted = kind == SHROUDED_KEY_BAG;
-                contents.keys.push(StoredKey { alias, id: key_id, der: value.to_vec(), is_encrypted });
-            }
-            CERTIFICATE_BAG => {
-                let (kind, mut certificate) = Der(value).identified()?;
-                if kind == X509_CERTIFICATE {
-                    let der = certificate.nested(EXPLICIT_0)?.value(OCTET_STRING)?.to_vec().into();
-                    contents.certificates.push(StoredCertificate { der, key_id, is_trusted });
-                }
-            }
-            // Secret keys and revocation lists, which Java's TLS does not take from a store either.
-            _ => {}
+fn decrypt_safe(safe: &Any, password: &str, budget: &mut Budget) -> Result<Vec<u8>, Failure> {
+    // `EncryptedData` of `cms` would decode the attributes, whose implicit tag hides from `decode`
+    // that they are a set.
+    let (_version, content, _attributes): (CmsVersion, EncryptedContentInfo, Option<AnyRef<'_>>) =
+        safe.sequence(|fields| Ok((fields.decode()?, fields.decode()?, fields.decode()?)))?;
+    let data = content.encrypted_content.ok_or(Failure::Damaged)?;
+    scheme::decrypt(content.content_enc_alg.owned_to_ref(), data.as_bytes(), password, budget)
+}
+
+fn read_bag(bag: &SafeBag, contents: &mut Contents) -> Result<(), Failure> {
+    let attribute = |id| bag.bag_attributes.as_ref()?.iter().find(|attribute| attribute.oid == id);
+    let bytes_of = |id| attribute(id)?.values.get(0).map(Any::value);
+    let key_id = bytes_of(LOCAL_KEY_ID).map(<[u8]>::to_vec);
+    let value = AnyRef::from_der(&bag.bag_value)?.value();
+    match bag.bag_id {
+        pkcs12::PKCS_12_KEY_BAG_OID | pkcs12::PKCS_12_PKCS8_KEY_BAG_OID => {
+            // `BmpString` of `der` refuses characters beyond U+FFFF, which Java accepts.
+            let pairs = bytes_of(FRIENDLY_NAME).unwrap_or_default().chunks_exact(2);
+            let units: Vec<_> = pairs.map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
+            let alias = String::from_utf16_lossy(&units);
+            let is_encrypted = bag.bag_id == pkcs12::PKCS_12_PKCS8_KEY_BAG_OID;
+            contents.keys.push(StoredKey { alias, id: key_id, der: value.to_vec(), is_encrypted });
         }
+        pkcs12::PKCS_12_CERT_BAG_OID => {
+            let der = decode::<CertBag>(value)?.cert_value.into_bytes().into();
+            let is_trusted = attribute(TRUSTED_KEY_USAGE).is_some();
+            contents.certificates.push(StoredCertificate { der, key_id, is_trusted });
+        }
+        // Secret keys and revocation lists, which Java's TLS does not take from a store either.
+        _ => {}
     }
     Ok(())
 }
 
-fn attributes(mut set: Der<'_>) -> Result<Attributes, Failure> {
-    let mut attributes = Attributes::default();
-    while !set.is_empty() {
-        let (id, mut values) = set.identified()?;
-        let mut values = values.nested(SET)?;
-        match id.as_str() {
-            FRIENDLY_NAME => {
-                let units = values.any()?.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
-                attributes.alias = String::from_utf16_lossy(&units.collect::<Vec<_>>());
-            }
-            LOCAL_KEY_ID => attributes.key_id = Some(values.value(OCTET_STRING)?.to_vec()),
-            TRUSTED_KEY_USAGE => attributes.is_trusted = true,
-            _ => {}
-        }
-    }
-    Ok(attributes)
+fn octets(value: &Any) -> der::Result<&[u8]> {
+    value.decode_as::<OctetStringRef<'_>>().map(|octets| octets.as_bytes())
 }

@@ -1,74 +1,96 @@
-//! Password-based encryption: reads the parameters of a scheme, derives its key, and decrypts.
+//! Password-based encryption: chooses the scheme, and charges its iterations to the budget.
 
+use der::{AnyRef, Reader, asn1::OctetStringRef, oid::ObjectIdentifier, referenced::OwnedToRef};
+use pkcs5::{
+    AlgorithmIdentifierRef,
+    pbes2::{self, Pbkdf2Params, Pbkdf2Prf},
+};
+use pkcs12::{
+    kdf::{Pkcs12KeyType, derive_key},
+    pbe_params::{EncryptedPrivateKeyInfo, Pkcs12PbeParams},
+};
 use rustls::pki_types::PrivateKeyDer;
 
 use super::{
-    cipher::Cipher,
+    cipher::{self, Cipher},
+    decode::decode,
     failure::Failure,
     jks,
-    kdf::{self, Budget, Hash, Purpose},
+    kdf::{self, Budget},
 };
-use crate::tls::asn1::{Der, INTEGER, OCTET_STRING, SEQUENCE};
 
-const PBES2: &str = "1.2.840.113549.1.5.13";
-const PBKDF2: &str = "1.2.840.113549.1.5.12";
 /// The default of `openssl pkcs8` before 1.1.0.
-const PBES1_MD5_DES: &str = "1.2.840.113549.1.5.3";
-const PKCS12_TRIPLE_DES: &str = "1.2.840.113549.1.12.1.3";
-const PKCS12_RC2_128: &str = "1.2.840.113549.1.12.1.5";
-const PKCS12_RC2_40: &str = "1.2.840.113549.1.12.1.6";
-const JKS_KEY_PROTECTOR: &str = "1.3.6.1.4.1.42.2.17.1.1";
+const PBES1_MD5_DES: ObjectIdentifier = pkcs5::pbes1::PBE_WITH_MD5_AND_DES_CBC_OID;
+const JKS_KEY_PROTECTOR: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");
 
 /// Decrypts an `EncryptedPrivateKeyInfo` of PKCS #8.
 pub(super) fn decrypt_key(der: &[u8], password: &str, budget: &mut Budget) -> Result<PrivateKeyDer<'static>, Failure> {
-    let mut fields = Der(der).nested(SEQUENCE)?;
-    let (algorithm, parameters) = fields.identified()?;
-    let key = decrypt(&algorithm, parameters, fields.value(OCTET_STRING)?, password, budget)?;
+    let info: EncryptedPrivateKeyInfo = decode(der)?;
+    let key = decrypt(info.encryption_algorithm.owned_to_ref(), info.encrypted_data.as_bytes(), password, budget)?;
     Ok(PrivateKeyDer::Pkcs8(key.into()))
 }
 
 pub(super) fn decrypt(
-    algorithm: &str,
-    mut parameters: Der<'_>,
+    scheme: AlgorithmIdentifierRef<'_>,
     data: &[u8],
     password: &str,
     budget: &mut Budget,
 ) -> Result<Vec<u8>, Failure> {
-    let cipher = match algorithm {
-        PBES2 => return pbes2(parameters.nested(SEQUENCE)?, data, password, budget),
+    let parameters = scheme.parameters.unwrap_or(AnyRef::NULL);
+    let cipher = match scheme.oid {
+        pbes2::PBES2_OID => return decrypt_pbes2(parameters, data, password, budget),
         JKS_KEY_PROTECTOR => return jks::decrypt_key(data, password),
         PBES1_MD5_DES => Cipher::Des,
-        PKCS12_TRIPLE_DES => Cipher::TripleDes,
-        PKCS12_RC2_128 => Cipher::Rc2 { key_bytes: 16 },
-        PKCS12_RC2_40 => Cipher::Rc2 { key_bytes: 5 },
+        pkcs12::PKCS_12_PBE_WITH_SHAAND3_KEY_TRIPLE_DES_CBC => Cipher::TripleDes,
+        pkcs12::PKCS_12_PBE_WITH_SHAAND128_BIT_RC2_CBC => Cipher::Rc2 { key_bytes: 16 },
+        pkcs12::PKCS_12_PBEWITH_SHAAND40_BIT_RC2_CBC => Cipher::Rc2 { key_bytes: 5 },
         other => return Err(Failure::algorithm(other)),
     };
-    let mut parameters = parameters.nested(SEQUENCE)?;
-    let salt = parameters.value(OCTET_STRING)?;
-    let iterations = budget.spend(parameters.value(INTEGER)?)?;
-    if algorithm == PBES1_MD5_DES {
-        let derived = kdf::pbkdf1_md5(password, salt, iterations);
+    let Pkcs12PbeParams { salt, iterations } = parameters.decode_as()?;
+    budget.spend(iterations)?;
+    if scheme.oid == PBES1_MD5_DES {
+        let derived = kdf::pbkdf1_md5(password, salt.as_bytes(), iterations);
         let (key, iv) = derived.split_at(cipher.key_bytes());
         return cipher.decrypt(key, iv, data);
     }
-    let derive = |purpose, len| kdf::pkcs12::<sha1::Sha1>(purpose, password, salt, iterations, len);
-    cipher.decrypt(&derive(Purpose::Key, cipher.key_bytes()), &derive(Purpose::Iv, cipher.block_bytes()), data)
+    let password = kdf::terminated_utf_16(password);
+    let derive = |purpose, len| derive_key::<sha1::Sha1>(&password, salt.as_bytes(), purpose, iterations, len);
+    let key = derive(Pkcs12KeyType::EncryptionKey, cipher.key_bytes());
+    cipher.decrypt(&key, &derive(Pkcs12KeyType::Iv, cipher.block_bytes()), data)
 }
 
-/// Decrypts by PBES2 of RFC 8018.
-fn pbes2(mut parameters: Der<'_>, data: &[u8], password: &str, budget: &mut Budget) -> Result<Vec<u8>, Failure> {
-    let (function, mut derivation) = parameters.identified()?;
-    if function != PBKDF2 {
-        return Err(Failure::algorithm(&function));
+fn decrypt_pbes2(parameters: AnyRef<'_>, data: &[u8], password: &str, budget: &mut Budget) -> Result<Vec<u8>, Failure> {
+    let [function, cipher]: [AlgorithmIdentifierRef<'_>; 2] = parameters.decode_as()?;
+    if function.oid != pbes2::PBKDF2_OID {
+        return Err(Failure::algorithm(function.oid));
     }
-    let (cipher, mut iv) = parameters.identified()?;
-    let cipher = Cipher::of_id(&cipher)?;
-    let iv = iv.value(OCTET_STRING)?;
+    let block_bytes = match cipher.oid {
+        pbes2::AES_128_CBC_OID | pbes2::AES_192_CBC_OID | pbes2::AES_256_CBC_OID => 16,
+        pbes2::DES_EDE3_CBC_OID => 8,
+        other => return Err(Failure::algorithm(other)),
+    };
+    // `pkcs5` panics if the IV of triple DES is too short.
+    if cipher.parameters.is_none_or(|iv| iv.value().len() != block_bytes) {
+        return Err(Failure::Damaged);
+    }
+    let derivation = pbkdf2_parameters(function.parameters.ok_or(Failure::Damaged)?)?;
+    budget.spend(derivation.iteration_count)?;
+    let scheme = pbes2::Parameters { kdf: derivation.into(), encryption: cipher.try_into()? };
+    cipher::decrypt_sequence(data, block_bytes, || scheme.decrypt(password, data).ok())
+}
 
-    let mut derivation = derivation.nested(SEQUENCE)?;
-    let salt = derivation.value(OCTET_STRING)?;
-    let iterations = budget.spend(derivation.value(INTEGER)?)?;
-    let _key_length = derivation.optional(INTEGER)?;
-    let hash = if derivation.is_empty() { Hash::Sha1 } else { Hash::of_hmac(&derivation.identified()?.0)? };
-    cipher.decrypt(&hash.pbkdf2(password, salt, iterations, cipher.key_bytes()), iv, data)
+/// Decodes as `pkcs5` does, but does not require the `NULL` after the name of the hash function.
+fn pbkdf2_parameters(parameters: AnyRef<'_>) -> der::Result<Pbkdf2Params<'_>> {
+    parameters.sequence(|fields| {
+        Ok(Pbkdf2Params {
+            salt: fields.decode::<OctetStringRef<'_>>()?.as_bytes(),
+            iteration_count: fields.decode()?,
+            // The cipher decides the length. A mismatch would be reported as a wrong password.
+            key_length: fields.decode::<Option<u16>>().map(|_| None)?,
+            prf: match fields.decode::<Option<AlgorithmIdentifierRef<'_>>>()? {
+                Some(prf) => AlgorithmIdentifierRef { oid: prf.oid, parameters: Some(AnyRef::NULL) }.try_into()?,
+                None => Pbkdf2Prf::HmacWithSha1,
+            },
+        })
+    })
 }
