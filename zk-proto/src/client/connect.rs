@@ -130,18 +130,20 @@ impl<R> Builder<R> {
     /// Sets the time limit of every call that has no [`timeout`](super::Call::timeout) of its own.
     /// Default: none, so calls wait through any outage.
     ///
-    /// Recipes need the outcomes of their requests, so the limit applies to their calls as follows:
+    /// A call of a recipe fails with [`Error::TimedOut`] when it has taken this long as a whole,
+    /// with these exceptions:
     ///
     /// * For `update`, `transact`, and the writes of numbers, values, maps and releases, it is the
     ///   deadline of a `RetryPolicy` that has none. The outcome is then `GaveUp` or `Unknown`.
     /// * It limits each request of `TreeWalk`, `BulkWrites` and `delete_recursive`, and a guard's
     ///   `transaction`.
-    /// * `ensure_path` and a write of a `WriteBatcher` fail with [`Error::TimedOut`].
-    /// * So do releasing a lock or lease, removing a kept node, and leaving a group. The client
-    ///   then deletes the node in the background.
+    /// * A `put` or `try_take` whose write is in flight returns `Unknown`.
+    /// * After a release has timed out, the client deletes the node in the background.
+    /// * Calls that wait for other clients or for a background task have no limit, such as
+    ///   `acquire`, `take`, `gained`, `synced` and `changed`. Use their `_timeout` forms, or
+    ///   [`Client::timeout`].
     ///
-    /// All other calls of recipes, such as `acquire`, `put` and `take`, their background tasks, and
-    /// [`add_auth`](Client::add_auth) have no limit. To set one, use [`Client::timeout`].
+    /// Credentials cannot be withdrawn, so [`add_auth`](Client::add_auth) has no limit either.
     pub fn request_timeout(mut self, limit: Duration) -> Self {
         self.plan.request_timeout = Some(limit);
         self

@@ -35,8 +35,8 @@ impl Client {
     }
 
     /// Limits a whole call of a recipe by the [`request_timeout`](Self::request_timeout). Drops the
-    /// future when that passes.
-    pub(crate) async fn limit_call<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    /// future when that passes. For calls that need only the servers, and wait for no other client.
+    pub(crate) async fn limit_call<T, E: From<Error>>(&self, call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         match self.request_timeout() {
             // Boxed, or the future would be twice as large also without a limit.
             Some(limit) => Box::pin(self.timeout(limit, call)).await?,

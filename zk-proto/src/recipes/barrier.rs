@@ -106,10 +106,12 @@ impl Barrier {
         let (client, acl) = (&self.client, self.acl.as_deref());
         let ensure = || ensure_container(client, path::parent(&self.path).unwrap_or("/"), acl);
         let create = || client.create(&self.path, b"").mode(self.mode).optional_acl(acl);
-        match repeat(client, || with_parents(ensure, create)).await {
+        match client.limit_call(repeat(client, || with_parents(ensure, create))).await {
             Ok(_) | Err(Error::Server(ErrorCode::NodeExists)) => Ok(()),
             // Servers check the rights on the parent before they look whether the node exists.
-            Err(Error::Server(ErrorCode::NoAuth)) if matches!(self.find().await, Ok(Some(_))) => Ok(()),
+            Err(Error::Server(ErrorCode::NoAuth)) if matches!(client.limit_call(self.find()).await, Ok(Some(_))) => {
+                Ok(())
+            }
             Err(error) => Err(error),
         }
     }
@@ -120,6 +122,10 @@ impl Barrier {
     ///
     /// When the client has ended, or the server returns an error.
     pub async fn remove(&self) -> Result<bool, Error> {
+        self.client.limit_call(self.remove_unlimited()).await
+    }
+
+    async fn remove_unlimited(&self) -> Result<bool, Error> {
         let Some(found) = self.find().await? else { return Ok(false) };
         loop {
             match self.client.delete(&self.path).await {
@@ -142,7 +148,8 @@ impl Barrier {
     /// As [`wait`](Self::wait).
     pub async fn is_set(&self) -> Result<bool, Error> {
         let (client, path) = (&self.client, &*self.path);
-        Ok(repeat(client, || latest(client.sync(path), client.exists(path).resend())).await?.is_some())
+        let read = repeat(client, || latest(client.sync(path), client.exists(path).resend()));
+        Ok(client.limit_call(read).await?.is_some())
     }
 
     /// Waits until there is no barrier. Returns at once when there is none. A read-only server may

@@ -141,7 +141,7 @@ impl MultiLock {
     ///
     /// As [`acquire`](Self::acquire). It does wait for a connection.
     pub async fn try_acquire(&self) -> Result<Option<MultiLockGuard>, Error> {
-        self.take(WhenBusy::Return).await
+        self.client.limit_call(self.take(WhenBusy::Return)).await
     }
 
     /// Waits for all the locks for at most `limit` in total. `None` when the time is up, and then

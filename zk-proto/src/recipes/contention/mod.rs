@@ -151,7 +151,8 @@ impl ContenderQueue {
     /// As [`wait`](Self::wait), but returns `None` when another contender is in the way. Looks
     /// before it creates a node.
     pub(crate) async fn try_now(&self) -> Result<Option<Turn>, Error> {
-        if self.is_busy().await? { Ok(None) } else { self.contend(WhenBusy::Return).await }
+        let attempt = async { if self.is_busy().await? { Ok(None) } else { self.contend(WhenBusy::Return).await } };
+        self.client.limit_call(attempt).await
     }
 
     /// Joins the queue in this session only, and waits or not as `when_busy` says.
@@ -188,7 +189,7 @@ impl ContenderQueue {
     ///
     /// Those of the server, except that a queue that does not exist is empty.
     pub(crate) async fn contenders(&self) -> Result<Vec<String>, Error> {
-        match self.client.get_children(&self.path).retry_throttled().await {
+        match self.client.limit_call(self.client.get_children(&self.path).retry_throttled()).await {
             Ok((names, _)) => {
                 let contenders = order::in_order(names.iter().filter_map(self.names.contender));
                 Ok(contenders.into_iter().map(|contender| contender.name.to_string()).collect())

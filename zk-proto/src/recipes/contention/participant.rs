@@ -54,6 +54,10 @@ impl ContenderQueue {
     /// Reads the nodes of all contenders, first to last. Omits those that leave during the call
     /// (CURATOR-358). A queue that does not exist has none (CURATOR-436).
     pub(crate) async fn participants(&self) -> Result<Vec<Participant>, Error> {
+        self.client.limit_call(self.participants_unlimited()).await
+    }
+
+    async fn participants_unlimited(&self) -> Result<Vec<Participant>, Error> {
         let paths: Vec<String> = self.contenders().await?.iter().map(|name| child(&self.path, name)).collect();
         let reads: Vec<ResponseFuture<(Bytes, Stat)>> =
             paths.iter().map(|path| self.client.get_data(path).resend().send()).collect();

@@ -173,7 +173,7 @@ impl Candidate {
     pub async fn proclaim(&self, term: &Term, data: &[u8]) -> Result<(), Error> {
         // No other client writes to this node, so a repeated write does no harm.
         let write = || self.client().set_data(term.path(), data).in_session(term.session());
-        repeat_in_session(self.client(), write).await.map(|_| ())
+        self.client().limit_call(repeat_in_session(self.client(), write)).await.map(|_| ())
     }
 
     /// Lists the participants, the leader first; see [`LeaderLatch::participants`].

@@ -80,6 +80,10 @@ impl Candidate {
     /// [`EpochError::Client`] with [`NoNode`](ErrorCode::NoNode) of the first operation, or with
     /// [`Error::SessionChanged`], when the term is over, and with the other errors of the server.
     pub async fn epoch(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
+        self.latch().contenders.client.limit_call(self.epoch_unlimited(term, path)).await
+    }
+
+    async fn epoch_unlimited(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
         let client = &self.latch().contenders.client;
         let session = term.session();
         loop {

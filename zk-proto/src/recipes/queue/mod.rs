@@ -175,7 +175,8 @@ impl Queue {
     /// # Errors
     ///
     /// When the client has ended, or the server refuses: for instance
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). The item was not put.
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth); [`Error::TimedOut`] after the client's
+    /// [`request_timeout`](crate::client::Builder::request_timeout). The item was not put.
     pub async fn put(&self, data: &[u8]) -> Result<Put, Error> {
         self.store.put(Label::Nothing, &[data]).await
     }

@@ -4,19 +4,23 @@
 //! after a lost reply, an entry that is found proves that it was created, but a missing one proves
 //! nothing.
 
+use core::time::Duration;
+
 use super::entries::{
     frame,
     item::{Put, WhenFull},
     name_format::Label,
     number::{self, pass_over},
     receipt::{OnDrop, Receipt},
-    store::{Store, in_one_session, watched},
+    store::{NOT_IN_TIME, Store, in_one_session, watched},
 };
 use crate::{
-    client::Error,
+    client::{Call, Error},
     code::{CreateMode, ErrorCode},
     recipes::{
+        attempts::RetryLoop,
         guid::Guid,
+        retry::RetryPolicy,
         session::{recover, session},
     },
     request::Create2,
@@ -55,37 +59,49 @@ impl Store {
         }
     }
 
-    /// Sends the put until it is known whether it was applied, or cannot be found out.
+    /// Sends the put until it is known whether it was applied, or cannot be found out in time.
     async fn put_until_known(&self, prefix: &str, data: &[&[u8]], is_perhaps_there: &mut bool) -> Result<Put, Error> {
+        let attempts = RetryLoop::begin(&self.client, RetryPolicy::default()).await?;
         let (mut retries, mut taken) = (MAX_ATTEMPTS, 0);
         loop {
-            let mut receipt = self.new_receipt().await?;
-            let Err(error) = self.create(prefix, data, receipt.as_ref(), taken).await else { return Ok(Put::Done) };
+            let mut receipt = attempts.in_time(self.new_receipt()).await?.ok_or(NOT_IN_TIME)?;
+            // The request has a time limit of its own, whose error says whether it was sent.
+            let created = self.create(prefix, data, receipt.as_ref(), taken, attempts.limit()).await;
+            let Err(error) = created else { return Ok(Put::Done) };
             if !error.is_certainly_not_applied() {
-                match self.find_out(prefix, receipt.as_ref(), error).await? {
-                    LostPut::Known(put) => return Ok(put),
-                    LostPut::NotThere => {}
-                    LostPut::PerhapsThere => *is_perhaps_there = true,
+                match attempts.in_time(self.find_out(prefix, receipt.as_ref(), error)).await {
+                    Ok(Some(LostPut::Known(put))) => return Ok(put),
+                    Ok(Some(LostPut::NotThere)) => {}
+                    Ok(Some(LostPut::PerhapsThere)) => *is_perhaps_there = true,
+                    Ok(None) | Err(_) => return Ok(Put::Unknown),
                 }
                 continue;
             }
             if let Some(receipt) = &mut receipt {
                 receipt.on_drop = OnDrop::Nothing;
             }
-            match error.code() {
-                Some(ErrorCode::NoNode) if retries > 0 => {
-                    retries -= 1;
-                    for path in [Some(&self.path), self.receipts.as_ref()].into_iter().flatten() {
-                        self.ensure(path).await?;
-                    }
-                }
-                Some(ErrorCode::NodeExists) if retries > 0 && !self.is_at_its_end(taken + 1).await? => {
-                    retries -= 1;
-                    taken += 1;
-                }
-                _ => recover(&self.client, error).await?,
-            }
+            attempts.in_time(self.prepare_retry(error, &mut retries, &mut taken)).await?.ok_or(NOT_IN_TIME)?;
         }
+    }
+
+    /// Removes the cause of an error, after which the put was not applied. Returns the error if
+    /// another attempt would not help.
+    async fn prepare_retry(&self, error: Error, retries: &mut usize, taken: &mut usize) -> Result<(), Error> {
+        match error.code() {
+            Some(ErrorCode::NoNode) if *retries > 0 => {
+                *retries -= 1;
+                for path in [Some(&self.path), self.receipts.as_ref()].into_iter().flatten() {
+                    self.ensure(path).await?;
+                }
+            }
+            Some(ErrorCode::NodeExists) if *retries > 0 && !self.is_at_its_end(*taken + 1).await? => {
+                *retries -= 1;
+                *taken += 1;
+            }
+            _ if error == NOT_IN_TIME => return Err(error),
+            _ => recover(&self.client, error).await?,
+        }
+        Ok(())
     }
 
     /// Prepares the receipt of one attempt, if every write leaves one. Each attempt has a receipt
@@ -99,7 +115,14 @@ impl Store {
     }
 
     /// Creates the entries, and skips `taken` numbers that are in use.
-    async fn create(&self, prefix: &str, data: &[&[u8]], receipt: Option<&Receipt>, taken: usize) -> Result<(), Error> {
+    async fn create(
+        &self,
+        prefix: &str,
+        data: &[&[u8]],
+        receipt: Option<&Receipt>,
+        taken: usize,
+        limit: Option<Duration>,
+    ) -> Result<(), Error> {
         let (path, placeholder) = (self.child(prefix), self.child(&Guid::new(&self.client).dashed()));
         let create = |data| {
             let mut create = Create2::new(&path, data).mode(CreateMode::PersistentSequential);
@@ -107,7 +130,9 @@ impl Store {
             create
         };
         match (data, receipt, taken) {
-            ([data], None, 0) => self.client.request(create(*data)).await.map(|_| ()),
+            ([data], None, 0) => {
+                limit.into_iter().fold(self.client.request(create(*data)), Call::timeout).await.map(|_| ())
+            }
             _ => {
                 let mut multi = pass_over(self.client.multi(), &placeholder, taken);
                 for data in data {
@@ -116,7 +141,7 @@ impl Store {
                 if let Some(receipt) = receipt {
                     multi = multi.op(receipt.op()).in_session(receipt.session());
                 }
-                multi.await.map(|_| ())
+                limit.into_iter().fold(multi, Call::timeout).await.map(|_| ())
             }
         }
     }
@@ -128,8 +153,10 @@ impl Store {
 
     /// Finds out whether a put that failed with `error` was applied.
     async fn find_out(&self, prefix: &str, receipt: Option<&Receipt>, error: Error) -> Result<LostPut, Error> {
-        if let Error::Malformed(_) = error {
-            return Ok(LostPut::Known(Put::Done));
+        match error {
+            Error::Malformed(_) => return Ok(LostPut::Known(Put::Done)),
+            Error::TimedOut { .. } => return Ok(LostPut::Known(Put::Unknown)),
+            _ => {}
         }
         if let Some(receipt) = receipt {
             match receipt.is_there().await {
@@ -150,7 +177,7 @@ impl Store {
     /// to wait.
     async fn make_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
-        while self.len().await? >= limit {
+        while self.len_in_time().await? >= limit {
             match when_full {
                 WhenFull::Refuse => return Ok(false),
                 WhenFull::Wait => {
@@ -165,5 +192,12 @@ impl Store {
             }
         }
         Ok(true)
+    }
+
+    async fn len_in_time(&self) -> Result<usize, Error> {
+        match self.client.limit_call(self.len()).await {
+            Err(Error::TimedOut { .. }) => Err(NOT_IN_TIME),
+            len => len,
+        }
     }
 }

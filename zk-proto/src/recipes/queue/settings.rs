@@ -13,10 +13,10 @@ macro_rules! putting {
             }
 
             /// Makes every write leave a receipt, which shows whether the write was applied when
-            /// its reply is lost. As long as the session lives and may read the receipt, no result
-            /// is unknown then. A receipt is an ephemeral node below `<path>-receipts`. It is
-            /// created in the same transaction and deleted in the background, so each put and take
-            /// costs a second write.
+            /// its reply is lost. As long as the session lives and may read the receipt, only a put
+            /// that times out has an unknown result. A receipt is an ephemeral node below
+            /// `<path>-receipts`. It is created in the same transaction and deleted in the
+            /// background, so each put and take costs a second write.
             ///
             /// Other clients of the same layout can use the queue as before.
             pub fn exact(mut self) -> Self {
@@ -26,7 +26,7 @@ macro_rules! putting {
 
             /// Puts an item again when the client cannot find out whether it was put, instead of
             /// returning [`Unknown`](crate::recipes::Put::Unknown). For items that may come twice
-            /// but must not be lost.
+            /// but must not be lost. A put that times out can still return `Unknown`.
             pub fn put_again(mut self) -> Self {
                 self.store.puts_again = true;
                 self
@@ -48,7 +48,7 @@ macro_rules! putting {
             /// The server's errors. A queue that does not exist yet is not an error: it has no
             /// entries.
             pub async fn len(&self) -> Result<usize, crate::client::Error> {
-                self.store.len().await
+                self.store.client.limit_call(self.store.len()).await
             }
 
             /// Returns whether there are no entries, as [`len`](Self::len) does.
@@ -139,7 +139,8 @@ macro_rules! taking {
             ///
             /// # Errors
             ///
-            /// As [`take`](Self::take). The call waits for a connection.
+            /// As [`take`](Self::take). The call waits for a connection, up to the client's
+            /// [`request_timeout`](crate::client::Builder::request_timeout).
             pub async fn try_take(&self) -> Result<Option<crate::recipes::Taken>, crate::client::Error> {
                 self.store.try_take(&self.options).await
             }
@@ -151,7 +152,7 @@ macro_rules! taking {
             ///
             /// As [`take`](Self::take).
             pub async fn peek(&self) -> Result<Option<crate::recipes::Item>, crate::client::Error> {
-                self.store.first().await
+                self.store.client.limit_call(self.store.first()).await
             }
         }
     };

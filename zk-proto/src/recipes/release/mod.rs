@@ -30,6 +30,7 @@ use crate::{
     client::{Client, Error},
     path,
     record::Acl,
+    session::Sent,
 };
 
 use follow::Follower;
@@ -245,11 +246,13 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
     ///
     /// # Errors
     ///
-    /// When the client has ended, or the server refuses a request.
+    /// When the client has ended, or the server refuses a request; [`Error::TimedOut`] at the
+    /// deadline of the [policy](Self::retry).
     pub async fn list(&self) -> Result<Vec<String>, Error> {
         let retries = RetryLoop::begin(&self.store.client, self.store.retry).await?;
         let published = retries.repeat(|| self.store.published()).await?;
-        Ok(published.into_iter().flatten().map(|(_, name, _)| name).collect())
+        let published = published.ok_or(Error::TimedOut { sent: Sent::Perhaps })?;
+        Ok(published.into_iter().map(|(_, name, _)| name).collect())
     }
 
     /// Deletes all releases except those to [keep](Self::keep), and the remains of incomplete ones.
@@ -257,7 +260,7 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
     ///
     /// # Errors
     ///
-    /// When the client has ended, or the server refuses a request.
+    /// As [`list`](Self::list). Some releases may have been deleted by then.
     pub async fn prune(&self) -> Result<usize, Error> {
         self.store.prune().await
     }

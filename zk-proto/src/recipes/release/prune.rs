@@ -23,6 +23,7 @@ use crate::{
     client::Error,
     code::{CreateMode, ErrorCode},
     request::{Delete, Op, SetData, Version},
+    session::Sent,
 };
 
 /// The back-offs of a prune in the background that the server refuses, in seconds.
@@ -52,7 +53,8 @@ impl Store {
         loop {
             // Repeating this does no harm.
             match retries.in_time(self.prune_once(&mut deleted)).await {
-                Ok(_) => return Ok(deleted),
+                Ok(Some(())) => return Ok(deleted),
+                Ok(None) => return Err(Error::TimedOut { sent: Sent::Perhaps }),
                 Err(error) => _ = retries.in_time(recover(&self.client, error)).await?,
             }
         }

@@ -40,6 +40,11 @@ impl WriteGuard {
     /// of the server. An error releases the lock, and so does dropping the future before it is
     /// done.
     pub async fn downgrade(self) -> Result<LockGuard, Error> {
+        let client = self.readers.client.clone();
+        client.limit_call(self.downgrade_unlimited()).await
+    }
+
+    async fn downgrade_unlimited(self) -> Result<LockGuard, Error> {
         let Self { held, readers } = self;
         let number = held.number();
         let write = held.into_own();

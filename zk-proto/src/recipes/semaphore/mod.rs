@@ -197,7 +197,7 @@ impl Semaphore {
     ///
     /// As [`acquire_many`](Self::acquire_many). It does wait for a connection.
     pub async fn try_acquire_many(&self, count: u32) -> Result<Option<Vec<Lease>>, SemaphoreError> {
-        self.take_some(count, WhenBusy::Return).await
+        self.contenders.client.limit_call(self.take_some(count, WhenBusy::Return)).await
     }
 
     /// Waits for a lease for at most `limit`. `None` when the time is up.
@@ -230,7 +230,8 @@ impl Semaphore {
     ///
     /// Those of the server, except that a semaphore that does not exist has no leases.
     pub async fn leases(&self) -> Result<Vec<String>, Error> {
-        match self.contenders.client.get_children(&self.leases).retry_throttled().await {
+        let client = &self.contenders.client;
+        match client.limit_call(client.get_children(&self.leases).retry_throttled()).await {
             Ok((names, _)) => Ok(names.iter().map(String::from).collect()),
             Err(Error::Server(ErrorCode::NoNode)) => Ok(Vec::new()),
             Err(error) => Err(error),

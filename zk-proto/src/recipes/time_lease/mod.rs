@@ -153,6 +153,10 @@ impl TimeLease {
     ///
     /// When the client has ended, or the server returns an error.
     pub async fn try_obtain(&self, duration: Duration) -> Result<Leased, Error> {
+        self.client.limit_call(self.try_obtain_unlimited(duration)).await
+    }
+
+    async fn try_obtain_unlimited(&self, duration: Duration) -> Result<Leased, Error> {
         loop {
             let held = match self.lock.acquire().await {
                 Ok(held) => held,
@@ -236,6 +240,10 @@ impl TimeLease {
     ///
     /// As [`try_obtain`](Self::try_obtain).
     pub async fn give_up(&self) -> Result<bool, Error> {
+        self.client.limit_call(self.give_up_unlimited()).await
+    }
+
+    async fn give_up_unlimited(&self) -> Result<bool, Error> {
         let mut was_held = false;
         loop {
             let held = match self.lock.acquire().await {

@@ -5,12 +5,13 @@ use std::time::{Duration, SystemTime};
 use smol::future::zip;
 use zk_proto::{
     client::{Builder, Error},
+    code::{ErrorCode, OpCode},
     recipes::*,
     request::Op,
     session::Sent,
 };
 
-use crate::refusals::world::{Scene, run_with};
+use crate::refusals::world::{Fault, Scene, run_with};
 
 const LIMIT: Duration = Duration::from_millis(500);
 const NOT_SENT: Error = Error::TimedOut { sent: Sent::No };
@@ -77,6 +78,120 @@ fn writes_and_walks_of_recipes_end_at_the_default() {
     });
 }
 
+/// Asserts that each call fails with `TimedOut`, exactly at the limit.
+macro_rules! assert_time_out {
+    ($scene:expr, $($call:expr),+ $(,)?) => {$(
+        let result = format!("{:?}", after($scene, LIMIT, Box::pin($call)).await.map(drop));
+        assert!(result.contains("TimedOut"), "{}: {result}", stringify!($call));
+    )+};
+}
+
+#[test]
+fn calls_of_recipes_that_wait_for_no_other_client_end_at_the_default() {
+    run_with(limited, async |scene| {
+        let (client, session) = (&scene.client, scene.client.session());
+        let (lock, rw_lock) = (Lock::new(client, "/a").unwrap(), RwLock::new(client, "/b").unwrap());
+        let writer = rw_lock.write().await.unwrap();
+        let several = MultiLock::new(client, ["/c", "/d"]).unwrap();
+        let semaphore = Semaphore::new(client, "/e", 1).unwrap();
+        let barrier = Barrier::new(client, "/f").unwrap();
+        let lease = TimeLease::new(client, "/g", "us", || SystemTime::UNIX_EPOCH).unwrap();
+        let candidate = LeaderLatch::new(client, "/h").unwrap().campaign();
+        let term = candidate.gained().await.unwrap();
+        let observer = LeaderObserver::new(client, "/h").unwrap();
+        let releases = ConfigReleases::new(client, "/i", RawSettings).unwrap();
+        let discovery = Discovery::new(client, "/j").unwrap();
+
+        let calls = async {
+            assert_time_out!(&scene, lock.try_acquire(), lock.contenders(), lock.participants(), several.try_acquire());
+            assert_time_out!(&scene, rw_lock.try_read(), rw_lock.try_write(), rw_lock.contenders(), writer.downgrade());
+            assert_time_out!(&scene, semaphore.try_acquire(), semaphore.leases(), discovery.services());
+        };
+        scene.offline(calls).await;
+        scene.settle().await;
+        let calls = async {
+            assert_time_out!(&scene, barrier.set(), barrier.is_set(), barrier.remove());
+            assert_time_out!(&scene, lease.try_obtain(LIMIT), lease.give_up(), releases.list(), releases.prune());
+            assert_time_out!(&scene, candidate.proclaim(&term, b""), candidate.epoch(&term, "/k"));
+            assert_time_out!(&scene, candidate.participants(), observer.participants());
+        };
+        scene.offline(calls).await;
+        drop(candidate);
+        scene.settle().await;
+
+        assert_eq!((scene.ephemerals(), client.session()), (Vec::new(), session));
+    });
+}
+
+#[test]
+fn calls_of_queues_end_at_the_default_and_leave_the_items() {
+    run_with(limited, async |scene| {
+        let (client, session) = (&scene.client, scene.client.session());
+        let queue = Queue::new(client, "/queue").unwrap();
+        let (work, ids) = (WorkQueue::new(client, "/work").unwrap(), IdQueue::new(client, "/ids").unwrap());
+        _ = (queue.put(b"").await.unwrap(), work.put_all(&[b"", b""]).await.unwrap());
+        let (first, second) = (work.take().await.unwrap(), work.take().await.unwrap());
+
+        let calls = async {
+            for queue in [queue.clone(), queue.clone().exact(), queue.clone().limit(9, WhenFull::Wait).put_again()] {
+                assert_eq!(after(&scene, LIMIT, queue.put(b"")).await, Err(NOT_SENT));
+            }
+            assert_eq!(after(&scene, LIMIT, work.put_all(&[b"", b""])).await, Err(NOT_SENT));
+            assert_eq!(after(&scene, LIMIT, queue.try_take()).await, Err(NOT_SENT));
+            assert_time_out!(&scene, queue.len(), queue.peek(), work.try_take(), ids.remove("a"));
+            assert_time_out!(&scene, first.ack(), second.requeue_at_tail());
+        };
+        scene.offline(calls).await;
+        scene.settle().await;
+
+        assert_eq!((queue.len().await, work.len().await), (Ok(1), Ok(2)));
+        assert_eq!((scene.ephemerals(), client.session()), (Vec::new(), session));
+    });
+}
+
+/// Loses the reply to the next request of this operation, and throttles all requests after it.
+fn lose_reply_and_throttle(scene: &Scene, op: OpCode) {
+    let mut is_lost = false;
+    scene.set_filter(move |_, request| {
+        if is_lost {
+            return Some(Fault::Refuse(ErrorCode::ThrottledOp));
+        }
+        is_lost = request.op == op;
+        is_lost.then_some(Fault::LoseReply)
+    });
+}
+
+#[test]
+fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
+    run_with(limited, async |scene| {
+        let queue = Queue::new(&scene.client, "/queue").unwrap();
+        assert_eq!(queue.put(b"").await, Ok(Put::Done));
+
+        lose_reply_and_throttle(&scene, OpCode::Create2);
+        assert_eq!(after(&scene, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
+        assert_eq!(after(&scene, LIMIT, queue.put(b"")).await, Err(NOT_SENT), "a throttled put was not applied");
+        assert_eq!(scene.children("/queue").len(), 2);
+
+        lose_reply_and_throttle(&scene, OpCode::Delete);
+        assert!(matches!(after(&scene, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
+        assert_eq!(scene.children("/queue").len(), 1);
+    });
+}
+
+#[test]
+fn a_put_waits_for_room_beyond_the_default() {
+    run_with(limited, async |scene| {
+        let queue = Queue::new(&scene.client, "/queue").unwrap().limit(1, WhenFull::Wait);
+        assert_eq!(queue.put(b"").await, Ok(Put::Done));
+        let make_room = async {
+            scene.sleep(5_000).await;
+            Queue::new(&scene.other, "/queue").unwrap().take().await
+        };
+
+        assert_eq!(zip(queue.put(b""), make_room).await.0, Ok(Put::Done));
+    });
+}
+
 #[test]
 fn nodes_are_deleted_after_their_release_has_timed_out() {
     run_with(limited, async |scene| {
@@ -134,25 +249,22 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
         async |scene| {
             let client = &scene.client;
             drop(Lock::new(client, "/lock").unwrap().acquire().await.unwrap());
-            drop(RwLock::new(client, "/rw_lock").unwrap().write().await.unwrap().downgrade().await.unwrap());
+            drop(RwLock::new(client, "/rw_lock").unwrap().write().await.unwrap());
             drop(MultiLock::new(client, ["/a", "/b"]).unwrap().acquire().await.unwrap());
             drop(Semaphore::new(client, "/semaphore", 1).unwrap().acquire().await.unwrap());
             drop(DoubleBarrier::new(client, "/double_barrier", 1).unwrap().enter().await.unwrap());
             Barrier::new(client, "/barrier").unwrap().wait().await.unwrap();
-            let lease = TimeLease::new(client, "/lease", "us", || SystemTime::UNIX_EPOCH).unwrap();
-            assert!(matches!(lease.try_obtain(LIMIT).await, Ok(Leased::Obtained { .. })));
             let candidate = LeaderLatch::new(client, "/election").unwrap().campaign();
-            candidate.epoch(&candidate.gained().await.unwrap(), "/epoch").await.unwrap();
-            assert_eq!(LeaderObserver::new(client, "/election").unwrap().participants().await.unwrap().len(), 1);
-            let queue = Queue::new(client, "/queue").unwrap().exact();
-            _ = (queue.put(b"").await.unwrap(), queue.take().await.unwrap());
-            let work = WorkQueue::new(client, "/work").unwrap();
-            _ = work.put(b"").await.unwrap();
-            assert_eq!(work.take().await.unwrap().ack().await, Ok(Settled::Done));
+            candidate.gained().await.unwrap();
+            _ = Queue::new(&scene.other, "/queue").unwrap().put(b"").await.unwrap();
+            _ = WorkQueue::new(&scene.other, "/work").unwrap().put(b"").await.unwrap();
+            let (queue, work) =
+                (Queue::new(client, "/queue").unwrap().exact(), WorkQueue::new(client, "/work").unwrap());
+            _ = (queue.take().await.unwrap(), work.take().await.unwrap());
             KeptNode::new(client, "/kept/a").unwrap().keep().established().await.unwrap();
             drop(Partitioner::new(client, "/partitioner", ["p"]).unwrap().join("us").unwrap().next().await.unwrap());
-            TreeCache::new(client, "/lease").unwrap().synced().await.unwrap();
-            SharedValue::new(client, "/epoch", Utf8).unwrap().ready().await.unwrap();
+            TreeCache::new(client, "/work").unwrap().synced().await.unwrap();
+            SharedValue::new(client, "/queue", Utf8).unwrap().ready().await.unwrap();
             drop((candidate, queue, work));
             scene.settle().await;
 

@@ -38,7 +38,7 @@ pub(crate) struct Request {
 
 /// What happens to a request instead of its reply.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     Refuse(ErrorCode),
     /// This operation of a multi fails.
     RefuseEntry(usize, ErrorCode),
@@ -70,7 +70,7 @@ struct Shared {
 }
 
 impl Scene {
-    pub(super) fn set_filter(&self, filter: impl FnMut(usize, &Request) -> Option<Fault> + 'static) {
+    pub(crate) fn set_filter(&self, filter: impl FnMut(usize, &Request) -> Option<Fault> + 'static) {
         *self.shared.filter.borrow_mut() = Box::new(filter);
     }
 

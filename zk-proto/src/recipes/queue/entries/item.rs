@@ -107,8 +107,8 @@ impl Item {
 pub enum Put {
     /// The item was put.
     Done,
-    /// The connection broke before the reply, and the client could not find out whether the item
-    /// was put.
+    /// The connection broke, or the time was up, before the reply. The client could not find out
+    /// whether the item was put.
     Unknown,
     /// The queue is [full](WhenFull::Refuse). The item was not put.
     Full,

@@ -21,7 +21,11 @@ use crate::{
     },
     record::{Acl, Stat},
     request::Children,
+    session::Sent,
 };
+
+/// The error of a put or take that has timed out, and leaves the queue as it was.
+pub(crate) const NOT_IN_TIME: Error = Error::TimedOut { sent: Sent::No };
 
 /// The place of a queue's entries, and its settings. Cheap to clone.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use super::entries::{
     backlog::Choice,
     item::Taken,
     name_format::{Entry, Label},
-    store::{Store, in_one_session, shuffled, watched},
+    store::{NOT_IN_TIME, Store, in_one_session, shuffled, watched},
 };
 use crate::{
     SessionId,
@@ -146,20 +146,22 @@ impl Store {
 
     /// Takes the first entry, if there is one.
     pub(super) async fn try_take(&self, options: &TakeOptions) -> Result<Option<Taken>, Error> {
+        let mut wait_limit = WaitLimit::of_call(&self.client);
         loop {
-            if self.keeps_list().await? {
-                match self.take_kept(options, &mut WaitLimit::unlimited()).await? {
-                    Search::Taken(taken) => return Ok(Some(taken)),
-                    Search::Stale => continue,
-                    Search::Nothing { .. } | Search::TimedOut => return Ok(None),
-                }
-            }
-            let list = in_one_session(&self.client, |session| self.names(session, &self.path));
-            let (session, Some(names)) = list.await? else { return Ok(None) };
-            match self.take_from(session, names.iter(), options, &mut WaitLimit::unlimited()).await? {
+            let search = if wait_limit.wait_for(self.keeps_list()).await?.ok_or(NOT_IN_TIME)?? {
+                self.take_kept(options, &mut wait_limit).await?
+            } else {
+                let list = in_one_session(&self.client, |session| self.names(session, &self.path));
+                let (session, Some(names)) = wait_limit.wait_for(list).await?.ok_or(NOT_IN_TIME)?? else {
+                    return Ok(None);
+                };
+                self.take_from(session, names.iter(), options, &mut wait_limit).await?
+            };
+            match search {
                 Search::Taken(taken) => return Ok(Some(taken)),
                 Search::Stale => {}
-                Search::Nothing { .. } | Search::TimedOut => return Ok(None),
+                Search::Nothing { .. } => return Ok(None),
+                Search::TimedOut => return Err(NOT_IN_TIME),
             }
         }
     }

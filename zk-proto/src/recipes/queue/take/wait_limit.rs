@@ -21,6 +21,11 @@ impl WaitLimit {
         Self(Some(client.sleep(limit)))
     }
 
+    /// Returns the limit of a call that waits for no other client.
+    pub(super) fn of_call(client: &Client) -> Self {
+        Self(client.request_timeout().map(|limit| client.sleep(limit)))
+    }
+
     /// Waits for a future. Returns `None` when the time is up first.
     ///
     /// # Errors

@@ -80,7 +80,7 @@ impl WorkQueue {
             if first().is_some_and(|(_, names, _)| names.iter().any(|name| **name == *entry.name)) {
                 return Ok(Some(delivery));
             }
-            delivery.nack().await?;
+            delivery.nack_unlimited().await?;
             break;
         }
         self.pace.note_claims(None);

@@ -85,9 +85,11 @@ impl Delivery {
     ///
     /// # Errors
     ///
-    /// When the client has ended, or the server refuses. The claim is released then.
+    /// When the client has ended, or the server refuses. The claim is released then. After
+    /// [`Error::TimedOut`], the item may have been deleted; if not, a worker gets it again.
     pub async fn ack(self) -> Result<Settled, Error> {
-        self.finish(Disposition::Delete).await
+        let client = self.store.client.clone();
+        client.limit_call(self.finish(Disposition::Delete)).await
     }
 
     /// Releases the claim. The item keeps its place in the queue, and another worker gets it.
@@ -108,8 +110,12 @@ impl Delivery {
     ///
     /// As [`ack`](Self::ack).
     pub async fn requeue_at_tail(self) -> Result<Settled, Error> {
-        let to = self.store.path.clone();
-        self.finish(Disposition::Move { to: &to }).await
+        let (client, to) = (self.store.client.clone(), self.store.path.clone());
+        client.limit_call(self.finish(Disposition::Move { to: &to })).await
+    }
+
+    pub(super) async fn nack_unlimited(self) -> Result<(), Error> {
+        self.held.release_unlimited().await
     }
 
     pub(super) async fn finish(self, disposition: Disposition<'_>) -> Result<Settled, Error> {

@@ -357,8 +357,13 @@ impl WorkQueue {
     ///
     /// # Errors
     ///
-    /// As [`take`](Self::take). The call waits for a connection.
+    /// As [`take`](Self::take). The call waits for a connection, up to the client's
+    /// [`request_timeout`](crate::client::Builder::request_timeout).
     pub async fn try_take(&self) -> Result<Option<Delivery>, Error> {
+        self.store.client.limit_call(self.try_take_unlimited()).await
+    }
+
+    async fn try_take_unlimited(&self) -> Result<Option<Delivery>, Error> {
         if let Some(delivery) = self.claim_unlisted().await? {
             return Ok(Some(delivery));
         }
@@ -388,6 +393,10 @@ impl WorkQueue {
 
     /// Deletes the items with this id that no worker has claimed, and returns how many there were.
     pub(super) async fn remove(&self, id: &str) -> Result<usize, Error> {
+        self.store.client.limit_call(self.remove_unlimited(id)).await
+    }
+
+    async fn remove_unlimited(&self, id: &str) -> Result<usize, Error> {
         let mut removed = 0;
         'listed: loop {
             let (session, names) = self.names_with_id(id).await?;
