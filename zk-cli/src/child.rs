@@ -33,7 +33,7 @@ use zk_proto::{client::Client, recipes::FencingToken, session::State};
 use crate::{
     failure::{About, Exit, Failure},
     note::note,
-    options::{Options, kerberos},
+    options::Options,
     platform::{self, Descendants, Interrupt, StopSignal, Target},
     runtime::Wait,
     text,
@@ -97,7 +97,6 @@ impl Run {
         };
         let mut command = Command::new(program);
         command.args(arguments);
-        kerberos::restore_environment(&mut command);
         command.env("ZK_PATH", held_node.path).env("ZK_NODE", held_node.node);
         command.env("ZK_FENCING_TOKEN", held_node.token.to_string()).env("ZK_SERVERS", options.servers());
         let mut descendants = Descendants::track();

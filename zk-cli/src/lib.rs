@@ -59,11 +59,7 @@ pub fn main(runtime: &'static (dyn Runtime + Sync), block_on: BlockOn) -> ExitCo
         Err(error) => return note::print_parse_error(&error),
     };
     let json = options.json;
-    let outcome = options.load().and_then(|options| {
-        #[cfg(all(unix, feature = "kerberos"))]
-        options.restart_for_kerberos();
-        command.run(&options)
-    });
+    let outcome = options.load().and_then(|options| command.run(&options));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.print(json),

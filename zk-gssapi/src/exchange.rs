@@ -8,21 +8,16 @@ use std::{
 use bytes::Bytes;
 use libgssapi::{
     context::{ClientCtx, CtxFlags, SecurityContext},
-    credential::{Cred, CredUsage},
-    error::Error,
     name::Name,
-    oid::{GSS_MECH_KRB5, GSS_NT_HOSTBASED_SERVICE, GSS_NT_KRB5_PRINCIPAL, OidSet},
+    oid::{GSS_MECH_KRB5, GSS_NT_HOSTBASED_SERVICE, GSS_NT_KRB5_PRINCIPAL},
 };
 use zk_proto::sasl::{Mechanism, SaslFailure, Step, Work};
 
-use crate::{helper::Helper, layer};
+use crate::{failure::Failure, helper::Helper, layer, tickets::Tickets};
 
 /// The maximum number of rounds. No mechanism needs so many, and a server must not continue for
 /// ever.
 const ROUNDS: u32 = 16;
-
-/// The library's numbers of the errors `KRB5_REALM_CANT_RESOLVE` and `KRB5_KDC_UNREACH`.
-const UNREACHABLE: [i32; 2] = [-1_765_328_164, -1_765_328_228];
 
 /// The principals of the client and the server.
 #[derive(Clone, Debug)]
@@ -30,7 +25,7 @@ pub(crate) struct Login {
     /// `service@host`.
     pub(crate) service: String,
     pub(crate) service_principal: Option<String>,
-    pub(crate) principal: Option<String>,
+    pub(crate) tickets: Tickets,
 }
 
 /// The mechanism. Passes the server's tokens to a thread, and returns the thread's results.
@@ -71,9 +66,10 @@ impl Mechanism for Exchange {
 }
 
 struct ExchangeState {
+    /// Comes first, so that the context is dropped before the login's ticket cache.
+    stage: Stage,
     login: Login,
     rounds: u32,
-    stage: Stage,
 }
 
 enum Stage {
@@ -85,13 +81,6 @@ enum Stage {
     Offer(ClientCtx),
     /// The exchange has succeeded or failed.
     Over,
-}
-
-/// Why the exchange failed.
-enum Failure {
-    /// An error of the library, and the failed operation.
-    Library(&'static str, Error),
-    Ours(&'static str),
 }
 
 impl ExchangeState {
@@ -116,7 +105,7 @@ impl ExchangeState {
                 step
             }
             Err(trouble) => {
-                let failure = SaslFailure(format!("GSSAPI: {trouble}{}", Context(&self.login)));
+                let failure = SaslFailure(escaped(&format!("GSSAPI: {trouble}{}", Context(&self.login))));
                 if trouble.is_passing() { Step::Abort(failure) } else { Step::Fail(failure) }
             }
         }
@@ -125,16 +114,17 @@ impl ExchangeState {
 
 impl Login {
     fn begin(&self) -> Result<ClientCtx, Failure> {
+        // The library would cut the name there, and use another principal.
+        let names = [Some(&self.service), self.service_principal.as_ref(), self.tickets.principal.as_ref()];
+        if names.into_iter().flatten().any(|name| name.contains('\0')) {
+            return Err(Failure::Ours("a principal's name contains NUL"));
+        }
         let target = match &self.service_principal {
             Some(principal) => Name::new(principal.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL)),
             None => Name::new(self.service.as_bytes(), Some(GSS_NT_HOSTBASED_SERVICE)),
         };
         let target = target.map_err(|error| Failure::Library("the server's principal", error))?;
-        let principal = self.principal.as_ref().map(|name| Name::new(name.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL)));
-        let principal = principal.transpose().map_err(|error| Failure::Library("our principal", error))?;
-        let credentials = OidSet::singleton(GSS_MECH_KRB5)
-            .and_then(|kerberos| Cred::acquire(principal.as_ref(), None, CredUsage::Initiate, Some(&kerberos)))
-            .map_err(|error| Failure::Library("no tickets", error))?;
+        let credentials = self.tickets.acquire()?;
         let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG | CtxFlags::GSS_C_SEQUENCE_FLAG;
         Ok(ClientCtx::new(Some(credentials), target, flags, Some(GSS_MECH_KRB5)))
     }
@@ -166,32 +156,29 @@ fn finish(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure
     Ok((Step::SendLast(Bytes::copy_from_slice(&wrapped)), Stage::Over))
 }
 
-impl Failure {
-    /// Returns whether a later attempt may succeed.
-    fn is_passing(&self) -> bool {
-        match self {
-            Self::Library(_, error) => UNREACHABLE.iter().any(|code| *code as u32 == error.minor),
-            Self::Ours(_) => false,
+/// Escapes control characters. Messages repeat names from settings and from the key server.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if character.is_control() {
+            escaped.extend(character.escape_debug());
+        } else {
+            escaped.push(character);
         }
     }
+    escaped
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Library(what, error) => write!(f, "{what}: {error}"),
-            Self::Ours(what) => f.write_str(what),
-        }
-    }
-}
-
-/// Formats the principals for the end of a message.
+/// Formats the principals and a named ticket cache for the end of a message.
 struct Context<'a>(&'a Login);
 
 impl fmt::Display for Context<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Login { service, service_principal, principal } = self.0;
-        write!(f, " (as {}", principal.as_deref().unwrap_or("the default principal"))?;
+        let Login { service, service_principal, tickets } = self.0;
+        write!(f, " (as {}", tickets.principal.as_deref().unwrap_or("the default principal"))?;
+        if let Some(cache) = &tickets.cache {
+            write!(f, " from {cache}")?;
+        }
         write!(f, ", with {})", service_principal.as_deref().unwrap_or(service))
     }
 }

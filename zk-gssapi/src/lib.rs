@@ -20,19 +20,25 @@
 //!
 //! # Tickets
 //!
-//! The system's library finds the tickets, as for any program that uses Kerberos:
+//! By default, the system's library finds the tickets, as for any program that uses Kerberos:
 //!
-//! | | configured by |
-//! |---|---|
-//! | ticket cache (`kinit`) | `KRB5CCNAME`, or `default_ccache_name` in `krb5.conf` |
-//! | keytab | `KRB5_CLIENT_KTNAME`, or `default_client_keytab_name` in `krb5.conf` |
-//! | realms and key servers | `KRB5_CONFIG`, by default `/etc/krb5.conf` |
+//! | | for one client | default |
+//! |---|---|---|
+//! | ticket cache (`kinit`) | [`Gssapi::ticket_cache`] | `KRB5CCNAME`, or `default_ccache_name` in `krb5.conf` |
+//! | keytab | [`Gssapi::keytab`] | `KRB5_CLIENT_KTNAME`, or `default_client_keytab_name` in `krb5.conf` |
+//! | realms and key servers | | `KRB5_CONFIG`, or `/etc/krb5.conf` |
 //!
-//! With a keytab, the library gets tickets, and renews them before they expire.
+//! With a keytab, the library gets tickets, and renews them before they expire. If there are
+//! tickets or keys of several principals, [`Gssapi::principal`] selects one.
 //!
-//! Set these variables before the process starts, or use `krb5.conf`: there is no safe way to
-//! change the environment later. If there are tickets or keys of several principals,
-//! [`Gssapi::principal`] selects one.
+//! ```
+//! let gssapi = zk_gssapi::Gssapi::new().keytab("/etc/orders.keytab").principal("orders@EXAMPLE.COM");
+//! ```
+//!
+//! A keytab or a cache for one client needs `gss_acquire_cred_from` in a shared library, as MIT
+//! Kerberos has it since 1.11. Heimdal 7 and Apple's GSS do not. There, the client uses the
+//! defaults if the variables name the same files; otherwise the login fails, and says what to set.
+//! For a keytab, these include `KRB5_KTNAME`, which is the one that Heimdal 7 reads.
 //!
 //! # The server's principal
 //!
@@ -72,13 +78,18 @@
 //!
 //! Kerberos only authenticates the connection. ZooKeeper's protocol does not sign or encrypt later
 //! messages: use TLS for that.
+//!
+//! One private module has `unsafe` code, to pass the names of keytabs and caches to the library.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod exchange;
+mod failure;
+mod ffi;
 mod helper;
 mod layer;
+mod tickets;
 
-use std::sync::Arc;
+use std::{ffi::OsStr, sync::Arc};
 
 use zk_proto::{
     Server,
@@ -87,14 +98,16 @@ use zk_proto::{
 
 use exchange::{Exchange, Login};
 use helper::Helper;
+use tickets::{StoreName, Tickets};
 
-/// Authenticates by Kerberos. Clones share the thread for the library's calls.
+/// Authenticates by Kerberos. Clones share the thread for the library's calls, and the tickets from
+/// a [keytab](Self::keytab) until they get another keytab or principal.
 #[derive(Clone, Debug)]
 pub struct Gssapi {
     service: String,
     host: Option<String>,
     service_principal: Option<String>,
-    principal: Option<String>,
+    tickets: Tickets,
     helper: Arc<Helper>,
 }
 
@@ -106,7 +119,7 @@ impl Gssapi {
             service: "zookeeper".to_owned(),
             host: None,
             service_principal: None,
-            principal: None,
+            tickets: Tickets::default(),
             helper: Arc::default(),
         }
     }
@@ -136,7 +149,31 @@ impl Gssapi {
     /// Sets the client's principal, such as `bob@EXAMPLE.COM`. Default: the principal of the ticket
     /// cache, or the first one in the keytab.
     pub fn principal(mut self, principal: &str) -> Self {
-        self.principal = Some(principal.to_owned());
+        self.tickets.principal = Some(principal.to_owned());
+        self.tickets.memory = Arc::default();
+        self
+    }
+
+    /// Sets the keytab, like `keyTab` in Java's `jaas.conf`: a path, or `TYPE:name`. The library
+    /// reads it whenever it needs new tickets. If that fails, the session ends with a message that
+    /// names the file.
+    ///
+    /// Without a [`ticket_cache`](Self::ticket_cache), the tickets stay in memory, and the user's
+    /// cache is neither read nor changed. All connections use them, and dropping the last clone
+    /// deletes them. Some libraries [need a variable](crate#tickets) too.
+    pub fn keytab(mut self, keytab: impl AsRef<OsStr>) -> Self {
+        self.tickets.keytab = Some(StoreName::new(keytab.as_ref()));
+        self.tickets.memory = Arc::default();
+        self
+    }
+
+    /// Sets the ticket cache, like `ticketCache` in Java's `jaas.conf`: a path, or `TYPE:name` as
+    /// `klist` prints it. The library reads it for each connection, and stores new tickets there,
+    /// also those from a keytab. If it belongs to another than the set
+    /// [`principal`](Self::principal), the session ends. Some libraries
+    /// [need a variable](crate#tickets) too.
+    pub fn ticket_cache(mut self, cache: impl AsRef<OsStr>) -> Self {
+        self.tickets.cache = Some(StoreName::new(cache.as_ref()));
         self
     }
 }
@@ -153,7 +190,7 @@ impl Factory for Gssapi {
         let login = Login {
             service: format!("{}@{host}", self.service),
             service_principal: self.service_principal.clone(),
-            principal: self.principal.clone(),
+            tickets: self.tickets.clone(),
         };
         Box::new(Exchange::new(login, self.helper.clone()))
     }

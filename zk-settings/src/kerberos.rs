@@ -1,31 +1,31 @@
 //! Kerberos: the client's login, and the servers' principal.
 
-use std::{env, fs, sync::Arc};
+use std::sync::Arc;
 
 use serde::Deserialize;
 use zk_proto::sasl::Factory;
 
-use crate::{
-    error::{SettingsError, shown},
-    field,
-};
+use crate::{error::SettingsError, field};
 
 /// A Kerberos login. It needs this crate's feature `kerberos`.
 ///
-/// The system's library takes a keytab or a ticket cache only from the variables that the process
-/// was started with: safe Rust can neither pass it a name nor change a variable. So
-/// [`Settings::builder`](crate::Settings::builder) refuses a login whose
-/// [variables are missing](Self::missing_variables), and says what to set. `zk` starts itself again
-/// with them.
+/// Tickets from a keytab stay in memory, apart from the user's, unless a ticket cache is named too.
+/// If a `jaas.conf` has `useTicketCache=true` and its `keyTab` cannot be opened, the client uses
+/// the ticket cache.
+///
+/// Heimdal 7 and Apple's GSS take these files only from environment variables. With them,
+/// connecting fails unless the variables name the same files, and says what to set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KerberosLogin {
     /// The client's principal. Default: that of the ticket cache, or the first one in the keytab.
     pub principal: Option<String>,
-    /// The keytab, which `KRB5_CLIENT_KTNAME` must name too. Default: the library's.
+    /// The keytab. Default: the library's.
     pub keytab: Option<String>,
-    /// The ticket cache, which `KRB5CCNAME` must name too. Default: the library's.
+    /// The ticket cache. Default: the library's.
     pub ticket_cache: Option<String>,
+    /// Whether the user's tickets replace a keytab that cannot be opened.
+    pub(crate) is_keytab_optional: bool,
 }
 
 /// The principal of the servers: the table `kerberos`. Default: `zookeeper/HOST`, where the
@@ -61,33 +61,14 @@ impl KerberosSettings {
 }
 
 impl KerberosLogin {
-    /// Returns the variables, with their values, that this process would need for this login and
-    /// does not have.
-    pub fn missing_variables(&self) -> Vec<(&'static str, String)> {
-        let needed = [("KRB5_CLIENT_KTNAME", &self.keytab), ("KRB5CCNAME", &self.ticket_cache)];
-        let needed = needed.into_iter().filter_map(|(name, value)| Some((name, value.clone()?)));
-        needed.filter(|(name, value)| !env::var(name).is_ok_and(|found| is_same_file(&found, value))).collect()
-    }
-
-    pub(crate) fn factory(&self, servers: &KerberosSettings) -> Result<Arc<dyn Factory>, SettingsError> {
-        let factory = self.gssapi(servers)?;
-        let missing = self.missing_variables();
-        if missing.is_empty() {
-            return Ok(factory);
-        }
-        let missing: Vec<_> = missing.iter().map(|(name, value)| format!("{name}={}", shown(value))).collect();
-        let reason = "the system's library takes keyTab and ticketCache only from the environment";
-        Err(SettingsError::new("Kerberos", format_args!("{reason}: start the program with {}", missing.join(" "))))
-    }
-
     #[cfg(feature = "kerberos")]
     #[expect(clippy::unnecessary_wraps, reason = "it fails without the feature")]
-    fn gssapi(&self, servers: &KerberosSettings) -> Result<Arc<dyn Factory>, SettingsError> {
+    pub(crate) fn factory(&self, servers: &KerberosSettings) -> Result<Arc<dyn Factory>, SettingsError> {
         Ok(Arc::new(with_library::Kerberos::new(self, servers)))
     }
 
     #[cfg(not(feature = "kerberos"))]
-    fn gssapi(&self, _: &KerberosSettings) -> Result<Arc<dyn Factory>, SettingsError> {
+    pub(crate) fn factory(&self, _: &KerberosSettings) -> Result<Arc<dyn Factory>, SettingsError> {
         Err(SettingsError::new(
             "Kerberos",
             "this program was built without it: enable the feature `kerberos` of zk-settings",
@@ -95,21 +76,18 @@ impl KerberosLogin {
     }
 }
 
-/// Compares two names of keytabs or caches, which may begin with their type.
-fn is_same_file(one: &str, other: &str) -> bool {
-    let [one, other] = [one, other].map(|name| name.strip_prefix("FILE:").unwrap_or(name));
-    one == other || matches!((fs::canonicalize(one), fs::canonicalize(other)), (Ok(one), Ok(other)) if one == other)
-}
-
 #[cfg(feature = "kerberos")]
 mod with_library {
+    use std::fs::File;
+
     use zk_gssapi::Gssapi;
     use zk_proto::{
-        Server,
-        sasl::{Factory, Mechanism},
+        Bytes, Server,
+        sasl::{Factory, Mechanism, SaslFailure, Step, Work},
     };
 
     use super::{KerberosLogin, KerberosSettings};
+    use crate::error::shown;
 
     /// Names each server's principal as the Java client does.
     #[derive(Debug)]
@@ -117,6 +95,8 @@ mod with_library {
         gssapi: Gssapi,
         servers: KerberosSettings,
         client_realm: Option<String>,
+        /// Why the login does without its keytab.
+        keytab_error: Option<String>,
     }
 
     impl Kerberos {
@@ -124,8 +104,11 @@ mod with_library {
             let principal = login.principal.as_deref();
             let gssapi = principal.into_iter().fold(Gssapi::new(), Gssapi::principal);
             let gssapi = servers.service.as_deref().into_iter().fold(gssapi, Gssapi::service);
+            let keytab_error = optional_keytab_error(login);
+            let gssapi = login.keytab.iter().filter(|_| keytab_error.is_none()).fold(gssapi, Gssapi::keytab);
+            let gssapi = login.ticket_cache.iter().fold(gssapi, Gssapi::ticket_cache);
             let client_realm = principal.and_then(|name| name.rsplit_once('@')).map(|(_, realm)| realm.into());
-            Self { gssapi, servers: servers.clone(), client_realm }
+            Self { gssapi, servers: servers.clone(), client_realm, keytab_error }
         }
 
         /// Returns the server's principal, or `None` to leave it to the library.
@@ -145,10 +128,45 @@ mod with_library {
 
     impl Factory for Kerberos {
         fn start(&self, server: &Server, nonce: [u8; 16]) -> Box<dyn Mechanism> {
-            match self.principal_of(server) {
+            let mechanism = match self.principal_of(server) {
                 Some(principal) => self.gssapi.clone().service_principal(&principal).start(server, nonce),
                 None => self.gssapi.start(server, nonce),
+            };
+            match self.keytab_error.clone() {
+                Some(keytab_error) => Box::new(WithoutKeytab { mechanism, keytab_error }),
+                None => mechanism,
             }
+        }
+    }
+
+    /// Returns why the keytab cannot be opened, if the user's tickets may replace it. With a named
+    /// cache, the library itself reads the keytab only when it needs new tickets.
+    fn optional_keytab_error(login: &KerberosLogin) -> Option<String> {
+        let keytab = login.keytab.as_ref().filter(|_| login.is_keytab_optional && login.ticket_cache.is_none())?;
+        let error = File::open(keytab).err()?;
+        Some(format!("cannot read the keytab {}: {error}", shown(keytab)))
+    }
+
+    /// An exchange with the user's tickets instead of the keytab. Its failure names the keytab too.
+    struct WithoutKeytab {
+        mechanism: Box<dyn Mechanism>,
+        keytab_error: String,
+    }
+
+    impl Mechanism for WithoutKeytab {
+        fn step(&mut self, token: Option<Bytes>) -> Step {
+            self.mechanism.step(token)
+        }
+
+        fn deferred(&mut self) -> Option<Work> {
+            let work = self.mechanism.deferred()?;
+            let keytab_error = self.keytab_error.clone();
+            Some(Box::pin(async move {
+                match work.await {
+                    Step::Fail(SaslFailure(text)) => Step::Fail(SaslFailure(format!("{text}; {keytab_error}"))),
+                    step => step,
+                }
+            }))
         }
     }
 }

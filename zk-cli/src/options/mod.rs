@@ -1,7 +1,6 @@
 //! The options that all commands share.
 
 mod credentials;
-pub(crate) mod kerberos;
 mod tls;
 
 use std::{env, ffi::OsString, path::PathBuf, time::Duration};
@@ -86,15 +85,6 @@ impl Options {
             self.loaded = Some(self.layers()?);
         }
         Ok(self)
-    }
-
-    /// Starts this program again if a Kerberos login needs that, and its files can be read again.
-    #[cfg(all(unix, feature = "kerberos"))]
-    pub(crate) fn restart_for_kerberos(&self) {
-        match self.loaded.as_ref().and_then(|settings| settings.sasl.as_ref()) {
-            Some(Sasl::Kerberos(login)) if self.java_files().all(|file| file.is_file()) => kerberos::restart_for(login),
-            _ => {}
-        }
     }
 
     fn java_files(&self) -> impl Iterator<Item = PathBuf> {

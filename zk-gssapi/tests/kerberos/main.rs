@@ -6,6 +6,7 @@
 
 #![cfg(unix)]
 
+mod named;
 mod realm;
 mod scenarios;
 
@@ -83,4 +84,12 @@ scenarios! {
     a_server_with_another_key_is_not_taken_for_the_one_asked_for: Tickets::Cache,
     without_a_key_server_the_client_goes_on_trying: Tickets::CacheWithoutServer,
     a_server_without_sasl_is_not_taken_for_one_with: Tickets::Cache,
+    two_principals_share_a_process_and_leave_the_users_cache_alone: Tickets::Named,
+    a_named_cache_is_read_and_a_keytab_fills_it: Tickets::Named,
+    reconnects_reuse_the_tickets_of_a_named_keytab: Tickets::Named,
+    a_named_keytab_outlives_its_tickets_and_an_outage_of_the_key_server: Tickets::Named,
+    an_unusable_keytab_is_named: Tickets::Named,
+    nul_in_a_name_is_an_error: Tickets::Named,
+    jaas_names_the_keytab_or_the_cache: Tickets::Named,
+    jaas_with_both_sources_falls_back_to_the_users_cache: Tickets::Named,
 }

@@ -2,7 +2,8 @@
 
 use std::{
     env, fs,
-    path::PathBuf,
+    net::{TcpListener, TcpStream, UdpSocket},
+    path::{Path, PathBuf},
     process::Command,
     sync::{
         OnceLock,
@@ -19,6 +20,8 @@ const SHORT: &str = "short";
 const SERVICE: &str = "zookeeper/localhost";
 const OTHER_SERVICE: &str = "zookeeper/elsewhere";
 
+const USERS_CACHE: &str = "users-cache";
+
 const HOUR: Duration = Duration::from_secs(3600);
 /// The lifetime of the tickets of `short`.
 pub(crate) const SHORTLY: Duration = Duration::from_secs(4);
@@ -34,6 +37,9 @@ pub(crate) enum Tickets {
     None,
     /// A ticket cache that is filled before the scenario begins, and no key server.
     CacheWithoutServer,
+    /// The files that the scenario names. No variable names any, and the scenario has its own
+    /// `krb5.conf`, which puts the defaults into its directory.
+    Named,
 }
 
 /// The environment of a scenario's process.
@@ -43,7 +49,10 @@ pub(crate) struct Realm {
     /// The address of the server with Kerberos, and of one without.
     pub(crate) servers: String,
     pub(crate) without_sasl: String,
-    keytab: PathBuf,
+    /// The keys of all users.
+    pub(crate) keytab: PathBuf,
+    /// The directory for the scenario's files.
+    pub(crate) directory: PathBuf,
 }
 
 impl Realm {
@@ -55,6 +64,7 @@ impl Realm {
             servers: value("ZK_GSSAPI_SERVERS"),
             without_sasl: value("ZK_GSSAPI_WITHOUT_SASL"),
             keytab: value("ZK_GSSAPI_KEYTAB").into(),
+            directory: value("ZK_GSSAPI_DIRECTORY").into(),
         }
     }
 
@@ -62,6 +72,40 @@ impl Realm {
     pub(crate) fn kinit(&self, user: &str) {
         let status = Command::new("kinit").arg("-k").arg("-t").arg(&self.keytab).arg(user).status().unwrap();
         assert!(status.success(), "kinit {user}");
+    }
+
+    /// Returns the path of the default ticket cache.
+    pub(crate) fn users_cache(&self) -> PathBuf {
+        self.directory.join(USERS_CACHE)
+    }
+}
+
+/// A port that refuses TCP and UDP, and that no other process can take.
+pub(crate) struct ClosedPort {
+    /// Each is connected to another address than the library's, so it receives nothing from there.
+    udp: UdpSocket,
+    _tcp: (TcpStream, TcpListener),
+}
+
+impl ClosedPort {
+    pub(crate) fn new() -> Self {
+        loop {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let address = stream.local_addr().unwrap();
+            let Ok(udp) = UdpSocket::bind(address) else { continue };
+            udp.connect(address).unwrap();
+            return Self { udp, _tcp: (stream, listener) };
+        }
+    }
+
+    /// Makes this port the key server in a `krb5.conf`, and returns the file's previous text.
+    pub(crate) fn replace_key_server(&self, configuration: &Path) -> String {
+        let before = fs::read_to_string(configuration).unwrap();
+        let closed = format!("  kdc = {}", self.udp.local_addr().unwrap());
+        let lines: Vec<_> = before.lines().map(|line| if line.contains(" kdc = ") { &closed } else { line }).collect();
+        fs::write(configuration, lines.join("\n")).unwrap();
+        before
     }
 }
 
@@ -88,23 +132,35 @@ fn shared() -> &'static Shared {
 
 /// Runs a scenario in a separate process.
 pub(crate) fn run(adapter: &str, scenario: &str, tickets: Tickets) {
-    static CACHES: AtomicU32 = AtomicU32::new(0);
+    static SCENARIOS: AtomicU32 = AtomicU32::new(0);
     let Shared { kdc, server, plain, keytab } = shared();
-    let directory = kdc.directory();
-    let cache = directory.join(format!("cache-{}", CACHES.fetch_add(1, Ordering::Relaxed)));
+    let directory = kdc.directory().join(format!("scenario-{}", SCENARIOS.fetch_add(1, Ordering::Relaxed)));
+    fs::create_dir(&directory).unwrap();
+    let cache = directory.join(USERS_CACHE);
+    let configuration = directory.join("krb5.conf");
+    fs::copy(kdc.configuration(), &configuration).unwrap();
     let client_keytab = if tickets == Tickets::Keytab { keytab.clone() } else { directory.join("no-such-keytab") };
     let mut command = Command::new(env::current_exe().unwrap());
     command
         .args(["--ignored", "--exact", "--nocapture", "--test-threads=1", "a_process_of_its_own"])
-        .envs(kdc.environment())
+        .env("KRB5_CONFIG", &configuration)
         .env("KRB5CCNAME", format!("FILE:{}", cache.display()))
         .env("KRB5_CLIENT_KTNAME", format!("FILE:{}", client_keytab.display()))
         .env("ZK_GSSAPI_ADAPTER", adapter)
         .env("ZK_GSSAPI_SCENARIO", scenario)
         .env("ZK_GSSAPI_SERVERS", format!("localhost:{}", server.port()))
         .env("ZK_GSSAPI_WITHOUT_SASL", format!("localhost:{}", plain.port()))
-        .env("ZK_GSSAPI_KEYTAB", keytab);
-    if tickets == Tickets::CacheWithoutServer {
+        .env("ZK_GSSAPI_KEYTAB", keytab)
+        .env("ZK_GSSAPI_DIRECTORY", &directory);
+    if tickets == Tickets::Named {
+        let (cache, keytab) = (cache.display(), client_keytab.display());
+        let defaults =
+            format!("[libdefaults]\n default_ccache_name = {cache}\n default_client_keytab_name = {keytab}\n");
+        fs::write(&configuration, defaults + &fs::read_to_string(&configuration).unwrap()).unwrap();
+        command.env_remove("KRB5CCNAME").env_remove("KRB5_CLIENT_KTNAME");
+    }
+    let closed = (tickets == Tickets::CacheWithoutServer).then(ClosedPort::new);
+    if let Some(closed) = &closed {
         let status = Command::new("kinit")
             .args(["-k", "-t"])
             .arg(keytab)
@@ -113,13 +169,7 @@ pub(crate) fn run(adapter: &str, scenario: &str, tickets: Tickets) {
             .env("KRB5CCNAME", format!("FILE:{}", cache.display()))
             .status();
         assert!(status.unwrap().success());
-        // No process listens on port 1 of this machine.
-        let configuration = fs::read_to_string(kdc.configuration()).unwrap();
-        let lines =
-            configuration.lines().map(|line| if line.contains("kdc = ") { "  kdc = 127.0.0.1:1" } else { line });
-        let lost = directory.join("lost.conf");
-        fs::write(&lost, lines.collect::<Vec<_>>().join("\n")).unwrap();
-        command.env("KRB5_CONFIG", lost);
+        closed.replace_key_server(&configuration);
     }
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

@@ -12,13 +12,14 @@ use zk_proto::{
 };
 use zk_testing::ensemble::Proxy;
 
+pub(crate) use crate::named::*;
 use crate::{
     Adapter,
     realm::{Realm, SHORTLY},
 };
 
 /// Waits until the client is connected again.
-async fn resumed(states: &mut States) {
+pub(crate) async fn resumed(states: &mut States) {
     while let Some(state) = states.next().await {
         if let State::Connected { resumed: true, .. } = state {
             return;
@@ -37,7 +38,7 @@ async fn failure(client: &Client) -> String {
 }
 
 /// Returns the mechanism's message about a failed connection.
-fn refused(outcome: Result<Client, Error>) -> String {
+pub(crate) fn refused(outcome: Result<Client, Error>) -> String {
     match outcome {
         Err(Error::AuthFailed(failure)) => failure.to_string(),
         other => panic!("{other:?}"),
@@ -45,7 +46,7 @@ fn refused(outcome: Result<Client, Error>) -> String {
 }
 
 /// Starts a proxy before the server. It has the server's name, so the ticket is valid for it.
-fn proxy(realm: &Realm) -> (Proxy, String) {
+pub(crate) fn proxy(realm: &Realm) -> (Proxy, String) {
     let port: u16 = realm.servers.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap();
     let proxy = Proxy::start(([127, 0, 0, 1], port).into()).unwrap();
     let servers = format!("localhost:{}", proxy.address().port());

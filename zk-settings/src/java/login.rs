@@ -92,6 +92,7 @@ fn kerberos(options: &mut Options<'_>) -> Result<Sasl, SettingsError> {
         principal: options.take("principal")?,
         keytab: options.take("keyTab")?.as_deref().map(without_scheme),
         ticket_cache: options.take("ticketCache")?,
+        is_keytab_optional: uses_keytab && uses_cache,
     };
     if login.keytab.is_some() && !uses_keytab {
         return Err(options.error("keyTab", "it needs useKeyTab=true"));

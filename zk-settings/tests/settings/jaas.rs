@@ -58,12 +58,15 @@ fn kerberos_has_a_keytab_or_a_cache() {
 }
 
 #[test]
-fn a_keytab_that_the_library_would_not_use_is_refused() {
+fn a_keytab_needs_the_feature_and_no_variable() {
     let mut settings = crate::support::toml("servers = 'a'");
     settings.sasl = client(KERBEROS, r#"useKeyTab=true keyTab="/a.keytab""#).ok();
 
-    let advice = if cfg!(feature = "kerberos") { "with KRB5_CLIENT_KTNAME=/a.keytab" } else { "feature `kerberos`" };
-    assert_refused(settings.builder(), &[advice]);
+    if cfg!(feature = "kerberos") {
+        assert_eq!(settings.builder().err(), None);
+    } else {
+        assert_refused(settings.builder(), &["feature `kerberos`"]);
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::{
     input::node_path::NodePath,
     interrupt,
     note::note,
-    options::{Options, kerberos},
+    options::Options,
     output::Output,
     platform, session,
 };
@@ -93,7 +93,6 @@ impl Watch {
     fn run_command(&self, options: &Options, event: &PrintedEvent) -> Result<u8, Failure> {
         let (program, arguments) = self.command.split_first().ok_or_else(|| Failure::usage("no command to run"))?;
         let mut command = Command::new(program);
-        kerberos::restore_environment(&mut command);
         command.args(arguments).env("ZK_SERVERS", options.servers());
         command.env("ZK_EVENT", &*event.name).env("ZK_PATH", &event.path);
         command.env("ZK_ZXID", event.zxid.as_deref().unwrap_or_default());

@@ -1,0 +1,197 @@
+//! Gets the client's tickets: the library's default ones, or those of a named keytab or cache.
+
+use std::{
+    env,
+    ffi::{CStr, CString, OsStr, OsString},
+    fmt,
+    fs::{self, File},
+    hash::{BuildHasher, RandomState},
+    io::Read,
+    os::unix::ffi::OsStrExt,
+    path::Path,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use libgssapi::{
+    credential::{Cred, CredUsage},
+    name::Name,
+    oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL, OidSet},
+};
+
+use crate::{failure::Failure, ffi::CredentialStore};
+
+/// The library's number of the error `KRB5_FCC_NOFILE`. It reports an empty cache by this error,
+/// also when the cause is that the keytab cannot fill it.
+const NO_CACHE: i32 = -1_765_328_189;
+
+/// The client's principal, and the source of its tickets.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tickets {
+    pub(crate) principal: Option<String>,
+    pub(crate) keytab: Option<StoreName>,
+    pub(crate) cache: Option<StoreName>,
+    /// The cache for a keytab without a named cache. It belongs to one keytab and one principal.
+    pub(crate) memory: Arc<MemoryCache>,
+}
+
+impl Tickets {
+    /// Returns the tickets. Blocks while key servers are asked.
+    pub(crate) fn acquire(&self) -> Result<Cred, Failure> {
+        if self.keytab.is_none() && self.cache.is_none() {
+            return self.acquire_default();
+        }
+        let keytab = self.keytab.as_ref().map(|name| name.to_c("the keytab's name contains NUL")).transpose()?;
+        let cache = self.cache.as_ref().map(|name| name.to_c("the ticket cache's name contains NUL")).transpose()?;
+        let outcome = match CredentialStore::get() {
+            Some(store) => self.acquire_from(store, keytab.as_deref(), cache.as_deref()),
+            None => self.check_variables(|name| env::var_os(name)).and_then(|()| self.acquire_default()),
+        };
+        outcome.map_err(|failure| self.explain(failure))
+    }
+
+    fn acquire_default(&self) -> Result<Cred, Failure> {
+        let principal = self.principal.as_ref().map(|name| Name::new(name.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL)));
+        let principal = principal.transpose().map_err(|error| Failure::Library("our principal", error))?;
+        OidSet::singleton(GSS_MECH_KRB5)
+            .and_then(|kerberos| Cred::acquire(principal.as_ref(), None, CredUsage::Initiate, Some(&kerberos)))
+            .map_err(|error| Failure::Library("no tickets", error))
+    }
+
+    fn acquire_from(
+        &self,
+        store: &CredentialStore,
+        keytab: Option<&CStr>,
+        cache: Option<&CStr>,
+    ) -> Result<Cred, Failure> {
+        let acquire = |cache| {
+            let outcome = store.acquire(self.principal.as_deref(), keytab, cache);
+            outcome.map_err(|error| Failure::Library("no tickets", error))
+        };
+        if let Some(cache) = cache {
+            return acquire(cache);
+        }
+        let credentials = acquire(self.memory.name())?;
+        if credentials.lifetime().is_ok_and(|lifetime| !lifetime.is_zero()) {
+            return Ok(credentials);
+        }
+        // The library hides why it could not replace expired tickets, and "expired" would end the
+        // session during an outage of the key servers. With an empty cache, it reports the cause.
+        drop(credentials);
+        store.destroy(self.memory.name());
+        acquire(self.memory.name())
+    }
+
+    /// Checks that the library's default keytab and cache are the named ones.
+    fn check_variables(&self, variable: impl Fn(&str) -> Option<OsString>) -> Result<(), Failure> {
+        let mut missing = Vec::new();
+        // Heimdal 7 reads only `KRB5_KTNAME`; statically linked MIT only `KRB5_CLIENT_KTNAME`.
+        let needed = [("KRB5_KTNAME", &self.keytab), ("KRB5_CLIENT_KTNAME", &self.keytab), ("KRB5CCNAME", &self.cache)];
+        for (key, name) in needed {
+            let Some(name) = name else { continue };
+            if !variable(key).is_some_and(|value| name.is_same(&StoreName::new(&value))) {
+                missing.push(format!("{key}={name}"));
+            }
+        }
+        if missing.is_empty() { Ok(()) } else { Err(Failure::MissingVariables(missing)) }
+    }
+
+    /// Names the keytab if it caused the failure, which the library does not.
+    fn explain(&self, failure: Failure) -> Failure {
+        let (Failure::Library(_, error), Some(path)) = (&failure, self.keytab.as_ref().and_then(StoreName::path))
+        else {
+            return failure;
+        };
+        match File::open(path).and_then(|mut file| file.read(&mut [0])) {
+            Err(error) => Failure::UnreadableKeytab(path.into(), error),
+            Ok(_) if error.minor as i32 == NO_CACHE => Failure::NoKey(path.into()),
+            Ok(_) => failure,
+        }
+    }
+}
+
+/// The name of a keytab or a ticket cache, with its type: `FILE:/etc/app.keytab`, `KCM:1000`.
+#[derive(Clone, Debug)]
+pub(crate) struct StoreName(OsString);
+
+impl StoreName {
+    /// Adds the type to a path, whose colons the library would otherwise take for the end of one.
+    pub(crate) fn new(name: &OsStr) -> Self {
+        let has_type = name.as_bytes().iter().find(|byte| !byte.is_ascii_alphabetic()) == Some(&b':');
+        let mut full = OsString::from(if has_type { "" } else { "FILE:" });
+        full.push(name);
+        Self(full)
+    }
+
+    fn path(&self) -> Option<&Path> {
+        self.0.as_bytes().strip_prefix(b"FILE:").map(|path| Path::new(OsStr::from_bytes(path)))
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        let file = |name: &Self| fs::canonicalize(name.path()?).ok();
+        self.0 == other.0 || file(self).is_some_and(|path| Some(path) == file(other))
+    }
+
+    fn to_c(&self, if_nul: &'static str) -> Result<CString, Failure> {
+        CString::new(self.0.as_bytes()).map_err(|_| Failure::Ours(if_nul))
+    }
+}
+
+impl fmt::Display for StoreName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.to_string_lossy())
+    }
+}
+
+/// A ticket cache in the memory of the process. It gets its name when it is first used.
+#[derive(Debug, Default)]
+pub(crate) struct MemoryCache(OnceLock<CString>);
+
+impl MemoryCache {
+    fn name(&self) -> &CStr {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        self.0.get_or_init(|| {
+            // Another version of this crate in the process has its own count.
+            let random = RandomState::new().hash_one(());
+            let name = format!("MEMORY:zk-gssapi-{}-{random:x}", COUNT.fetch_add(1, Ordering::Relaxed));
+            CString::new(name).expect("the name has no NUL")
+        })
+    }
+}
+
+/// The library would keep the tickets until the process ends.
+impl Drop for MemoryCache {
+    fn drop(&mut self) {
+        let Some(name) = self.0.get() else { return };
+        if let Some(store) = CredentialStore::get() {
+            store.destroy(name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The tests with a key server use MIT Kerberos, which needs no variables.
+    #[test]
+    fn without_the_function_the_variables_must_name_the_same_files() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+        let same_file = concat!("FILE:", env!("CARGO_MANIFEST_DIR"), "/src/../Cargo.toml");
+        let [keytab, cache] = [file, "KCM:7"].map(|name| Some(StoreName::new(name.as_ref())));
+        let tickets = Tickets { keytab, cache, ..Tickets::default() };
+        let advice = |keytab: Option<&str>, cache: Option<&str>| {
+            let variable = |key: &str| if key == "KRB5CCNAME" { cache } else { keytab }.map(OsString::from);
+            let text = tickets.check_variables(variable).err()?.to_string();
+            Some(text.split_once("start the program with ").unwrap().1.to_owned())
+        };
+
+        assert_eq!(advice(Some(file), Some("KCM:7")), None);
+        assert_eq!(advice(Some(same_file), Some("KCM:7")), None);
+        assert_eq!(advice(Some(file), Some("KCM:8")).unwrap(), "KRB5CCNAME=KCM:7");
+        let all = format!("KRB5_KTNAME=FILE:{file} KRB5_CLIENT_KTNAME=FILE:{file} KRB5CCNAME=KCM:7");
+        assert_eq!(advice(Some("other"), None).unwrap(), all);
+    }
+}

@@ -1,0 +1,175 @@
+//! The scenarios with keytabs and caches that only the program or its `jaas.conf` names.
+
+use std::{fs, sync::Arc};
+
+use zk_gssapi::Gssapi;
+use zk_proto::client::{Builder, Client, Error};
+use zk_settings::Settings;
+
+use crate::{
+    Adapter,
+    realm::{ClosedPort, Realm, SHORTLY},
+    scenarios::{proxy, refused, resumed},
+};
+
+const BOB: &str = "bob@EXAMPLE.COM";
+const ANN: &str = "ann@EXAMPLE.COM";
+
+/// Returns the principal that the server has authenticated.
+async fn principal(outcome: Result<Client, Error>) -> String {
+    principal_of(&outcome.unwrap()).await
+}
+
+async fn principal_of(client: &Client) -> String {
+    let ids = client.who_am_i().await.unwrap();
+    let sasl = ids.into_iter().find(|id| id.auth_scheme.as_deref() == Some("sasl"));
+    sasl.unwrap().user.unwrap().to_string()
+}
+
+/// Connects by a `jaas.conf` with these options of the Kerberos module.
+async fn by_jaas(adapter: impl Adapter, realm: &Realm, options: &str) -> Result<Client, Error> {
+    let jaas = realm.directory.join("jaas.conf");
+    let text = format!("Client {{ com.sun.security.auth.module.Krb5LoginModule required {options}; }};");
+    fs::write(&jaas, text).unwrap();
+    let mut settings = Settings::default();
+    settings.servers = Some(realm.servers.parse().unwrap());
+    settings.jaas = Some(jaas);
+    settings.builder().unwrap().with_runtime(adapter).connect().await
+}
+
+pub(crate) async fn two_principals_share_a_process_and_leave_the_users_cache_alone(
+    adapter: impl Adapter,
+    realm: &Realm,
+) {
+    let first_in_keytab = Gssapi::new().keytab(&realm.keytab);
+    let bob = adapter.connect(&realm.servers, first_in_keytab.clone()).await.unwrap();
+    assert!(!realm.users_cache().exists());
+    realm.kinit("bob");
+    let users_tickets = fs::read(realm.users_cache()).unwrap();
+
+    let ann = adapter.connect(&realm.servers, first_in_keytab.clone().principal(ANN)).await.unwrap();
+
+    assert_eq!([principal_of(&bob).await, principal_of(&ann).await], [BOB, ANN]);
+    assert_eq!(principal(adapter.connect(&realm.servers, first_in_keytab.clone()).await).await, BOB);
+    assert!(fs::read(realm.users_cache()).unwrap() == users_tickets);
+    let other_keytab = first_in_keytab.keytab(realm.directory.join("missing"));
+    refused(adapter.connect(&realm.servers, other_keytab).await);
+}
+
+pub(crate) async fn a_named_cache_is_read_and_a_keytab_fills_it(adapter: impl Adapter, realm: &Realm) {
+    realm.kinit("bob");
+    let cache = realm.directory.join("with:colon");
+    let by_cache = Gssapi::new().ticket_cache(&cache);
+    let text = refused(adapter.connect(&realm.servers, by_cache.clone()).await);
+    assert!(text.contains("with:colon"), "{text}");
+
+    adapter.connect(&realm.servers, by_cache.clone().keytab(&realm.keytab).principal(ANN)).await.unwrap();
+
+    assert_eq!(principal(adapter.connect(&realm.servers, by_cache.clone()).await).await, ANN);
+    let with_type = Gssapi::new().ticket_cache(format!("FILE:{}", cache.display()));
+    assert_eq!(principal(adapter.connect(&realm.servers, with_type).await).await, ANN);
+    let text = refused(adapter.connect(&realm.servers, by_cache.principal(BOB)).await);
+    assert!(text.contains("does not match"), "{text}");
+}
+
+pub(crate) async fn reconnects_reuse_the_tickets_of_a_named_keytab(adapter: impl Adapter, realm: &Realm) {
+    let keytab = realm.directory.join("keytab");
+    fs::copy(&realm.keytab, &keytab).unwrap();
+    let (proxy, servers) = proxy(realm);
+    let client = adapter.connect(&servers, Gssapi::new().keytab(&keytab).principal(ANN)).await.unwrap();
+    let mut states = client.states();
+
+    // Without keys, the library cannot get a new ticket-granting ticket.
+    fs::remove_file(&keytab).unwrap();
+    proxy.cut();
+
+    resumed(&mut states).await;
+    assert_eq!(principal_of(&client).await, ANN);
+}
+
+pub(crate) async fn a_named_keytab_outlives_its_tickets_and_an_outage_of_the_key_server(
+    adapter: impl Adapter,
+    realm: &Realm,
+) {
+    let short = || Gssapi::new().keytab(&realm.keytab).principal("short@EXAMPLE.COM");
+    let [during_outage, after_outage] = [short(), short()];
+    adapter.connect(&realm.servers, during_outage.clone()).await.unwrap();
+    let client = adapter.connect(&realm.servers, after_outage.clone()).await.unwrap();
+    let configuration = realm.directory.join("krb5.conf");
+    let closed = ClosedPort::new();
+    let with_key_server = closed.replace_key_server(&configuration);
+    client.sleep(SHORTLY + SHORTLY / 4).await.unwrap();
+
+    let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).fail_fast();
+    let error = builder.sasl(Arc::new(during_outage.clone())).connect().await.unwrap_err();
+
+    assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
+    fs::write(&configuration, with_key_server).unwrap();
+    for gssapi in [during_outage, after_outage] {
+        adapter.connect(&realm.servers, gssapi).await.unwrap();
+    }
+}
+
+pub(crate) async fn an_unusable_keytab_is_named(adapter: impl Adapter, realm: &Realm) {
+    realm.kinit("bob");
+    let missing = realm.directory.join("missing");
+    let other_format = realm.directory.join("krb5.conf");
+
+    for (keytab, principal, cause) in [
+        (&missing, None, "No such file"),
+        (&missing, Some(BOB), "No such file"),
+        (&realm.directory, Some(BOB), "Is a directory"),
+        (&other_format, None, "is not a keytab with a key"),
+        (&realm.keytab, Some("eve@EXAMPLE.COM"), "is not a keytab with a key"),
+    ] {
+        let gssapi = principal.into_iter().fold(Gssapi::new().keytab(keytab), Gssapi::principal);
+        let text = refused(adapter.connect(&realm.servers, gssapi).await);
+        assert!(text.contains(keytab.to_str().unwrap()) && text.contains(cause), "{text}");
+    }
+}
+
+pub(crate) async fn nul_in_a_name_is_an_error(adapter: impl Adapter, realm: &Realm) {
+    realm.kinit("bob");
+
+    // Each name would work without its end.
+    for gssapi in [
+        Gssapi::new().keytab(format!("{}\0x", realm.keytab.display())),
+        Gssapi::new().ticket_cache(format!("{}\0x", realm.users_cache().display())),
+        Gssapi::new().keytab(&realm.keytab).principal("bob@EXAMPLE.COM\0x"),
+        Gssapi::new().service_principal("zookeeper/localhost@EXAMPLE.COM\0x"),
+        Gssapi::new().host("localhost\0x"),
+    ] {
+        let text = refused(adapter.connect(&realm.servers, gssapi).await);
+        assert!(text.contains("name contains NUL") && !text.contains('\0'), "{text:?}");
+    }
+}
+
+pub(crate) async fn jaas_names_the_keytab_or_the_cache(adapter: impl Adapter, realm: &Realm) {
+    let cache = realm.directory.join("cache");
+    realm.kinit("ann");
+    fs::rename(realm.users_cache(), &cache).unwrap();
+    realm.kinit("bob");
+
+    for options in [
+        format!("useKeyTab=true keyTab={:?} principal={ANN:?}", realm.keytab),
+        format!("useTicketCache=true ticketCache={cache:?}"),
+    ] {
+        assert_eq!(principal(by_jaas(adapter, realm, &options).await).await, ANN, "{options}");
+    }
+    let missing = realm.directory.join("missing");
+    let text = refused(by_jaas(adapter, realm, &format!("useKeyTab=true keyTab={missing:?}")).await);
+    assert!(text.contains(&format!("cannot read the keytab {}", missing.display())), "{text}");
+}
+
+pub(crate) async fn jaas_with_both_sources_falls_back_to_the_users_cache(adapter: impl Adapter, realm: &Realm) {
+    let keytab = realm.directory.join("keytab");
+    let options = format!("useKeyTab=true useTicketCache=true keyTab={keytab:?}");
+    let text = refused(by_jaas(adapter, realm, &options).await);
+    assert!(text.contains("no tickets") && text.contains(keytab.to_str().unwrap()), "{text}");
+
+    realm.kinit("ann");
+    assert_eq!(principal(by_jaas(adapter, realm, &options).await).await, ANN);
+
+    fs::copy(&realm.keytab, &keytab).unwrap();
+    assert_eq!(principal(by_jaas(adapter, realm, &options).await).await, BOB);
+}
