@@ -81,8 +81,8 @@ fn writes_and_walks_of_recipes_end_at_the_default() {
 /// Asserts that each call fails with `TimedOut`, exactly at the limit.
 macro_rules! assert_time_out {
     ($scene:expr, $($call:expr),+ $(,)?) => {$(
-        let result = format!("{:?}", after($scene, LIMIT, Box::pin($call)).await.map(drop));
-        assert!(result.contains("TimedOut"), "{}: {result}", stringify!($call));
+        let error = after($scene, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());
+        assert_eq!(error, Some(Error::TimedOut { sent: Sent::Perhaps }.to_string()), stringify!($call));
     )+};
 }
 
@@ -100,7 +100,7 @@ fn calls_of_recipes_that_wait_for_no_other_client_end_at_the_default() {
         let term = candidate.gained().await.unwrap();
         let observer = LeaderObserver::new(client, "/h").unwrap();
         let releases = ConfigReleases::new(client, "/i", RawSettings).unwrap();
-        let discovery = Discovery::new(client, "/j").unwrap();
+        let discovery = discovery::Discovery::new(client, "/j").unwrap();
 
         let calls = async {
             assert_time_out!(&scene, lock.try_acquire(), lock.contenders(), lock.participants(), several.try_acquire());
