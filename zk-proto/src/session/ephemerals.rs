@@ -155,3 +155,20 @@ fn created_paths(op: OpCode, err: ErrorCode, body: &Bytes) -> Option<Vec<Option<
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_is_needed_again_only_after_the_list_has_shrunk_to_half() {
+        let mut counted = Counted::default();
+        let is_warned = [WARNING_BYTES - 1, WARNING_BYTES, WARNING_BYTES / 2, WARNING_BYTES / 2 - 1].map(|bytes| {
+            counted.bytes = bytes;
+            counted.apply(RequestId(1), None, HashKey::new([1, 2]));
+            counted.warning != Warning::NotNeeded
+        });
+
+        assert_eq!(is_warned, [false, true, true, false]);
+    }
+}

@@ -332,6 +332,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_driver_is_late_from_ten_milliseconds() {
+        let mut history = History::default();
+        let counts = [9, 10, 11].map(|millis| {
+            history.driver_late(Duration::from_millis(millis), Instant::ORIGIN, None);
+            history.late_runs().count()
+        });
+
+        assert_eq!(counts, [0, 1, 2]);
+    }
+
+    #[test]
     fn a_session_that_lost_nothing_has_room_for_thousands_like_it() {
         let (always, once_late) = (size_of::<History>(), size_of::<Observations>());
         assert!(always <= 24 && always + once_late <= 200, "{always} and {once_late} bytes");

@@ -279,6 +279,29 @@ fn on_a_new_server_that_keeps_both_modes_a_persistent_watch_hears_of_its_childre
 }
 
 #[test]
+fn on_a_new_server_a_persistent_watch_does_not_get_the_older_change_of_a_list_again() {
+    let mut pair = new_server();
+    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "node");
+
+    pair.send(&event(EventType::NodeChildrenChanged, "/a", OLD));
+    pair.assert_quiet();
+
+    pair.send(&event(EventType::NodeChildrenChanged, "/a", NEW));
+    assert_eq!(pair.reported(), ["node: NodeChildrenChanged /a"]);
+}
+
+#[test]
+fn on_an_old_server_a_child_watch_beside_a_recursive_one_is_removed_by_type() {
+    let mut pair = Pair::connected();
+    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "tree");
+    let child = confirmed(&mut pair, &GetChildren::new("/a"), "child");
+
+    give_up(&mut pair, child);
+
+    assert_removes(&pair.ask(), WatcherType::Children);
+}
+
+#[test]
 fn a_one_shot_watch_that_came_first_is_carried_from_then_on() {
     for zxid in [OLD, NEW] {
         let mut pair = if zxid == NEW { new_server() } else { Pair::connected() };

@@ -164,3 +164,27 @@ fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
     assert_eq!([judge(2, 2), judge(3, 2)], [(LossCause::NetworkLost, true), (LossCause::NetworkLost, false)]);
     assert_eq!(judge(2, 3), (LossCause::NetworkLost, false), "the third server was not tried");
 }
+
+#[test]
+fn an_error_is_the_cause_if_it_is_more_frequent_than_closed_connections() {
+    let lost = Lost { is_over: false, ..lost(DisconnectReason::Hangup, 11) };
+    let cause = |times| {
+        let (server, stage, reason) = (Server::new("c", 1), Some(Stage::Lookup), DisconnectReason::Hangup);
+        let took = Duration::from_millis(1);
+        let what = FactKind::Failed { server, stage, reason, took, spent: took, times };
+        judge(&[closed_at_once(12, 2), Fact { at: at(12), what }], &lost, None, at(12)).0.name()
+    };
+
+    assert_eq!([cause(3), cause(4)], ["handshakes-closed", "lookup-failed"]);
+}
+
+#[test]
+fn a_server_that_says_it_serves_and_then_closes_connections_is_not_electing() {
+    let lost = lost(DisconnectReason::Hangup, 11);
+    let cause = |last_closed| {
+        let what = FactKind::Asked { server: Server::new("b", 1), standing: ServerStatus::Serving };
+        judge(&[Fact { at: at(13), what }, closed_at_once(last_closed, 5)], &lost, None, at(14)).0.name()
+    };
+
+    assert_eq!([cause(13), cause(14)], ["no-quorum", "handshakes-closed"]);
+}
