@@ -162,6 +162,7 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [StatOfCreate $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ConfigurationNode $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [LastingSessions $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [NullData $($rest:ident)*] $body:tt) => {};
 
     (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
     (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };

@@ -38,6 +38,8 @@ pub(super) enum Need {
     KnownOperations,
     /// Sessions that outlive their connections, which those of ClickHouse Keeper do not.
     LastingSessions,
+    /// Null data, which ClickHouse Keeper returns as empty.
+    NullData,
     /// Several servers that elect a leader.
     Ensemble,
     /// A server in memory, which injects faults on request.
@@ -101,6 +103,7 @@ impl Need {
                 (release < 5 && !is_keeper, "finding out what the server does not know costs the connection")
             }
             Self::LastingSessions => (is_keeper, "a session of ClickHouse Keeper ends with its connection"),
+            Self::NullData => (is_keeper, "ClickHouse Keeper returns null data as empty"),
             Self::Linux => (cfg!(not(target_os = "linux")), "the scenario needs Linux"),
             Self::Ensemble
             | Self::ServerInMemory

@@ -20,7 +20,7 @@ define_scenarios! {
     }
     nodes: Core {
         data_is_replaced_only_at_the_expected_version,
-        null_and_empty_data_are_different,
+        null_and_empty_data_are_different needs [NullData],
         a_node_is_deleted_only_without_children_and_at_the_expected_version,
         version_minus_one_matches_any_version,
         paths_are_checked_for_every_operation,
