@@ -59,7 +59,7 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
 
 pub async fn an_outage_longer_than_the_timeout_is_survived_if_the_server_was_down(context: TestContext) {
     let server = context.server();
-    let timeout = Duration::from_secs(3);
+    let timeout = Duration::from_secs(5);
     // A server may accept a connection while it starts, and never answer on it, although the
     // session's time already runs.
     let settings = context.builder(&server.connect_string()).link_timeout(timeout / 10);
