@@ -11,6 +11,7 @@ use core::{
 };
 use std::{io, sync::Arc};
 
+use super::dial::HEAD_START;
 use crate::{Instant, Server};
 
 /// How many names are kept. When another one comes, the oldest is forgotten.
@@ -146,6 +147,13 @@ pub(crate) fn order_for_attempt(addresses: &mut [SocketAddr], server: &Server) {
     addresses.rotate_left(server.first_address(addresses.len()));
 }
 
+/// The addresses of a dial, in the order in which it tries them.
+#[derive(Clone, Debug)]
+pub(crate) struct DialOrder {
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) since: Instant,
+}
+
 /// Addresses that did not answer. For a while, dials try a name's other addresses first.
 #[derive(Debug, Default)]
 pub(crate) struct SilentAddresses(Vec<(SocketAddr, Instant)>);
@@ -157,6 +165,19 @@ impl SilentAddresses {
             self.0.remove(0);
         }
         self.0.push((address, now));
+    }
+
+    /// Notes the addresses of a dial that was given up: the first one, and those that had most of
+    /// their head start too. The next dial then begins with the one that has waited longest.
+    pub(crate) fn note_dial(&mut self, dial: &DialOrder, now: Instant) {
+        let mut began = dial.since;
+        for address in &dial.addresses {
+            self.note(*address, began);
+            began = began + HEAD_START;
+            if now.saturating_since(began) < HEAD_START * 3 / 4 {
+                break;
+            }
+        }
     }
 
     /// Forgets an address, because it has answered.
@@ -307,5 +328,19 @@ mod tests {
 
         (0..=255).for_each(|number| silent.note(address(number), at(0)));
         assert_eq!(silent.0.len(), MAX_SILENT);
+    }
+
+    #[test]
+    fn the_next_dial_begins_with_the_address_that_has_waited_longest() {
+        let next_order = |millis| {
+            let (mut silent, now) = (SilentAddresses::default(), at(1) + Duration::from_millis(millis));
+            silent.note_dial(&DialOrder { addresses: vec![address(1), address(2)], since: at(1) }, now);
+            let mut addresses = [2, 1].map(address);
+            silent.sort(&mut addresses, now);
+            addresses
+        };
+
+        assert_eq!(next_order(260), [2, 1].map(address), "the second had no time to answer");
+        assert_eq!(next_order(500), [1, 2].map(address));
     }
 }

@@ -12,7 +12,7 @@ use std::io::{self, IoSlice};
 use bytes::{Buf, BytesMut};
 
 use super::{
-    addresses::SilentAddresses,
+    addresses::{DialOrder, SilentAddresses},
     dial::{DialError, Dialled},
     read_buffer::ReadBufferSizer,
 };
@@ -39,11 +39,11 @@ pub(super) struct Connection<S, F> {
 pub(super) enum Stage<S, F> {
     /// The server's addresses are being looked up.
     Resolving(Server),
-    /// The addresses are being dialled, beginning with `first`. If the lookup failed, these are the
+    /// The addresses are being dialled, in this `order`. If the lookup failed, these are the
     /// addresses found before, and the lookup's error is reported too if dialling fails.
     Dialing {
         dial: F,
-        first: Option<SocketAddr>,
+        order: DialOrder,
         unresolved: Option<Box<DialError>>,
     },
     Open(Open<S>),
@@ -137,10 +137,10 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         }
     }
 
-    /// Returns the address that was dialled first and has not answered yet.
-    pub(super) fn unanswered_address(&self) -> Option<SocketAddr> {
+    /// Returns the addresses of a dial that none has answered yet.
+    pub(super) fn unanswered_dial(&self) -> Option<DialOrder> {
         match &self.stage {
-            Stage::Dialing { first, .. } => *first,
+            Stage::Dialing { order, .. } => Some(order.clone()),
             Stage::Resolving(_) | Stage::Open(_) | Stage::Gone => None,
         }
     }

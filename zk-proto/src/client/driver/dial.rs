@@ -14,7 +14,7 @@ use super::addresses::order_for_attempt;
 use crate::{Server, client::Io};
 
 /// How long an address may take before the next one is tried in parallel.
-const HEAD_START: Duration = Duration::from_millis(250);
+pub(super) const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Opens a connection to a server.
 ///

@@ -9,7 +9,7 @@ use core::{
 };
 
 use super::{
-    addresses::{Names, Resolved, SilentAddresses, order_for_attempt},
+    addresses::{DialOrder, Names, Resolved, SilentAddresses, order_for_attempt},
     connection::{Connection, Stage},
     dial::{DialError, look_up, open},
     dialer::{Dialer, DialerFns},
@@ -153,10 +153,10 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Driving<'_, M, I, D> {
             return Ok(false);
         }
         let mut is_opening = false;
-        // A dial that is given up may have been too short for more than its first address. The next
-        // one must begin with another.
+        // A dial that is given up may have been too short for some of its addresses. The next one
+        // must begin with those.
         let unanswered =
-            self.link.as_ref().and_then(|connection| Some((connection.link, connection.unanswered_address()?)));
+            self.link.as_ref().and_then(|connection| Some((connection.link, connection.unanswered_dial()?)));
         match self.machine.wants() {
             Wants::Nothing(end) => return Err(end),
             Wants::Offline => self.link = None,
@@ -169,9 +169,9 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Driving<'_, M, I, D> {
                 }
             }
         }
-        if let Some((dialled, address)) = unanswered {
+        if let Some((dialled, order)) = unanswered {
             if self.link.as_ref().is_none_or(|connection| connection.link != dialled) {
-                self.silent.note(address, now);
+                self.silent.note_dial(&order, now);
             }
         }
         match self.machine.wants_probe() {
@@ -244,9 +244,9 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Driving<'_, M, I, D> {
                     }
                     self.machine.handle_stage(connection.link, Step::Connect { addresses: addresses.len() }, now);
                     let error = error.map(|error| Box::new(DialError::Resolve(error)));
-                    let first = addresses.first().copied();
+                    let order = DialOrder { addresses: addresses.clone(), since: now };
                     let dial = self.dialer.dial(server.clone(), addresses);
-                    connection.stage = Stage::Dialing { dial, first, unresolved: error };
+                    connection.stage = Stage::Dialing { dial, order, unresolved: error };
                 }
                 Some(Err(error)) => _ = connection.fail(self.machine, &DialError::Resolve(error), now),
             }
