@@ -22,8 +22,8 @@ pub enum Settled {
     Done,
     /// The claim was lost before, so another worker has the item or will get it. Nothing was done.
     ClaimLost,
-    /// The session ended before the reply, and the item is gone: either this was done, or another
-    /// worker has acknowledged the item since.
+    /// The reply was lost, and the client cannot find out whether this was done: the session has
+    /// ended and the item is gone, or the server refuses to show the item.
     Unknown,
     /// Another client has deleted the item although it was claimed. Nothing was done.
     Gone,

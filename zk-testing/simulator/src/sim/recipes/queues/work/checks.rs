@@ -3,7 +3,10 @@
 use std::rc::Rc;
 
 use zk_proto::{
-    SessionId, Zxid, path,
+    SessionId, Zxid,
+    client::Error,
+    code::ErrorCode,
+    path,
     recipes::{Delivery, Item, LockStatus, Settled},
 };
 
@@ -120,7 +123,8 @@ impl Worker {
         let is_deleted = |path| history.operator_deletes.contains(path);
         let (counter, is_allowed) = match refused {
             Settled::ClaimLost => ("ack refused", is_over || is_deleted(claim)),
-            Settled::Unknown => ("acked perhaps", is_over),
+            // After a lost reply, an ACL may hide whether the entry is gone.
+            Settled::Unknown => ("acked perhaps", is_over || process.is_refusal(&Error::Server(ErrorCode::NoAuth))),
             // A later holder or an operator has deleted the entry.
             Settled::Gone => ("acked, but gone", is_over || is_deleted(claim) || is_deleted(entry)),
             other => return process.fail("settled", format!("{other:?}")),
