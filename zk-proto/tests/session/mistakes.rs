@@ -1,5 +1,5 @@
-//! Deliberate mistakes that a simulator of whole clients cannot notice: a client distributes all
-//! events of one read at once, so a caller that finds the reply finds the event too.
+//! Deliberate mistakes that a simulator of whole clients rarely notices: a client distributes all
+//! events of one read at once, so a caller that finds the reply mostly finds the event too.
 
 use std::panic::catch_unwind;
 

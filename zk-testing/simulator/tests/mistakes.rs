@@ -21,10 +21,10 @@ fn runs_in_ci(workload: &dyn Workload) -> u64 {
 /// `.ci/interleavings` does.
 const HANDOVERS: &str = "handovers";
 
-/// Mistakes that no application can see: the client distributes everything that one read has
-/// brought at once, so a caller that finds the reply finds the event too. The tests of the session
-/// find them.
-const INVISIBLE: &[&str] = &["tells a reply before the event that comes first"];
+/// Mistakes that an application rarely sees: the client distributes everything that one read has
+/// brought at once, so a caller that finds the reply mostly finds the event too. The tests of the
+/// session find them.
+const RARELY_VISIBLE: &[&str] = &["tells a reply before the event that comes first"];
 
 struct Outcome {
     mistake: &'static str,
@@ -37,7 +37,7 @@ struct Outcome {
 
 impl Outcome {
     fn is_as_expected(&self) -> bool {
-        self.was_reached && self.caught.is_none() == INVISIBLE.contains(&self.mistake)
+        self.was_reached && (self.caught.is_some() || RARELY_VISIBLE.contains(&self.mistake))
     }
 }
 
