@@ -51,20 +51,21 @@ struct Server {
     root: Bytes,
     child: Bytes,
     names: Bytes,
+    names_and_stat: Bytes,
 }
 
 impl Server {
     fn new(children: usize) -> Self {
-        let node = |num_children| {
-            let stat = Stat { czxid: Zxid(1), mzxid: Zxid(1), pzxid: Zxid(1), num_children, ..Stat::default() };
-            body(&GetDataResponse { data: Some(DATA.to_vec().into()), stat })
-        };
+        let stat =
+            |num_children| Stat { czxid: Zxid(1), mzxid: Zxid(1), pzxid: Zxid(1), num_children, ..Stat::default() };
+        let node = |children| body(&GetDataResponse { data: Some(DATA.to_vec().into()), stat: stat(children) });
         let count = i32::try_from(children).expect("a reasonable number");
         let mut names = BytesMut::new();
         let mut out = Encoder::new(&mut names);
         out.int(count);
         (0..children).for_each(|number| out.text(&format!("{number:09}")));
-        Self { root: node(count), child: node(0), names: names.freeze() }
+        let names_and_stat = [&names[..], &body(&stat(count))].concat().into();
+        Self { root: node(count), child: node(0), names: names.freeze(), names_and_stat }
     }
 
     fn replies(&self, mut sent: &[u8]) -> BytesMut {
@@ -101,6 +102,7 @@ impl Server {
             OpCode::GetData if is_root => &self.root,
             OpCode::GetData => &self.child,
             OpCode::GetChildren if is_root => &self.names,
+            OpCode::GetChildren2 if is_root => &self.names_and_stat,
             op => panic!("the cache makes no request {op:?}"),
         }
     }
