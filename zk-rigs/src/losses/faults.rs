@@ -105,8 +105,7 @@ impl Testbed {
     pub(crate) fn run_case(&self, faults: &[Fault], round: u32) -> io::Result<Vec<NamedCause>> {
         // Names are looked up by the system, addresses are not.
         let host = if faults.contains(&Fault::SlowLookups) { "localhost" } else { "127.0.0.1" };
-        let servers: Vec<_> = self.proxies.iter().map(|proxy| format!("{host}:{}", proxy.port())).collect();
-        let mut clients = Clients::start(&servers.join(","))?;
+        let mut clients = self.start_clients(host)?;
         // Begins at another time between two heartbeats in each round.
         thread::sleep(LONGEST_TIMEOUT / 5 * (round % 5 + 1));
         let length = LONGEST_TIMEOUT * (12 + round % 4 * 3) / 10;
@@ -124,6 +123,17 @@ impl Testbed {
         drop(dropped);
         self.recover(&clients)?;
         Ok(clients.named_causes(Duration::from_secs(60)))
+    }
+
+    /// Returns whether new clients get sessions. After a pause, an ensemble has been seen to report
+    /// a quorum and yet answer no handshake.
+    pub(crate) fn serves(&self) -> bool {
+        self.start_clients("127.0.0.1").is_ok()
+    }
+
+    fn start_clients(&self, host: &str) -> io::Result<Clients> {
+        let servers: Vec<_> = self.proxies.iter().map(|proxy| format!("{host}:{}", proxy.port())).collect();
+        Clients::start(&servers.join(","))
     }
 
     fn cause(

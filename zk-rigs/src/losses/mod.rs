@@ -37,11 +37,16 @@ pub fn main() -> Result<ExitCode, Box<dyn Error>> {
     // Most of the time passes with waiting.
     thread::scope(|scope| {
         let run_cases = || -> io::Result<()> {
-            let testbed = Testbed::new()?;
+            let mut testbed = Testbed::new()?;
             loop {
                 let next = work.lock().unwrap().next();
                 let Some((faults, round)) = next else { return Ok(()) };
-                let named_causes = testbed.run_case(faults, round)?;
+                let mut named_causes = testbed.run_case(faults, round)?;
+                if named_causes.is_empty() && !testbed.serves() {
+                    eprintln!("{faults:?}: the ensemble has not recovered; repeating the case on a new one");
+                    testbed = Testbed::new()?;
+                    named_causes = testbed.run_case(faults, round)?;
+                }
                 eprintln!("{faults:?}: {named_causes:?}");
                 table.lock().unwrap().add(faults, &named_causes);
             }
