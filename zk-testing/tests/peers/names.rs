@@ -108,9 +108,16 @@ fn nodes_of_locks_for_readers_and_writers() {
 
 #[test]
 fn nodes_of_semaphores() {
-    let leases = ["/r =", "/r/leases =", "/r/leases/_c_<uuid>-lease-0000000000 E = <address>", "/r/locks ="];
-    assert_nodes(Curator, &["semaphore acquire /r 3"], &leases);
-    assert_nodes(Curator, &["semaphore-mutex acquire /r"], &leases);
+    let leases = ["/r =", "/r/leases =", "/r/leases/_c_<uuid>-lease-0000000000 E = <address>"];
+    for request in ["semaphore acquire /r 3", "semaphore-mutex acquire /r"] {
+        let context = TestContext::new();
+        let peer = context.peer(Curator);
+        peer.request(request);
+        let mut lines = tree_lines(&context.client(), "/r");
+        // An empty container, which the server may have deleted already.
+        lines.retain(|line| line != "/r/locks =");
+        assert_eq!(lines, leases, "{request}");
+    }
     let beside = ["/r =", "/r/s = 3", "/r/s-__lock__ =", "/r/s/<32 digits> E = me"];
     assert_nodes(Kazoo, &["semaphore acquire /r/s 3 me"], &beside);
 }
