@@ -3,10 +3,7 @@
 use std::rc::Rc;
 
 use zk_proto::{
-    SessionId, Zxid,
-    client::Error,
-    code::ErrorCode,
-    path,
+    SessionId, Zxid, path,
     recipes::{Delivery, Item, LockStatus, Settled},
 };
 
@@ -116,15 +113,16 @@ impl Worker {
     /// Checks that an acknowledgement was refused for a reason: the session has ended, or an
     /// operator interfered. The phase of the world does not matter: the session may have ended
     /// earlier, without the client knowing.
-    pub(super) fn check_refusal(&self, refused: &Settled, entry: &str, claim: &str, session: SessionId) {
+    pub(super) fn check_refusal(&self, refused: &Settled, entry: &str, id: Zxid, claim: &str, session: SessionId) {
         let process = &self.base.process;
         let history = self.history.borrow();
         let is_over = process.oracle(|oracle| oracle.session(session).is_none_or(|life| life.ended.is_some()));
         let is_deleted = |path| history.operator_deletes.contains(path);
+        let was_hidden = |path| process.oracle(|oracle| oracle.was_hidden_since(path, id));
         let (counter, is_allowed) = match refused {
             Settled::ClaimLost => ("ack refused", is_over || is_deleted(claim)),
-            // After a lost reply, an ACL may hide whether the entry is gone.
-            Settled::Unknown => ("acked perhaps", is_over || process.is_refusal(&Error::Server(ErrorCode::NoAuth))),
+            // After a lost reply, an ACL may hide whether the entry or the claim is gone.
+            Settled::Unknown => ("acked perhaps", is_over || was_hidden(entry) || was_hidden(claim)),
             // A later holder or an operator has deleted the entry.
             Settled::Gone => ("acked, but gone", is_over || is_deleted(claim) || is_deleted(entry)),
             other => return process.fail("settled", format!("{other:?}")),

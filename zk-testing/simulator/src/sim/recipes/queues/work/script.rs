@@ -227,7 +227,7 @@ impl Worker {
                 let (claim, session) = (delivery.claim().to_owned(), delivery.session());
                 match delivery.ack().await {
                     Ok(Settled::Done) => self.check_acked(entry, id),
-                    Ok(refused) => self.check_refusal(&refused, &entry, &claim, session),
+                    Ok(refused) => self.check_refusal(&refused, &entry, id, &claim, session),
                     Err(error) => base.check_error("acking", &error),
                 }
             }
