@@ -108,15 +108,17 @@ fn nodes_of_locks_for_readers_and_writers() {
 
 #[test]
 fn nodes_of_semaphores() {
-    let leases = ["/r =", "/r/leases =", "/r/leases/_c_<uuid>-lease-0000000000 E = <address>"];
+    let leases = ["/r =", "/r/leases =", "/r/leases/_c_<uuid>-lease-0000000000 E = <address>", "/r/locks ="];
     for request in ["semaphore acquire /r 3", "semaphore-mutex acquire /r"] {
         let context = TestContext::new();
-        let peer = context.peer(Curator);
+        let (client, peer) = (context.client(), context.peer(Curator));
+        // Curator would create a container, which the server deletes at any time once it is empty.
+        client.create("/r", b"").wait().unwrap();
+        client.create("/r/locks", b"").wait().unwrap();
         peer.request(request);
-        let mut lines = tree_lines(&context.client(), "/r");
-        // An empty container, which the server may have deleted already.
-        lines.retain(|line| line != "/r/locks =");
-        assert_eq!(lines, leases, "{request}");
+        assert_eq!(tree_lines(&client, "/r"), leases, "{request}");
+        let (_, locks) = client.get_data("/r/locks").wait().unwrap();
+        assert_eq!(locks.cversion, 2, "{request}: one child was created and deleted");
     }
     let beside = ["/r =", "/r/s = 3", "/r/s-__lock__ =", "/r/s/<32 digits> E = me"];
     assert_nodes(Kazoo, &["semaphore acquire /r/s 3 me"], &beside);
