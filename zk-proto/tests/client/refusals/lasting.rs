@@ -7,8 +7,8 @@ use zk_proto::{
     client::Error,
     code::{ErrorCode, OpCode},
     recipes::{
-        AtomicNumber, KeptNode, KeptState, LeaderLatch, Lock, LockStatus, Loss, OnSuspend, Outcome, Reason,
-        RetryPolicy, WorkQueue, revoke,
+        AtomicNumber, Delivery, KeptNode, KeptState, LeaderLatch, Lock, LockStatus, Loss, OnSuspend, Outcome, Put,
+        Reason, RetryPolicy, WorkLayout, WorkQueue, revoke,
     },
     record::Acl,
 };
@@ -39,6 +39,12 @@ impl Scene {
         self.sleep(millis).await;
         self.requests().len() - before
     }
+}
+
+/// Puts an item, and takes it.
+async fn deliver(queue: &WorkQueue) -> Delivery {
+    assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+    queue.take().await.unwrap()
 }
 
 #[test]
@@ -142,6 +148,43 @@ fn nodes_that_may_not_be_deleted_show_in_the_metrics_until_they_are_gone() {
         scene.forbid("/a", Perms(0)).await;
         scene.sleep(10_001).await;
         assert_eq!((scene.client.metrics().undeleted_nodes, scene.ephemerals().len()), (0, 0));
+    });
+}
+
+#[test]
+fn an_ack_whose_reply_is_lost_does_not_take_a_hidden_claim_for_a_lost_one() {
+    run(async |scene| {
+        let queue = WorkQueue::new(&scene.client, "/a").unwrap();
+        let delivery = deliver(&queue).await;
+        scene.forbid(delivery.claim(), Perms::READ).await;
+        scene.set_filter(|_, request| (request.op == OpCode::Multi).then_some(Fault::LoseReply));
+
+        assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(queue.len().await, Ok(1));
+    });
+}
+
+#[test]
+fn an_ack_of_a_deleted_item_does_not_take_a_hidden_claim_for_a_lost_one() {
+    run(async |scene| {
+        let delivery = deliver(&WorkQueue::new(&scene.client, "/a").unwrap().layout(WorkLayout::Kazoo)).await;
+        scene.forbid(delivery.claim(), Perms::READ).await;
+        scene.other.delete(delivery.item().path()).await.unwrap();
+
+        assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
+    });
+}
+
+#[test]
+fn an_ack_does_not_guess_why_a_hidden_item_has_another_version() {
+    run(async |scene| {
+        let queue = WorkQueue::new(&scene.client, "/a").unwrap().layout(WorkLayout::Kazoo).divert_after(3);
+        let delivery = deliver(&queue).await;
+        scene.other.delete(delivery.item().path()).await.unwrap();
+        scene.other.create(delivery.item().path(), b"another").await.unwrap();
+        scene.forbid(delivery.item().path(), Perms::READ).await;
+
+        assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
     });
 }
 

@@ -8,7 +8,7 @@ use crate::{
         cleanup::child,
         guid::Guid,
         lock::LockGuard,
-        session::{ErrorClass, exists_now, recover_in_session},
+        session::{ErrorClass, exists_now, is_refusal, recover_in_session},
     },
     request::{Create2, Version},
 };
@@ -23,7 +23,7 @@ pub enum Settled {
     /// The claim was lost before, so another worker has the item or will get it. Nothing was done.
     ClaimLost,
     /// The reply was lost, and the client cannot find out whether this was done: the session has
-    /// ended and the item is gone, or the server refuses to show the item.
+    /// ended and the item is gone, or the server refuses to show the item or the claim.
     Unknown,
     /// Another client has deleted the item although it was claimed. Nothing was done.
     Gone,
@@ -60,7 +60,7 @@ impl Case<'_> {
         let guid = Guid::new(&store.client).dashed();
         loop {
             if may_be_another && !store.is_there(item).await? {
-                return Ok(self.without_item().await);
+                return self.without_item().await;
             }
             let moved = match disposition {
                 Disposition::Delete => None,
@@ -77,15 +77,18 @@ impl Case<'_> {
                 match (failure.index, failure.error, disposition) {
                     (0, ErrorCode::NoNode, _) => return Ok(Settled::ClaimLost),
                     (1, ErrorCode::BadVersion, _) => {
-                        let is_gone = matches!(store.is_there(item).await, Ok(false));
-                        return Ok(if is_gone { self.without_item().await } else { Settled::ClaimLost });
+                        return match store.is_there(item).await {
+                            Ok(false) => self.without_item().await,
+                            Err(error) if is_refusal(&error) => Err(error),
+                            Ok(true) | Err(_) => Ok(Settled::ClaimLost),
+                        };
                     }
                     (1, ErrorCode::NoNode, _) => return Ok(Settled::Gone),
                     (2, ErrorCode::NoNode, Disposition::Move { to }) => store.ensure(to).await?,
                     _ => return Err(error),
                 }
             } else if !error.is_certainly_not_applied() {
-                if let Some(settled) = self.find_out().await {
+                if let Some(settled) = self.find_out().await? {
                     return Ok(settled);
                 }
             } else if ErrorClass::of(&error) == ErrorClass::SessionOver {
@@ -98,25 +101,37 @@ impl Case<'_> {
 
     /// Finds out whether the transaction was applied, after its reply was lost. Returns `None` when
     /// it was not, and may be repeated.
-    async fn find_out(&self) -> Option<Settled> {
-        let if_gone = match self.has_claim().await {
+    ///
+    /// # Errors
+    ///
+    /// When it was not applied, and the server refuses to show the claim.
+    async fn find_out(&self) -> Result<Option<Settled>, Error> {
+        let has_claim = self.has_claim().await;
+        if matches!(has_claim, Ok(true)) {
             // The transaction would have deleted the claim too.
-            Ok(true) => return None,
-            Ok(false) => Settled::Done,
-            // The server has deleted the claim with the session, so its absence proves nothing.
-            Err(_) => Settled::Unknown,
-        };
-        match self.store.is_there(self.item).await {
-            Ok(true) => Some(Settled::ClaimLost),
-            Ok(false) => Some(if_gone),
-            Err(_) => Some(Settled::Unknown),
+            return Ok(None);
+        }
+        match (self.store.is_there(self.item).await, has_claim) {
+            (Ok(true), Err(error)) if is_refusal(&error) => Err(error),
+            (Ok(true), _) => Ok(Some(Settled::ClaimLost)),
+            (Ok(false), Ok(_)) => Ok(Some(Settled::Done)),
+            // The server hides the claim, or has deleted it with the session.
+            (Ok(false), Err(_)) | (Err(_), _) => Ok(Some(Settled::Unknown)),
         }
     }
 
     /// Finds out why the item is missing. If the claim is lost too, the next worker may have
     /// acknowledged the item.
-    async fn without_item(&self) -> Settled {
-        if matches!(self.has_claim().await, Ok(true)) { Settled::Gone } else { Settled::ClaimLost }
+    ///
+    /// # Errors
+    ///
+    /// When the server refuses to show the claim.
+    async fn without_item(&self) -> Result<Settled, Error> {
+        match self.has_claim().await {
+            Ok(true) => Ok(Settled::Gone),
+            Err(error) if is_refusal(&error) => Err(error),
+            Ok(false) | Err(_) => Ok(Settled::ClaimLost),
+        }
     }
 
     /// Returns whether the claim is held, as of now: a sync goes before the read.
