@@ -164,10 +164,13 @@ fn lasting_blocker(oracle: &Oracle, own: &str) -> Option<String> {
     if oracle.withheld_since(created).any(|withheld| withheld == own) {
         return None;
     }
-    let end = time_of(WatchedEventKind::NodeDeleted).map_or(oracle.last(), |deletion| deletion.zxid);
+    // A name comes back if its creator repeats the request after the lock's node was created again.
+    let deletion = time_of(WatchedEventKind::NodeDeleted).filter(|deletion| deletion.zxid > created);
+    let end = deletion.map_or(oracle.last(), |deletion| deletion.zxid);
+    let is_lasting = |path: &str| oracle.node_at(path, end).is_some_and(|node| node.czxid < created);
     let earlier = changes.iter().take_while(|change| change.zxid < created);
     let mut siblings = earlier.filter(|change| path::parent(&change.path) == path::parent(own));
-    siblings.find(|sibling| oracle.node_at(&sibling.path, end).is_some()).map(|sibling| sibling.path.to_string())
+    siblings.find(|sibling| is_lasting(&sibling.path)).map(|sibling| sibling.path.to_string())
 }
 
 /// Releases so soon that the next waiter relies on its watches. An operator may delete that
@@ -251,4 +254,41 @@ async fn count_polls<T>(future: impl Future<Output = T>, polls: &mut usize) -> T
         future.as_mut().poll(cx)
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use zk_proto::{Instant, SessionId, record::Stat};
+
+    use super::*;
+    use crate::sim::ensemble::{Effect, Transaction};
+
+    /// Returns a history in which `+/a` creates a node, and `-/a` deletes it.
+    fn history(steps: &str) -> Oracle {
+        let mut oracle = Oracle::new(true);
+        oracle.found("/", None, &Stat::default());
+        for (zxid, step) in (1..).map(Zxid).zip(steps.split(' ')) {
+            let effect = match step.split_at(1) {
+                ("+", path) => Effect::Created { path: path.into(), data: None, owner: None },
+                (_, path) => Effect::Deleted { path: path.into() },
+            };
+            let transaction = Transaction { zxid, at: Instant::ORIGIN, session: SessionId(0), effects: vec![effect] };
+            oracle.commit(&transaction).unwrap();
+        }
+        oracle
+    }
+
+    #[test]
+    fn an_older_node_blocks_if_it_outlasts_the_holder() {
+        for steps in ["+/a +/own", "+/a +/own -/own -/a", "+/own -/own +/a +/own"] {
+            assert_eq!(lasting_blocker(&history(steps), "/own").as_deref(), Some("/a"), "{steps}");
+        }
+    }
+
+    #[test]
+    fn former_nodes_with_the_same_names_do_not_block() {
+        for steps in ["+/a +/own -/own -/a +/own", "+/a -/a +/own +/a"] {
+            assert_eq!(lasting_blocker(&history(steps), "/own"), None, "{steps}");
+        }
+    }
 }
