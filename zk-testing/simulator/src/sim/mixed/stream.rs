@@ -1,5 +1,7 @@
 //! Checks the events of a persistent watch against the events that are due.
 
+use std::collections::BTreeSet;
+
 use zk_proto::{Zxid, path, session::WatchedEventKind};
 
 use crate::sim::{Change, Oracle, Violation};
@@ -106,18 +108,19 @@ impl Stream {
             return if is_known { Ok(()) } else { Err(self.wrong(kind, path, zxid)) };
         }
         let fits = |index: &&usize| self.due.get(**index).is_some_and(|due| is_it(due, kind, path, zxid));
-        let next: Vec<usize> = self.next.iter().filter(fits).map(|index| index + 1).collect();
-        if !next.is_empty() {
-            self.next = next;
-            return Ok(());
-        }
         // A change of a node's children may be reported twice if both a recursive watch and one on
         // the node itself feed this one.
-        let is_again = |index: &usize| {
+        let is_again = |index: &&usize| {
             let before = index.checked_sub(1).and_then(|index| self.due.get(index));
             before.is_some_and(|due| kind == WatchedEventKind::NodeChildrenChanged && is_it(due, kind, path, zxid))
         };
-        if self.next.iter().any(is_again) { Ok(()) } else { Err(self.wrong(kind, path, zxid)) }
+        let advanced = self.next.iter().filter(fits).map(|index| index + 1);
+        let next: BTreeSet<usize> = advanced.chain(self.next.iter().filter(is_again).copied()).collect();
+        if next.is_empty() {
+            return Err(self.wrong(kind, path, zxid));
+        }
+        self.next = next.into_iter().collect();
+        Ok(())
     }
 
     fn wrong(&self, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> Violation {
@@ -173,28 +176,30 @@ fn is_it(due: &Due, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> b
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
     use zk_proto::{Instant, SessionId, record::Stat};
 
     use super::*;
     use crate::sim::ensemble::{Effect, Transaction};
 
+    fn created(path: &str) -> Effect {
+        Effect::Created { path: path.into(), data: None, owner: None }
+    }
+
+    fn data_set(path: &str, version: i32) -> Effect {
+        Effect::DataSet { path: path.into(), data: None, version }
+    }
+
     /// Returns a history in which `/a` and a child of it are created, set and deleted.
     fn history(steps: usize) -> Oracle {
-        let mut oracle = Oracle::new(true);
+        let deleted = |path: &str| Effect::Deleted { path: path.into() };
+        let effects = [created("/a"), created("/a/b"), data_set("/a", 1), deleted("/a/b"), deleted("/a")];
+        commit(Oracle::new(true), effects.into_iter().take(steps))
+    }
+
+    fn commit(mut oracle: Oracle, effects: impl IntoIterator<Item = Effect>) -> Oracle {
         oracle.found("/", None, &Stat::default());
-        let path = |path: &str| -> Arc<str> { path.into() };
-        let created = |at: &str| Effect::Created { path: path(at), data: None, owner: None };
-        let effects = [
-            created("/a"),
-            created("/a/b"),
-            Effect::DataSet { path: path("/a"), data: None, version: 1 },
-            Effect::Deleted { path: path("/a/b") },
-            Effect::Deleted { path: path("/a") },
-        ];
-        for (index, effect) in (1..).zip(effects).take(steps) {
+        for (index, effect) in (1..).zip(effects) {
             let zxid = Zxid(index);
             let transaction = Transaction { zxid, at: Instant::ORIGIN, session: SessionId(0), effects: vec![effect] };
             oracle.commit(&transaction).unwrap();
@@ -250,6 +255,20 @@ mod tests {
             let mut stream = Stream::new("/a", false, Zxid(0), &history(0));
             assert_eq!(check_event(&mut stream, &[event], &oracle).unwrap_err().check, "events");
         }
+    }
+
+    #[test]
+    fn an_event_without_a_zxid_may_be_a_repetition_although_it_fits_an_older_change() {
+        let known = [created("/a"), created("/a/b"), created("/a/c"), data_set("/a", 1)];
+        let oracle = commit(Oracle::new(false), known.into_iter().chain([created("/a/d"), data_set("/a", 2)]));
+        let mut stream = Stream::new("/a", false, Zxid(4), &oracle);
+
+        stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
+        stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
+        assert_eq!(stream.check(Zxid(6), &oracle).unwrap_err().check, "watches");
+        stream.check_event(NodeDataChanged, "/a", None, &oracle).unwrap();
+
+        assert_eq!(stream.check(Zxid(6), &oracle), Ok(()));
     }
 
     #[test]
