@@ -31,8 +31,8 @@ use crate::client::{Client, Error};
 ///
 /// The same as a [`Queue`](super::Queue), with the same limits. Each take chooses an item from a
 /// new list, and lists again when another consumer was faster. So a less urgent item is taken
-/// before a more urgent one only if it was chosen before that one was put. Less urgent items may
-/// wait for ever while more urgent ones are put.
+/// before a more urgent one only if it was chosen before the consumer's server had that one. Less
+/// urgent items may wait for ever while more urgent ones are put.
 ///
 /// When the server [refuses](crate::recipes#when-the-server-refuses), the call fails.
 #[derive(Clone, Debug)]

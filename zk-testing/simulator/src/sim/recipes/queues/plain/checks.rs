@@ -42,8 +42,9 @@ impl Worker {
     }
 
     /// Checks that no more urgent item was left: one that the same client had put before, and that
-    /// was there all the time.
-    pub(super) fn check_urgency(&self, item: &Item, began: Zxid, sessions: usize) {
+    /// was there all the time. If another session has put it back, the client must have `seen` that
+    /// before the take, because its server may lag.
+    pub(super) fn check_urgency(&self, item: &Item, began: Zxid, seen: Zxid, sessions: usize) {
         let process = &self.base.process;
         let Some(priority) = item.priority() else { return };
         if self.session_count() != sessions {
@@ -51,6 +52,13 @@ impl Worker {
         }
         let is_kazoo = item.path().contains("/entry-");
         let until = process.oracle(Oracle::last);
+        let own_sessions = self.history.borrow().sessions.of(process.number());
+        let is_visible = |path: &str| {
+            process.oracle(|oracle| {
+                let is_own = |created| oracle.deed(created).is_some_and(|deed| own_sessions.contains(&deed.session));
+                oracle.node(path).is_some_and(|node| node.czxid <= seen || is_own(node.czxid))
+            })
+        };
         for (data, record) in &self.history.borrow().items {
             let is_known = record.process == process.number()
                 && record.queue == PRIORITY
@@ -65,7 +73,7 @@ impl Worker {
             let was_there = |path: &Arc<str>| {
                 process.oracle(|oracle| oracle.states(path, began, until).iter().all(Option::is_some))
             };
-            if record.paths.iter().any(was_there) {
+            if record.paths.iter().any(|path| was_there(path) && is_visible(path)) {
                 process.fail(
                     "urgency",
                     format!("{} is taken although {data} is more urgent: {:?}", item.path(), record.paths),

@@ -98,6 +98,7 @@ impl Worker {
                 queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
             }
             let (began, sessions) = (process.oracle(Oracle::last), self.session_count());
+            let seen = self.base.client.last_zxid();
             let (attempt, polls) = (Attempt::draw(process), Cell::new(0));
             let on_poll = || {
                 polls.set(polls.get() + 1);
@@ -113,7 +114,7 @@ impl Worker {
                             self.check_taken(&item);
                             match self.name {
                                 FIFO if is_ordered => last.check(process, &item),
-                                PRIORITY if is_ordered => self.check_urgency(&item, began, sessions),
+                                PRIORITY if is_ordered => self.check_urgency(&item, began, seen, sessions),
                                 _ => {}
                             }
                         }
