@@ -87,8 +87,6 @@ mod mio_driver;
 mod socket;
 mod wait;
 
-use std::hash::{BuildHasher, RandomState};
-
 /// The earlier name of [`MioDriver`].
 #[doc(hidden)]
 #[deprecated(note = "renamed to MioDriver")]
@@ -180,12 +178,11 @@ pub fn builder_from_env() -> Result<Builder, settings::SettingsError> {
 pub struct Blocking;
 
 impl Runtime for Blocking {
-    /// From the standard library's random hash keys, which come from the system.
+    /// Asks the system each time, so forked processes get different seeds. Panics if the system
+    /// provides no randomness.
     fn seed(&self) -> [u8; 32] {
         let mut seed = [0; 32];
-        for (index, word) in seed.chunks_exact_mut(8).enumerate() {
-            word.copy_from_slice(&RandomState::new().hash_one(index).to_ne_bytes());
-        }
+        getrandom::fill(&mut seed).expect("the system provides randomness");
         seed
     }
 

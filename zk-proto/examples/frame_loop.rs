@@ -12,9 +12,8 @@
 //! ```
 
 use std::{
-    array, env,
+    env,
     error::Error,
-    hash::{BuildHasher, RandomState},
     io::{self, ErrorKind},
     net::{TcpStream, ToSocketAddrs},
     sync::mpsc::{self, Receiver, Sender},
@@ -112,7 +111,8 @@ type Dialled = (LinkId, io::Result<TcpStream>);
 
 impl Network {
     fn new(servers: ConnectString) -> Self {
-        let seed = array::from_fn(|index| RandomState::new().hash_one(index).to_ne_bytes()[0]);
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).expect("the system provides randomness");
         let session = Session::new(Config::from(servers), seed);
         Self { session, pump: Pump::default(), began: SystemInstant::now(), dialled: mpsc::channel() }
     }

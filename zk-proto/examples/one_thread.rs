@@ -9,9 +9,8 @@
 //! ```
 
 use std::{
-    array, env,
+    env,
     error::Error,
-    hash::{BuildHasher, RandomState},
     io::{self, ErrorKind},
     net::{TcpStream, ToSocketAddrs},
     thread,
@@ -159,7 +158,8 @@ fn handle(event: Event<Step, ()>, session: &mut Session<Step, ()>, path: &mut St
     Ok(())
 }
 
-/// From the standard library's random hash keys, which come from the system.
 fn seed() -> [u8; 32] {
-    array::from_fn(|index| RandomState::new().hash_one(index).to_ne_bytes()[0])
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the system provides randomness");
+    seed
 }

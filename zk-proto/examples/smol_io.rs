@@ -9,10 +9,9 @@
 //! ```
 
 use std::{
-    array, env,
+    env,
     error::Error,
     future::Future,
-    hash::{BuildHasher, RandomState},
     io::{self, IoSlice},
     net::{SocketAddr, TcpStream},
     pin::Pin,
@@ -42,7 +41,9 @@ pub(crate) struct OnSmol;
 
 impl Runtime for OnSmol {
     fn seed(&self) -> [u8; 32] {
-        array::from_fn(|index| RandomState::new().hash_one(index).to_ne_bytes()[0])
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).expect("the system provides randomness");
+        seed
     }
 
     fn start(&self, driver: Driver) {

@@ -7,10 +7,9 @@
 //! ```
 
 use std::{
-    array, env,
+    env,
     error::Error,
     future::{self, Future},
-    hash::{BuildHasher, RandomState},
     io::{self, IoSlice},
     net::SocketAddr,
     pin::Pin,
@@ -69,7 +68,9 @@ pub(crate) struct OnCompio;
 
 impl Runtime for OnCompio {
     fn seed(&self) -> [u8; 32] {
-        array::from_fn(|index| RandomState::new().hash_one(index).to_ne_bytes()[0])
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).expect("the system provides randomness");
+        seed
     }
 
     fn start(&self, driver: Driver) {

@@ -61,10 +61,7 @@ mod connector;
 pub mod guide;
 mod io;
 
-use std::{
-    future::Future,
-    hash::{BuildHasher, RandomState},
-};
+use std::future::Future;
 
 #[cfg(feature = "settings")]
 pub use zk_settings as settings;
@@ -162,12 +159,11 @@ pub fn drive(mut driver: Driver) -> impl Future<Output = End> + Send {
 pub struct Tokio;
 
 impl Runtime for Tokio {
-    /// From the standard library's random hash keys, which come from the system.
+    /// Asks the system each time, so forked processes get different seeds. Panics if the system
+    /// provides no randomness.
     fn seed(&self) -> [u8; 32] {
         let mut seed = [0; 32];
-        for (index, word) in seed.chunks_exact_mut(8).enumerate() {
-            word.copy_from_slice(&RandomState::new().hash_one(index).to_ne_bytes());
-        }
+        getrandom::fill(&mut seed).expect("the system provides randomness");
         seed
     }
 

@@ -15,12 +15,10 @@ mod greeter;
 mod zookeeper;
 
 use std::{
-    array,
     cell::RefCell,
     env,
     error::Error,
     future::Future,
-    hash::{BuildHasher, RandomState},
     io::{self, BufRead, BufReader, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     pin::pin,
@@ -187,7 +185,8 @@ fn visit(address: SocketAddr, client: &Client) -> io::Result<()> {
     Ok(())
 }
 
-/// From the standard library's random hash keys, which come from the system.
 fn seed() -> [u8; 32] {
-    array::from_fn(|index| RandomState::new().hash_one(index).to_ne_bytes()[0])
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the system provides randomness");
+    seed
 }

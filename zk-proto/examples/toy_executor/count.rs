@@ -1,10 +1,8 @@
 //! The program: tasks that increment a counter.
 
 use std::{
-    array,
     error::Error,
     future::Future,
-    hash::{BuildHasher, RandomState},
     pin::pin,
     str::from_utf8,
     sync::{Arc, mpsc},
@@ -116,7 +114,8 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// From the standard library's random hash keys, which come from the system.
 fn seed() -> [u8; 32] {
-    array::from_fn(|index| RandomState::new().hash_one(index).to_ne_bytes()[0])
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the system provides randomness");
+    seed
 }

@@ -145,8 +145,11 @@ pub trait Io {
 /// What an adapter provides besides [`Io`]: a task for the driver, and randomness.
 pub trait Runtime {
     /// Returns bytes that are different each time and on each machine. They decide the order in
-    /// which servers are tried, how long the client waits between attempts, and the names by which
-    /// clients recognise their own nodes. Two clients with the same seed make the same choices.
+    /// which servers are tried, how long the client waits between attempts, the nonces of SASL and,
+    /// together with the session, the names by which clients recognise their own nodes.
+    ///
+    /// Ask the system on each call, as the crate `getrandom` does. A generator in the process, such
+    /// as the standard library's `RandomState`, gives forked processes the same bytes.
     fn seed(&self) -> [u8; 32];
 
     /// Runs [`drive`](super::drive) with this driver, in a task of its own.

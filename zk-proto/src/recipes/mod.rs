@@ -46,7 +46,8 @@
 //!
 //! A node that a recipe creates has a unique name. When the connection breaks before the reply, the
 //! client looks for that name before it creates another node (CURATOR-45), in the same session
-//! (CURATOR-498), behind a sync.
+//! (CURATOR-498), behind a sync. Names depend on the client's seed and on its session, so clients
+//! with equal seeds do not take each other's nodes for their own.
 //!
 //! # When the server refuses
 //!

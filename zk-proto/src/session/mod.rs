@@ -383,7 +383,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Fills `bytes` from the session's seeded random generator. The result is uniform, but not
-    /// secret.
+    /// secret, and the same for equal seeds: add the session's [`id`](Self::id) to a name that must
+    /// be unique.
     pub fn fill_random(&mut self, bytes: &mut [u8]) {
         self.rng.fill(bytes);
     }

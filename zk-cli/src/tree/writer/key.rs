@@ -5,7 +5,6 @@
 
 use std::{
     collections::BTreeSet,
-    hash::{BuildHasher, RandomState},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -49,8 +48,9 @@ struct Holder {
 impl Key {
     /// Opens the session. Returns `None` if the servers do not accept passwords.
     pub(super) fn new(session: &Session) -> Result<Option<Self>, Failure> {
-        // The keys of these hashes come from the system's randomness.
-        let password: String = (0..2).map(|part| format!("{:016x}", RandomState::new().hash_one(part))).collect();
+        let mut random = [0; 16];
+        getrandom::fill(&mut random).expect("the system provides randomness");
+        let password = format!("{:032x}", u128::from_be_bytes(random));
         let client = session.open_another()?;
         let adding = client.add_auth(AuthInfo::new("digest", format!("{USER}:{password}").as_bytes()));
         // Its server may lag behind that of the command's session.

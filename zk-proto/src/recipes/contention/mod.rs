@@ -230,7 +230,7 @@ impl ContenderQueue {
     async fn contend_once(&self, session: SessionId, when_busy: WhenBusy) -> Result<Attempt, Error> {
         let prefix = match &self.prefix {
             Some(prefix) => prefix.to_string(),
-            None => (self.names.prefix)(Guid::new(&self.client)),
+            None => (self.names.prefix)(Guid::new(&self.client, session)),
         };
         let plan = self.plan(&prefix);
         // Both requests go out together, so an uncontended lock costs one round trip.

@@ -241,7 +241,7 @@ impl DoubleBarrier {
         end: &mut Option<Sleep>,
         is_late: &mut bool,
     ) -> Result<Entered, Error> {
-        let name = (self.name)(Guid::new(&self.client));
+        let name = (self.name)(Guid::new(&self.client, session));
         let (acl, mode) = (self.acl.as_deref(), CreateMode::Ephemeral);
         let plan = Plan { parent: &self.path, prefix: &name, is_unique: true, data: &self.data, acl, mode };
         let own = protected::create(&self.client, session, &plan).await?;

@@ -78,7 +78,7 @@ mod tests {
         ] {
             let client = crate::client::Builder::new("a").expect("a name").build([7; 32]).0;
             let names = layout.names();
-            let prefix = (names.prefix)(Guid::new(&client));
+            let prefix = (names.prefix)(Guid::new(&client, crate::SessionId(1)));
             assert!(prefix.ends_with(end), "{layout:?}: {prefix}");
             let name = format!("{prefix}0000000003");
             assert!((names.contender)(&name).is_some(), "{layout:?}: {name}");

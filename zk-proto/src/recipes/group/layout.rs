@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::super::guid::Guid;
+use super::super::guid::NameFormat;
 
 /// The names and data of members' nodes.
 ///
@@ -27,12 +27,12 @@ pub enum GroupLayout {
 const PARTY: &str = "__party__";
 
 impl GroupLayout {
-    /// Returns the name of a member's node.
-    pub(super) fn name(self, id: &str, guid: Guid) -> String {
+    /// Returns how to make the name of a member's node from its id.
+    pub(super) fn name_format(self) -> NameFormat {
         match self {
-            Self::Curator => id.to_string(),
-            Self::KazooParty => format!("{}{PARTY}", guid.plain()),
-            Self::KazooShallowParty => format!("{}-{id}", guid.plain()),
+            Self::Curator => |id, _| id.to_string(),
+            Self::KazooParty => |_, guid| format!("{}{PARTY}", guid.plain()),
+            Self::KazooShallowParty => |id, guid| format!("{}-{id}", guid.plain()),
         }
     }
 

@@ -1,7 +1,10 @@
 //! The handle of a member of a group.
 
 use super::{
-    super::kept::{Kept, KeptState, Observer, Presence},
+    super::{
+        guid::LateName,
+        kept::{Kept, KeptState, Observer, Presence},
+    },
     GroupLayout,
 };
 use crate::client::Error;
@@ -13,13 +16,13 @@ use crate::client::Error;
 pub struct Membership {
     id: String,
     /// The name of the member's node.
-    name: String,
+    name: LateName,
     layout: GroupLayout,
     kept: Kept,
 }
 
 impl Membership {
-    pub(super) fn new(id: &str, name: String, layout: GroupLayout, kept: Kept) -> Self {
+    pub(super) fn new(id: &str, name: LateName, layout: GroupLayout, kept: Kept) -> Self {
         Self { id: id.to_string(), name, layout, kept }
     }
 
@@ -29,8 +32,12 @@ impl Membership {
     }
 
     /// Returns the name of the member's node.
+    ///
+    /// With kazoo's layouts, a call before the client has a session fixes the name early. It is then
+    /// unique only if no other client has the same [seed](crate::client::Builder::random_seed).
     pub fn name(&self) -> &str {
-        &self.name
+        let client = self.kept.client();
+        self.name.fix(client, client.session())
     }
 
     /// Returns the current state: [`Blocked`](KeptState::Blocked) when another process is a member

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::{
     ChildrenCache,
     cleanup::child,
-    guid::Guid,
+    guid::LateName,
     kept::{Kept, KeptNode, Observer},
 };
 use crate::{
@@ -114,7 +114,7 @@ struct OwnMembers(Mutex<Vec<OwnMember>>);
 struct OwnMember {
     id: String,
     /// The name of the member's node.
-    name: String,
+    name: LateName,
     observer: Observer,
 }
 
@@ -128,16 +128,16 @@ impl OwnMembers {
 
     /// Adds a membership, unless one with that name exists: the server cannot tell two nodes of one
     /// session apart.
-    fn add(&self, id: &str, name: &str, node: KeptNode) -> Option<Kept> {
+    fn add(&self, id: &str, name: &LateName, node: KeptNode) -> Option<Kept> {
         // One lock covers the check and the insertion, because two threads may join at the same
         // time.
         let mut all = self.present();
-        let is_taken = all.iter().any(|own| own.name == name);
+        let is_taken = all.iter().any(|own| own.name.as_str() == name.as_str());
         if is_taken {
             return None;
         }
-        let kept = node.keep();
-        all.push(OwnMember { id: id.to_string(), name: name.to_string(), observer: kept.observer() });
+        let kept = node.named(name).keep();
+        all.push(OwnMember { id: id.to_string(), name: name.clone(), observer: kept.observer() });
         Some(kept)
     }
 }
@@ -185,9 +185,9 @@ impl Group {
     /// [`NodeExists`](ErrorCode::NodeExists) when ids must be unique, and a membership of this
     /// group, or of one of its clones, already has this one.
     pub fn join(&self, id: &str, payload: impl AsRef<[u8]>) -> Result<Membership, Error> {
-        let name = self.layout.name(id, Guid::new(&self.client));
-        path::validate_name(&name)?;
-        let path = child(&self.path, &name);
+        let name = LateName::new(&self.client, id, self.layout.name_format());
+        path::validate_name(name.as_str())?;
+        let path = child(&self.path, name.as_str());
         let mut plan = KeptNode::new(&self.client, &path)?.data(self.layout.data(id, payload.as_ref()));
         if let Some(acl) = &self.acl {
             plan = plan.acl(acl);

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{cleanup::child, guid::Guid};
+use super::{cleanup::child, guid::LateName};
 use crate::{
     SessionId,
     client::{Client, Error},
@@ -111,6 +111,8 @@ struct Plan {
     path: String,
     /// Whether the name begins with a unique id.
     is_protected: bool,
+    /// The name that replaces the one in `path` when the first session begins.
+    name: Option<LateName>,
     mode: KeptMode,
     acl: Option<Arc<[Acl]>>,
     on_foreign: OnForeign,
@@ -177,6 +179,7 @@ impl KeptNode {
         let plan = Plan {
             path: path.to_string(),
             is_protected: false,
+            name: None,
             mode: KeptMode::default(),
             acl: None,
             on_foreign: OnForeign::default(),
@@ -257,15 +260,28 @@ impl KeptNode {
         self
     }
 
+    /// Lets the name in the path be a provisional one of `name`.
+    pub(super) fn named(mut self, name: &LateName) -> Self {
+        self.plan.name = Some(name.clone());
+        self
+    }
+
     /// Begins to keep the node, in the background. This needs no connection yet.
     pub fn keep(self) -> Kept {
         let Self { client, mut plan, data } = self;
         if plan.is_protected {
-            let parent = path::parent(&plan.path).unwrap_or("/");
-            let name = format!("_c_{}-{}", Guid::new(&client).dashed(), path::name(&plan.path));
-            plan.path = child(parent, &name);
+            let name =
+                LateName::new(&client, path::name(&plan.path), |name, guid| format!("_c_{}-{name}", guid.dashed()));
+            plan.rename(name.as_str());
+            plan.name = Some(name);
         }
         Kept::new(client, plan, data)
+    }
+}
+
+impl Plan {
+    fn rename(&mut self, name: &str) {
+        self.path = child(path::parent(&self.path).unwrap_or("/"), name);
     }
 }
 

@@ -45,14 +45,13 @@ impl Store {
         if !self.make_room().await? {
             return Ok(Put::Full);
         }
-        let prefix = self.form.prefix(label, &Guid::new(&self.client).dashed());
         let framed = self.form.is_framed().then(|| frame::encode(parts));
         let data = match &framed {
             Some(framed) => vec![framed.as_slice()],
             None => parts.to_vec(),
         };
         let mut is_perhaps_there = false;
-        match self.put_until_known(&prefix, &data, &mut is_perhaps_there).await {
+        match self.put_until_known(label, &data, &mut is_perhaps_there).await {
             // This error is about the second attempt; the first one may have been applied.
             Err(_) if is_perhaps_there => Ok(Put::Unknown),
             put => put,
@@ -60,13 +59,20 @@ impl Store {
     }
 
     /// Sends the put until it is known whether it was applied, or cannot be found out in time.
-    async fn put_until_known(&self, prefix: &str, data: &[&[u8]], is_perhaps_there: &mut bool) -> Result<Put, Error> {
+    async fn put_until_known(
+        &self,
+        label: Label<'_>,
+        data: &[&[u8]],
+        is_perhaps_there: &mut bool,
+    ) -> Result<Put, Error> {
         let attempts = RetryLoop::begin(&self.client, RetryPolicy::default()).await?;
+        let guid = attempts.in_time(Guid::in_any_session(&self.client)).await?.ok_or(NOT_IN_TIME)?.dashed();
+        let prefix = &self.form.prefix(label, &guid);
         let (mut retries, mut taken) = (MAX_ATTEMPTS, 0);
         loop {
             let mut receipt = attempts.in_time(self.new_receipt()).await?.ok_or(NOT_IN_TIME)?;
             // The request has a time limit of its own, whose error says whether it was sent.
-            let created = self.create(prefix, data, receipt.as_ref(), taken, attempts.limit()).await;
+            let created = self.create(prefix, &guid, data, receipt.as_ref(), taken, attempts.limit()).await;
             let Err(error) = created else { return Ok(Put::Done) };
             if !error.is_certainly_not_applied() {
                 match attempts.in_time(self.find_out(prefix, receipt.as_ref(), error)).await {
@@ -110,7 +116,7 @@ impl Store {
     async fn new_receipt(&self) -> Result<Option<Receipt>, Error> {
         let Some(parent) = &self.receipts else { return Ok(None) };
         let session = session(&self.client).await?;
-        let name = Guid::new(&self.client).dashed();
+        let name = Guid::new(&self.client, session).dashed();
         Ok(Some(Receipt::new(&self.client, session, parent, &name, OnDrop::Delete)))
     }
 
@@ -118,12 +124,13 @@ impl Store {
     async fn create(
         &self,
         prefix: &str,
+        guid: &str,
         data: &[&[u8]],
         receipt: Option<&Receipt>,
         taken: usize,
         limit: Option<Duration>,
     ) -> Result<(), Error> {
-        let (path, placeholder) = (self.child(prefix), self.child(&Guid::new(&self.client).dashed()));
+        let (path, placeholder) = (self.child(prefix), self.child(guid));
         let create = |data| {
             let mut create = Create2::new(&path, data).mode(CreateMode::PersistentSequential);
             create.acl = self.acl();

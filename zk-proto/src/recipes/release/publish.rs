@@ -27,7 +27,8 @@ impl Store {
                 other => return Ok(other.map(|_| String::new())),
             };
             let Some(names) = retries.repeat(|| self.names()).await? else { return Ok(timed_out()) };
-            let name = layout::next_name(&names, Guid::new(&self.client));
+            let Some(guid) = retries.in_time(Guid::in_any_session(&self.client)).await? else { return Ok(timed_out()) };
+            let name = layout::next_name(&names, guid);
             let batches = self.batches(&name, settings);
             let attempt = match before {
                 None => Attempt::Conflict,

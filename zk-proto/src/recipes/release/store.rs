@@ -155,7 +155,10 @@ impl Store {
         switch: &Switch<'_>,
         ops: &[Op<'_>],
     ) -> Result<Attempt, Error> {
-        let pointer = layout::pointer(switch.name, Guid::new(&self.client));
+        let Some(guid) = retries.in_time(Guid::in_any_session(&self.client)).await? else {
+            return Ok(Attempt::TimedOut);
+        };
+        let pointer = layout::pointer(switch.name, guid);
         loop {
             let current = &*self.paths.current;
             let set = match switch.before {

@@ -171,7 +171,7 @@ impl Semaphore {
     }
 
     async fn make_one(&self, session: SessionId) -> Result<OwnNode, Error> {
-        let (prefix, mode) = self.layout.lease(Guid::new(&self.contenders.client));
+        let (prefix, mode) = self.layout.lease(Guid::new(&self.contenders.client, session));
         let (data, acl) = (&*self.data, self.contenders.acl.as_deref());
         let plan = Plan { parent: &self.leases, prefix: &prefix, is_unique: true, data, acl, mode };
         protected::create(&self.contenders.client, session, &plan).await

@@ -1,23 +1,50 @@
 //! Unique names.
 
-use std::fmt::Write;
+use std::{
+    fmt::Write,
+    sync::{Arc, OnceLock},
+};
 
-use crate::client::Client;
+use super::session::session;
+use crate::{
+    SessionId,
+    client::{Client, Error},
+};
 
 /// A random name by which a client finds its own node after the reply to the create was lost.
 ///
 /// It has the form of a UUID of version 4. Its 122 random bits come from the client's
-/// [seed](crate::client::Builder::random_seed).
+/// [seed](crate::client::Builder::random_seed), mixed with what the servers have given it. So
+/// clients with equal seeds still have different names.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Guid([u8; 16]);
 
 impl Guid {
-    pub(crate) fn new(client: &Client) -> Self {
+    /// Returns a new name. `session` is any session that the client has or had.
+    pub(crate) fn new(client: &Client, session: SessionId) -> Self {
         let mut bytes = [0; 16];
         client.fill_random(&mut bytes);
+        // The zxid tells a client from the one whose session it has resumed.
+        let (session, zxid) = (session.0.to_le_bytes(), client.last_zxid().0.to_le_bytes());
+        let salt = session.into_iter().chain(zxid);
+        for (index, salt) in (0..16).filter(|index| !matches!(index, 6 | 8)).zip(salt) {
+            bytes[index] ^= salt;
+        }
         bytes[6] = bytes[6] & 0x0F | 0x40;
         bytes[8] = bytes[8] & 0x3F | 0x80;
         Self(bytes)
+    }
+
+    /// Returns a new name for requests that belong to no session. Waits if the client has none.
+    ///
+    /// # Errors
+    ///
+    /// When the client has ended.
+    pub(crate) async fn in_any_session(client: &Client) -> Result<Self, Error> {
+        match client.session() {
+            Some(session) => Ok(Self::new(client, session)),
+            None => Ok(Self::new(client, session(client).await?)),
+        }
     }
 
     /// Returns the name as 32 hexadecimal digits.
@@ -38,6 +65,42 @@ impl Guid {
             _ = write!(text, "{dash}{byte:02x}");
         }
         text
+    }
+}
+
+/// The name of a node whose handle may be made before the client has a session. Until the name is
+/// [fixed](Self::fix), a provisional one stands for it. Clones share the name.
+#[derive(Clone, Debug)]
+pub(crate) struct LateName {
+    stem: String,
+    format: NameFormat,
+    provisional: String,
+    fixed: Arc<OnceLock<String>>,
+}
+
+/// Makes a name from the caller's part and the unique one.
+pub(crate) type NameFormat = fn(&str, Guid) -> String;
+
+impl LateName {
+    /// Creates a name, and fixes it at once if the client has a session.
+    pub(crate) fn new(client: &Client, stem: &str, format: NameFormat) -> Self {
+        let session = client.session();
+        let provisional = format(stem, Guid::new(client, session.unwrap_or(SessionId(0))));
+        let fixed = session.map_or_else(OnceLock::new, |_| provisional.clone().into());
+        Self { stem: stem.to_string(), format, provisional, fixed: Arc::new(fixed) }
+    }
+
+    /// Returns the name, which never changes after the first call.
+    pub(crate) fn fix(&self, client: &Client, session: Option<SessionId>) -> &str {
+        self.fixed.get_or_init(|| match session {
+            Some(session) => (self.format)(&self.stem, Guid::new(client, session)),
+            None => self.provisional.clone(),
+        })
+    }
+
+    /// Returns the name if it is fixed, or else the provisional one.
+    pub(crate) fn as_str(&self) -> &str {
+        self.fixed.get().unwrap_or(&self.provisional)
     }
 }
 

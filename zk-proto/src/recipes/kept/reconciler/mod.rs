@@ -211,6 +211,10 @@ impl Reconciler {
 
     /// Starts anew in another session.
     fn begin(&mut self, session: SessionId) {
+        if let Some(name) = Arc::make_mut(&mut self.plan).name.take() {
+            Arc::make_mut(&mut self.plan).rename(name.fix(&self.client, Some(session)));
+            self.path = self.path.take().map(|_| self.plan.path.as_str().into());
+        }
         if let Some(last) = self.session.replace(session) {
             self.former.push(last);
             if self.former.len() > MAX_FORMER_SESSIONS {

@@ -139,7 +139,7 @@ impl Store {
         also: &[Op<'_>],
         receipts: &str,
     ) -> Result<Deleted, Error> {
-        let guid = Guid::new(&self.client).dashed();
+        let guid = Guid::new(&self.client, session).dashed();
         let entry = receipt::Entry {
             path: item.path().to_string(),
             prefix: self.child(&self.form.prefix(item.label(), &guid)),

@@ -73,7 +73,7 @@ pub(super) struct ClaimTarget<'a> {
 
 impl<'a> ClaimTarget<'a> {
     pub(super) fn new(store: &'a Store, session: SessionId, claims: &'a str, name: &str) -> Self {
-        let token = Guid::new(&store.client).plain();
+        let token = Guid::new(&store.client, session).plain();
         Self { store, session, claims, token, counted: None, entry: store.child(name), claim: child(claims, name) }
     }
 

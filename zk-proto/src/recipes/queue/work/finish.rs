@@ -57,7 +57,7 @@ impl Case<'_> {
         // numbers have started again. That entry is not claimed, and must not be deleted. If claims
         // are counted, its version differs.
         let may_be_another = !is_counted && !store.form.is_unique();
-        let guid = Guid::new(&store.client).dashed();
+        let guid = Guid::new(&store.client, held.session()).dashed();
         loop {
             if may_be_another && !store.is_there(item).await? {
                 return self.without_item().await;
