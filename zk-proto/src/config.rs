@@ -85,6 +85,9 @@ pub struct Config {
     pub limits: Limits,
     /// The list of nodes that are created without one. Set by a client's builder.
     pub(crate) default_acl: Option<Arc<DefaultAcl>>,
+    /// Whether recipes create missing ancestors as containers. Set by a client's builder.
+    #[cfg(feature = "recipes")]
+    pub(crate) container_ancestors: bool,
 }
 
 impl Config {
@@ -111,6 +114,8 @@ impl Config {
             recheck_interval: Some(Duration::from_secs(8)),
             limits: Limits::default(),
             default_acl: None,
+            #[cfg(feature = "recipes")]
+            container_ancestors: false,
         }
     }
 }

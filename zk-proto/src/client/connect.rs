@@ -317,6 +317,18 @@ impl<R> Builder<R> {
         self
     }
 
+    /// Lets recipes create the missing nodes above their own as containers, which the server
+    /// deletes after their last child. Default: these nodes are persistent.
+    ///
+    /// For programs with generated paths, such as `/orders/<id>/lock`, which would leave a node
+    /// behind for each id. **Store nothing in such a node:** the server deletes a container with
+    /// its data. See [missing nodes](crate::recipes#missing-nodes).
+    #[cfg(feature = "recipes")]
+    pub fn container_ancestors(mut self) -> Self {
+        self.config().container_ancestors = true;
+        self
+    }
+
     /// Sets the seed of every random decision, for tests that must be repeatable. Default: the
     /// runtime's.
     pub fn random_seed(mut self, seed: [u8; 32]) -> Self {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::{Client, Error, handle::Caller, state::shared::RefKind};
 use crate::{
     acl::DefaultAcl,
+    code::CreateMode,
     session::{End, SubmitErrorKind},
 };
 
@@ -48,6 +49,12 @@ impl Client {
     /// recipes need it only to choose the list of a parent, and to count bytes.
     pub(crate) fn default_acl(&self) -> Option<Arc<DefaultAcl>> {
         self.session_ref.shared.lock().session.config().default_acl.clone()
+    }
+
+    /// Returns the mode in which a recipe creates missing nodes above its own.
+    pub(crate) fn ancestor_mode(&self) -> CreateMode {
+        let are_containers = self.session_ref.shared.lock().session.config().container_ancestors;
+        if are_containers { CreateMode::Container } else { CreateMode::Persistent }
     }
 
     /// Adds one to a counter.

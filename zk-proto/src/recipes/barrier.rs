@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    parents::{ensure_container, with_parents},
+    parents::{ensure_ancestors, with_parents},
     recheck::CheckedWatcher,
     session::{behind_sync, latest, over, recover, repeat},
 };
@@ -104,7 +104,7 @@ impl Barrier {
     /// When the client has ended, or the server returns an error.
     pub async fn set(&self) -> Result<(), Error> {
         let (client, acl) = (&self.client, self.acl.as_deref());
-        let ensure = || ensure_container(client, path::parent(&self.path).unwrap_or("/"), acl);
+        let ensure = || ensure_ancestors(client, &self.path, acl);
         let create = || client.create(&self.path, b"").mode(self.mode).optional_acl(acl);
         match client.limit_call(repeat(client, || with_parents(ensure, create))).await {
             Ok(_) | Err(Error::Server(ErrorCode::NodeExists)) => Ok(()),

@@ -50,7 +50,7 @@ impl ServiceRegistration {
             ServiceType::Static | ServiceType::Permanent => KeptMode::Persistent,
         };
         let data = Bytes::from(instance.encode(discovery.format));
-        let plan = KeptNode::new(&discovery.client, &path)?.mode(mode).data(&data);
+        let plan = KeptNode::new(&discovery.client, &path)?.in_container().mode(mode).data(&data);
         let mut plan = plan.on_foreign(discovery.on_foreign).on_change(discovery.on_change);
         if let Some(acl) = &discovery.acl {
             plan = plan.acl(acl);

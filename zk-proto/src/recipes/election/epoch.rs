@@ -7,7 +7,7 @@
 use super::{
     super::{
         lock::FencingToken,
-        parents::ensure_container,
+        parents::ensure_ancestors,
         session::{behind_sync, recover_in_session},
     },
     Candidate,
@@ -16,7 +16,6 @@ use super::{
 use crate::{
     client::Error,
     code::ErrorCode,
-    path,
     request::{Create2, MultiFailure},
 };
 
@@ -113,8 +112,8 @@ impl Candidate {
             match write.await {
                 Ok(_) => return Ok(epoch),
                 Err(Error::Multi(failure)) if is_overtaken(&failure) => {
-                    if let (ErrorCode::NoNode, None, Some(parent)) = (failure.error, version, path::parent(path)) {
-                        ensure_container(client, parent, self.latch().contenders.acl.as_deref()).await?;
+                    if let (ErrorCode::NoNode, None) = (failure.error, version) {
+                        ensure_ancestors(client, path, self.latch().contenders.acl.as_deref()).await?;
                     }
                 }
                 // The next read tells whether this write was applied.

@@ -188,7 +188,7 @@ impl Group {
         let name = LateName::new(&self.client, id, self.layout.name_format());
         path::validate_name(name.as_str())?;
         let path = child(&self.path, name.as_str());
-        let mut plan = KeptNode::new(&self.client, &path)?.data(self.layout.data(id, payload.as_ref()));
+        let mut plan = KeptNode::new(&self.client, &path)?.in_container().data(self.layout.data(id, payload.as_ref()));
         if let Some(acl) = &self.acl {
             plan = plan.acl(acl);
         }

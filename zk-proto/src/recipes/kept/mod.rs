@@ -22,6 +22,7 @@ use super::{cleanup::child, guid::LateName};
 use crate::{
     SessionId,
     client::{Client, Error},
+    code::CreateMode,
     path,
     record::Acl,
 };
@@ -118,6 +119,7 @@ struct Plan {
     on_foreign: OnForeign,
     on_change: OnChange,
     parents: Parents,
+    parent_mode: CreateMode,
     former: Vec<SessionId>,
 }
 
@@ -185,6 +187,7 @@ impl KeptNode {
             on_foreign: OnForeign::default(),
             on_change: OnChange::default(),
             parents: Parents::Ensured,
+            parent_mode: client.ancestor_mode(),
             former: Vec::new(),
         };
         Ok(Self { client: client.clone(), plan, data: Bytes::new() })
@@ -257,6 +260,12 @@ impl KeptNode {
     /// [ticket](crate::client::Builder::resume) to resume it.
     pub fn replaces_session(mut self, session: SessionId) -> Self {
         self.plan.former.push(session);
+        self
+    }
+
+    /// Creates a missing parent as a container, for a recipe whose own node that is.
+    pub(super) fn in_container(mut self) -> Self {
+        self.plan.parent_mode = CreateMode::Container;
         self
     }
 

@@ -138,7 +138,7 @@ impl StepContext {
             return wrote(created, observed, &wanted, Attempt::Create);
         }
         let parent = path::parent(&self.path).unwrap_or("/");
-        if let Err(error) = ensure_parent(&self.client, parent, self.plan.acl.as_deref(), CreateMode::Container).await {
+        if let Err(error) = ensure_parent(&self.client, parent, self.plan.acl.as_deref(), self.plan.parent_mode).await {
             return Outcome { effect: Effect::Failed { error, of: Attempt::Create }, observed: Some(observed) };
         }
         let (created, observed) = join(self.created(&wanted), self.observed()).await;
@@ -231,7 +231,7 @@ impl StepContext {
     async fn numbered(&self, wanted: &DesiredData) -> Result<(String, Stat), (Error, Attempt)> {
         let acl = self.plan.acl.as_deref();
         let parent = path::parent(&self.path).unwrap_or("/");
-        let ensure = || ensure_parent(&self.client, parent, acl, CreateMode::Container);
+        let ensure = || ensure_parent(&self.client, parent, acl, self.plan.parent_mode);
         let request = || {
             let create = self.client.create(&self.path, &wanted.data).mode(CreateMode::EphemeralSequential);
             create.optional_acl(acl).in_session(self.session)

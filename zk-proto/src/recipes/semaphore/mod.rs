@@ -17,7 +17,7 @@ use std::sync::Arc;
 use super::{
     contention::{ContenderQueue, WhenBusy},
     lock::LockGuard,
-    parents::ensure_container,
+    parents::ensure_ancestors,
     session::{in_time, recover_in_session},
 };
 use crate::{
@@ -266,9 +266,7 @@ impl Semaphore {
                     continue;
                 }
             }
-            if let Some(parent) = path::parent(&self.path) {
-                ensure_container(client, parent, self.contenders.acl.as_deref()).await?;
-            }
+            ensure_ancestors(client, &self.path, self.contenders.acl.as_deref()).await?;
             let data = max.to_string();
             match client.create(&self.path, data.as_bytes()).optional_acl(self.contenders.acl.as_deref()).await {
                 Ok(_) => return Ok(()),

@@ -134,15 +134,23 @@ async fn create_with_parents<T>(create: CreateWithParents<'_, T>) -> Result<T, E
     call.await
 }
 
-/// Creates a parent for the nodes of a recipe, if it is missing. Missing nodes are created as
-/// containers, which the server deletes after their last child is gone. So the recipe must create
-/// them again when it finds them missing.
+/// Creates a recipe's own node as a container, if it is missing. The server deletes it after its
+/// last child is gone, so the recipe must create it again when it finds it missing.
 pub(in crate::recipes) async fn ensure_container(
     client: &Client,
     path: &str,
     acl: Option<&[Acl]>,
 ) -> Result<(), Error> {
     ensure_path_as(client, path, acl, CreateMode::Container).await
+}
+
+/// Creates the missing nodes above a recipe's own `node`. Programs may store data in them.
+pub(in crate::recipes) async fn ensure_ancestors(
+    client: &Client,
+    node: &str,
+    acl: Option<&[Acl]>,
+) -> Result<(), Error> {
+    ensure_path_as(client, path::parent(node).unwrap_or("/"), acl, client.ancestor_mode()).await
 }
 
 /// Sends a request that creates nodes, and sends it again after `ensure` has created the missing
@@ -169,9 +177,10 @@ where
     request().await
 }
 
-/// Creates a node and all missing nodes above it, in the given mode. They are persistent if the
-/// server does not support containers. The chroot and the nodes above it are always persistent,
-/// because other clients rely on them.
+/// Creates a node in the given mode, and all missing nodes above it. These are persistent, except
+/// above a container if the program has [asked](crate::client::Builder::container_ancestors) for
+/// containers. Every node is persistent if the server does not support containers. The chroot and
+/// the nodes above it always are, because other clients rely on them.
 pub(in crate::recipes) async fn ensure_path_as(
     client: &Client,
     path: &str,
@@ -249,7 +258,11 @@ async fn create_missing(
     let mut retries = MAX_ATTEMPTS * path::ancestors(&path).count();
     while let Some(next) = missing.last().copied() {
         let is_chroot = next.len() <= root.len();
-        let mode = if is_chroot { CreateMode::Persistent } else { mode };
+        let mode = match mode {
+            _ if is_chroot => CreateMode::Persistent,
+            CreateMode::Container if missing.len() > 1 => client.ancestor_mode(),
+            mode => mode,
+        };
         let role = match role {
             Role::Node if missing.len() == 1 => Role::Node,
             _ if is_chroot => Role::Chroot,

@@ -125,8 +125,8 @@ pub async fn try_update<E: From<Error>>(
 /// When a reply is lost, a write cannot always be told from another client's write of the same
 /// bytes (a count, for instance). [Unique](Self::unique_writes) bytes can always be told apart.
 ///
-/// Missing nodes above are created, as containers. Creating the node takes one round trip more than
-/// changing it.
+/// [Missing nodes](crate::recipes#missing-nodes) above are created. Creating the node takes one
+/// round trip more than changing it.
 #[derive(Clone, Debug)]
 pub struct Update {
     client: Client,
@@ -156,7 +156,7 @@ impl Update {
             retry: RetryPolicy::default(),
             effect: Effect::default(),
             content: Content::Shared,
-            above: CreateMode::Container,
+            above: client.ancestor_mode(),
         })
     }
 
@@ -182,8 +182,8 @@ impl Update {
         self
     }
 
-    /// Creates missing nodes above as persistent ones. The server deletes a container with its last
-    /// child, even if it contains data.
+    /// Creates missing nodes above as persistent ones, whatever the client's option. The server
+    /// deletes a container with its last child, even if it contains data.
     pub(super) fn below_lasting(mut self) -> Self {
         self.above = CreateMode::Persistent;
         self
