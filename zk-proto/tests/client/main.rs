@@ -10,6 +10,8 @@ mod defaults;
 #[cfg(feature = "recipes")]
 mod ensemble;
 mod losses;
+#[cfg(feature = "recipes")]
+mod names;
 mod network;
 #[cfg(feature = "recipes")]
 mod recipes;

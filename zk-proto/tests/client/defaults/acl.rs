@@ -38,7 +38,7 @@ fn expect_tree<const N: usize>(scene: &Scene, expected: [(&str, Vec<Acl>); N]) {
 }
 
 /// Lets each recipe create nodes below a node of its name. Returns what keeps them.
-async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn std::error::Error>> {
+pub(super) async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn std::error::Error>> {
     let clock = || SystemTime::UNIX_EPOCH;
     let lock = Lock::new(client, "/lock/a")?.acquire().await?;
     lock.transaction().create("/guarded", b"").await?;
