@@ -5,6 +5,7 @@
 //! to use others: [`Ensemble`] and [`named`] translate them.
 
 use core::net::IpAddr;
+use std::collections::BTreeSet;
 
 use super::cache::NodeCache;
 use crate::{
@@ -22,6 +23,10 @@ impl Client {
     /// same name and port before and no longer does. So the client keeps names that are not in the
     /// configuration, such as a load balancer's, or those of Kubernetes, where the addresses in the
     /// configuration may be outdated (CURATOR-578).
+    ///
+    /// Each server shows its own copy of the configuration, and the copies may differ. So servers
+    /// leave the list only when the configuration has a new `version`, as after a `reconfig`. A
+    /// member that a copy lists as `0.0.0.0` keeps the address that the client knows.
     ///
     /// The session may move to another server to balance the load, as with
     /// [`set_servers`](Self::set_servers). Do not call this if clients cannot reach the addresses
@@ -65,6 +70,11 @@ struct Ensemble {
     given: Servers,
     /// Every server that the configuration has listed so far.
     named: Vec<Server>,
+    /// The members of the current version, with their numbers.
+    members: Vec<(u64, Server)>,
+    /// The current version, and the earlier ones.
+    version: String,
+    versions: BTreeSet<String>,
     /// What an earlier configuration has shown. The server that showed it may have left since.
     ports: Option<Ports>,
 }
@@ -83,7 +93,14 @@ enum Ports {
 
 impl Ensemble {
     fn new(given: Servers) -> Self {
-        Self { given, named: Vec::new(), ports: None }
+        Self {
+            given,
+            named: Vec::new(),
+            members: Vec::new(),
+            version: String::new(),
+            versions: BTreeSet::new(),
+            ports: None,
+        }
     }
 
     fn apply(&mut self, client: &Client, config: &[u8]) {
@@ -93,20 +110,39 @@ impl Ensemble {
         }
     }
 
-    /// Returns the servers to use, or `None` when the configuration lists no server for clients.
+    /// Returns the servers to use, or `None` when the configuration is outdated or lists no server
+    /// for clients.
+    ///
+    /// A change of the list may cause a move, and each move shows another copy. That ends, because
+    /// each version counts once, and its copies can only add servers.
     fn servers(&mut self, config: &str) -> Option<Servers> {
-        let members: Vec<Member<'_>> = config.lines().filter_map(Member::parse).collect();
+        let version = config.lines().find(|line| line.starts_with("version=")).unwrap_or(config);
+        if version != self.version && self.versions.contains(version) {
+            return None;
+        }
+        let (hidden, members): (Vec<_>, Vec<_>) =
+            config.lines().filter_map(Member::parse).partition(|member| is_any(member.host));
         self.ports = listed_ports(&members, &self.given).or(self.ports).or_else(|| mapped_ports(&members, &self.given));
-        let mut named = named(&members, &self.given, self.ports);
+        let named = named(&members, &self.given, self.ports);
         if named.is_empty() {
             return None;
         }
+        if self.versions.insert(version.to_string()) {
+            self.version = version.to_string();
+            self.members.retain(|(number, _)| hidden.iter().any(|member| member.number == *number));
+        }
         let has = |servers: &[Server], server: &Server| servers.iter().any(|known| known.same_place(server));
-        let stays = |server: &&Server| has(&named, server) || !has(&self.named, server);
-        let servers = Servers::new(self.given.iter().filter(stays).chain(&named).cloned()).ok()?;
-        named.retain(|server| !has(&self.named, server));
-        self.named.extend(named);
-        Some(servers)
+        for member in named {
+            if !has(&self.named, &member.1) {
+                self.named.push(member.1.clone());
+            }
+            if !self.members.contains(&member) {
+                self.members.push(member);
+            }
+        }
+        let current: Vec<Server> = self.members.iter().map(|(_, server)| server.clone()).collect();
+        let stays = |server: &&Server| has(&current, server) || !has(&self.named, server);
+        Servers::new(self.given.iter().filter(stays).chain(&current).cloned()).ok()
     }
 }
 
@@ -133,8 +169,8 @@ fn mapped_ports(members: &[Member<'_>], given: &Servers) -> Option<Ports> {
     }
 }
 
-/// Returns the servers of a configuration, with the ports that the client has to use.
-fn named(members: &[Member<'_>], given: &Servers, ports: Option<Ports>) -> Vec<Server> {
+/// Returns the members' numbers and addresses, with the ports that the client has to use.
+fn named(members: &[Member<'_>], given: &Servers, ports: Option<Ports>) -> Vec<(u64, Server)> {
     let Some(first) = given.iter().next() else { return Vec::new() };
     let is_tls = first.security == Security::Tls;
     let has_secure = members.iter().any(|member| member.secure.is_some());
@@ -142,21 +178,25 @@ fn named(members: &[Member<'_>], given: &Servers, ports: Option<Ports>) -> Vec<S
         Some(known) => Some(known.port),
         None => given.iter().all(|known| known.port == first.port).then_some(first.port),
     };
-    let addresses = members.iter().filter_map(|member| match ports {
-        Some(Ports::Secure) => member.secure,
-        _ if is_tls && has_secure => member.secure,
-        Some(Ports::Mapped) => Some((member.host, given_port(member.host)?)),
-        // With `client.portUnification`, the plain port speaks TLS too.
-        Some(Ports::Plain) => member.plain,
-        Some(Ports::SharedHost) | None => member.plain.filter(|_| !is_tls),
-    });
-    addresses.map(|(host, port)| Server::new(host, port).with_security(first.security)).collect()
+    let server = |member: &Member<'_>| {
+        let (host, port) = match ports {
+            Some(Ports::Secure) => member.secure,
+            _ if is_tls && has_secure => member.secure,
+            Some(Ports::Mapped) => Some((member.host, given_port(member.host)?)),
+            // With `client.portUnification`, the plain port speaks TLS too.
+            Some(Ports::Plain) => member.plain,
+            Some(Ports::SharedHost) | None => member.plain.filter(|_| !is_tls),
+        }?;
+        Some((member.number, Server::new(host, port).with_security(first.security)))
+    };
+    members.iter().filter_map(server).collect()
 }
 
 /// A server in the configuration.
 #[derive(Debug, PartialEq, Eq)]
 struct Member<'a> {
-    /// The host for the other servers.
+    number: u64,
+    /// The host for the other servers. In its own copy, a server may have `0.0.0.0`.
     host: &'a str,
     /// The address for clients.
     plain: Option<(&'a str, u16)>,
@@ -166,22 +206,19 @@ struct Member<'a> {
 
 impl<'a> Member<'a> {
     /// Parses a line such as `server.1=zk1:2888:3888:participant;0.0.0.0:2181`. Returns `None` for
-    /// other lines, and for a server without a host.
+    /// other lines.
     fn parse(line: &'a str) -> Option<Self> {
         let (number, text) = line.trim().strip_prefix("server.")?.split_once('=')?;
-        number.parse::<u64>().ok()?;
+        let number = number.parse().ok()?;
         let mut parts = text.split(';');
         // A server may have several addresses. Clients need one.
         let (host, _) = split_host(parts.next()?.split('|').next()?)?;
-        if is_any(host) {
-            return None;
-        }
         let mut address = || {
             let text = parts.next()?.trim();
             let (listens, port) = split_host(text).unwrap_or((host, text));
             Some((if is_any(listens) { host } else { listens }, port.parse().ok().filter(|port| *port > 0)?))
         };
-        Some(Self { host, plain: address(), secure: address() })
+        Some(Self { number, host, plain: address(), secure: address() })
     }
 }
 
@@ -214,6 +251,35 @@ mod tests {
         let next = "server.2=zk2:2888:3888:observer;2181\nserver.3=[fd00::3]:2888:3888;[::]:2182\nversion=2";
 
         assert_eq!(followed("ZK1:2181,zk2", [config, next]), ["ZK1:2181,zk2:2181", "zk2:2181,[fd00::3]:2182"]);
+    }
+
+    #[test]
+    fn copies_that_differ_between_servers_never_take_a_server_off_the_list() {
+        let copy = |hosts: [&str; 3], version: u8| {
+            let [a, b, c] = hosts;
+            format!("server.1={a}:1:2;2181\nserver.2={b}:1:2;2181\nserver.3={c}:1:2;2181\nversion={version}")
+        };
+        for (own, versions, expected) in [
+            ("0.0.0.0", [0, 0, 0], "a:2181,b:2181,c:2181"),
+            ("[::]", [1, 2, 3], "a:2181,b:2181,c:2181"),
+            ("localhost", [1, 1, 1], "a:2181,b:2181,c:2181,localhost:2181"),
+        ] {
+            let [a, b, c] = [
+                copy([own, "b", "c"], versions[0]),
+                copy(["a", own, "c"], versions[1]),
+                copy(["a", "b", own], versions[2]),
+            ];
+            for list in followed("a,b,c", [&a, &b, &c]) {
+                assert_eq!(list, expected, "{own}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_version_that_another_has_replaced_changes_nothing() {
+        let (old, new) = ("server.1=a:1:2;2181\nversion=1", "server.2=b:1:2;2181\nversion=2");
+
+        assert_eq!(followed("a", [old, new, old, new]), ["a:2181", "b:2181", "", "b:2181"]);
     }
 
     #[test]
