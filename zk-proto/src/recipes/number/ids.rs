@@ -24,17 +24,23 @@ use super::{super::update::Outcome, AtomicNumber, NumberError};
 /// when it is dropped, and a block is lost when the client cannot find out whether it was taken. So
 /// there are gaps, but never the same number twice, as long as every client only adds to the
 /// number. When the server [refuses](crate::recipes#when-the-server-refuses), no block is taken.
+///
+/// When the number goes back, as after a restore from a backup, the allocator uses up its block and
+/// then [fails](NumberError::WentBack). It notices only a number below its own last block: a new
+/// allocator, or one whose last block is older than the backup, repeats the ids of others.
 #[derive(Debug)]
 pub struct IdAllocator {
     number: AtomicNumber,
     block: NonZeroU32,
+    /// The rest of the last block. The next one must not begin before its end.
     left: Range<i64>,
+    went_back: bool,
 }
 
 impl IdAllocator {
     /// Creates an allocator that takes `block` numbers at a time. Sends nothing yet.
     pub fn new(number: AtomicNumber, block: NonZeroU32) -> Self {
-        Self { number, block, left: 0..0 }
+        Self { number, block, left: i64::MIN..i64::MIN, went_back: false }
     }
 
     /// Returns the next number. The first is the one in the node, or 0 if there is no node yet.
@@ -44,18 +50,32 @@ impl IdAllocator {
     /// # Errors
     ///
     /// As [`AtomicNumber::add`]; [`NumberError::GaveUp`] when the number's
-    /// [policy](AtomicNumber::retry) has given up because other clients kept changing it.
+    /// [policy](AtomicNumber::retry) has given up because other clients kept changing it;
+    /// [`NumberError::WentBack`] until the number is at least the end of the last block again.
     pub async fn take(&mut self) -> Result<i64, NumberError> {
         loop {
             if let Some(id) = self.left.next() {
                 return Ok(id);
             }
+            // Only reads, or the additions of failed calls would raise the number and hide the fault.
+            if self.went_back {
+                self.check(self.number.get().await?)?;
+            }
             match self.number.add(i64::from(self.block.get())).await? {
-                Outcome::Applied(counted) => self.left = counted.before..counted.after,
+                Outcome::Applied(counted) => {
+                    self.check(counted.before)?;
+                    self.left = counted.before..counted.after;
+                }
                 Outcome::NotApplied(_) => return Err(NumberError::GaveUp),
                 // If the block was taken, its numbers stay unused.
                 Outcome::Unknown => {}
             }
         }
+    }
+
+    fn check(&mut self, found: i64) -> Result<(), NumberError> {
+        let expected = self.left.end;
+        self.went_back = found < expected;
+        if self.went_back { Err(NumberError::WentBack { expected, found }) } else { Ok(()) }
     }
 }

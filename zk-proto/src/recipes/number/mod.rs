@@ -79,7 +79,8 @@ pub struct Counted {
     pub after: i64,
 }
 
-/// Why a number could not be read or changed. Nothing was changed.
+/// Why a number could not be read or changed. Nothing was changed, except that an [`IdAllocator`]
+/// may have lost a block.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NumberError {
@@ -97,6 +98,15 @@ pub enum NumberError {
     /// an outcome.
     #[error("gave up: other clients kept changing the number, or there was no connection")]
     GaveUp,
+    /// The number is less than one that the [`IdAllocator`] has taken: the servers were restored
+    /// from a backup or emptied, or a client has lowered or deleted it.
+    #[error("the number went back from {expected} to {found}: set it above every id in use")]
+    WentBack {
+        /// The end of the allocator's last block.
+        expected: i64,
+        /// The number in the node.
+        found: i64,
+    },
 }
 
 /// Shows the beginning of unknown data.

@@ -261,4 +261,16 @@ pub async fn each_id_is_given_out_once(context: TestContext) {
         taken.push(in_time(second.take()).await.unwrap());
     }
     assert_eq!(taken, [0, 3, 1, 4, 2, 5, 7, 6]);
+
+    let mut third = ids(&one, 1);
+    let number = AtomicNumber::new(&one, "/ids").unwrap();
+    _ = number.set(-2).await.unwrap();
+    assert_eq!((third.take().await, third.take().await, third.take().await), (Ok(-2), Ok(-1), Ok(0)));
+    // The number goes back, as after a restore from a backup.
+    _ = number.set(-1).await.unwrap();
+    for found in [-1, 0, 0, 0] {
+        assert_eq!(third.take().await, Err(NumberError::WentBack { expected: 1, found }));
+    }
+    _ = number.set(20).await.unwrap();
+    assert_eq!(third.take().await, Ok(20));
 }
