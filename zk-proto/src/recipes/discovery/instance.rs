@@ -1,10 +1,13 @@
 //! An instance of a service, and its JSON.
 
+use core::net::Ipv6Addr;
+
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::{Map, Value};
 
 use super::{
     Format,
+    coercion::coerce,
     uri::{UriPart, UriSpec},
 };
 use crate::client::Error;
@@ -203,6 +206,9 @@ impl ServiceInstance {
 
     /// Decodes an instance from JSON, as any client of Curator's layout may have written it.
     ///
+    /// Like Curator, it converts values of other types, such as `"port":"8080"` or `"id":7`, takes the
+    /// last of two equal fields, and ignores what follows the object.
+    ///
     /// # Errors
     ///
     /// [`InstanceError::Empty`] and [`InstanceError::Json`].
@@ -211,7 +217,11 @@ impl ServiceInstance {
             return Err(InstanceError::Empty);
         }
         let data = data.strip_prefix("\u{FEFF}".as_bytes()).unwrap_or(data);
-        serde_json::from_slice(data).map_err(|error| InstanceError::Json(error.to_string()))
+        let leniently = |error| match Value::deserialize(&mut serde_json::Deserializer::from_slice(data)) {
+            Ok(value) => Self::deserialize(coerce(value)),
+            Err(_) => Err(error),
+        };
+        serde_json::from_slice(data).or_else(leniently).map_err(|error| InstanceError::Json(error.to_string()))
     }
 }
 
@@ -251,14 +261,29 @@ impl<'a> LegacyFields<'a> {
 
 impl UriSpec {
     /// Builds the URI. The values of variables come from the function `variable`, or else from the
-    /// instance. Unknown variables are left out.
+    /// instance. Unknown variables are left out. An IPv6 `address` gets brackets where it is the
+    /// host: after `//` or `@`, or before `:`.
     pub fn build(&self, instance: Option<&ServiceInstance>, variable: impl Fn(&str) -> Option<String>) -> String {
-        let value = |part: &UriPart| match part.variable {
-            true => variable(&part.value).or_else(|| known(&part.value, instance)).unwrap_or_default(),
-            false => part.value.clone(),
-        };
-        self.parts().iter().map(value).collect()
+        let mut uri = String::new();
+        let mut parts = self.parts().iter().peekable();
+        while let Some(UriPart { value: name, variable: is_variable }) = parts.next() {
+            if !is_variable {
+                uri += name;
+                continue;
+            }
+            let value = variable(name).or_else(|| known(name, instance)).unwrap_or_default();
+            let has_port = parts.peek().is_some_and(|next| next.value.starts_with(':'));
+            let is_host = name == "address" && (has_port || uri.ends_with("//") || uri.ends_with('@'));
+            uri += &if is_host { as_host(value) } else { value };
+        }
+        uri
     }
+}
+
+/// Puts an IPv6 address in brackets (RFC 3986), and escapes the sign before its zone (RFC 6874).
+fn as_host(address: String) -> String {
+    let without_zone = address.split('%').next().unwrap_or_default();
+    if without_zone.parse::<Ipv6Addr>().is_ok() { format!("[{}]", address.replacen('%', "%25", 1)) } else { address }
 }
 
 /// Returns the value of a predefined variable, or of one that the instance has.
@@ -360,6 +385,32 @@ mod tests {
     }
 
     #[test]
+    fn values_of_other_types_are_read_as_curator_reads_them() {
+        // The right side is what Curator 5.4 makes of the left one.
+        let table = [
+            (r#""port":"8080","sslPort":" 443 ""#, r#""port":8080,"sslPort":443"#),
+            (r#""port":"","sslPort":"null""#, r#""port":null"#),
+            (
+                r#""port":80.7,"registrationTimeUTC":1700000000123.9"#,
+                r#""port":80,"registrationTimeUTC":1700000000123"#,
+            ),
+            (r#""registrationTimeUTC":"17","address":7"#, r#""registrationTimeUTC":17,"address":"7""#),
+            (r#""enabled":"FALSE""#, r#""enabled":false"#),
+            (r#""enabled":0"#, r#""enabled":false"#),
+            (r#""enabled":2,"serviceType":1"#, r#""enabled":true,"serviceType":"STATIC""#),
+            (r#""uriSpec":"{id}""#, r#""uriSpec":{"parts":[{"value":"id","variable":true}]}"#),
+            (r#""uriSpec":{"parts":[{"value":7,"variable":null}]}"#, r#""uriSpec":{"parts":[{"value":"7"}]}"#),
+            (r#""port":1,"port":2"#, r#""port":2"#),
+            (r#""port":1} {"#, r#""port":1"#),
+        ];
+        let read = |fields| ServiceInstance::from_json(format!(r#"{{"name":"s","id":"i",{fields}}}"#).as_bytes());
+        for (written, meant) in table {
+            assert_eq!(read(written), Ok(read(meant).unwrap()), "{written}");
+        }
+        assert_eq!(ServiceInstance::from_json(br#"{"name":true,"id":7}"#), Ok(ServiceInstance::new("true", "7")));
+    }
+
+    #[test]
     fn types_are_written_as_they_were_read() {
         for name in ["DYNAMIC", "STATIC", "PERMANENT", "DYNAMIC_SEQUENTIAL", "ETERNAL", "dynamic"] {
             let text = format!(r#"{{"name":"svc","id":"id1","serviceType":"{name}"}}"#);
@@ -391,8 +442,8 @@ mod tests {
             ("null", "invalid type: null"),
             ("{}", "missing field `name`"),
             (r#"{"name":"svc"}"#, "missing field `id`"),
-            (r#"{"name":7,"id":"id1"}"#, "invalid type: integer `7`"),
-            (r#"{"name":"svc","id":"id1","port":"80"}"#, "invalid type: string"),
+            (r#"{"name":[],"id":"id1"}"#, "invalid type: sequence"),
+            (r#"{"name":"svc","id":"id1","port":"80.5"}"#, "invalid type: string"),
             (r#"{"name":"svc","id":"id1","port":70000}"#, "70000"),
             (r#"{"name":"svc","id":"id1","serviceType":7}"#, "ServiceType"),
         ];

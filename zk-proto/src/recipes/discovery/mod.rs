@@ -5,6 +5,7 @@
 //! picks one of them by a [`Strategy`], a pure function, and leaves out those that are down. Begin
 //! reading at [`Discovery`].
 
+mod coercion;
 mod directory;
 mod down;
 mod instance;

@@ -121,7 +121,14 @@ mod tests {
     fn variables_are_those_of_the_instance_and_of_the_caller() {
         let plain = ServiceInstance::new("svc", "id1").address("10.0.0.7").port(80);
         let encrypted = plain.clone().ssl_port(443).service_type(ServiceType::DynamicSequential);
+        let [v6, zoned, bracketed] = ["fd00::7", "fe80::7%eth0", "[::1]"].map(|address| plain.clone().address(address));
         let table = [
+            ("{scheme}://{address}:{port}/?from={address}", &v6, "http://[fd00::7]:80/?from=fd00::7"),
+            ("{address}:{port} //{address}/ u@{address}", &v6, "[fd00::7]:80 //[fd00::7]/ u@[fd00::7]"),
+            ("//[{address}]:{port}", &v6, "//[fd00::7]:80"),
+            ("//{address}", &zoned, "//[fe80::7%25eth0]"),
+            ("//{address}", &bracketed, "//[::1]"),
+            ("//{address}:{port}", &plain, "//10.0.0.7:80"),
             ("{scheme}://foo.com:{port}", &plain, "http://foo.com:80"),
             ("{scheme}://foo.com:{ssl-port}", &encrypted, "https://foo.com:443"),
             ("{ address }/{name}/{id}{nobody}", &plain, "10.0.0.7/svc/id1"),
