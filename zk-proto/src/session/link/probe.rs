@@ -98,10 +98,7 @@ impl Probe {
                 if has(b"not currently serving") || has(b"Mode: read-only") {
                     return Some(Answer::ServerStatus(ServerStatus::NoLeader));
                 }
-                match last_zxid(input)? {
-                    Answer::Serving(_) => Some(Answer::ServerStatus(ServerStatus::Serving)),
-                    other => Some(other),
-                }
+                last_zxid(input)
             }
         }
     }

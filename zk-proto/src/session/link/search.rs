@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     Server,
-    session::{Session, error::End},
+    session::{Session, error::End, loss::ServerStatus},
 };
 
 /// How often in one outage a server is asked why it closes connections, while no answer comes.
@@ -90,12 +90,21 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Asks a server that keeps closing connections whether it serves clients, in the pause after a
     /// round. Only that tells a missing leader from a balancer or a limit of connections.
+    ///
+    /// While a server is down, no [rejection](Self::note_rejection) can be confirmed. The session
+    /// then asks again whenever the number of rounds has doubled, because servers that had no leader
+    /// at first may turn out to be behind.
     pub(super) fn ask_why_closed(&mut self) {
-        if self.status_probes >= MOST_QUESTIONS || self.probe.is_some() || !self.is_round_over(self.rotation.len()) {
+        let servers = u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
+        let all_close = self.rejections.as_ref().is_some_and(|rejections| rejections.count >= servers);
+        let rounds = self.dials / servers;
+        let asks_again = self.last_zxid.0 > 0 && !all_close && rounds > 2 && rounds.is_power_of_two();
+        let is_due = self.status_probes < MOST_QUESTIONS || asks_again;
+        if !is_due || self.probe.is_some() || !self.is_round_over(self.rotation.len()) {
             return;
         }
         let Some(server) = self.history.keeps_closing().cloned() else { return };
-        self.status_probes += 1;
+        self.status_probes = self.status_probes.saturating_add(1);
         let id = self.new_link();
         self.probe = Some(Box::new(Probe::new(id, server, Question::IsServing, self.now)));
     }
@@ -103,11 +112,19 @@ impl<T, W: Clone> Session<T, W> {
     /// Handles the end of a probe.
     pub(in crate::session) fn probed(&mut self, answer: Answer) {
         let Some(probe) = self.probe.take() else { return };
+        let status = match answer {
+            Answer::ServerStatus(status) => Some(status),
+            Answer::Serving(_) if matches!(self.phase, Phase::Ready(_)) => None,
+            Answer::Serving(zxid) if zxid < self.last_zxid => Some(ServerStatus::Behind),
+            Answer::Serving(_) => Some(ServerStatus::Serving),
+            Answer::Writable | Answer::Useless => None,
+        };
+        if let Some(status) = status {
+            self.status_probes = MOST_QUESTIONS;
+            self.history.asked(probe.server.clone(), status, self.now);
+        }
         match answer {
-            Answer::ServerStatus(standing) => {
-                self.status_probes = MOST_QUESTIONS;
-                self.history.asked(probe.server, standing, self.now);
-            }
+            Answer::ServerStatus(_) => {}
             _ if probe.question == Question::IsServing => {}
             Answer::Writable => {
                 self.rotation.prefer(&probe.server);

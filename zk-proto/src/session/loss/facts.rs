@@ -37,6 +37,8 @@ pub(super) enum FactKind {
 pub(in crate::session) enum ServerStatus {
     NoLeader,
     Serving,
+    /// It serves clients, and is behind what the session has seen.
+    Behind,
     /// This connection was closed without an answer too. A server without a leader does answer.
     Closed,
 }

@@ -11,7 +11,7 @@ use core::time::Duration;
 
 use super::{
     facts::{Fact, FactKind, Lost, ServerStatus},
-    judge::{error_behind, is_out_of_reach, judge, keeps_closing},
+    judge::{error_behind, is_out_of_reach, judge, keeps_closing, last_answer},
     obstacle,
     report::{LossCause, Observation, SessionReport, Span},
 };
@@ -122,9 +122,12 @@ impl History {
         keeps_closing(&self.observations.as_deref()?.facts)
     }
 
-    /// Records what came of asking a server whether it serves clients.
+    /// Records what came of asking a server whether it serves clients, unless that is no news.
     pub(in crate::session) fn asked(&mut self, server: Server, standing: ServerStatus, now: Instant) {
-        self.observations().add(now, FactKind::Asked { server, standing });
+        let observations = self.observations();
+        if last_answer(&observations.facts).is_none_or(|(_, known, _)| known != standing) {
+            observations.add(now, FactKind::Asked { server, standing });
+        }
     }
 
     /// Records that the driver is gone although the program has not closed the client.
@@ -295,7 +298,6 @@ impl Observations {
         };
         timeline.extend(outcome.map(|text| Observation { at: now, text: text.into() }));
         let Lost { at: lost_at, timeout, .. } = *lost;
-        debug_assert!(is_certain || cause != LossCause::Restored);
         let error = error_behind(&self.facts, lost, &cause);
         SessionReport { cause, is_certain, error, end, timeout, lost_at, until: now, timeline }
     }
@@ -318,6 +320,7 @@ impl Fact {
                 let outcome = match standing {
                     ServerStatus::NoLeader => "said that it has no leader",
                     ServerStatus::Serving => "said that it serves clients",
+                    ServerStatus::Behind => "said that it is behind the last transaction that the client has seen",
                     ServerStatus::Closed => "closed that connection too, which a server without a leader does not",
                 };
                 format!("asked `srvr`, {server} {outcome}")

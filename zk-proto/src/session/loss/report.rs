@@ -98,7 +98,9 @@ pub enum LossCause {
         /// The duration.
         lasted: Duration,
     },
-    /// The ensemble was restored to an older state than this client has seen.
+    /// The ensemble was emptied, or restored to an older state than this client has seen. The
+    /// session ends when every server of the list has confirmed that, or after
+    /// [`give_up_after`](crate::Config::give_up_after).
     Restored,
     /// The servers ended the session although they had heard from the client in time: another
     /// program or an operator closed it.
@@ -201,7 +203,11 @@ impl LossCause {
             Self::StepTooSlow { .. } | Self::Moved => "check the load of the servers, or raise the session timeout",
             Self::NoQuorum { .. } => "check whether a majority of the servers runs and can reach each other",
             Self::ElectionTooLong { .. } => "raise the session timeout above the duration of elections",
-            Self::Restored => "find out who restored the servers' data; locks and ephemeral nodes are lost",
+            Self::Restored => {
+                "find out who emptied or restored the servers' data; locks and ephemeral nodes are lost. While a \
+                 server of the list is down, the client keeps its old session: start that server, or set \
+                 `give_up_after`"
+            }
             Self::EndedByServer => "find out who closed the session: another program with its id, or an operator",
             Self::LocalSession => {
                 "check whether the servers have `localSessionsEnabled`; if not, find out who closed the session"
@@ -243,7 +249,7 @@ impl fmt::Display for LossCause {
             Self::ElectionTooLong { lasted } => {
                 write!(f, "the ensemble had no leader for {}, longer than the session timeout", Span(*lasted))
             }
-            Self::Restored => f.write_str("the ensemble was restored from an older state"),
+            Self::Restored => f.write_str("the ensemble was emptied, or restored from an older state"),
             Self::EndedByServer => {
                 f.write_str("the servers ended the session although they had heard from the client in time")
             }

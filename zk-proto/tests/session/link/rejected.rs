@@ -5,9 +5,13 @@
 
 use std::time::Duration;
 
-use zk_proto::{Instant, LinkId, Machine, SessionId, SessionTicket, Wants, Zxid, session::End};
+use zk_proto::{
+    Instant, LinkId, Machine, SessionId, SessionTicket, Wants, Zxid,
+    request::Exists,
+    session::{End, LossCause},
+};
 
-use crate::support::{Handshake, Pair, servers, settings, settings_with};
+use crate::support::{Handshake, Pair, servers, settings, settings_with, stat};
 
 const SERVING: &str = "Zookeeper version: 3.8.0\nLatency min/avg/max: 0/0.0/0\nZxid: 0x1f\nMode: follower\n";
 
@@ -80,6 +84,36 @@ fn a_server_that_cannot_be_reached_says_nothing_about_the_session() {
         pair.dial();
         pair.cut();
         assert_eq!(pair.session().wants_probe(), None);
+    }
+}
+
+#[test]
+fn with_a_server_down_the_report_names_an_emptied_ensemble_and_the_way_out() {
+    for rounds_without_leader in [0, 10] {
+        let mut pair = Pair::connected_with(settings_with(|config| config.servers = servers("a,b,down")));
+        pair.submit(&Exists::new("/a"), 'a');
+        pair.answer_next(&stat());
+        pair.cut();
+
+        let mut questions = 0;
+        for link in 0..3 * 40 {
+            if &*pair.dial().host != "down" {
+                pair.knock();
+            }
+            pair.cut();
+            if let Some((probe, _)) = pair.session().wants_probe() {
+                questions += 1;
+                pair.open_link(probe);
+                pair.app(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
+                let has_leader = link >= 3 * rounds_without_leader;
+                pair.send_on(probe, if has_leader { b"Zxid: 0x0\nMode: leader\n" } else { b"not currently serving" });
+            }
+        }
+
+        let report = pair.session().last_loss().unwrap();
+        assert_eq!((&report.cause, report.is_certain, report.end), (&LossCause::Restored, false, None));
+        assert!(format!("{report:#}").contains("`give_up_after`"));
+        assert!(questions <= 6, "{questions}");
     }
 }
 

@@ -72,6 +72,11 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
         }
     }
     let is_expired = end == Some(End::Expired) && (at_home || elsewhere);
+    // Never certain: the server may only lag. It did, if another one has accepted the handshake.
+    let was_accepted = is_expired || (end.is_none() && lost.is_over);
+    if !was_accepted && matches!(last_answer(facts), Some((_, ServerStatus::Behind, _))) {
+        return (LossCause::Restored, false);
+    }
     // The servers measure the session timeout with their own clocks, which differ slightly.
     let could_expire = timeout * 9 / 10;
     if is_expired && unheard + asleep < could_expire {
@@ -198,20 +203,24 @@ fn fits_no_leader(facts: &[Fact], attempts: &[Attempts<'_>], lost: &Lost) -> boo
     if attempts.iter().any(|attempts| attempts.obstacle == Obstacle::NoLeader) {
         return true;
     }
-    let answer = facts.iter().rev().find_map(|fact| match &fact.what {
-        FactKind::Asked { server, standing } => Some((server, *standing, fact.at)),
-        _ => None,
-    });
-    match answer {
+    match last_answer(facts) {
         Some((_, ServerStatus::NoLeader, _)) => true,
         Some((_, ServerStatus::Closed, _)) => false,
         // The election may just have ended. Then the server closes no further connection.
-        Some((server, ServerStatus::Serving, at)) => !attempts.iter().any(|attempts| {
+        Some((server, ServerStatus::Serving | ServerStatus::Behind, at)) => !attempts.iter().any(|attempts| {
             attempts.obstacle == Obstacle::Closed && attempts.server.same_place(server) && attempts.at > at
         }),
         // Wrong settings would not have let the session begin.
         None => lost.servers > 1 && facts.iter().any(|fact| matches!(fact.what, FactKind::Lost { .. })),
     }
+}
+
+/// Returns the server that was last asked whether it serves clients, its answer, and when it came.
+pub(super) fn last_answer(facts: &[Fact]) -> Option<(&Server, ServerStatus, Instant)> {
+    facts.iter().rev().find_map(|fact| match &fact.what {
+        FactKind::Asked { server, standing } => Some((server, *standing, fact.at)),
+        _ => None,
+    })
 }
 
 /// Returns how many different servers these are.
@@ -278,12 +287,11 @@ pub(super) fn is_out_of_reach(fact: &Fact) -> bool {
     Attempts::of(fact).is_some_and(|attempts| attempts.obstacle == Obstacle::Unreachable)
 }
 
-/// Returns a server that has closed connections without an answer more than once.
+/// Returns the latest server that has closed connections without an answer more than once.
 pub(super) fn keeps_closing(facts: &[Fact]) -> Option<&Server> {
-    let mut attempts = facts.iter().filter_map(Attempts::of);
-    attempts
-        .find(|attempts| attempts.obstacle == Obstacle::Closed && attempts.times > 1)
-        .map(|attempts| attempts.server)
+    let attempts = facts.iter().filter_map(Attempts::of);
+    let closed = attempts.filter(|attempts| attempts.obstacle == Obstacle::Closed && attempts.times > 1);
+    closed.max_by_key(|attempts| attempts.at).map(|attempts| attempts.server)
 }
 
 #[cfg(test)]
