@@ -160,10 +160,8 @@ impl Store {
 
     /// Finds out whether a put that failed with `error` was applied.
     async fn find_out(&self, prefix: &str, receipt: Option<&Receipt>, error: Error) -> Result<LostPut, Error> {
-        match error {
-            Error::Malformed(_) => return Ok(LostPut::Known(Put::Done)),
-            Error::TimedOut { .. } => return Ok(LostPut::Known(Put::Unknown)),
-            _ => {}
+        if matches!(error, Error::TimedOut { .. }) {
+            return Ok(LostPut::Known(Put::Unknown));
         }
         if let Some(receipt) = receipt {
             match receipt.is_there().await {
@@ -184,25 +182,25 @@ impl Store {
     /// to wait.
     async fn make_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
-        while self.len_in_time().await? >= limit {
+        while self.len_in_time(limit).await? >= limit {
             match when_full {
                 WhenFull::Refuse => return Ok(false),
                 WhenFull::Wait => {
                     let listed = in_one_session(&self.client, |session| watched(self, session, &self.path));
                     let (_, (names, mut watcher)) = listed.await?;
-                    if names.len() >= limit {
-                        // The watch also ends with the session. The loop checks again in either
-                        // case.
-                        _ = watcher.changed().await;
+                    if self.count(&names) < limit {
+                        break;
                     }
+                    // The watch also ends with the session. The loop checks again in either case.
+                    _ = watcher.changed().await;
                 }
             }
         }
         Ok(true)
     }
 
-    async fn len_in_time(&self) -> Result<usize, Error> {
-        match self.client.limit_call(self.len()).await {
+    async fn len_in_time(&self, from: usize) -> Result<usize, Error> {
+        match self.client.limit_call(self.len(from)).await {
             Err(Error::TimedOut { .. }) => Err(NOT_IN_TIME),
             len => len,
         }

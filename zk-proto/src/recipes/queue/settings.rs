@@ -34,21 +34,23 @@ macro_rules! putting {
 
             /// Limits the number of entries. `when_full` says what a put does at the limit. The
             /// limit is approximate: clients that put at the same moment may all find the last free
-            /// place. Default: no limit.
+            /// place. Entries are counted as by [`len`](Self::len), with a list only at the limit.
+            /// Default: no limit.
             pub fn limit(mut self, entries: usize, when_full: crate::recipes::WhenFull) -> Self {
                 self.store.limit = Some((entries, when_full));
                 self
             }
 
-            /// Returns the number of entries, from the `Stat` of the node above them. This also
-            /// works when there are too many entries to list them.
+            /// Returns the number of entries. Lists up to 1,000 children, and leaves out those that
+            /// are no entries. Of more children, or if the client may not list them, returns their
+            /// number from the parent's `Stat`.
             ///
             /// # Errors
             ///
             /// The server's errors. A queue that does not exist yet is not an error: it has no
             /// entries.
             pub async fn len(&self) -> Result<usize, crate::client::Error> {
-                self.store.client.limit_call(self.store.len()).await
+                self.store.client.limit_call(self.store.len(1)).await
             }
 
             /// Returns whether there are no entries, as [`len`](Self::len) does.

@@ -27,6 +27,9 @@ use crate::{
 /// The error of a put or take that has timed out, and leaves the queue as it was.
 pub(crate) const NOT_IN_TIME: Error = Error::TimedOut { sent: Sent::No };
 
+/// The longest list that the client reads only to count entries: some 50 kB.
+const MAX_COUNTED_NAMES: usize = 1_000;
+
 /// The place of a queue's entries, and its settings. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
@@ -137,10 +140,24 @@ impl Store {
         }
     }
 
-    /// Returns the number of the node's children.
-    pub(crate) async fn len(&self) -> Result<usize, Error> {
-        let stat = self.stat().await?;
-        Ok(stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0)))
+    /// Returns the number of entries, or any number below `from` if there are fewer than that.
+    /// Counts all children if there are too many to list them, or the client may not list them.
+    pub(crate) async fn len(&self, from: usize) -> Result<usize, Error> {
+        let children = self.stat().await?.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0));
+        if children < from || children > MAX_COUNTED_NAMES {
+            return Ok(children);
+        }
+        match repeat(&self.client, || self.client.get_children(&self.path)).await {
+            Ok((names, _)) => Ok(self.count(&names)),
+            Err(Error::Server(ErrorCode::NoNode)) => Ok(0),
+            Err(Error::Server(ErrorCode::NoAuth)) => Ok(children),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns how many of the names are those of entries.
+    pub(crate) fn count(&self, names: &Children) -> usize {
+        names.iter().filter_map(|name| self.form.entry(name)).count()
     }
 
     /// Reads the `Stat` of the queue's node. Returns `None` when there is no such node.

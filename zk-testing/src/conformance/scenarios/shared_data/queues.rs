@@ -40,7 +40,7 @@ pub async fn items_are_taken_in_order(context: TestContext) {
             assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
         }
         client.create(&format!("{}/stranger", queue.path()), b"not an item").await.unwrap();
-        assert_eq!(queue.len().await.unwrap(), 4, "the server counts everything");
+        assert_eq!(queue.len().await.unwrap(), 3, "the stranger is no entry");
         assert_eq!(queue.peek().await.unwrap().expect("it is not empty").data(), "one");
 
         assert_eq!(text(in_time(queue.take()).await.unwrap()), "one");
@@ -237,6 +237,8 @@ pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestC
 pub async fn a_full_queue_refuses_items_or_delays_them(context: TestContext) {
     let client = context.client().await;
     let queue = Queue::new(&client, "/queues/full").unwrap();
+    client.create("/queues/full/stranger", b"").parents().await.unwrap();
+    assert!(queue.is_empty().await.unwrap());
     let refusing = queue.clone().limit(2, WhenFull::Refuse);
     for _ in 0..2 {
         assert_eq!(refusing.put(b"in").await.unwrap(), Put::Done);
