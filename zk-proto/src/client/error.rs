@@ -97,8 +97,9 @@ pub enum Error {
     /// The call asked for two create modes that exclude each other. It was not sent.
     #[error("a node cannot be both {0} and {1}")]
     Modes(CreateMode, CreateMode),
-    /// The server has applied the request, but its reply cannot be decoded.
-    #[error("the request was applied, but its reply is malformed: {0}")]
+    /// The reply cannot be decoded, or does not match the request. The server has applied the
+    /// request, except that a multi may have failed.
+    #[error("the server has processed the request, but its reply is malformed: {0}")]
     Malformed(Box<DecodeError>),
     /// The watch has ended.
     #[error(transparent)]
@@ -119,7 +120,7 @@ impl Error {
     /// twice.
     ///
     /// False means that the client cannot tell. The exceptions are [`Error::Malformed`] and
-    /// [`Error::ReplyTooLarge`]: such a request was applied.
+    /// [`Error::ReplyTooLarge`]: such a request was applied, unless it is a multi that failed.
     pub fn is_certainly_not_applied(&self) -> bool {
         match self {
             Self::Server(_)

@@ -12,6 +12,8 @@ mod node;
 mod server;
 mod watch;
 
+use alloc::boxed::Box;
+
 use crate::{
     code::OpCode,
     wire::{DecodeError, Decoder, Encoder},
@@ -40,6 +42,19 @@ pub trait Request {
     #[doc(hidden)]
     fn latest_op(&self) -> OpCode {
         self.op()
+    }
+
+    /// Returns the operations inside it, if it is a list of them.
+    #[doc(hidden)]
+    #[inline]
+    fn inner_ops(&self) -> Option<Box<[OpCode]>> {
+        None
+    }
+
+    /// Returns whether a reply has a fitting result for each of the request's `inner_ops`.
+    #[doc(hidden)]
+    fn answers(_: &Self::Reply, _: &[OpCode]) -> bool {
+        true
     }
 
     /// Returns whether it consists of what a `multiRead` contains of such an operation.

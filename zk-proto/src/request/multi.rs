@@ -276,6 +276,23 @@ impl Request for Multi<'_> {
         ops.max_by_key(|op| op.code()).unwrap_or_default()
     }
 
+    fn inner_ops(&self) -> Option<Box<[OpCode]>> {
+        Some(self.ops.iter().map(Op::op).collect())
+    }
+
+    fn answers(reply: &Self::Reply, ops: &[OpCode]) -> bool {
+        let fits = |(result, op): (&OpResult, &OpCode)| match result {
+            OpResult::Created { .. } => matches!(op, OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl),
+            OpResult::Deleted => *op == OpCode::Delete,
+            OpResult::DataSet(_) => *op == OpCode::SetData,
+            OpResult::Checked => *op == OpCode::Check,
+        };
+        match reply {
+            Ok(results) => results.len() == ops.len() && results.iter().zip(ops).all(fits),
+            Err(failure) => failure.codes.len() == ops.len(),
+        }
+    }
+
     fn ephemeral_changes(&self, note: &mut dyn FnMut(EphemeralChange<'_>)) {
         for (index, op) in self.ops.iter().enumerate() {
             match op.unowned().0 {
@@ -367,6 +384,23 @@ impl Request for MultiRead<'_> {
 
     fn op(&self) -> OpCode {
         OpCode::MultiRead
+    }
+
+    fn inner_ops(&self) -> Option<Box<[OpCode]>> {
+        let op = |op: &ReadOp<'_>| match op {
+            ReadOp::GetData(_) => OpCode::GetData,
+            ReadOp::GetChildren(_) => OpCode::GetChildren,
+        };
+        Some(self.ops.iter().map(op).collect())
+    }
+
+    fn answers(results: &Vec<ReadResult>, ops: &[OpCode]) -> bool {
+        let fits = |(result, op): (&ReadResult, &OpCode)| match result {
+            ReadResult::Data(_) => *op == OpCode::GetData,
+            ReadResult::Children(_) => *op == OpCode::GetChildren,
+            ReadResult::Error(_) => true,
+        };
+        results.len() == ops.len() && results.iter().zip(ops).all(fits)
     }
 
     fn validate(&self) -> Result<(), InvalidRequest> {

@@ -1,15 +1,19 @@
 //! The events that a session returns, and the errors in them.
 
+use alloc::boxed::Box;
 use core::{fmt, time::Duration};
 
 use bytes::Bytes;
 
-use super::error::{DisconnectReason, End, RequestError};
+use super::{
+    error::{DisconnectReason, End, RequestError},
+    requests::entry::Extras,
+};
 use crate::{
     Chroot, Instant, LinkId, Server, SessionId, Zxid,
     code::EventType,
     request::Request,
-    wire::{DecodeError, Decoder, Secret, Text},
+    wire::{DecodeError, DecodeErrorKind, Decoder, Secret, Text},
 };
 
 /// An event of the session. All events come through one queue, in ZooKeeper's own order.
@@ -116,6 +120,7 @@ pub struct Reply {
     pub session: SessionId,
     pub(crate) body: Bytes,
     pub(crate) root: Chroot,
+    pub(super) extras: Option<Box<Extras>>,
 }
 
 impl Reply {
@@ -123,10 +128,14 @@ impl Reply {
     ///
     /// # Errors
     ///
-    /// When the bytes are not such a reply. The server has processed the request nevertheless.
+    /// When the bytes are not such a reply, or its results do not match the operations of the
+    /// request in number and kind. The server has processed the request nevertheless.
     #[inline(always)]
     pub fn decode<R: Request>(self) -> Result<R::Reply, DecodeError> {
-        R::decode(&mut Decoder::new(self.body).with_root(self.root))
+        let mut body = Decoder::new(self.body).with_root(self.root);
+        let Some(ops) = self.extras.and_then(|extras| extras.ops) else { return R::decode(&mut body) };
+        let reply = R::decode(&mut body)?;
+        if R::answers(&reply, &ops) { Ok(reply) } else { Err(body.error(DecodeErrorKind::ResultsMismatch)) }
     }
 }
 

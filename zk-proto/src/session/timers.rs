@@ -69,10 +69,11 @@ impl<T, W: Clone> Session<T, W> {
                     ready.writable_search.as_ref().or(ready.preferred_search.as_ref()).filter(|_| self.probe.is_none());
                 let search = search.map(|search| search.due);
                 let throttled = ready.throttled.as_ref().map(|throttled| throttled.until);
+                let removal = ready.refused_removals.as_ref().map(|refused| refused.due);
                 if WITH_HEARTBEATS {
-                    earliest([Some(silence), (!ready.ping_due).then_some(ping), search, throttled])
+                    earliest([Some(silence), (!ready.ping_due).then_some(ping), search, throttled, removal])
                 } else {
-                    earliest([search, throttled])
+                    earliest([search, throttled, removal])
                 }
             }
             Phase::Ended(_) => None,
@@ -118,6 +119,7 @@ impl<T, W: Clone> Session<T, W> {
                 self.leave_if_idle();
                 self.run_heartbeat();
                 self.run_throttled();
+                self.repeat_removal(false);
             }
             Phase::Ended(_) => {}
         }

@@ -305,4 +305,7 @@ pub enum DecodeErrorKind {
     /// A multi contains an operation or result of an unknown type.
     #[error("type {0} cannot stand in a multi")]
     UnknownMultiEntry(i32),
+    /// A reply has more or fewer results than its request has operations, or one of another kind.
+    #[error("the results do not match the operations of the request")]
+    ResultsMismatch,
 }

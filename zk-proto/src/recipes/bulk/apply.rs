@@ -41,7 +41,7 @@ impl Writer {
             match self.transact(rest).await {
                 Ok(applied) => results.extend(applied.into_iter().map(Ok)),
                 // Those before it did not fail, and nothing was applied.
-                Err(Error::Multi(failure)) if failure.index < rest.len() => {
+                Err(Error::Multi(failure)) => {
                     let before = self.write_valid(&rest[..failure.index]).await;
                     // They may have caused the failure, so it stands only if they were applied.
                     let stands = before.iter().all(Result::is_ok);

@@ -227,7 +227,13 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Reports the success of a request that has no reply of its own.
     pub(in crate::session) fn report_accepted(&mut self, tag: T) {
-        let reply = Reply { zxid: Zxid(0), session: self.session_id(), body: Bytes::new(), root: Default::default() };
+        let reply = Reply {
+            zxid: Zxid(0),
+            session: self.session_id(),
+            body: Bytes::new(),
+            root: Default::default(),
+            extras: None,
+        };
         self.events.push_back(Event::Reply { tag, result: Ok(reply) });
     }
 

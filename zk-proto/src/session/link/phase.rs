@@ -17,7 +17,10 @@ use crate::{
             gate::Gate,
             oversize::Skipping,
         },
-        watches::replay::{Replay, Throttled},
+        watches::{
+            refused::RefusedRemovals,
+            replay::{Replay, Throttled},
+        },
     },
     wire::BufferPool,
 };
@@ -125,6 +128,8 @@ pub(in crate::session) struct Ready<T> {
     pub(in crate::session) replay: Option<Box<Replay>>,
     /// Watches that the server was too busy to set again.
     pub(in crate::session) throttled: Option<Box<Throttled>>,
+    /// Watches that the server was too busy to remove.
+    pub(in crate::session) refused_removals: Option<Box<RefusedRemovals>>,
     /// The last transaction that the session had seen at the handshake. All watches are set again
     /// from there.
     pub(in crate::session) replay_zxid: Zxid,
@@ -190,6 +195,7 @@ impl<T> Ready<T> {
             auths: VecDeque::new(),
             replay: Some(Box::new(Replay::of_all())),
             throttled: None,
+            refused_removals: None,
             replay_zxid: last_zxid,
             leaving: false,
             backpressured: false,

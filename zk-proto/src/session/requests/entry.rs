@@ -87,12 +87,14 @@ pub(in crate::session) enum Owner<T> {
 }
 
 /// What few requests of callers have.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::session) struct Extras {
     /// The session that the request is bound to.
     pub(in crate::session) pin: Option<SessionId>,
     /// The data to complete the `Stat` of a new node, for a server that does not return it.
     pub(super) plain: Option<Plain>,
+    /// The operations of a multi, for each of which the reply must have a result.
+    pub(in crate::session) ops: Option<Box<[OpCode]>>,
 }
 
 /// Requests that the session makes for itself.
@@ -101,7 +103,10 @@ pub(in crate::session) enum Internal {
     SetWatches {
         persistent: bool,
     },
-    RemoveWatches,
+    /// Takes a watch off these lists of the server.
+    RemoveWatches {
+        lists: u8,
+    },
     /// Sets one one-shot watch that the server has lost. A change since that transaction fires it
     /// at once.
     SetWatch {

@@ -171,17 +171,20 @@ impl<T, W: Clone> Session<T, W> {
             Owner::Session(Internal::ReadList(list)) => {
                 return self.list_was_read(list, header.err, Decoder::new(body));
             }
+            Owner::Session(Internal::RemoveWatches { lists }) if header.err == ErrorCode::ThrottledOp => {
+                self.defer_removal(&entry, lists)
+            }
             Owner::Session(internal) => return self.complete_internal(internal, header.err),
             Owner::Orphan { .. } => {}
             Owner::Caller { tag, root, extras, .. } => {
                 let result = match header.err {
                     ErrorCode::Ok => {
                         let session = self.session_id();
-                        let body = match extras.and_then(|extras| extras.plain) {
+                        let body = match extras.as_ref().and_then(|extras| extras.plain) {
                             Some(plain) => plain.complete(&body, header.zxid, session),
                             None => body,
                         };
-                        Ok(Reply { zxid: header.zxid, session, body, root })
+                        Ok(Reply { zxid: header.zxid, session, body, root, extras })
                     }
                     // A body may follow an error; it has no meaning.
                     error => Err(RequestError::Server(error)),
@@ -278,7 +281,7 @@ impl<T, W: Clone> Session<T, W> {
             (Internal::SetList(list), _) => self.watches.get_or_create().list_was_set(list),
             // The server may not have this watch any more, or may be unable to remove its kind. No
             // watcher uses it in either case.
-            (Internal::RemoveWatches, _) => {}
+            (Internal::RemoveWatches { .. }, _) => self.repeat_removal(true),
             (
                 Internal::SetWatches { .. }
                 | Internal::SetWatch { .. }

@@ -70,7 +70,7 @@ impl<T, W: Clone> Session<T, W> {
                 draft.latest = request.latest_op();
                 draft.can_be_bundled = request.can_be_bundled();
                 self.ephemerals.note_request(RequestId(self.next_request + 1), request, &root, self.watches.key);
-                Ok(self.accept(draft, root, tag, None, &options))
+                Ok(self.accept(draft, root, tag, None, request.inner_ops(), &options))
             }
             Err(reason) => Err(SubmitError { tag, reason }),
         }
@@ -122,7 +122,7 @@ impl<T, W: Clone> Session<T, W> {
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
         let watch = self.watches.get_or_create().add_pending(kind, wire_mode, (&path, found), &root, watch);
-        Ok((self.accept(draft, root.clone(), tag, Some(watch), &options), watch))
+        Ok((self.accept(draft, root.clone(), tag, Some(watch), None, &options), watch))
     }
 
     /// Withdraws a request that was not sent yet, and its watch. No event follows for it.
@@ -210,11 +210,13 @@ impl<T, W: Clone> Session<T, W> {
         root: Chroot,
         tag: T,
         watch: Option<WatchId>,
+        ops: Option<Box<[OpCode]>>,
         options: &SubmitOptions,
     ) -> RequestId {
         self.take_xid();
         let id = self.take_request_id();
-        let extras = options.pin.map(|pin| Box::new(Extras { pin: Some(pin), plain: None }));
+        let pin = options.pin;
+        let extras = (pin.is_some() || ops.is_some()).then(|| Box::new(Extras { pin, plain: None, ops }));
         let owner = Owner::Caller { tag, root, extras, watch };
         self.send_queue.push(draft, id, owner, options.resend, options.timeout.is_some());
         if let Some(timeout) = options.timeout {
@@ -248,7 +250,8 @@ impl<T, W: Clone> Session<T, W> {
         let id = self.take_request_id();
         let draft = self.send_queue.draft(xid, op, &Chroot::default(), None, false, encode);
         // A busy server may ask for these again.
-        let resend = matches!(internal, Internal::SetWatch { .. } | Internal::SetList(_));
+        let resend =
+            matches!(internal, Internal::SetWatch { .. } | Internal::SetList(_) | Internal::RemoveWatches { .. });
         self.send_queue.push(draft, id, Owner::Session(internal), resend, false);
     }
 }

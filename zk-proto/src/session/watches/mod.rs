@@ -21,6 +21,7 @@ mod follow;
 mod lists;
 mod paths;
 mod queued;
+pub(super) mod refused;
 pub(super) mod replay;
 mod slots;
 mod upkeep;
@@ -43,6 +44,8 @@ pub use slots::WatchId;
 pub(super) struct Removal {
     pub(super) path: Arc<str>,
     pub(super) watcher_type: WatcherType,
+    /// The server's lists that it takes the watch off, as bits.
+    lists: u8,
 }
 
 /// How a new watch is requested.
@@ -342,7 +345,9 @@ impl<W: Clone> Registry<W> {
         self.follow_nothing();
         let mut from = 0;
         while let Some((path, next)) = self.paths.next(from) {
-            self.paths.get_mut(path).on_server = 0;
+            let record = self.paths.get_mut(path);
+            record.on_server = 0;
+            record.left_over = 0;
             self.drop_if_forgotten(path);
             from = next;
         }
@@ -399,7 +404,7 @@ impl<W: Clone> Registry<W> {
     /// Forgets a path if nothing about it needs to be remembered.
     fn drop_if_forgotten(&mut self, path: PathKey) {
         let record = self.paths.get(path);
-        if record.watches.is_empty() && record.on_server == 0 {
+        if record.watches.is_empty() && record.on_server | record.left_over == 0 {
             self.paths.forget(path);
             self.followed.remove(&path);
             // Another path may get the same key.
@@ -413,16 +418,21 @@ impl<W: Clone> Registry<W> {
         if !self.followed.is_empty() && !self.watches(path).any(|watch| watch.kind == WatchKind::Persistent) {
             self.followed.remove(&path);
         }
-        let watcher_type = self.unused_on_server(path);
-        let removal = watcher_type.map(|watcher_type| Removal { path: self.paths.text(path).into(), watcher_type });
+        let unused = self.unused_on_server(path);
+        let removal = unused.map(|(watcher_type, lists)| {
+            let record = self.paths.get_mut(path);
+            record.on_server &= !lists;
+            record.left_over &= !lists;
+            Removal { path: self.paths.text(path).into(), watcher_type, lists }
+        });
         self.drop_if_forgotten(path);
         removal
     }
 
-    /// Finds a watch of a path on the server that no watcher uses, marks it as removed, and returns
-    /// its type.
-    fn unused_on_server(&mut self, path: PathKey) -> Option<WatcherType> {
-        let record = self.paths.get_mut(path);
+    /// Finds a watch of a path on the server that no watcher uses. Returns its type, and the
+    /// lists that it is on.
+    fn unused_on_server(&self, path: PathKey) -> Option<(WatcherType, u8)> {
+        let record = self.paths.get(path);
         let mut used = if self.followed.contains_key(&path) { List::Child.bit() } else { 0 };
         for watch in self.slots.of(record.watches) {
             used |= List::of(watch.kind).bit();
@@ -436,26 +446,20 @@ impl<W: Clone> Registry<W> {
                 (true, _) => PERSISTENT_LISTS,
             };
         }
-        let unused = record.on_server & !used;
+        let on_server = record.on_server | record.left_over;
+        let unused = on_server & !used;
+        let only = |list: List| (unused & list.bit() != 0).then_some((list.watcher_type(), list.bit()));
         if unused == 0 {
             None
         } else if used == 0 {
-            record.on_server = 0;
-            Some(WatcherType::Any)
-        } else if !self.modes_apart && (record.on_server | used) & PERSISTENT_LISTS != 0 {
+            Some((WatcherType::Any, unused))
+        } else if !self.modes_apart && (on_server | used) & PERSISTENT_LISTS != 0 {
             // Before 3.9, removing a watch by type would remove the persistent watches too, so wait
             // for the last one. But for a recursive watch, the server needs only the entry on the
             // list of data watches.
-            let is_list_free = (record.on_server | used) & List::Persistent.bit() == 0;
-            (is_list_free && unused & List::Child.bit() != 0).then(|| {
-                record.on_server &= !List::Child.bit();
-                List::Child.watcher_type()
-            })
+            only(List::Child).filter(|_| (on_server | used) & List::Persistent.bit() == 0)
         } else {
-            List::ALL.into_iter().find(|list| unused & list.bit() != 0).map(|list| {
-                record.on_server &= !list.bit();
-                list.watcher_type()
-            })
+            List::ALL.into_iter().find_map(only)
         }
     }
 }

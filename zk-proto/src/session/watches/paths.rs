@@ -37,6 +37,9 @@ pub(super) struct Record {
     /// The lists on which this link's server should have the path: bits of
     /// [`List`](super::lists::List).
     pub(super) on_server: u8,
+    /// The lists that may still have a watch, because the server has throttled its removal. No
+    /// watcher can rely on these.
+    pub(super) left_over: u8,
     is_taken: bool,
 }
 
@@ -83,7 +86,7 @@ impl Paths {
         let [start, len] = [self.text.len(), path.len()].map(|len| u32::try_from(len).expect("there is room"));
         self.text.push_str(path);
         self.len += 1;
-        let record = Record { start, len, watches: Chain::EMPTY, on_server: 0, is_taken: true };
+        let record = Record { start, len, watches: Chain::EMPTY, on_server: 0, left_over: 0, is_taken: true };
         let number = match self.records.get_mut(self.free as usize) {
             Some(free) => {
                 let number = core::mem::replace(&mut self.free, free.start);

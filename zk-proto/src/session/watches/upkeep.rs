@@ -147,12 +147,12 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     #[inline(never)]
-    fn submit_removal(&mut self, Removal { path, watcher_type }: Removal) {
+    fn submit_removal(&mut self, Removal { path, watcher_type, lists }: Removal) {
         let Phase::Ready(ready) = &self.phase else { return };
         // A server that was not asked for its capabilities yet has no watch yet.
         let can_remove = !ready.unsupported.contains(OpCode::RemoveWatches);
         if self.closing.is_none() && can_remove {
-            self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches, |out| {
+            self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches { lists }, |out| {
                 out.text(&path);
                 out.put(&watcher_type);
             });
@@ -221,8 +221,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 }
 
-/// How long to wait after a server was too busy to set watches again.
-const PAUSE: Duration = Duration::from_millis(200);
+/// How long to wait after a server was too busy to set watches again, or to remove one.
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
 impl<T> Ready<T> {
     /// Returns whether the next reply is that to a request that sets a single watch again.

@@ -1,11 +1,13 @@
 //! Matching replies to requests, and their contents.
 
+use bytes::Bytes;
 use zk_proto::{
     Zxid,
     code::{ErrorCode, EventType, OpCode},
     record::{ErrorResponse, MultiEntry, MultiHeader, MultiResponse, MultiResult},
-    request::{Exists, GetData, Multi, MultiFailure, Op, SetData, Version, WhoAmI},
+    request::{self, Exists, GetData, Multi, MultiFailure, MultiRead, Op, ReadOp, SetData, Version, WhoAmI},
     session::{Event, Reply, SubmitOptions},
+    wire::DecodeErrorKind,
 };
 
 use crate::support::{Handshake, Pair, data, event, frame, record, reply, settings_with, stat};
@@ -139,6 +141,49 @@ fn a_failed_multi_is_a_good_reply_with_the_failure_inside() {
 
     let failure = only_reply(&mut pair).decode::<Multi<'_>>().unwrap().unwrap_err();
     assert_eq!(failure, MultiFailure { index: 1, error: ErrorCode::NoNode, codes: codes.into() });
+}
+
+#[test]
+fn a_reply_needs_a_fitting_result_for_each_operation() {
+    use OpCode::{Check, Delete, Error, GetChildren};
+    let body = |results: &[OpCode]| {
+        let result = |op: &OpCode| {
+            let rest = match op {
+                Error => record(&ErrorCode::NoNode),
+                GetChildren => record(&0_i32),
+                OpCode::GetData => data(b""),
+                _ => Bytes::new(),
+            };
+            [record(&MultiHeader { op: *op, done: false, err: ErrorCode::Ok }), rest]
+        };
+        results.iter().flat_map(result).chain([record(&MultiHeader::END)]).flatten().collect::<Vec<u8>>()
+    };
+    let writes = Multi { ops: vec![Op::Check { path: "/a", version: Version::Any }, Op::delete("/b", None)] };
+    let reads = MultiRead {
+        ops: vec![ReadOp::GetData(GetData::new("/a")), ReadOp::GetChildren(request::GetChildren::new("/b"))],
+    };
+    let table: [(&[OpCode], &[OpCode], bool); 8] = [
+        (&[Check, Delete], &[OpCode::GetData, GetChildren], true),
+        (&[Error, Error], &[Error, GetChildren], true),
+        (&[], &[], false),
+        (&[Check], &[OpCode::GetData], false),
+        (&[Check, Delete, Delete], &[OpCode::GetData, GetChildren, GetChildren], false),
+        (&[Delete, Check], &[GetChildren, OpCode::GetData], false),
+        (&[Error], &[Error], false),
+        (&[Error, Error, Error], &[Error, Error, Error], false),
+    ];
+    for (written, read, fits) in table {
+        let mut pair = Pair::connected();
+        let expected = (!fits).then_some(DecodeErrorKind::ResultsMismatch);
+
+        pair.submit(&writes, 'w');
+        pair.answer_next(&body(written));
+        assert_eq!(only_reply(&mut pair).decode::<Multi<'_>>().err().map(|error| error.kind), expected, "{written:?}");
+
+        pair.submit(&reads, 'r');
+        pair.answer_next(&body(read));
+        assert_eq!(only_reply(&mut pair).decode::<MultiRead<'_>>().err().map(|error| error.kind), expected, "{read:?}");
+    }
 }
 
 #[test]

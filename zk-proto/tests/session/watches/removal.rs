@@ -1,5 +1,7 @@
 //! Giving up watches: the last watcher to leave removes the server's watch, and races do no harm.
 
+use std::time::Duration;
+
 use zk_proto::{
     code::{AddWatchMode, ErrorCode, EventType, OpCode, WatcherType},
     record::RemoveWatchesRequest,
@@ -21,6 +23,58 @@ fn the_last_watcher_to_leave_removes_the_servers_watch() {
 
     assert_removes(&pair.ask(), "/a", WatcherType::Any);
     assert_eq!(give_up(&mut pair, second), None, "it is gone");
+}
+
+#[test]
+fn a_busy_server_gets_one_throttled_removal_for_each_pause_and_then_all_the_others() {
+    let mut pair = Pair::connected();
+    let watches = ["/a", "/b", "/c"].map(|path| confirmed(&mut pair, &GetData::new(path), "w"));
+    for watch in watches {
+        give_up(&mut pair, watch);
+        let removal = pair.ask();
+        pair.refuse(&removal, ErrorCode::ThrottledOp);
+    }
+
+    for _ in 0..3 {
+        assert_eq!(pair.ops(), []);
+        pair.pass(Duration::from_millis(200));
+        let removal = pair.ask();
+        pair.refuse(&removal, ErrorCode::ThrottledOp);
+    }
+    pair.pass(Duration::from_millis(200));
+    for path in ["/a", "/b", "/c"] {
+        let removal = pair.ask();
+        assert_removes(&removal, path, WatcherType::Any);
+        pair.answer(&removal, &[]);
+    }
+
+    pair.pass(Duration::from_secs(1));
+    assert_eq!(pair.ops(), []);
+}
+
+#[test]
+fn a_throttled_removal_spares_a_new_watcher_of_its_path() {
+    // Only servers that send transactions in events can remove one of a path's modes.
+    for zxid in [-1, 7] {
+        let mut pair = Pair::connected();
+        let old = confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "old");
+        give_up(&mut pair, old);
+        let removal = pair.ask();
+        pair.refuse(&removal, ErrorCode::ThrottledOp);
+        pair.send(&event(EventType::NodeDataChanged, "/a/b", zxid));
+        confirmed(&mut pair, &GetData::new("/a"), "new");
+
+        pair.pass(Duration::from_millis(200));
+        let early = pair.asked();
+        pair.send(&event(EventType::NodeDataChanged, "/a", zxid));
+
+        assert_eq!(pair.reported(), ["new: NodeDataChanged /a"]);
+        match &early[..] {
+            [removal] if zxid > 0 => assert_removes(removal, "/a", WatcherType::PersistentRecursive),
+            [] if zxid < 0 => assert_removes(&pair.ask(), "/a", WatcherType::Any),
+            _ => panic!("{} removals", early.len()),
+        }
+    }
 }
 
 #[test]
