@@ -1,7 +1,6 @@
 //! Converts the values of an instance's JSON to the types of its fields, as Curator's clients do.
 //!
-//! They read with Jackson, which takes a number for a text, a text for a number, and so on. Programs
-//! in other languages rely on that, often without knowing it.
+//! They read with Jackson, which takes a number for a text, a text for a number, and so on.
 
 use serde_json::Value;
 

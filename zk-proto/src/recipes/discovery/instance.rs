@@ -206,8 +206,8 @@ impl ServiceInstance {
 
     /// Decodes an instance from JSON, as any client of Curator's layout may have written it.
     ///
-    /// Like Curator, it converts values of other types, such as `"port":"8080"` or `"id":7`, takes the
-    /// last of two equal fields, and ignores what follows the object.
+    /// Like Curator, it converts values of other types, such as `"port":"8080"` or `"id":7`, takes
+    /// the last of two equal fields, and ignores what follows the object.
     ///
     /// # Errors
     ///

@@ -33,8 +33,9 @@ impl Membership {
 
     /// Returns the name of the member's node.
     ///
-    /// With kazoo's layouts, a call before the client has a session fixes the name early. It is then
-    /// unique only if no other client has the same [seed](crate::client::Builder::random_seed).
+    /// With kazoo's layouts, a call before the client has a session fixes the name early. It is
+    /// then unique only if no other client has the same
+    /// [seed](crate::client::Builder::random_seed).
     pub fn name(&self) -> &str {
         let client = self.kept.client();
         self.name.fix(client, client.session())

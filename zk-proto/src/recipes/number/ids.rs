@@ -57,7 +57,7 @@ impl IdAllocator {
             if let Some(id) = self.left.next() {
                 return Ok(id);
             }
-            // Only reads, or the additions of failed calls would raise the number and hide the fault.
+            // Read first: additions of failed calls would raise the number and hide the fault.
             if self.went_back {
                 self.check(self.number.get().await?)?;
             }

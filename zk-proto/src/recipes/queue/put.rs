@@ -160,7 +160,8 @@ impl Store {
 
     /// Finds out whether a put that failed with `error` was applied.
     async fn find_out(&self, prefix: &str, receipt: Option<&Receipt>, error: Error) -> Result<LostPut, Error> {
-        if matches!(error, Error::TimedOut { .. }) {
+        // A malformed reply may be that of a multi that has failed, and would come again.
+        if matches!(error, Error::TimedOut { .. } | Error::Malformed(_)) {
             return Ok(LostPut::Known(Put::Unknown));
         }
         if let Some(receipt) = receipt {

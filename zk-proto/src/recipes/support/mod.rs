@@ -28,7 +28,8 @@
 //! | must not be applied twice, and leaves a node | [`write_once`](session::write_once) |
 //! | creates an ephemeral node with a unique name | [`protected::create`] |
 //! | changes a node that others change too | [`RetryLoop`](retry::attempts::RetryLoop) |
-//! | needs a parent that may be missing | [`ensure_container`](parents::ensure_container) for the recipe's own node, else [`ensure_ancestors`](parents::ensure_ancestors) |
+//! | needs the recipe's own node | [`ensure_container`](parents::ensure_container) |
+//! | needs the nodes above the recipe's own | [`ensure_ancestors`](parents::ensure_ancestors) |
 //!
 //! # Waiting for a watch
 //!

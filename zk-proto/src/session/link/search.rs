@@ -92,8 +92,8 @@ impl<T, W: Clone> Session<T, W> {
     /// round. Only that tells a missing leader from a balancer or a limit of connections.
     ///
     /// While a server is down, no [rejection](Self::note_rejection) can be confirmed. The session
-    /// then asks again whenever the number of rounds has doubled, because servers that had no leader
-    /// at first may turn out to be behind.
+    /// then asks again whenever the number of rounds has doubled, because servers that had no
+    /// leader at first may turn out to be behind.
     pub(super) fn ask_why_closed(&mut self) {
         let servers = u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
         let all_close = self.rejections.as_ref().is_some_and(|rejections| rejections.count >= servers);
