@@ -357,7 +357,7 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
         for data in ["one", "two"] {
             assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
         }
-        assert_eq!(Queue::new(&witness, &path).unwrap().len().await.unwrap(), 2);
+        assert_eq!(Queue::new(&witness, &path).unwrap().layout(layout).len().await.unwrap(), 2);
         for data in ["one", "two"] {
             assert_eq!(text(in_time(queue.take()).await.unwrap()), data);
         }
@@ -391,7 +391,7 @@ pub async fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request(conte
         assert_eq!(native.len().await.unwrap(), 1, "found, not put again");
         let simple = native.layout(QueueLayout::Simple).put_again();
         assert_eq!(in_time(simple.put(b"simple")).await.unwrap(), Put::Done);
-        assert_eq!(simple.len().await.unwrap(), if number == 1 { 3 } else { 2 });
+        assert_eq!(simple.len().await.unwrap(), if number == 1 { 2 } else { 1 });
     })
     .await;
 }
