@@ -131,6 +131,7 @@ use support::{
     persistent_map::PersistentMap,
     protected, recheck, report,
     retry::{self, attempts, pause},
+    revision::Revision,
     search, session,
 };
 

@@ -35,15 +35,27 @@ impl DriverCore {
     /// waiting tasks after the release.
     fn with<T>(&mut self, work: impl FnOnce(&mut ClientState, &mut DeferredWakes) -> T) -> T {
         let Self { shared, wakes, waker, .. } = self;
-        let result = {
+        let (result, has_leftover_tasks) = {
             let mut inner = shared.lock();
             inner.driver_awake(waker, wakes);
             let result = work(&mut inner, wakes);
             inner.distribute_events(wakes);
-            result
+            (result, inner.final_end().is_some() && !inner.task_queue.is_empty())
         };
         wakes.deliver();
+        if has_leftover_tasks {
+            self.drop_tasks();
+        }
         result
+    }
+
+    /// Drops the background tasks of a client that has ended, which tells the handles of recipes. A
+    /// loop may keep a driver that wants nothing more, and never poll it again.
+    #[cold]
+    fn drop_tasks(&mut self) {
+        let unstarted = self.shared.lock().task_queue.clear();
+        drop(unstarted);
+        self.tasks = Tasks::default();
     }
 
     pub(crate) fn set_origin<T: Copy + Send + Sync + 'static>(&self, origin: T) {
@@ -210,15 +222,12 @@ impl Machine for DriverCore {
 impl Drop for DriverCore {
     fn drop(&mut self) {
         // Without a driver, callers would wait for ever: end the session for them.
-        let task_queue = self.with(|inner, wakes| {
+        self.with(|inner, wakes| {
             if inner.phase == Phase::Open {
                 inner.session.note_driver_stopped(std::thread::panicking());
             }
             inner.detach_session(wakes);
-            inner.distribute_events(wakes);
-            inner.task_queue.clear()
         });
-        drop(task_queue);
-        self.tasks = Tasks::default();
+        self.drop_tasks();
     }
 }

@@ -97,7 +97,7 @@ impl ChildrenCache {
 
     /// Returns a child as it was last read.
     pub fn get(&self, name: &str) -> Option<Arc<CachedNode>> {
-        self.0.shared.lock().mirror.get(&child(self.path(), name)).cloned()
+        self.0.shared.with(|known| known.mirror.get(&child(self.path(), name)).cloned())
     }
 
     /// Returns the current view. The first call builds a map of all children; later views share

@@ -19,7 +19,7 @@ use super::{
         pending_reads::PendingRead,
         reads::{Answer, Read, ReadKind},
     },
-    shared::Shared,
+    shared::CacheState,
     sweep::{Checked, Sweep, sweep},
     watches::Watches,
 };
@@ -27,7 +27,7 @@ use crate::{
     SessionId, Zxid,
     client::{Background, Error, ResponseFuture, Sleep, States, WatchEnd, Watcher},
     code::{AddWatchMode, ErrorCode},
-    recipes::{pause::DoublingPause, session::ErrorClass},
+    recipes::{observable::Publisher, pause::DoublingPause, session::ErrorClass},
     session::{State, WatchedEvent, WatchedEventKind},
 };
 
@@ -46,19 +46,19 @@ const STEPS_A_TURN: u32 = 256;
 const REPLIES_A_TURN: usize = 1024;
 
 /// Keeps the copy up to date, until all handles were dropped or the client has ended.
-pub(super) async fn follow(client: Background, publisher: Publisher) {
-    let root = publisher.0.lock().mirror.scope.root.clone();
-    let watching = match publisher.0.lock().mirror.watching() {
+pub(super) async fn follow(client: Background, shared: Publisher<CacheState>) {
+    let (root, watching) = shared.with(|known| (known.mirror.scope.root.clone(), known.mirror.watching()));
+    let watching = match watching {
         Watching::Whole => Watch::Whole { watcher: None, arming: None },
         Watching::Each => Watch::Each(Watches::default()),
     };
     let states = client.states();
     let mut engine = Engine {
-        sweep: sweep(&client, &publisher.0, None),
+        sweep: sweep(&client, &shared, None),
         client,
         root,
         states,
-        shared: publisher.0.clone(),
+        shared,
         watch: watching,
         reads: VecDeque::new(),
         replies: Vec::new(),
@@ -80,15 +80,6 @@ pub(super) async fn follow(client: Background, publisher: Publisher) {
     }
 }
 
-/// Notes that the background task has ended, when it is dropped.
-pub(super) struct Publisher(pub(super) Arc<Shared>);
-
-impl Drop for Publisher {
-    fn drop(&mut self) {
-        self.0.change(|known| known.set_over());
-    }
-}
-
 /// The watches that report changes.
 enum Watch {
     /// One watch on everything below the root.
@@ -101,7 +92,7 @@ struct Engine {
     client: Background,
     root: Arc<str>,
     states: States,
-    shared: Arc<Shared>,
+    shared: Publisher<CacheState>,
     watch: Watch,
     /// In the order of their requests, which is that of their replies.
     reads: VecDeque<ReadInFlight>,
@@ -285,7 +276,7 @@ impl Engine {
             Watch::Each(watches) => {
                 if is_other {
                     watches.clear();
-                    self.shared.lock().mirror.forget_watches();
+                    self.shared.with(|known| known.mirror.forget_watches());
                 }
                 self.rescan();
             }
@@ -332,7 +323,7 @@ impl Engine {
         let path: &str = &event.path;
         if self.is_foreign(path) {
             self.foreign_events += 1;
-            if self.foreign_events > MAX_FOREIGN_EVENTS + self.shared.lock().mirror.len() {
+            if self.foreign_events > MAX_FOREIGN_EVENTS + self.shared.with(|known| known.mirror.len()) {
                 self.watch_each();
             }
             return;
@@ -351,8 +342,8 @@ impl Engine {
 
     /// Returns whether a node is below the children of a list.
     fn is_foreign(&self, path: &str) -> bool {
-        let known = self.shared.lock();
-        known.mirror.scope.is_list() && path != &*self.root && crate::path::parent(path) != Some(&*self.root)
+        let is_list = self.shared.with(|known| known.mirror.scope.is_list());
+        is_list && path != &*self.root && crate::path::parent(path) != Some(&*self.root)
     }
 
     fn handle_replies(&mut self, replies: Vec<Reply>) {
@@ -368,18 +359,20 @@ impl Engine {
         let may_read = self.may_read;
         let from = self.from;
         let watch = &mut self.watch;
-        let (is_complete, has_errors, is_list) = self.shared.change(|known| {
+        let mut is_complete = false;
+        self.shared.change(|known| {
             for reply in replies {
                 apply(reply, &mut known.mirror, watch);
             }
-            let is_complete = may_read && known.mirror.is_complete();
+            is_complete = may_read && known.mirror.is_complete();
             if is_complete {
                 known.set_synced(from);
             } else if is_throttled {
                 known.set_stale();
             }
-            (is_complete, !known.mirror.errors().is_empty(), known.mirror.scope.is_list())
         });
+        let (has_errors, is_list) =
+            self.shared.with(|known| (!known.mirror.errors().is_empty(), known.mirror.scope.is_list()));
         if is_complete {
             self.overload_pause.reset();
         } else if is_throttled && self.overload.is_none() {
@@ -403,14 +396,13 @@ impl Engine {
 
     /// Sends reads until the window is full.
     fn send_reads(&mut self) {
-        if !self.may_read || self.overload.is_some() || !self.shared.lock().mirror.has_room() {
+        if !self.may_read || self.overload.is_some() || !self.shared.with(|known| known.mirror.has_room()) {
             return;
         }
-        let (pending_reads, keeps_data) = {
-            let mirror = &mut self.shared.lock().mirror;
+        let (pending_reads, keeps_data) = self.shared.with(|CacheState { mirror, .. }| {
             let next = std::iter::from_fn(|| mirror.next().map(|pending| (mirror.read_mode(&pending), pending)));
             (next.collect::<Vec<_>>(), mirror.scope.keeps_data)
-        };
+        });
         for (read_mode, pending) in pending_reads {
             let read = Read::send(&self.client, &pending.path, pending.read_kind, read_mode, keeps_data);
             self.reads.push_back(ReadInFlight { pending, link: self.link, read });

@@ -4,11 +4,11 @@ use core::{
     pin::Pin,
     task::{Context, Poll},
 };
-use std::{future::poll_fn, sync::Arc};
+use std::future::poll_fn;
 
 use futures_core::Stream;
 
-use super::shared::{Shared, events::CacheEvent};
+use super::shared::{CacheState, Shared, events::CacheEvent};
 
 /// The events of a cache, as a stream: first all current nodes, as [`Added`](CacheEvent::Added),
 /// then all changes.
@@ -19,13 +19,13 @@ use super::shared::{Shared, events::CacheEvent};
 #[derive(Debug)]
 #[must_use = "streams do nothing unless polled"]
 pub struct CacheEvents {
-    shared: Arc<Shared>,
+    shared: Shared,
     reader: u64,
 }
 
 impl CacheEvents {
-    pub(super) fn new(shared: &Arc<Shared>) -> Self {
-        let reader = shared.lock().add_reader();
+    pub(super) fn new(shared: &Shared) -> Self {
+        let reader = shared.with(CacheState::add_reader);
         Self { shared: shared.clone(), reader }
     }
 
@@ -40,13 +40,13 @@ impl Stream for CacheEvents {
     type Item = CacheEvent;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<CacheEvent>> {
-        self.shared.lock().poll_reader(self.reader, cx)
+        self.shared.poll_find_or_end(cx, |known| known.next_event(self.reader))
     }
 }
 
 impl Drop for CacheEvents {
     fn drop(&mut self) {
-        let reader = self.shared.lock().remove_reader(self.reader);
+        let reader = self.shared.with(|known| known.remove_reader(self.reader));
         drop(reader);
     }
 }

@@ -1,8 +1,9 @@
 //! Local copies of a node, its children or a tree, which are kept up to date.
 //!
 //! A cache watches and reads nodes in the background. Callers read the copy, without a request to
-//! the server. The copy shows a state that the server had at some time, and never goes back; it may
-//! skip intermediate states. While there is no connection, the last view stays, marked as stale.
+//! the server. The copy shows a state that the server had at some time; it may skip intermediate
+//! states, and goes back only if the servers do. While there is no connection, and after the client
+//! has ended, the last view stays, marked as stale.
 //!
 //! A node has changed if the transaction that created it or last set its data has changed. Its
 //! version is not enough, because it starts from 0 when the node is deleted and created again

@@ -15,8 +15,9 @@ use crate::{
     code::ErrorCode,
     path,
     recipes::{
+        Revision,
         futures::{Either, select},
-        observable::Observable,
+        observable::{Publisher, Status, Subscription, publish},
         recheck::CheckedWatcher,
         session::over,
     },
@@ -43,8 +44,8 @@ use crate::{
 ///
 /// # What it guarantees
 ///
-/// Each view is a state that the server had. Within a session, no view is older than the one
-/// before. When the node stops changing and there is a connection, the cache shows its current
+/// Each view is a state that the server had. No view is older than the one before, unless the
+/// session has changed or the servers were restored. When the node stops changing and there is a connection, the cache shows its current
 /// state. It keeps only the newest state, so callers may miss intermediate ones. A node that was
 /// deleted and created again is a new node, even if its version is the same.
 ///
@@ -72,19 +73,9 @@ pub struct NodeCache(Arc<Handle>);
 
 #[derive(Debug)]
 struct Handle {
+    published: Subscription<NodeView>,
     client: Client,
     path: String,
-    published: Observable<Published>,
-}
-
-/// State shared by the handles and the background task.
-#[derive(Clone, Debug)]
-struct Published {
-    view: NodeView,
-    /// Whether all handles were dropped, so the task should end.
-    is_unwanted: bool,
-    /// Whether the task has ended, so the view cannot change any more.
-    is_over: bool,
 }
 
 /// The state of a node as the cache knows it.
@@ -120,7 +111,8 @@ pub enum NodeState {
 
 impl NodeState {
     /// Returns the transactions that created the node and last set its data. Together they identify
-    /// a state of a node. Versions do not, because they start from 0 with each new node.
+    /// a state of a node, unless the servers were emptied or restored. Versions do not, because
+    /// they start from 0 with each new node.
     pub fn revision(&self) -> Option<(Zxid, Zxid)> {
         match self {
             Self::Present { stat, .. } => Some((stat.czxid, stat.mzxid)),
@@ -131,7 +123,9 @@ impl NodeState {
     /// Returns whether both are the same state of the same node.
     fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Present { .. }, Self::Present { .. }) => self.revision() == other.revision(),
+            (Self::Present { stat, .. }, Self::Present { stat: other, .. }) => {
+                Revision::of(stat) == Revision::of(other)
+            }
             (Self::Unknown, Self::Unknown) | (Self::Absent, Self::Absent) => true,
             (Self::Unknown | Self::Absent | Self::Present { .. }, _) => false,
         }
@@ -160,6 +154,10 @@ impl NodeView {
         }
     }
 
+    pub(in crate::recipes) fn revision(&self) -> Option<Revision> {
+        self.stat().map(Revision::of)
+    }
+
     fn is_same_as(&self, other: &Self) -> bool {
         self.node.is_same_as(&other.node) && (self.is_stale, &self.trouble) == (other.is_stale, &other.trouble)
     }
@@ -174,10 +172,9 @@ impl NodeCache {
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         path::validate(path)?;
         let view = NodeView { node: NodeState::Unknown, is_stale: true, trouble: None };
-        let published = Observable::new(Published { view, is_unwanted: false, is_over: false });
-        let (publisher, followed) = (Publisher(published.clone()), path.to_string());
-        client.for_recipe().spawn(|client| follow(client, followed, publisher));
-        Ok(Self(Arc::new(Handle { client: client.for_recipe(), path: path.to_string(), published })))
+        let (publisher, published) = publish(view);
+        client.for_recipe().spawn(|client| follow(client, path.to_string(), publisher));
+        Ok(Self(Arc::new(Handle { published, client: client.for_recipe(), path: path.to_string() })))
     }
 
     /// Returns the path.
@@ -187,7 +184,7 @@ impl NodeCache {
 
     /// Returns the current view.
     pub fn current(&self) -> NodeView {
-        self.0.published.get().view
+        self.0.published.get()
     }
 
     /// Waits until the view differs from `known`, and returns it. A change is another state of the
@@ -198,15 +195,8 @@ impl NodeCache {
     ///
     /// When the client has ended, so the view cannot change any more.
     pub async fn changed(&self, known: &NodeView) -> Result<NodeView, Error> {
-        let news = |published: &Published| match &published.view {
-            view if !view.is_same_as(known) => Some(Some(view.clone())),
-            _ if published.is_over => Some(None),
-            _ => None,
-        };
-        match self.0.published.find(news).await {
-            Some(view) => Ok(view),
-            None => Err(over(&self.0.client)),
-        }
+        let changed = self.0.published.find_or_end(|view| (!view.is_same_as(known)).then(|| view.clone()));
+        changed.await.ok_or_else(|| over(&self.0.client))
     }
 
     /// Calls `look` with the current view and each later one, until it returns a value, and returns
@@ -226,21 +216,18 @@ impl NodeCache {
     }
 }
 
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.published.update(|published| !std::mem::replace(&mut published.is_unwanted, true));
+impl Status for NodeView {
+    fn end(&mut self) {
+        self.is_stale = true;
     }
 }
 
-/// Publishes views. Dropping it notes that the task has ended.
-struct Publisher(Observable<Published>);
-
-impl Publisher {
+impl Publisher<NodeView> {
     fn show(&self, change: impl FnOnce(&mut NodeView)) {
-        self.0.update(|published| {
-            let before = published.view.clone();
-            change(&mut published.view);
-            !published.view.is_same_as(&before)
+        self.update(|view| {
+            let before = view.clone();
+            change(view);
+            !view.is_same_as(&before)
         });
     }
 
@@ -248,15 +235,6 @@ impl Publisher {
         self.show(|view| {
             view.is_stale = true;
             view.trouble = Some(error);
-        });
-    }
-}
-
-impl Drop for Publisher {
-    fn drop(&mut self) {
-        self.0.update(|published| {
-            published.view.is_stale = true;
-            !std::mem::replace(&mut published.is_over, true)
         });
     }
 }
@@ -291,7 +269,7 @@ enum Input {
 }
 
 /// Reads the node whenever it changes, until all handles were dropped or the client has ended.
-async fn follow(client: Background, path: String, publisher: Publisher) {
+async fn follow(client: Background, path: String, publisher: Publisher<NodeView>) {
     // The first state is the current one. If the client is connected, that starts the first read.
     let mut states = client.states();
     let mut is_connected = false;
@@ -335,8 +313,8 @@ async fn follow(client: Background, path: String, publisher: Publisher) {
 }
 
 /// Waits for the next input. The end and the session's states come before all others.
-async fn next_input(publisher: &Publisher, states: &mut States, waiting: &mut Waiting) -> Input {
-    let unwanted = pin!(publisher.0.find(|published| published.is_unwanted.then_some(())));
+async fn next_input(publisher: &Publisher<NodeView>, states: &mut States, waiting: &mut Waiting) -> Input {
+    let unwanted = pin!(publisher.unwanted());
     let state = pin!(states.next_while_open());
     let session = pin!(async {
         match select(unwanted, state).await {
@@ -434,7 +412,7 @@ mod tests {
             (present(1, 1, 0), present(1, 2, 1), false),
             (present(1, 2, 1), present(1, 3, 1), false),
             (present(1, 1, 0), present(2, 2, 0), false),
-            (present(1, 1, 0), present(1, 1, 7), true),
+            (present(1, 1, 0), present(1, 1, 7), false),
         ];
         for (one, other, is_same) in table {
             assert_eq!(one.is_same_as(&other), is_same, "{one:?} and {other:?}");

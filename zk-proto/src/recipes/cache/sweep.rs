@@ -25,10 +25,10 @@ pub(super) type Sweep = Pin<Box<dyn Future<Output = Checked> + Send>>;
 
 /// Checks the nodes that follow `last`. At the end of the cache, or without `last`, pauses and
 /// begins with the root. Waits for ever if checks are turned off, or the client has ended.
-pub(super) fn sweep(client: &Background, shared: &Arc<Shared>, last: Option<Arc<str>>) -> Sweep {
+pub(super) fn sweep(client: &Background, shared: &Shared, last: Option<Arc<str>>) -> Sweep {
     let (client, shared) = (client.clone(), shared.clone());
     Box::pin(async move {
-        let next = |last: Option<&str>| shared.lock().mirror.paths_after(last, NODES_A_TURN.into());
+        let next = |last: Option<&str>| shared.with(|known| known.mirror.paths_after(last, NODES_A_TURN.into()));
         let mut paths = last.map(|last| next(Some(&last))).unwrap_or_default();
         if paths.is_empty() {
             let Some(pause) = client.recheck_pause() else { return pending().await };

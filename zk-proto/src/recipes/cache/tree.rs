@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use super::{
     WINDOW,
-    engine::{Publisher, follow},
+    engine::follow,
     event_stream::CacheEvents,
     mirror::{Mirror, Watching, nodes::CachedNode, scope::Scope},
-    shared::Shared,
+    shared::CacheState,
     view::CacheView,
 };
 use crate::{
     client::{Client, Error},
     path,
+    recipes::observable::{Subscription, publish},
 };
 
 /// A local copy of a node and all nodes below it, or of a part of them, kept up to date.
@@ -93,9 +94,9 @@ pub struct TreeCache(Arc<Handle>);
 /// Shared by all clones of a cache. Dropping it ends the background task.
 #[derive(Debug)]
 pub(super) struct Handle {
+    pub(super) shared: Subscription<CacheState>,
     pub(super) client: Client,
     pub(super) root: Arc<str>,
-    pub(super) shared: Arc<Shared>,
 }
 
 /// Configures and starts a [`TreeCache`].
@@ -137,15 +138,15 @@ impl TreeCache {
 
     /// Returns a node as it was last read.
     pub fn get(&self, path: &str) -> Option<Arc<CachedNode>> {
-        self.0.shared.lock().mirror.get(path).cloned()
+        self.0.shared.with(|known| known.mirror.get(path).cloned())
     }
 
     /// Returns the names of a node's children that are shown, sorted.
     pub fn children(&self, path: &str) -> Vec<String> {
-        let known = self.0.shared.lock();
-        let mirror = &known.mirror;
-        let shown = mirror.children(path).filter(|child| mirror.get(child).is_some());
-        shown.map(|child| path::name(child).to_string()).collect()
+        self.0.shared.with(|CacheState { mirror, .. }| {
+            let shown = mirror.children(path).filter(|child| mirror.get(child).is_some());
+            shown.map(|child| path::name(child).to_string()).collect()
+        })
     }
 
     /// Returns the current view. The first call builds a map of all nodes; each later view shares
@@ -236,15 +237,8 @@ impl TreeCacheBuilder {
 impl Handle {
     pub(super) fn start(client: &Client, scope: Scope, watching: Watching, window: usize) -> Arc<Self> {
         let root = scope.root.clone();
-        let shared = Arc::new(Shared::new(Mirror::new(scope, watching, window, client.hash_key())));
-        let publisher = Publisher(shared.clone());
+        let (publisher, shared) = publish(CacheState::new(Mirror::new(scope, watching, window, client.hash_key())));
         client.for_recipe().spawn(|client| follow(client, publisher));
-        Arc::new(Self { client: client.for_recipe(), root, shared })
-    }
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.shared.abandon();
+        Arc::new(Self { shared, client: client.for_recipe(), root })
     }
 }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use super::{
-    super::cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
+    super::{
+        Revision,
+        cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
+    },
     InstanceError, ServiceInstance,
     down::Identity,
 };
@@ -73,20 +76,19 @@ pub struct ServiceView {
 /// A node of a service, as it was read.
 #[derive(Debug)]
 struct Node {
-    /// The transactions that created the node and last set its data.
-    revision: (Zxid, Zxid),
+    revision: Revision,
     read: Result<Arc<DiscoveredInstance>, InstanceError>,
 }
 
 impl Node {
     /// Decodes a node, unless it has not changed since `known`.
     fn read(name: &str, node: &CachedNode, known: Option<&Arc<Self>>) -> Arc<Self> {
-        let revision = (node.stat.czxid, node.stat.mzxid);
+        let revision = Revision::of(&node.stat);
         if let Some(same) = known.filter(|known| known.revision == revision) {
             return same.clone();
         }
         let read = ServiceInstance::from_json(&node.data);
-        let discovered = |instance| DiscoveredInstance { instance, node: name.to_string(), created: revision.0 };
+        let discovered = |instance| DiscoveredInstance { instance, node: name.to_string(), created: node.stat.czxid };
         Arc::new(Self { revision, read: read.map(|instance| Arc::new(discovered(instance))) })
     }
 }

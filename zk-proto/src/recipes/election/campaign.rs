@@ -14,11 +14,12 @@ use super::{
         contention::{ContenderQueue, Turn},
         futures::{Either, select},
         lock::{LockGuard, LockStatus, Loss},
+        observable::Publisher,
         pause::DoublingPause,
         report::Report,
         session::wait_for_close,
     },
-    status::{Leadership, LeadershipLoss, SharedStatus, Term},
+    status::{Leadership, LeadershipLoss, SharedStatus, Status, Term},
 };
 use crate::client::{Background, Client, Error};
 
@@ -44,32 +45,20 @@ pub enum OnSuspend {
     UntilExpired,
 }
 
-/// The background task's access to the shared status. Dropping it publishes that the campaign has
-/// ended.
-#[derive(Debug)]
-pub(super) struct Publisher(pub(super) SharedStatus);
-
-impl Drop for Publisher {
-    fn drop(&mut self) {
-        self.0.close();
-    }
-}
-
 /// Contends until the candidate is dropped or the client closes. The client then deletes the task's
 /// node in the background.
 pub(super) async fn campaign(
     client: Background,
     contenders: ContenderQueue,
     on_suspend: OnSuspend,
-    publisher: Publisher,
+    status: Publisher<Status>,
 ) {
-    let status = &publisher.0;
     // This task must not keep the session open.
     let contenders = ContenderQueue { client: Client::clone(&client), ..contenders };
-    let dropped = pin!(status.dropped());
+    let dropped = pin!(status.unwanted());
     let closing = pin!(wait_for_close(&client));
     let end = pin!(select(dropped, closing));
-    let terms = pin!(compete(&client, &contenders, on_suspend, status));
+    let terms = pin!(compete(&client, &contenders, on_suspend, &status));
     select(end, terms).await;
 }
 

@@ -7,11 +7,12 @@ use super::{
     super::{
         contention::Participant,
         futures::{Either, select},
+        observable::{Subscription, publish},
         session::repeat_in_session,
     },
     LeaderLatch,
-    campaign::{Publisher, campaign},
-    status::{Leadership, LeadershipLoss, SharedStatus, Term},
+    campaign::campaign,
+    status::{Leadership, LeadershipLoss, SharedStatus, Status, Term},
 };
 use crate::{
     Instant,
@@ -28,8 +29,8 @@ use crate::{
 #[derive(Debug)]
 #[must_use = "dropping it withdraws from the election"]
 pub struct Candidate {
+    status: Subscription<Status>,
     latch: LeaderLatch,
-    status: SharedStatus,
 }
 
 /// The result of [`Candidate::lead`].
@@ -43,11 +44,10 @@ pub enum LeadOutcome<T> {
 
 impl Candidate {
     pub(super) fn begin(latch: LeaderLatch) -> Self {
-        let status = SharedStatus::new();
-        let (publisher, contenders, on_suspend) =
-            (Publisher(status.clone()), latch.contenders.clone(), latch.on_suspend);
+        let (publisher, status) = publish(Status::STANDING);
+        let (contenders, on_suspend) = (latch.contenders.clone(), latch.on_suspend);
         latch.contenders.client.spawn(|client| campaign(client, contenders, on_suspend, publisher));
-        Self { latch, status }
+        Self { status, latch }
     }
 
     fn client(&self) -> &Client {
@@ -97,7 +97,7 @@ impl Candidate {
 
     /// Waits until the term is over or interrupted, and returns why.
     pub async fn lost(&self, term: &Term) -> LeadershipLoss {
-        self.status.ended(term).await
+        self.status.term_ended(term).await
     }
 
     /// Waits until the candidate leads, does `work` while it leads, and
@@ -188,12 +188,6 @@ impl Candidate {
     /// Returns the latch that this candidate contends for.
     pub fn latch(&self) -> &LeaderLatch {
         &self.latch
-    }
-}
-
-impl Drop for Candidate {
-    fn drop(&mut self) {
-        self.status.drop_handle();
     }
 }
 

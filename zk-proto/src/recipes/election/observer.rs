@@ -7,7 +7,7 @@ use super::{
     super::{
         contention::{ContenderQueue, Names, Participant, sequential},
         futures::select,
-        observable::Observable,
+        observable::{Publisher, Status, Subscription, publish},
         pause::{DoublingPause, after_throttling},
         recheck::CheckedWatcher,
         session::{ErrorClass, session, wait_for_close},
@@ -99,15 +99,14 @@ impl Observed {
 #[derive(Debug)]
 #[must_use = "dropping it ends the observation"]
 pub struct Observation {
+    view: Subscription<Observed>,
     _client: Client,
-    view: Observable<View>,
 }
 
-#[derive(Clone, Debug)]
-struct View {
-    observed: Observed,
-    /// The observation was dropped, so the task can end.
-    is_dropped: bool,
+impl Status for Observed {
+    fn end(&mut self) {
+        *self = Self::Over;
+    }
 }
 
 impl LeaderObserver {
@@ -150,17 +149,16 @@ impl LeaderObserver {
 
     /// Begins to watch the leader, in the background.
     pub fn observe(&self) -> Observation {
-        let view = Observable::new(View { observed: Observed::Unknown, is_dropped: false });
-        let (contenders, published) = (self.0.clone(), Publisher(view.clone()));
-        self.0.client.spawn(|client| watch(client, contenders, published));
-        Observation { _client: self.0.client.clone(), view }
+        let (publisher, view) = publish(Observed::Unknown);
+        self.0.client.spawn(|client| watch(client, self.0.clone(), publisher));
+        Observation { view, _client: self.0.client.clone() }
     }
 }
 
 impl Observation {
     /// Returns the current state.
     pub fn now(&self) -> Observed {
-        self.view.get().observed
+        self.view.get()
     }
 
     /// Returns the leader, as far as it is known.
@@ -171,44 +169,20 @@ impl Observation {
     /// Waits until the state differs from `known`, and returns it. The future may be dropped at any
     /// moment.
     pub async fn changed(&self, known: &Observed) -> Observed {
-        self.view.find(|view| (view.observed != *known).then(|| view.observed.clone())).await
+        self.view.find(|observed| (observed != known).then(|| observed.clone())).await
     }
 }
 
-impl Drop for Observation {
-    fn drop(&mut self) {
-        self.view.update(|view| !std::mem::replace(&mut view.is_dropped, true));
-    }
-}
-
-/// The background task's access to the view. Dropping it publishes [`Observed::Over`].
-#[derive(Debug)]
-struct Publisher(Observable<View>);
-
-impl Publisher {
+impl Publisher<Observed> {
     fn publish(&self, observed: Observed) {
-        self.0.update(|view| {
-            let is_new = view.observed != observed;
-            view.observed = observed;
-            is_new
-        });
-    }
-
-    async fn dropped(&self) {
-        self.0.find(|view| view.is_dropped.then_some(())).await;
+        self.update(|known| std::mem::replace(known, observed) != *known);
     }
 }
 
-impl Drop for Publisher {
-    fn drop(&mut self) {
-        self.publish(Observed::Over);
-    }
-}
-
-async fn watch(client: Background, contenders: ContenderQueue, publisher: Publisher) {
+async fn watch(client: Background, contenders: ContenderQueue, publisher: Publisher<Observed>) {
     // This task must not keep the session open.
     let contenders = ContenderQueue { client: Client::clone(&client), ..contenders };
-    let dropped = pin!(publisher.dropped());
+    let dropped = pin!(publisher.unwanted());
     let closing = pin!(wait_for_close(&client));
     let end = pin!(select(dropped, closing));
     let states = pin!(publish_states(&contenders, &publisher));
@@ -216,7 +190,7 @@ async fn watch(client: Background, contenders: ContenderQueue, publisher: Publis
 }
 
 /// Reads and publishes the state again after each event, until the client has ended.
-async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher) {
+async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Observed>) {
     let mut pause = PAUSE;
     while session(&contenders.client).await.is_ok() {
         let error = match read_state(contenders).await {

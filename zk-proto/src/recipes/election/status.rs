@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::super::{
     lock::{FencingToken, LockGuard},
-    observable::Observable,
+    observable::{self, Observable},
 };
 use crate::{
     SessionId,
@@ -101,23 +101,29 @@ impl Term {
     }
 }
 
-/// The shared state. Cheap to clone.
-#[derive(Clone, Debug)]
-pub(super) struct SharedStatus(Observable<Status>);
+/// The shared state.
+pub(super) type SharedStatus = Observable<Status>;
 
 #[derive(Clone, Debug)]
-struct Status {
+pub(super) struct Status {
     leadership: Leadership,
     /// How the latest term ended.
     lost: Option<(FencingToken, LeadershipLoss)>,
     /// The candidate has given up the term, so the task must delete the node although it is the
     /// first.
     is_given_up: bool,
-    /// The handle was dropped.
-    is_dropped: bool,
+}
+
+impl observable::Status for Status {
+    fn end(&mut self) {
+        self.lose(LeadershipLoss::SessionOver);
+        self.leadership = Leadership::Over;
+    }
 }
 
 impl Status {
+    pub(super) const STANDING: Self = Self { leadership: Leadership::Standing, lost: None, is_given_up: false };
+
     fn lose(&mut self, loss: LeadershipLoss) -> bool {
         let Leadership::Leading(term) = &self.leadership else { return false };
         let token = term.token;
@@ -129,72 +135,52 @@ impl Status {
 
 /// Methods for the handle.
 impl SharedStatus {
-    pub(super) fn new() -> Self {
-        Self(Observable::new(Status {
-            leadership: Leadership::Standing,
-            lost: None,
-            is_given_up: false,
-            is_dropped: false,
-        }))
-    }
-
     pub(super) fn leadership(&self) -> Leadership {
-        self.0.get().leadership
+        self.get().leadership
     }
 
     /// Waits until the state differs from `known`. Between two terms it always returns the end of
     /// the first.
     pub(super) async fn changed(&self, known: &Leadership) -> Leadership {
-        self.0
-            .find(|status| match (known, &status.leadership) {
-                (known, now) if known == now => None,
-                (Leadership::Leading(_), Leadership::Leading(_)) => {
-                    status.lost.map(|(token, loss)| Leadership::Lost(token, loss))
-                }
-                (_, now) => Some(now.clone()),
-            })
-            .await
+        self.find(|status| match (known, &status.leadership) {
+            (known, now) if known == now => None,
+            (Leadership::Leading(_), Leadership::Leading(_)) => {
+                status.lost.map(|(token, loss)| Leadership::Lost(token, loss))
+            }
+            (_, now) => Some(now.clone()),
+        })
+        .await
     }
 
     /// Waits for the end of a term.
-    pub(super) async fn ended(&self, term: &Term) -> LeadershipLoss {
+    pub(super) async fn term_ended(&self, term: &Term) -> LeadershipLoss {
         let ended = |status: &Status| match &status.leadership {
             Leadership::Leading(now) if now == term => None,
             _ => Some(status.lost.map_or(LeadershipLoss::SessionOver, |(_, loss)| loss)),
         };
-        self.0.find(ended).await
+        self.find(ended).await
     }
 
     /// Gives up the term, if it is the current one.
     pub(super) fn give_up(&self, term: &Term) {
-        self.0.update(|status| {
+        self.update(|status| {
             let is_given_up = status.leadership.term() == Some(term) && status.lose(LeadershipLoss::GivenUp);
             status.is_given_up |= is_given_up;
             is_given_up
         });
     }
-
-    /// Tells the task that the handle was dropped.
-    pub(super) fn drop_handle(&self) {
-        self.0.update(|status| !std::mem::replace(&mut status.is_dropped, true));
-    }
 }
 
 /// Methods for the background task.
 impl SharedStatus {
-    /// Waits until the handle is dropped.
-    pub(super) async fn dropped(&self) {
-        self.0.find(|status| status.is_dropped.then_some(())).await;
-    }
-
     /// Waits until the candidate gives up the term.
     pub(super) async fn given_up(&self) {
-        self.0.find(|status| status.is_given_up.then_some(())).await;
+        self.find(|status| status.is_given_up.then_some(())).await;
     }
 
     /// Publishes that the candidate leads, unless it has given up this term.
     pub(super) fn gain(&self, term: &Term) {
-        self.0.update(|status| {
+        self.update(|status| {
             let is_new = !status.is_given_up && status.leadership.term() != Some(term);
             if is_new {
                 status.leadership = Leadership::Leading(term.clone());
@@ -205,17 +191,17 @@ impl SharedStatus {
 
     /// Publishes that the candidate does not lead, if it did.
     pub(super) fn lose(&self, loss: LeadershipLoss) {
-        self.0.update(|status| status.lose(loss));
+        self.update(|status| status.lose(loss));
     }
 
     /// Notes that the node of the term is gone or is being deleted. The next gain is another term.
     pub(super) fn end_term(&self) {
-        self.0.update(|status| std::mem::replace(&mut status.is_given_up, false));
+        self.update(|status| std::mem::replace(&mut status.is_given_up, false));
     }
 
     /// Publishes that the server refuses the candidate's node.
     pub(super) fn refuse(&self, error: Error) {
-        self.0.update(|status| {
+        self.update(|status| {
             status.leadership = Leadership::Refused(error);
             true
         });
@@ -223,21 +209,12 @@ impl SharedStatus {
 
     /// Publishes that the candidate tries again after an error.
     pub(super) fn campaign(&self) {
-        self.0.update(|status| {
+        self.update(|status| {
             let is_new = matches!(status.leadership, Leadership::Refused(_));
             if is_new {
                 status.leadership = Leadership::Standing;
             }
             is_new
-        });
-    }
-
-    /// Publishes that the campaign is over.
-    pub(super) fn close(&self) {
-        self.0.update(|status| {
-            status.lose(LeadershipLoss::SessionOver);
-            status.leadership = Leadership::Over;
-            true
         });
     }
 }
@@ -265,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_slow_listener_sees_the_end_of_a_term_between_two_terms() {
-        let status = SharedStatus::new();
+        let (status, _handle) = observable::publish(Status::STANDING);
         status.gain(&term(1));
         let known = status.leadership();
         assert_eq!(now(status.changed(&known)), None);
@@ -276,13 +253,13 @@ mod tests {
         let lost = now(status.changed(&known)).unwrap();
         assert_eq!(lost, Leadership::Lost(FencingToken(1), LeadershipLoss::Removed));
         assert_eq!(now(status.changed(&lost)), Some(Leadership::Leading(term(2))));
-        assert_eq!(now(status.ended(&term(1))), Some(LeadershipLoss::Removed));
-        assert_eq!(now(status.ended(&term(2))), None);
+        assert_eq!(now(status.term_ended(&term(1))), Some(LeadershipLoss::Removed));
+        assert_eq!(now(status.term_ended(&term(2))), None);
     }
 
     #[test]
     fn a_term_that_was_given_up_does_not_come_back() {
-        let status = SharedStatus::new();
+        let (status, _handle) = observable::publish(Status::STANDING);
         status.gain(&term(1));
         status.give_up(&term(1));
         let given_up = Leadership::Lost(FencingToken(1), LeadershipLoss::GivenUp);
@@ -301,7 +278,7 @@ mod tests {
 
     #[test]
     fn only_the_current_term_can_be_given_up() {
-        let status = SharedStatus::new();
+        let (status, _handle) = observable::publish(Status::STANDING);
         status.give_up(&term(1));
         status.gain(&term(2));
         status.give_up(&term(1));
@@ -312,16 +289,5 @@ mod tests {
 
         assert_eq!(now(status.given_up()), None);
         assert_eq!(status.leadership(), Leadership::Lost(FencingToken(2), LeadershipLoss::Suspended));
-    }
-
-    #[test]
-    fn the_end_of_the_campaign_ends_the_term() {
-        let status = SharedStatus::new();
-        status.gain(&term(1));
-
-        status.close();
-
-        assert_eq!(status.leadership(), Leadership::Over);
-        assert_eq!(now(status.ended(&term(1))), Some(LeadershipLoss::SessionOver));
     }
 }

@@ -95,7 +95,7 @@ fn difference(before: &Values<Arc<Member>>, now: &Values<Arc<Member>>, names: &B
         let event = match before.get(name) {
             None => GroupEvent::Joined,
             Some(was) if was.joined != member.joined => GroupEvent::Rejoined,
-            Some(was) if was.updated != member.updated => GroupEvent::Updated,
+            Some(was) if was != member => GroupEvent::Updated,
             Some(_) => return None,
         };
         Some(event((**member).clone()))

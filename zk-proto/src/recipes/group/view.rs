@@ -81,11 +81,9 @@ impl Members {
     fn read(&self, children: ChildrenView) -> GroupView {
         let member = |name: &str, node: &CachedNode, known: Option<&Arc<Member>>| {
             let (joined, updated) = (Some(node.stat.czxid), Some(node.stat.mzxid));
-            if let Some(same) = known.filter(|known| (known.joined, known.updated) == (joined, updated)) {
-                return Some(same.clone());
-            }
             let (id, payload) = self.layout.read(name, &node.data)?;
-            Some(Arc::new(Member { id, payload, name: name.into(), joined, updated }))
+            let member = Member { id, payload, name: name.into(), joined, updated };
+            Some(known.filter(|known| ***known == member).cloned().unwrap_or_else(|| Arc::new(member)))
         };
         let members = self.listed.values(&self.cache, &children, member);
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);

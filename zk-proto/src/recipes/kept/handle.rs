@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    super::observable::Observable,
+    super::observable::{Observable, Subscription, publish},
     Plan,
     reconciler::{self, is_lasting},
     status::{EndReason, KeptState, Presence, SharedStatus},
@@ -23,7 +23,7 @@ use crate::{
 #[derive(Debug)]
 #[must_use = "dropping it removes the node"]
 pub struct Kept {
-    status: Observable<SharedStatus>,
+    status: Subscription<SharedStatus>,
     plan: Arc<Plan>,
     /// Dropped last, because it may be what keeps the session open.
     client: Client,
@@ -57,11 +57,8 @@ impl Observer {
 
 impl Kept {
     pub(super) fn new(client: Client, plan: Plan, data: Bytes) -> Self {
-        let (status, plan) = (Observable::new(SharedStatus::new(data)), Arc::new(plan));
-        let publisher = reconciler::Publisher(status.clone());
-        let task_status = status.clone();
-        let task_plan = plan.clone();
-        client.for_recipe().spawn(move |client| reconciler::keep(client, task_plan, task_status, publisher));
+        let ((publisher, status), plan) = (publish(SharedStatus::new(data)), Arc::new(plan));
+        client.for_recipe().spawn(|client| reconciler::keep(client, plan.clone(), publisher));
         Self { status, plan, client }
     }
 

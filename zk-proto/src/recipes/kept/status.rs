@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{SessionId, Zxid, client::Error};
+use crate::{SessionId, Zxid, client::Error, recipes::observable::Status};
 
 /// What the caller wants, and what the task reports. One lock guards both, so that they change
 /// together.
@@ -31,6 +31,12 @@ pub(super) enum EndReason {
     Remove,
     /// Leave the node as it is.
     Leave,
+}
+
+impl Status for SharedStatus {
+    fn end(&mut self) {
+        self.state = KeptState::Ended;
+    }
 }
 
 impl SharedStatus {

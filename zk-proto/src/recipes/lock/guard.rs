@@ -1,13 +1,13 @@
-//! The guard of a lock. It reads and waits on the [`LockStatus`] that [`track_status`] publishes.
+//! The guard of a lock. It reads and waits on the [`LockStatus`] that a [`Tracker`] publishes.
 
 use super::{
     super::{
         contention::{FencingToken, Names, Number, Turn},
-        observable::Observable,
+        observable::{Subscription, publish},
         protected::OwnNode,
         report::Report,
     },
-    tracking::{AfterPresumedLoss, LockStatus, Loss, Node, Published, REVOKE, track_status},
+    tracking::{AfterPresumedLoss, LockStatus, Loss, Node, Published, REVOKE, Tracker},
 };
 use crate::{
     Instant, SessionId, Zxid,
@@ -23,11 +23,11 @@ use crate::{
 #[derive(Debug)]
 #[must_use = "dropping it releases the lock"]
 pub struct LockGuard {
-    /// `None` only during the release.
-    own: Option<OwnNode>,
+    /// Dropped first, so that the deletion of the node is not reported as a loss.
+    published: Subscription<Published>,
+    own: OwnNode,
     /// The number of the node, if it has one.
     number: Option<Number>,
-    published: Observable<Published>,
 }
 
 impl LockGuard {
@@ -57,11 +57,11 @@ impl LockGuard {
     fn begin(Turn { own, watch }: Turn, lock_status: LockStatus, after_presumed_loss: AfterPresumedLoss) -> Self {
         let watch = watch.map(|watch| *watch);
         let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE);
-        let published = Observable::new(Published { lock_status, is_revoked, is_dropped: false, is_releasing: false });
+        let (publisher, published) =
+            publish(Published { lock_status, after_presumed_loss, is_revoked, is_releasing: false });
         let node = Node::of(&own);
-        let publisher = published.clone();
-        own.client().spawn(|client| track_status(client, node, watch, after_presumed_loss, publisher));
-        let held = Self { own: Some(own), number: None, published };
+        own.client().spawn(|client| Tracker::new(client, node, publisher).run(watch));
+        let held = Self { published, own, number: None };
         // An election reports its terms itself.
         if after_presumed_loss == AfterPresumedLoss::Stop {
             Report::LockAcquired(held.fencing_token()).emit(held.client(), held.path());
@@ -71,19 +71,16 @@ impl LockGuard {
 
     /// Notes that the holder is about to delete the node, so that this is not reported as a loss.
     pub(crate) fn begin_release(&self) {
-        self.published.update(|published| {
-            published.is_releasing = true;
-            false
-        });
+        self.published.with(|published| published.is_releasing = true);
     }
 
     pub(crate) fn client(&self) -> &Client {
-        self.own().client()
+        self.own.client()
     }
 
     /// Ends the background task, and returns the node.
-    pub(crate) fn into_own(mut self) -> OwnNode {
-        self.own.take().expect("it is there until it is released, which takes it")
+    pub(crate) fn into_own(self) -> OwnNode {
+        self.own
     }
 
     /// Returns the number of the node, if it has one.
@@ -93,21 +90,17 @@ impl LockGuard {
 
     /// Returns whether `stat` is that of the guard's node.
     pub(crate) fn is_shown_by(&self, stat: &Stat) -> bool {
-        Node::of(self.own()).is_shown_by(stat)
-    }
-
-    fn own(&self) -> &OwnNode {
-        self.own.as_ref().expect("it is there until it is released, which takes it")
+        Node::of(&self.own).is_shown_by(stat)
     }
 
     /// Returns the fencing token, which is higher than that of every earlier holder.
     pub fn fencing_token(&self) -> FencingToken {
-        FencingToken(u64::try_from(self.own().created().0).unwrap_or(0))
+        FencingToken(u64::try_from(self.own.created().0).unwrap_or(0))
     }
 
     /// Returns the transaction that created the node.
     pub(crate) fn created(&self) -> Zxid {
-        self.own().created()
+        self.own.created()
     }
 
     /// Returns how many nodes can be created below the lock's path after this one before the
@@ -125,20 +118,20 @@ impl LockGuard {
 
     /// Returns the path of the holder's node.
     pub fn path(&self) -> &str {
-        self.own().path()
+        self.own.path()
     }
 
     /// Returns the session that holds the lock. Calls that rely on the lock can be
     /// [bound](crate::client::Call::in_session) to it.
     pub fn session(&self) -> SessionId {
-        self.own().session()
+        self.own.session()
     }
 
     /// Returns until when the lock is certainly held, unless another client deletes its node: see
     /// [`Client::valid_until`]. `None` when it is lost.
     /// [`Client::to_clock`] converts it.
     pub fn valid_until(&self) -> Option<Instant> {
-        let client = self.own().client();
+        let client = self.own.client();
         let is_lost = matches!(self.status(), LockStatus::Lost(_)) || client.session() != Some(self.session());
         if is_lost { None } else { client.valid_until() }
     }
@@ -160,7 +153,7 @@ impl LockGuard {
 
     /// As [`transaction`](Self::transaction), without the client's request timeout.
     pub(crate) fn fenced(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
-        self.own().client().multi().op(self.check()).in_session(self.session())
+        self.own.client().multi().op(self.check()).in_session(self.session())
     }
 
     /// Returns the current status.
@@ -168,8 +161,8 @@ impl LockGuard {
         self.published.get().lock_status
     }
 
-    /// Waits until the status differs from `known`, and returns it. The future may be dropped at
-    /// any moment.
+    /// Waits until the status differs from `known`, and returns it. Nothing follows a loss. The
+    /// future may be dropped at any moment.
     pub async fn changed(&self, known: LockStatus) -> LockStatus {
         self.published.find(|published| (published.lock_status != known).then_some(published.lock_status)).await
     }
@@ -184,9 +177,10 @@ impl LockGuard {
     }
 
     /// Waits until another client asks for the lock by [`revoke`]. The holder decides whether to
-    /// [release](Self::release) it.
+    /// [release](Self::release) it. Also returns when the lock is lost, because no request can
+    /// arrive then: the [status](Self::status) tells which has happened.
     pub async fn revoked(&self) {
-        self.published.find(|published| published.is_revoked.then_some(())).await;
+        self.published.find_or_end(|published| published.is_revoked.then_some(())).await;
     }
 
     /// Releases the lock, and waits until the server has done so, over lost connections too.
@@ -203,18 +197,9 @@ impl LockGuard {
     }
 
     /// As [`release`](Self::release), without the client's request timeout.
-    pub(crate) async fn release_unlimited(mut self) -> Result<(), Error> {
+    pub(crate) async fn release_unlimited(self) -> Result<(), Error> {
         self.begin_release();
-        match self.own.take() {
-            Some(own) => own.delete().await,
-            None => Ok(()),
-        }
-    }
-}
-
-impl Drop for LockGuard {
-    fn drop(&mut self) {
-        self.published.update(|published| !std::mem::replace(&mut published.is_dropped, true));
+        self.own.delete().await
     }
 }
 

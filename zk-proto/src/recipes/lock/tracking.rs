@@ -1,6 +1,6 @@
 //! The background task that tells a holder what becomes of its lock.
 //!
-//! [`track_status`] watches the holder's node and the session's states, and publishes a
+//! A [`Tracker`] watches the holder's node and the session's states, and publishes a
 //! [`LockStatus`].
 
 use std::{
@@ -12,7 +12,7 @@ use std::{
 use super::super::{
     contention::OwnWatch,
     futures::{Either, select},
-    observable::Observable,
+    observable::{Publisher, Status},
     pause::{DoublingPause, jittered},
     protected::OwnNode,
     recheck::CheckedWatcher,
@@ -59,7 +59,8 @@ pub enum Loss {
     /// The client reached no server before the session could expire. The server may still count the
     /// lock as held.
     Presumed,
-    /// The session is over, and the server has deleted its ephemeral nodes.
+    /// The session is over, or the client has ended: it was closed or detached, its authentication
+    /// has failed, or its driver was dropped. The server deletes the node with the session.
     SessionOver,
     /// Another client has deleted the node.
     Removed,
@@ -69,11 +70,29 @@ pub enum Loss {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Published {
     pub(super) lock_status: LockStatus,
+    pub(super) after_presumed_loss: AfterPresumedLoss,
     pub(super) is_revoked: bool,
-    /// The guard was dropped or released, so the task can end.
-    pub(super) is_dropped: bool,
     /// The holder deletes the node itself.
     pub(super) is_releasing: bool,
+}
+
+impl Published {
+    /// Returns whether the lock is lost for good.
+    fn is_final(&self) -> bool {
+        match self.lock_status {
+            LockStatus::Held | LockStatus::InDoubt { .. } => false,
+            LockStatus::Lost(Loss::Presumed) => self.after_presumed_loss == AfterPresumedLoss::Stop,
+            LockStatus::Lost(Loss::SessionOver | Loss::Removed) => true,
+        }
+    }
+}
+
+impl Status for Published {
+    fn end(&mut self) {
+        if !self.is_final() {
+            self.lock_status = LockStatus::Lost(Loss::SessionOver);
+        }
+    }
 }
 
 /// What follows when the session is presumed lost.
@@ -181,47 +200,46 @@ impl Awaited {
     }
 }
 
-struct Tracker {
+/// The background task of a guard.
+pub(super) struct Tracker {
     client: Background,
     node: Node,
     after_presumed_loss: AfterPresumedLoss,
-    published: Observable<Published>,
+    published: Publisher<Published>,
     pause: DoublingPause,
     /// While the server refuses to show the node: until when the session was valid at the first
     /// refusal.
     refused_until: Option<Instant>,
 }
 
-/// Publishes the lock's status until the guard is gone or the status is final. Goes on with the
-/// `watch` that was set while waiting, if there is one.
-pub(super) async fn track_status(
-    client: Background,
-    node: Node,
-    watch: Option<OwnWatch>,
-    after_presumed_loss: AfterPresumedLoss,
-    published: Observable<Published>,
-) {
-    let (mut states, mut awaited) = match watch {
-        Some(OwnWatch { states, stat, watcher, .. }) => {
-            (states, Awaited::Change(CheckedWatcher::of_data(&client, &node.path, Some(stat), watcher)))
-        }
-        // The first state is the current one: when it is connected, the task reads the node at
-        // once.
-        None => (client.states(), Awaited::Nothing),
-    };
-    let mut tracker = Tracker { client, node, after_presumed_loss, published, pause: PAUSE, refused_until: None };
-    loop {
-        let event = tracker.next_event(&mut states, &mut awaited).await;
-        match tracker.handle(event) {
-            Some(next) => awaited = next,
-            None => return,
+impl Tracker {
+    pub(super) fn new(client: Background, node: Node, published: Publisher<Published>) -> Self {
+        let after_presumed_loss = published.get().after_presumed_loss;
+        Self { client, node, after_presumed_loss, published, pause: PAUSE, refused_until: None }
+    }
+
+    /// Publishes the lock's status until the guard is gone or the status is final. Goes on with the
+    /// `watch` that was set while waiting, if there is one.
+    pub(super) async fn run(mut self, watch: Option<OwnWatch>) {
+        let (mut states, mut awaited) = match watch {
+            Some(OwnWatch { states, stat, watcher, .. }) => {
+                (states, Awaited::Change(CheckedWatcher::of_data(&self.client, &self.node.path, Some(stat), watcher)))
+            }
+            // The first state is the current one: when it is connected, the task reads the node at
+            // once.
+            None => (self.client.states(), Awaited::Nothing),
+        };
+        loop {
+            let event = self.next_event(&mut states, &mut awaited).await;
+            match self.handle(event) {
+                Some(next) => awaited = next,
+                None => return,
+            }
         }
     }
-}
 
-impl Tracker {
     async fn next_event(&self, states: &mut States, awaited: &mut Awaited) -> Event {
-        let dropped = pin!(self.published.find(|published| published.is_dropped.then_some(())));
+        let dropped = pin!(self.published.unwanted());
         // Returns when the client is about to close, so that closing does not wait for this task.
         let state = pin!(states.next_while_open());
         match select(pin!(select(dropped, state)), pin!(awaited.event())).await {
@@ -308,13 +326,19 @@ impl Tracker {
     }
 
     fn publish(&self, lock_status: LockStatus) {
+        // Before the holder is woken, which may drop the guard.
+        if let LockStatus::Lost(loss) = lock_status {
+            self.report(loss);
+        }
         self.published.update(|published| std::mem::replace(&mut published.lock_status, lock_status) != lock_status);
-        // Such a loss is final, so it is reported once.
-        if let (LockStatus::Lost(loss), AfterPresumedLoss::Stop) = (lock_status, self.after_presumed_loss) {
-            let Published { is_dropped, is_releasing, .. } = self.published.get();
-            if !is_dropped && !is_releasing && !self.client.was_closed() {
-                Report::LockLost(loss).emit(&self.client, &self.node.path);
-            }
+    }
+
+    /// Reports a loss once, unless the program has caused it. An election reports its terms itself.
+    fn report(&self, loss: Loss) {
+        let known = self.published.get();
+        let is_news = self.after_presumed_loss == AfterPresumedLoss::Stop && !known.is_final();
+        if is_news && self.published.is_wanted() && !known.is_releasing && !self.client.was_closed() {
+            Report::LockLost(loss).emit(&self.client, &self.node.path);
         }
     }
 
@@ -328,5 +352,12 @@ impl Tracker {
 
     fn retry(&mut self) -> Awaited {
         Awaited::Retry(self.client.sleep(jittered(&self.client, self.pause.next())))
+    }
+}
+
+/// The driver drops its tasks when the client ends. The publisher then ends the status.
+impl Drop for Tracker {
+    fn drop(&mut self) {
+        self.report(Loss::SessionOver);
     }
 }

@@ -10,9 +10,10 @@ mod view;
 use std::sync::Arc;
 
 use super::{
+    Revision,
     cache::TreeCache,
     cleanup::child,
-    observable::Observable,
+    observable::{Subscription, publish},
     retry::RetryPolicy,
     session::over,
     update::{Change, Found, Outcome, Update},
@@ -24,7 +25,7 @@ use crate::{
     record::{Acl, Stat},
 };
 
-use follow::{Published, Publisher};
+use follow::Published;
 pub use view::{MapEntry, SharedMapView};
 
 /// Values by their keys, such as a directory of settings. Any number of clients follow the map, and
@@ -113,12 +114,8 @@ pub struct SharedMap<C: ValueCodec> {
     retry: RetryPolicy,
     has_unique_writes: bool,
     codec: Arc<C>,
-    handle: Arc<Handle<C::Value>>,
+    handle: Arc<Subscription<Published<C::Value>>>,
 }
-
-/// Ends the background task when it is dropped.
-#[derive(Debug)]
-struct Handle<T: Send + Sync + 'static>(Observable<Published<T>>);
 
 impl<C: ValueCodec> Clone for SharedMap<C> {
     fn clone(&self) -> Self {
@@ -143,9 +140,8 @@ impl<C: ValueCodec> SharedMap<C> {
     pub fn new(client: &Client, root: &str, codec: C) -> Result<Self, Error> {
         let cache = TreeCache::new(client, root)?;
         let codec = Arc::new(codec);
-        let published = Observable::new(Published::default());
-        let handle = Arc::new(Handle(published.clone()));
-        let follower = follow::follow(cache, codec.clone(), Publisher::new(published));
+        let (publisher, handle) = publish(Published::default());
+        let follower = follow::follow(cache, codec.clone(), publisher);
         client.spawn(|_| follower);
         Ok(Self {
             client: client.for_recipe(),
@@ -154,7 +150,7 @@ impl<C: ValueCodec> SharedMap<C> {
             retry: RetryPolicy::default(),
             has_unique_writes: false,
             codec,
-            handle,
+            handle: Arc::new(handle),
         })
     }
 
@@ -185,7 +181,7 @@ impl<C: ValueCodec> SharedMap<C> {
 
     /// Returns the latest view.
     pub fn current(&self) -> SharedMapView<C::Value> {
-        self.handle.0.get().observed
+        self.handle.with(|published| published.observed.clone())
     }
 
     /// Waits until the client has read all entries, and returns the view. It may be older than a
@@ -211,12 +207,8 @@ impl<C: ValueCodec> SharedMap<C> {
     }
 
     async fn find(&self, is_it: impl Fn(&Published<C::Value>) -> bool) -> Result<SharedMapView<C::Value>, Error> {
-        let look = |published: &Published<C::Value>| match published.is_over {
-            _ if is_it(published) => Some(Ok(published.observed.clone())),
-            true => Some(Err(over(&self.client))),
-            false => None,
-        };
-        self.handle.0.find(look).await
+        let found = self.handle.find_or_end(|published| is_it(published).then(|| published.observed.clone()));
+        found.await.ok_or_else(|| over(&self.client))
     }
 
     /// Sets an entry if there is none of that key yet. Otherwise the outcome is
@@ -252,9 +244,8 @@ impl<C: ValueCodec> SharedMap<C> {
         value: &C::Value,
     ) -> Result<Outcome<Option<Stat>>, Error> {
         let expected = observed.entry(key);
-        let is_expected = |found: Option<&Found>| {
-            found.map(|found| (found.stat.czxid, found.stat.mzxid)) == expected.map(MapEntry::revision)
-        };
+        let is_expected =
+            |found: Option<&Found>| found.map(|found| Revision::of(&found.stat)) == expected.map(MapEntry::revision);
         self.write_if(key, value, is_expected).await
     }
 
@@ -307,10 +298,4 @@ impl<C: ValueCodec> SharedMap<C> {
 /// Returns whether a node is an entry, not only the parent of others.
 fn is_entry(found: &Found) -> bool {
     !found.data.is_empty()
-}
-
-impl<T: Send + Sync + 'static> Drop for Handle<T> {
-    fn drop(&mut self) {
-        self.0.update(|published| !std::mem::replace(&mut published.is_unwanted, true));
-    }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::super::{
-    PersistentMap,
+    PersistentMap, Revision,
     cache::{CacheView, CachedNode},
     value::{CodecError, ValueCodec},
 };
@@ -29,8 +29,7 @@ struct MapState<T> {
 #[derive(Debug)]
 pub struct MapEntry<T> {
     value: Option<Arc<T>>,
-    /// The transactions that created the node and last set its data.
-    revision: (Zxid, Zxid),
+    revision: Revision,
     rejected: Option<CodecError>,
 }
 
@@ -73,7 +72,7 @@ impl<T> SharedMapView<T> {
                 is_changed |= known.is_some() && entries.remove(key);
                 return;
             };
-            let revision = (node.stat.czxid, node.stat.mzxid);
+            let revision = Revision::of(&node.stat);
             let (key, entry) = match known {
                 Some((key, known)) if known.revision == revision => (key.clone(), known.clone()),
                 known => {
@@ -147,7 +146,7 @@ impl<T> SharedMapView<T> {
 
 impl<T> MapEntry<T> {
     /// Returns the entry after its data was set.
-    fn next(last: Option<Arc<T>>, revision: (Zxid, Zxid), read: Result<T, CodecError>) -> Self {
+    fn next(last: Option<Arc<T>>, revision: Revision, read: Result<T, CodecError>) -> Self {
         match read {
             Ok(value) => Self { value: Some(Arc::new(value)), revision, rejected: None },
             Err(why) => Self { value: last, revision, rejected: Some(why) },
@@ -172,10 +171,10 @@ impl<T> MapEntry<T> {
 
     /// Returns the transaction that last set the node's data.
     pub fn set_by(&self) -> Zxid {
-        self.revision.1
+        self.revision.set_by()
     }
 
-    pub(super) fn revision(&self) -> (Zxid, Zxid) {
+    pub(super) fn revision(&self) -> Revision {
         self.revision
     }
 }

@@ -25,7 +25,7 @@ use std::{
 use super::{
     super::{
         futures::{Either, select},
-        observable::Observable,
+        observable::{Publisher, Status, publish},
         update::{Change, Found, Outcome, Reason},
     },
     AtomicNumber, Counted,
@@ -64,7 +64,13 @@ struct Line {
 struct Addition {
     delta: i64,
     deadline: Option<Instant>,
-    verdict: Observable<Option<Verdict>>,
+    verdict: Publisher<Option<Verdict>>,
+}
+
+impl Status for Option<Verdict> {
+    fn end(&mut self) {
+        self.get_or_insert(Some(Ok(Outcome::Unknown)));
+    }
 }
 
 impl Lines {
@@ -76,8 +82,8 @@ impl Lines {
 /// Adds `delta` together with the client's other additions. Returns `None` without a change if the
 /// caller has to add alone.
 pub(super) async fn add(number: &AtomicNumber, delta: i64, deadline: Option<Instant>) -> Verdict {
-    let verdict = Observable::new(None);
-    let _place = Place::take(number, Addition { delta, deadline, verdict: verdict.clone() })?;
+    let (publisher, verdict) = publish(None);
+    let _place = Place::take(number, Addition { delta, deadline, verdict: publisher })?;
     verdict.find(Clone::clone).await
 }
 
@@ -119,11 +125,12 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let writer = self.lines.lock().lines.get_mut(&self.path).and_then(|line| {
-            line.additions.remove(&self.id)?;
-            line.writer.take_if(|_| line.additions.is_empty())
+        // Both wake a task, so they leave the mutex first.
+        let removed = self.lines.lock().lines.get_mut(&self.path).and_then(|line| {
+            let addition = line.additions.remove(&self.id)?;
+            Some((addition, line.writer.take_if(|_| line.additions.is_empty())))
         });
-        if let Some(writer) = writer {
+        if let Some((_addition, Some(writer))) = removed {
             writer.wake();
         }
     }
@@ -246,7 +253,7 @@ impl Drop for Writer {
 impl Addition {
     /// Wakes the caller. Not under the mutex of the lines, because a waker may add again.
     fn conclude(self, verdict: Verdict) {
-        self.verdict.update(|slot| slot.replace(verdict).is_none());
+        self.verdict.with(|slot| *slot = Some(verdict));
     }
 }
 

@@ -176,7 +176,7 @@ impl Partitioner {
     pub fn join(&self, id: &str) -> Result<Share, Error> {
         let fingerprint = fingerprint(&self.partitions);
         let membership = self.group.join(id, &fingerprint)?;
-        let status = SharedStatus::new();
+        let (publisher, status) = SharedStatus::new();
         let updater = ShareUpdater {
             group: self.group.path().to_string(),
             id: id.to_string(),
@@ -186,7 +186,7 @@ impl Partitioner {
             membership: membership.observer(),
             status: status.clone(),
         };
-        self.client.spawn(|client| tasks::update_share(client, updater));
+        self.client.spawn(|client| tasks::update_share(client, updater, publisher));
         for name in self.partitions.iter() {
             let path = child(&child(&self.path, "locks"), name);
             let (data, acl, name, status) = (id.to_string(), self.acl.clone(), name.clone(), status.clone());

@@ -24,7 +24,7 @@ struct EndOnDrop(SharedStatus);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        self.0.end(EndReason::Left);
+        self.0.leave();
     }
 }
 

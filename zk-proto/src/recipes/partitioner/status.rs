@@ -7,7 +7,7 @@ use std::{
 
 use super::super::{
     lock::{LockGuard, LockStatus},
-    observable::Observable,
+    observable::{Observable, Publisher, Status, publish},
 };
 use crate::client::Error;
 
@@ -21,7 +21,7 @@ pub(super) struct SharedStatus {
 }
 
 #[derive(Clone, Debug)]
-struct Published {
+pub(super) struct Published {
     state: ShareState,
     /// How many partitions were acquired so far.
     acquired: u64,
@@ -41,30 +41,14 @@ pub(super) enum EndReason {
 pub(super) struct Acquired {
     // In this order: the lock is released before the task learns that it was.
     pub(super) held: LockGuard,
-    pub(super) return_signal: ReturnSignal,
-}
-
-/// Tells the partition's task, when dropped, that the caller no longer has the partition.
-#[derive(Debug)]
-pub(super) struct ReturnSignal(pub(super) Observable<bool>);
-
-impl ReturnSignal {
-    pub(super) fn send(&self) {
-        self.0.update(|is_returned| !std::mem::replace(is_returned, true));
-    }
-}
-
-impl Drop for ReturnSignal {
-    fn drop(&mut self) {
-        self.send();
-    }
+    /// Tells the partition's task, when dropped, that the caller no longer has the partition.
+    pub(super) return_signal: Publisher<()>,
 }
 
 impl SharedStatus {
-    pub(super) fn new() -> Self {
-        let empty: Arc<[Arc<str>]> = Arc::new([]);
-        let state = ShareState { due: empty.clone(), members: empty.clone(), dissenters: empty, refusal: None };
-        Self { published: Observable::new(Published { state, acquired: 0, end: None }), ready: Arc::default() }
+    pub(super) fn new() -> (Publisher<Published>, Self) {
+        let (publisher, published) = publish(Published::new());
+        (publisher, Self { published: Observable::clone(&published), ready: Arc::default() })
     }
 
     fn ready(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Acquired>> {
@@ -154,14 +138,27 @@ impl SharedStatus {
     }
 
     /// Ends all tasks of the member, and releases the partitions that were not yet taken.
-    pub(super) fn end(&self, ending: EndReason) {
-        self.published.update(|published| published.end.is_none() && published.end.replace(ending).is_none());
+    pub(super) fn leave(&self) {
+        self.published.update(|published| published.end.is_none() && published.end.replace(EndReason::Left).is_none());
         let ready = std::mem::take(&mut *self.ready());
         drop(ready);
     }
 }
 
+impl Status for Published {
+    fn end(&mut self) {
+        self.end.get_or_insert(EndReason::Over);
+        self.state.due = Arc::new([]);
+    }
+}
+
 impl Published {
+    fn new() -> Self {
+        let empty: Arc<[Arc<str>]> = Arc::new([]);
+        let state = ShareState { due: empty.clone(), members: empty.clone(), dissenters: empty, refusal: None };
+        Self { state, acquired: 0, end: None }
+    }
+
     fn wants(&self, partition: &str) -> bool {
         self.state.due.binary_search_by(|name| (**name).cmp(partition)).is_ok()
     }

@@ -10,13 +10,13 @@ use super::{
         cache::ChildrenView,
         futures::{Either, select},
         kept::{KeptState, Observer},
-        observable::Observable,
+        observable::{Publisher, publish},
         pause::DoublingPause,
         session::wait_for_close,
     },
     ShareState,
     division::divide,
-    status::{Acquired, EndReason, ReturnSignal, SharedStatus},
+    status::{Acquired, Published, SharedStatus},
 };
 use crate::client::{Background, Client, Error};
 
@@ -36,21 +36,11 @@ pub(super) struct ShareUpdater {
     pub(super) status: SharedStatus,
 }
 
-/// Publishes that the client has ended when the task ends, for any reason.
-struct Publisher(SharedStatus);
-
-impl Drop for Publisher {
-    fn drop(&mut self) {
-        self.0.end(EndReason::Over);
-    }
-}
-
 /// Follows the members and computes this member's share, until the member leaves or the client
 /// ends.
-pub(super) async fn update_share(client: Background, updater: ShareUpdater) {
-    let publisher = Publisher(updater.status.clone());
+pub(super) async fn update_share(client: Background, updater: ShareUpdater, _publisher: Publisher<Published>) {
     let Ok(cache) = ChildrenCache::new(&client, &updater.group) else { return };
-    let (left, closing) = (pin!(publisher.0.ended()), pin!(wait_for_close(&client)));
+    let (left, closing) = (pin!(updater.status.ended()), pin!(wait_for_close(&client)));
     select(pin!(select(left, closing)), pin!(updater.run(&cache))).await;
 }
 
@@ -112,16 +102,14 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
             }
         };
         pause.reset();
-        let returned = Observable::new(false);
-        status.offer(partition.clone(), Acquired { held, return_signal: ReturnSignal(returned.clone()) });
+        let (return_signal, returned) = publish(());
+        status.offer(partition.clone(), Acquired { held, return_signal });
         // A lost lock does not end this wait: the caller may still be working on the partition.
-        let unwanted =
-            select(pin!(returned.find(|is_returned| is_returned.then_some(()))), pin!(status.unwanted(partition)))
-                .await;
+        let unwanted = select(pin!(returned.ended()), pin!(status.unwanted(partition))).await;
         if let Either::Second(_) = unwanted {
             // A partition that the caller has not taken yet can be released without asking.
             status.withdraw(partition);
-            returned.find(|is_returned| is_returned.then_some(())).await;
+            returned.ended().await;
         }
     }
 }

@@ -4,11 +4,13 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use super::{
     super::{
+        Revision,
         cache::{NodeCache, NodeView},
         futures::{Either, select},
+        observable::Publisher,
         pause::{DoublingPause, jittered},
         session::repeat,
-        value::{CodecError, Publisher},
+        value::{CodecError, Published},
     },
     codec::{ReleaseCodec, Settings},
     layout::{self, Paths},
@@ -30,7 +32,7 @@ pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) cache: NodeCache,
     pub(super) paths: Arc<Paths>,
     pub(super) codec: Arc<C>,
-    pub(super) publisher: Publisher<NamedRelease<C::Value>>,
+    pub(super) publisher: Publisher<Published<NamedRelease<C::Value>>>,
 }
 
 /// The result of following the pointer.
@@ -46,8 +48,7 @@ enum Followed {
 impl<C: ReleaseCodec> Follower<C> {
     /// Reads until no handle is left, or nothing new can come.
     pub(super) async fn run(self) {
-        let unwanted = pin!(self.publisher.0.find(|published| published.is_unwanted.then_some(())));
-        select(unwanted, pin!(self.follow())).await;
+        select(pin!(self.publisher.unwanted()), pin!(self.follow())).await;
     }
 
     async fn follow(&self) {
@@ -58,7 +59,7 @@ impl<C: ReleaseCodec> Follower<C> {
             if !is_refused {
                 pause.reset();
             }
-            if newest.node.revision() != view.node.revision() || newest.is_stale != view.is_stale {
+            if newest.revision() != view.revision() || newest.is_stale != view.is_stale {
                 view = newest;
                 continue;
             }
@@ -77,8 +78,8 @@ impl<C: ReleaseCodec> Follower<C> {
     /// Publishes the release that a pointer names. Returns the newest pointer, and whether the
     /// server has refused to show the release.
     async fn publish_pointed(&self, view: &NodeView) -> Result<(NodeView, bool), Error> {
-        let known = self.publisher.0.get().observed;
-        let is_known = known.revision == view.node.revision() && (known.rejected.is_none() || view.is_stale);
+        let known = self.publisher.view();
+        let is_known = known.revision == view.revision() && (known.rejected.is_none() || view.is_stale);
         let Some(pointer) = view.data().filter(|_| !is_known) else {
             self.publish(view, view, None);
             return Ok((view.clone(), false));
@@ -97,7 +98,7 @@ impl<C: ReleaseCodec> Follower<C> {
                 }
                 Either::Second(newer) => {
                     newest = newer?;
-                    self.publisher.0.update(|published| {
+                    self.publisher.update(|published| {
                         let was_stale = std::mem::replace(&mut published.observed.is_stale, newest.is_stale);
                         was_stale != newest.is_stale
                     });
@@ -125,7 +126,7 @@ impl<C: ReleaseCodec> Follower<C> {
         };
         // The pointer may have changed since, and the release may have been deleted.
         match self.client.exists(&self.paths.current).resend().await {
-            Ok(Some(stat)) if Some((stat.czxid, stat.mzxid)) == view.node.revision() => Ok(Followed::Broken(why)),
+            Ok(Some(stat)) if Some(Revision::of(&stat)) == view.revision() => Ok(Followed::Broken(why)),
             Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(Followed::MovedOn),
             Err(error) => Err(error),
         }
@@ -142,7 +143,7 @@ impl<C: ReleaseCodec> Follower<C> {
             Followed::Refused(code) => Some(Err(CodecError::new(code))),
             Followed::MovedOn => None,
         });
-        self.publisher.0.update(|published| {
+        self.publisher.update(|published| {
             let observed = &mut published.observed;
             observed.is_stale = newest.is_stale;
             match read {
@@ -153,13 +154,13 @@ impl<C: ReleaseCodec> Follower<C> {
                     observed.rejected = None;
                 }
                 Some(Some(Err(why))) => observed.rejected = Some(why),
-                None if view.node.revision().is_none() => {
+                None if view.revision().is_none() => {
                     observed.value = None;
                     observed.rejected = None;
                 }
                 None => {}
             }
-            observed.revision = view.node.revision();
+            observed.revision = view.revision();
             published.is_initialized |= view.is_initialized();
             true
         });

@@ -20,11 +20,10 @@ use std::sync::Arc;
 use super::{
     attempts::RetryLoop,
     cache::NodeCache,
-    observable::Observable,
+    observable::{self, Subscription},
     retry::RetryPolicy,
-    session::over,
     update::{Outcome, Reason},
-    value::{Published, Publisher},
+    value::Published,
 };
 use crate::{
     client::{Client, Error},
@@ -272,10 +271,11 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
     /// [`Error::Invalid`] when the path is not valid.
     pub fn follow(&self) -> Result<FollowedRelease<C::Value>, Error> {
         let Store { client, paths, .. } = &self.store;
-        let (cache, published) = (NodeCache::new(client, &paths.current)?, Observable::new(Published::default()));
-        let (paths, codec, publisher) = (paths.clone(), self.codec.clone(), Publisher(published.clone()));
+        let cache = NodeCache::new(client, &paths.current)?;
+        let (publisher, published) = observable::publish(Published::default());
+        let (paths, codec) = (paths.clone(), self.codec.clone());
         client.spawn(|client| Follower { client, cache, paths, codec, publisher }.run());
-        Ok(FollowedRelease(Arc::new(Handle { client: client.for_recipe(), published })))
+        Ok(FollowedRelease(Arc::new(Handle { published, client: client.for_recipe() })))
     }
 }
 
@@ -287,8 +287,8 @@ pub struct FollowedRelease<T: Send + Sync + 'static>(Arc<Handle<T>>);
 /// Dropping it ends the background task.
 #[derive(Debug)]
 struct Handle<T: Send + Sync + 'static> {
+    published: Subscription<Published<NamedRelease<T>>>,
     client: Client,
-    published: Observable<Published<NamedRelease<T>>>,
 }
 
 impl<T: Send + Sync + 'static> Clone for FollowedRelease<T> {
@@ -300,7 +300,7 @@ impl<T: Send + Sync + 'static> Clone for FollowedRelease<T> {
 impl<T: Send + Sync + 'static> FollowedRelease<T> {
     /// Returns what is known now.
     pub fn current(&self) -> ReleaseView<T> {
-        ReleaseView(self.0.published.get().observed)
+        ReleaseView(self.0.published.view())
     }
 
     /// Waits until the first read is done. Returns the release, or a view without one. Cancel safe.
@@ -324,17 +324,6 @@ impl<T: Send + Sync + 'static> FollowedRelease<T> {
     }
 
     async fn find(&self, is_it: impl Fn(&Published<NamedRelease<T>>) -> bool) -> Result<ReleaseView<T>, Error> {
-        let look = |published: &Published<NamedRelease<T>>| match published.is_over {
-            _ if is_it(published) => Some(Ok(ReleaseView(published.observed.clone()))),
-            true => Some(Err(over(&self.0.client))),
-            false => None,
-        };
-        self.0.published.find(look).await
-    }
-}
-
-impl<T: Send + Sync + 'static> Drop for Handle<T> {
-    fn drop(&mut self) {
-        self.published.update(|published| !std::mem::replace(&mut published.is_unwanted, true));
+        self.0.published.view_when(&self.0.client, is_it).await.map(ReleaseView)
     }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{
     super::{
+        Revision,
         attempts::{Attempt, RetryLoop},
         cleanup::child,
         futures::join,
@@ -21,7 +22,7 @@ use super::{
     layout::{self, Part, Paths, ReleaseState},
 };
 use crate::{
-    SessionId, Zxid,
+    SessionId,
     client::{Client, Error},
     code::{CreateMode, ErrorCode},
     record::Acl,
@@ -44,14 +45,14 @@ pub(super) struct Store {
 pub(super) enum Expected {
     Anything,
     /// The transactions that created the pointer and last set it. `None` for no pointer.
-    Exactly(Option<(Zxid, Zxid)>),
+    Exactly(Option<Revision>),
 }
 
 impl Expected {
     fn is_met_by(self, found: Option<&Found>) -> bool {
         match self {
             Self::Anything => true,
-            Self::Exactly(revision) => found.map(|found| (found.stat.czxid, found.stat.mzxid)) == revision,
+            Self::Exactly(revision) => found.map(|found| Revision::of(&found.stat)) == revision,
         }
     }
 }

@@ -44,10 +44,10 @@
 //!
 //! # Background tasks
 //!
-//! A task runs by [`client.spawn`](crate::client::Client::spawn) and publishes what it finds in an
-//! [`Observable`](observable::Observable), which handles wait on. It ends when the last handle was
-//! dropped, or by [`wait_for_close`](session::wait_for_close). After an error of the server, it
-//! waits for a [`DoublingPause`](retry::pause::DoublingPause).
+//! A task runs by [`client.spawn`](crate::client::Client::spawn), and gets the
+//! [`Publisher`](observable::Publisher) of the status that its handles wait on. It ends when the
+//! last handle was dropped, or by [`wait_for_close`](session::wait_for_close). After an error of the
+//! server, it waits for a [`DoublingPause`](retry::pause::DoublingPause).
 
 pub(super) mod cleanup;
 pub(super) mod futures;
@@ -61,5 +61,6 @@ pub(super) mod protected;
 pub(super) mod recheck;
 pub(super) mod report;
 pub(super) mod retry;
+pub(super) mod revision;
 pub(super) mod search;
 pub(super) mod session;

@@ -6,59 +6,58 @@ use super::{
     super::{
         cache::{NodeCache, NodeView},
         futures::{Either, select},
-        observable::Observable,
+        observable::{Observable, Publisher, Status},
+        session::over,
     },
     ValueCodec,
     view::SharedView,
 };
+use crate::client::{Client, Error};
 
 /// State shared by the handles and the background task.
 #[derive(Debug)]
 pub(in crate::recipes) struct Published<T> {
     pub(in crate::recipes) observed: SharedView<T>,
     pub(in crate::recipes) is_initialized: bool,
-    /// Whether the task has ended, so the view cannot change any more.
-    pub(in crate::recipes) is_over: bool,
-    /// Whether all handles were dropped, so the task should end.
-    pub(in crate::recipes) is_unwanted: bool,
 }
 
 impl<T> Default for Published<T> {
     fn default() -> Self {
-        Self { observed: SharedView::unread(), is_initialized: false, is_over: false, is_unwanted: false }
+        Self { observed: SharedView::unread(), is_initialized: false }
     }
 }
 
-impl<T> Clone for Published<T> {
-    fn clone(&self) -> Self {
-        Self { observed: self.observed.clone(), ..*self }
+impl<T> Status for Published<T> {
+    fn end(&mut self) {
+        self.observed.is_stale = true;
     }
 }
 
-/// Publishes views. When it is dropped, perhaps together with the driver, no newer view can follow.
-pub(in crate::recipes) struct Publisher<T>(pub(in crate::recipes) Observable<Published<T>>);
+impl<T> Observable<Published<T>> {
+    /// Returns the latest view.
+    pub(in crate::recipes) fn view(&self) -> SharedView<T> {
+        self.with(|published| published.observed.clone())
+    }
 
-impl<T> Drop for Publisher<T> {
-    fn drop(&mut self) {
-        self.0.update(|published| {
-            published.observed.is_stale = true;
-            !std::mem::replace(&mut published.is_over, true)
-        });
+    /// Waits until `is_it` accepts the status, and returns the view.
+    pub(in crate::recipes) async fn view_when(
+        &self,
+        client: &Client,
+        is_it: impl Fn(&Published<T>) -> bool,
+    ) -> Result<SharedView<T>, Error> {
+        let found = self.find_or_end(|published| is_it(published).then(|| published.observed.clone()));
+        found.await.ok_or_else(|| over(client))
     }
 }
 
 /// Decodes the node whenever it changes, until all handles were dropped or the client has ended.
 /// The task owns the cache, which keeps the session open, so it has to end when the last handle is
 /// dropped.
-pub(super) async fn follow<C: ValueCodec>(cache: NodeCache, codec: Arc<C>, publisher: Publisher<C::Value>) {
-    let published = &publisher.0;
+pub(super) async fn follow<C: ValueCodec>(cache: NodeCache, codec: Arc<C>, published: Publisher<Published<C::Value>>) {
     let mut view = cache.current();
     loop {
-        publish(&view, &*codec, published);
-        let news = {
-            let unwanted = pin!(published.find(|published| published.is_unwanted.then_some(())));
-            select(unwanted, pin!(cache.changed(&view))).await
-        };
+        publish(&view, &*codec, &published);
+        let news = select(pin!(published.unwanted()), pin!(cache.changed(&view))).await;
         match news {
             Either::Second(Ok(newer)) => view = newer,
             // All handles were dropped, or the client has ended.
@@ -69,8 +68,8 @@ pub(super) async fn follow<C: ValueCodec>(cache: NodeCache, codec: Arc<C>, publi
 
 /// Publishes a view of the cache.
 fn publish<C: ValueCodec>(view: &NodeView, codec: &C, published: &Observable<Published<C::Value>>) {
-    let known = published.get().observed;
-    let revision = view.node.revision();
+    let known = published.view();
+    let revision = view.revision();
     let is_known = revision == known.revision;
     // The codec runs outside the lock, and not at all when only the connection was lost or made.
     let read = match view.data() {

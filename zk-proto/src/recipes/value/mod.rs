@@ -14,10 +14,10 @@ mod view;
 use std::sync::Arc;
 
 use super::{
+    Revision,
     cache::NodeCache,
-    observable::Observable,
+    observable::{Subscription, publish},
     retry::RetryPolicy,
-    session::over,
     update::{Change, Found, Outcome, Update},
 };
 use crate::{
@@ -33,7 +33,7 @@ pub use gzip::Gzip;
 pub use json::Json;
 pub use view::SharedView;
 
-pub(super) use follow::{Published, Publisher};
+pub(super) use follow::Published;
 
 /// A value in a node, such as a setting, an address or a count. Any number of clients follow it,
 /// and each can change it on condition that it has seen the latest value.
@@ -94,12 +94,8 @@ pub(super) use follow::{Published, Publisher};
 pub struct SharedValue<C: ValueCodec> {
     update: Update,
     codec: Arc<C>,
-    handle: Arc<Handle<C::Value>>,
+    handle: Arc<Subscription<Published<C::Value>>>,
 }
-
-/// Ends the background task when it is dropped.
-#[derive(Debug)]
-struct Handle<T: Send + Sync + 'static>(Observable<Published<T>>);
 
 /// A shared count, as Curator's `SharedCount`.
 pub type SharedCount = SharedValue<Count>;
@@ -120,11 +116,10 @@ impl<C: ValueCodec> SharedValue<C> {
         let update = Update::new(client, path)?;
         let cache = NodeCache::new(client, path)?;
         let codec = Arc::new(codec);
-        let published = Observable::new(Published::default());
-        let handle = Arc::new(Handle(published.clone()));
-        let follower = follow::follow(cache, codec.clone(), Publisher(published));
+        let (publisher, handle) = publish(Published::default());
+        let follower = follow::follow(cache, codec.clone(), publisher);
         client.spawn(|_| follower);
-        Ok(Self { update, codec, handle })
+        Ok(Self { update, codec, handle: Arc::new(handle) })
     }
 
     /// Sets how often and how long a write is retried while other clients write too. Default:
@@ -155,7 +150,7 @@ impl<C: ValueCodec> SharedValue<C> {
 
     /// Returns the latest view.
     pub fn current(&self) -> SharedView<C::Value> {
-        self.handle.0.get().observed
+        self.handle.view()
     }
 
     /// Waits until the client has read the node, and returns the view. It may be older than a write
@@ -166,7 +161,7 @@ impl<C: ValueCodec> SharedValue<C> {
     ///
     /// When the client has ended.
     pub async fn ready(&self) -> Result<SharedView<C::Value>, Error> {
-        self.find(|published| published.is_initialized).await
+        self.handle.view_when(self.update.client(), |published| published.is_initialized).await
     }
 
     /// Waits until the view differs from `known`, and returns it. Another write of the same value
@@ -177,16 +172,7 @@ impl<C: ValueCodec> SharedValue<C> {
     ///
     /// When the client has ended.
     pub async fn changed(&self, known: &SharedView<C::Value>) -> Result<SharedView<C::Value>, Error> {
-        self.find(|published| !published.observed.is_same_as(known)).await
-    }
-
-    async fn find(&self, is_it: impl Fn(&Published<C::Value>) -> bool) -> Result<SharedView<C::Value>, Error> {
-        let look = |published: &Published<C::Value>| match published.is_over {
-            _ if is_it(published) => Some(Ok(published.observed.clone())),
-            true => Some(Err(over(self.update.client()))),
-            false => None,
-        };
-        self.handle.0.find(look).await
+        self.handle.view_when(self.update.client(), |published| !published.observed.is_same_as(known)).await
     }
 
     /// Writes the value if there is no node yet. Otherwise the outcome is
@@ -220,8 +206,7 @@ impl<C: ValueCodec> SharedValue<C> {
         observed: &SharedView<C::Value>,
         value: &C::Value,
     ) -> Result<Outcome<Option<Stat>>, Error> {
-        let is_expected =
-            |found: Option<&Found>| found.map(|found| (found.stat.czxid, found.stat.mzxid)) == observed.revision;
+        let is_expected = |found: Option<&Found>| found.map(|found| Revision::of(&found.stat)) == observed.revision;
         self.write_if(value, is_expected).await
     }
 
@@ -276,11 +261,5 @@ impl<C: ValueCodec> SharedValue<C> {
     ) -> Result<Outcome<Option<Stat>>, Error> {
         let data = self.codec.try_write(value)?;
         self.update.run(|found| if is_wanted(found) { Change::Set(data.clone()) } else { Change::None }).await
-    }
-}
-
-impl<T: Send + Sync + 'static> Drop for Handle<T> {
-    fn drop(&mut self) {
-        self.0.update(|published| !std::mem::replace(&mut published.is_unwanted, true));
     }
 }

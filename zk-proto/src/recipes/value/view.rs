@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::CodecError;
-use crate::Zxid;
+use crate::{Zxid, recipes::Revision};
 
 /// A value at one moment.
 #[derive(Debug)]
 pub struct SharedView<T> {
     pub(in crate::recipes) value: Option<Arc<T>>,
-    /// The transactions that created the node and last set its data. `None` when there is no node.
-    pub(in crate::recipes) revision: Option<(Zxid, Zxid)>,
+    /// `None` when there is no node.
+    pub(in crate::recipes) revision: Option<Revision>,
     pub(in crate::recipes) rejected: Option<CodecError>,
     pub(in crate::recipes) is_stale: bool,
 }
@@ -53,7 +53,7 @@ impl<T> SharedView<T> {
 
     /// Returns the transaction that has set the node's data. `None` when there is no node.
     pub fn set_by(&self) -> Option<Zxid> {
-        self.revision.map(|(_, set_by)| set_by)
+        self.revision.map(Revision::set_by)
     }
 
     pub(in crate::recipes) fn is_same_as(&self, other: &Self) -> bool {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Mirror, reads::ReadKind};
-use crate::{client::Error, code::ErrorCode, record::Stat};
+use crate::{client::Error, code::ErrorCode, recipes::Revision, record::Stat};
 
 impl Mirror {
     /// Returns the paths of up to `count` nodes that follow `last`. Without `last`, the first is
@@ -24,7 +24,7 @@ impl Mirror {
         let round = self.pending_reads.round();
         match (self.nodes.get_mut(path), reply) {
             (Some(known), Ok(Some(stat))) if known.node.stat.czxid == stat.czxid => {
-                let is_outdated = has_data && stat.mzxid > known.node.stat.mzxid;
+                let is_outdated = has_data && Revision::of(stat) != Revision::of(&known.node.stat);
                 // A list that is not checked in this round is being read.
                 if known.list.checked == round && !known.list.is_of(stat) && self.scope.descends(path) {
                     known.list.forget(stat);

@@ -6,8 +6,9 @@
 //!
 //! * A node is identified by the transaction that created it. If another node has its path, the old
 //!   one was removed with everything below it, and the new one added.
-//! * A list of children is valid as long as the numbers in the node's `Stat` that count changes of
-//!   children are the same. A node counts as listed only after the list was received and applied.
+//! * Each round reads all nodes and lists again, and takes what they show, be it newer or older:
+//!   the servers may have been restored. A node counts as listed only after the list was received
+//!   and applied.
 //! * An event causes a read. However many events arrive while a read is in flight, one more read
 //!   follows.
 //! * A read that was requested before the event of a node's deletion is ignored.
@@ -29,7 +30,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{client::Error, code::ErrorCode, hash::HashKey, path, record::Stat, request::Children};
+use crate::{client::Error, code::ErrorCode, hash::HashKey, path, recipes::Revision, record::Stat, request::Children};
 
 use nodes::{CachedNode, DescendantRange, KnownNode, List, Nodes};
 use pending_reads::{InFlight, PendingRead, PendingReads};
@@ -321,7 +322,7 @@ impl Mirror {
             }
             Entry::Occupied(known) => {
                 let known = known.into_mut();
-                if stat.mzxid > known.node.stat.mzxid {
+                if Revision::of(&stat) != Revision::of(&known.node.stat) {
                     known.node = Arc::new(node);
                     if known.is_shown {
                         self.changed.push(path.clone());
@@ -340,15 +341,14 @@ impl Mirror {
         if is_checked || flight.round != round {
             return;
         }
-        let is_leaf = is_whole && stat.num_children == 0;
+        // A leaf needs no list, unless the list has to set a watch.
+        let is_leaf = stat.num_children == 0 && (is_whole || known.list.is_watched);
         if is_leaf && is_new {
             if !flight.is_dirty {
                 known.list.apply(Some(&stat), round);
             }
         } else if !self.scope.descends(path) {
             // The scope ends here.
-        } else if known.list.is_of(&stat) && (is_whole || known.list.is_watched) {
-            known.list.checked = round;
         } else if is_leaf {
             self.list(path, &Children::from_iter([]), Some(&stat), flight);
         } else if !known.list.is_watched || known.list.checked != round {
@@ -385,12 +385,8 @@ impl Mirror {
         let mut names: Vec<&str> = names.iter().collect();
         names.sort_unstable();
         let before: Vec<Arc<str>> = self.nodes.children(path).cloned().collect();
-        for child in &before {
-            let is_gone = names.binary_search(&path::name(child)).is_err();
-            let is_older = |known: &KnownNode| stat.is_none_or(|stat| known.node.stat.czxid < stat.pzxid);
-            if is_gone && self.nodes.get(child).is_some_and(is_older) {
-                self.remove(child);
-            }
+        for child in before.iter().filter(|child| names.binary_search(&path::name(child)).is_err()) {
+            self.remove(child);
         }
         let mut child = DescendantRange::of(path).from;
         let prefix_len = child.len();

@@ -16,7 +16,7 @@ use super::super::{
     },
     view::SyncState,
 };
-use crate::{Zxid, path};
+use crate::{Zxid, path, recipes::Revision};
 
 /// A change in a cache.
 ///
@@ -124,7 +124,9 @@ impl Reader {
             let Some(node) = mirror.get(&path).cloned() else { continue };
             match self.published.insert(path.clone(), node.clone()) {
                 None => return Some(CacheEvent::Added { path, node }),
-                Some(old) if old.stat.mzxid != node.stat.mzxid => return Some(CacheEvent::Updated { path, old, node }),
+                Some(old) if Revision::of(&old.stat) != Revision::of(&node.stat) => {
+                    return Some(CacheEvent::Updated { path, old, node });
+                }
                 Some(_) => {}
             }
         }

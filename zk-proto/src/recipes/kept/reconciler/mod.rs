@@ -10,7 +10,7 @@ use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 use super::{
     super::{
         futures::{Either, select},
-        observable::Observable,
+        observable::Publisher,
         recheck::CheckedWatcher,
     },
     KeptMode, OnChange, Plan,
@@ -33,17 +33,8 @@ pub(super) use failures::is_lasting;
 /// How many earlier sessions the task remembers.
 const MAX_FORMER_SESSIONS: usize = 16;
 
-/// Publishes [`KeptState::Ended`] when the task ends, for any reason.
-pub(super) struct Publisher(pub(super) Observable<SharedStatus>);
-
-impl Drop for Publisher {
-    fn drop(&mut self) {
-        self.0.update(|status| status.publish(KeptState::Ended, None));
-    }
-}
-
 /// Keeps the node until the caller removes or leaves it, or the client ends.
-pub(super) async fn keep(client: Background, plan: Arc<Plan>, status: Observable<SharedStatus>, publisher: Publisher) {
+pub(super) async fn keep(client: Background, plan: Arc<Plan>, status: Publisher<SharedStatus>) {
     let path = (plan.mode != KeptMode::EphemeralSequential).then(|| Arc::from(&*plan.path));
     let former = plan.former.clone();
     let mut reconciler = Reconciler {
@@ -68,13 +59,12 @@ pub(super) async fn keep(client: Background, plan: Arc<Plan>, status: Observable
         let removed = reconciler.remove().await;
         reconciler.status.update(|status| status.removed.replace(removed).is_none());
     }
-    drop(publisher);
 }
 
 struct Reconciler {
     client: Background,
     plan: Arc<Plan>,
-    status: Observable<SharedStatus>,
+    status: Publisher<SharedStatus>,
     /// Earlier sessions, the latest last.
     former: Vec<SessionId>,
     /// The path of the node. `None` for a sequential one before its number is known.
@@ -221,9 +211,8 @@ impl Reconciler {
                 self.former.remove(0);
             }
         }
-        if self.plan.mode.is_ephemeral() {
-            self.known = None;
-        }
+        // Servers that were emptied use their zxids again, so a persistent node is read as well.
+        self.known = self.known.filter(|_| !self.plan.mode.is_ephemeral()).map(|(edition, _)| (edition, Zxid(-1)));
         self.is_creation_in_doubt = false;
         self.may_own_node = false;
         self.seen = None;

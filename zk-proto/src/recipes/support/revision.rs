@@ -1,0 +1,30 @@
+//! Tells the states of a node's data apart.
+
+use crate::{Zxid, record::Stat};
+
+/// The fields of a `Stat` that only creating a node or setting its data changes.
+///
+/// Revisions are equal or not; they have no order. Servers that were restored from a backup show
+/// older states again. Servers that were emptied, and a single server that was restored, also use
+/// their zxids a second time, so the times are part of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Revision {
+    czxid: Zxid,
+    mzxid: Zxid,
+    ctime: i64,
+    mtime: i64,
+    version: i32,
+    data_length: i32,
+}
+
+impl Revision {
+    pub(crate) fn of(stat: &Stat) -> Self {
+        let Stat { czxid, mzxid, ctime, mtime, version, data_length, .. } = *stat;
+        Self { czxid, mzxid, ctime, mtime, version, data_length }
+    }
+
+    /// Returns the transaction that last set the data.
+    pub(crate) fn set_by(self) -> Zxid {
+        self.mzxid
+    }
+}
