@@ -70,9 +70,9 @@ where
         async_std::task::spawn(drive(driver, ConnectorIo::new(io, self.0.clone())));
     }
 
-    fn start_in_own_thread(&self, mut driver: Driver) {
+    fn start_in_own_thread(&self, driver: Driver) {
         let connect = self.0.clone();
-        OwnThread::spawn(move || {
+        OwnThread::start(driver, move |mut driver| {
             let io = AsyncStdIo::for_driver(&mut driver);
             _ = async_std::task::block_on(drive(driver, OwnThread(ConnectorIo::new(io, connect))))
         });

@@ -170,7 +170,7 @@ impl Runtime for AsyncStd {
     }
 
     fn start_in_own_thread(&self, driver: Driver) {
-        OwnThread::spawn(|| Self::drive_here(driver));
+        OwnThread::start(driver, Self::drive_here);
     }
 }
 

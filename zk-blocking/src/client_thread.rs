@@ -99,8 +99,14 @@ enum Leader {
 }
 
 impl ClientThread {
-    /// Starts the thread of a client, which `drive` drives.
-    pub(crate) fn start(driver: Driver, drive: impl FnOnce(Driver, MioIo) -> Driving) -> io::Result<()> {
+    /// Starts the thread of a client, which `drive` drives. If the system refuses, the client fails
+    /// with its error.
+    pub(crate) fn start(driver: Driver, drive: impl FnOnce(Driver, MioIo) -> Driving) {
+        let report = driver.failure_reporter();
+        Self::try_start(driver, drive).unwrap_or_else(report);
+    }
+
+    fn try_start(driver: Driver, drive: impl FnOnce(Driver, MioIo) -> Driving) -> io::Result<()> {
         let poll = Poll::new()?;
         let client_thread = Arc::new(Self {
             event_loop: Mutex::new(None),

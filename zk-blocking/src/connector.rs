@@ -53,8 +53,7 @@ impl Runtime for Connector {
     }
 
     fn start(&self, driver: Driver) {
-        ClientThread::start(driver, |driver, io| Box::pin(drive(driver, io.by_name(self.0.clone()))))
-            .expect("the system has a thread and a poll for a client");
+        ClientThread::start(driver, |driver, io| Box::pin(drive(driver, io.by_name(self.0.clone()))));
     }
 
     fn start_in_own_thread(&self, driver: Driver) {

@@ -21,8 +21,7 @@ impl Runtime for AsksTestServer {
         ClientThread::start(driver, |driver, mut io| {
             io.name_server = Some(self.0.address);
             Box::pin(drive(driver, io))
-        })
-        .unwrap();
+        });
     }
 }
 

@@ -27,7 +27,7 @@ impl Adapter for OnThreads {
 
 impl AdapterWithIo for OnThreads {
     fn start_bent(&self, driver: Driver, fault: IoFault) {
-        ClientThread::start(driver, |driver, io| Box::pin(drive(driver, FaultyIo::new(io, fault)))).unwrap();
+        ClientThread::start(driver, |driver, io| Box::pin(drive(driver, FaultyIo::new(io, fault))));
     }
 }
 

@@ -116,19 +116,15 @@ pub type Builder = zk_proto::client::Builder<Blocking>;
 /// # Errors
 ///
 /// When the text is not a valid [`ConnectString`], or there is no session within 30 s. The error
-/// then contains the cause for each server.
-///
-/// # Panics
-///
-/// When the system cannot create a thread or a file descriptor for the poll.
+/// then contains the cause for each server. It also fails when the system cannot create a thread or
+/// a file descriptor for the poll.
 pub fn connect(servers: &str) -> Result<Client, Error> {
     builder(servers)?.connect().wait()
 }
 
 /// Returns a builder with these servers and default options. Finish with
 /// [`connect`](embedding::Builder::connect) and [`wait`](Wait::wait), or with
-/// [`connect_lazy`](embedding::Builder::connect_lazy), which does not wait for a connection. Both
-/// panic when the system cannot create a thread or a file descriptor for the poll.
+/// [`connect_lazy`](embedding::Builder::connect_lazy), which does not wait for a connection.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -187,8 +183,7 @@ impl Runtime for Blocking {
     }
 
     fn start(&self, driver: Driver) {
-        client_thread::ClientThread::start(driver, |driver, io| Box::pin(zk_proto::client::drive(driver, io)))
-            .expect("the system has a thread and a poll for a client");
+        client_thread::ClientThread::start(driver, |driver, io| Box::pin(zk_proto::client::drive(driver, io)));
     }
 
     fn start_in_own_thread(&self, driver: Driver) {

@@ -70,10 +70,10 @@ where
         tokio::spawn(drive(driver, ConnectorIo::new(io, self.0.clone())));
     }
 
-    fn start_in_own_thread(&self, mut driver: Driver) {
+    fn start_in_own_thread(&self, driver: Driver) {
         let connect = self.0.clone();
-        OwnThread::spawn(move || {
-            crate::block_on_own_runtime(async {
+        OwnThread::start(driver, move |driver| {
+            crate::block_on_own_runtime(driver, async |mut driver| {
                 let io = TokioIo::for_driver(&mut driver);
                 drive(driver, OwnThread(ConnectorIo::new(io, connect))).await
             })

@@ -172,13 +172,13 @@ impl Runtime for Tokio {
     }
 
     fn start_in_own_thread(&self, driver: Driver) {
-        OwnThread::spawn(|| Self::drive_here(driver));
+        OwnThread::start(driver, Self::drive_here);
     }
 }
 
 impl DedicatedThread for Tokio {
-    fn drive_here(mut driver: Driver) {
-        block_on_own_runtime(async move {
+    fn drive_here(driver: Driver) {
+        block_on_own_runtime(driver, async |mut driver| {
             let io = TokioIo::for_driver(&mut driver);
             zk_proto::client::drive(driver, OwnThread(io)).await
         });
@@ -187,10 +187,12 @@ impl DedicatedThread for Tokio {
 
 /// Runs a driver on a separate runtime, so that the program's blocking tasks cannot delay a name
 /// lookup.
-fn block_on_own_runtime(driving: impl Future<Output = End>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
-    let runtime = runtime.expect("the system has a poller for the client");
-    runtime.block_on(driving);
+fn block_on_own_runtime(driver: Driver, drive: impl AsyncFnOnce(Driver) -> End) {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return driver.failure_reporter()(error),
+    };
+    runtime.block_on(drive(driver));
     // Does not wait for a name lookup that is still in progress.
     runtime.shutdown_background();
 }

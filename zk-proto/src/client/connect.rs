@@ -372,7 +372,8 @@ impl<R: Runtime> Builder<R> {
     ///
     /// * [`Error::Connect`] with the last cause for each server, when that took too long or, with
     ///   [`fail_fast`](Self::fail_fast), when each has failed; and at once if every server is
-    ///   marked `tls://` and the client has no TLS configuration, or if the driver stops.
+    ///   marked `tls://` and the client has no TLS configuration, if the system has no thread or
+    ///   file descriptor for the driver, or if the driver stops.
     /// * [`Error::AuthFailed`] when a server refuses the credentials, SASL fails, or the server
     ///   requires an authentication that was not configured.
     /// * [`Error::Ended`] when the session has ended otherwise.
@@ -402,8 +403,9 @@ impl<R: Runtime> Builder<R> {
         match client.timeout(limit, served).await {
             Ok(Ok(())) => Ok(client),
             Err(Error::TimedOut { .. }) => Err(client.connect_failure(limit).into()),
-            Ok(Err(error)) | Err(error) => match client.last_loss().map(|loss| loss.cause) {
-                cause @ Some(LossCause::DriverStopped { .. }) => {
+            Ok(Err(error)) | Err(error) => match (client.start_failure(), client.last_loss().map(|loss| loss.cause)) {
+                (Some(failure), _) => Err(failure),
+                (None, cause @ Some(LossCause::DriverStopped { .. })) => {
                     Err(ConnectFailure { cause, is_certain: true, ..client.connect_failure(Duration::ZERO) }.into())
                 }
                 _ => Err(error),
@@ -435,6 +437,15 @@ impl Client {
         // In whole milliseconds, for the message. Rounded up, to include the first attempt.
         let rounded = |waited: Duration| Duration::from_millis(waited.as_nanos().div_ceil(1_000_000) as u64);
         failed.map(|waited| self.connect_failure(rounded(waited)).into())
+    }
+
+    /// Returns the error of `connect` if the system could not start the driver.
+    pub(super) fn start_failure(&self) -> Option<Error> {
+        let inner = self.session_ref.shared.lock();
+        let cause = inner.start_failure.as_deref()?;
+        let servers =
+            inner.session.config().servers.iter().map(|server| (server.clone(), Some(cause.into()))).collect();
+        Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: true }.into())
     }
 
     fn connect_failure(&self, waited: Duration) -> ConnectFailure {

@@ -92,14 +92,18 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::AuthFailed`] with the reason when authentication has failed; [`Error::Ended`] when
-    /// the session has ended for good otherwise.
+    /// [`Error::AuthFailed`] with the reason when authentication has failed; [`Error::Connect`]
+    /// when the system could not start the driver; [`Error::Ended`] when the session has ended for
+    /// good otherwise.
     pub async fn connected(&self) -> Result<(), Error> {
         let mut states = self.states();
         while let Some(state) = states.next().await {
             if matches!(state, State::Connected { .. }) {
                 return Ok(());
             }
+        }
+        if let Some(failure) = self.start_failure() {
+            return Err(failure);
         }
         match (self.with_state(ClientState::final_end), self.auth_failure()) {
             (Some(End::AuthFailed), Some(failure)) => Err(failure.into()),

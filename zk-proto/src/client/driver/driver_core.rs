@@ -5,7 +5,7 @@ use core::{
     task::{Context, Poll, Waker},
     time::Duration,
 };
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use bytes::BytesMut;
 
@@ -67,6 +67,11 @@ impl DriverCore {
     pub(crate) fn unanswered(&self) -> impl Fn() -> usize + Send + Sync + use<> {
         let shared = Arc::downgrade(&self.shared);
         move || shared.upgrade().map_or(0, |shared| shared.lock().session.in_flight_len())
+    }
+
+    pub(crate) fn failure_reporter(&self) -> impl FnOnce(io::Error) + Send + use<> {
+        let shared = self.shared.clone();
+        move |error| shared.lock().start_failure = Some(format!("the client cannot start: {error}").into())
     }
 
     pub(crate) fn idling(&self) -> crate::client::Idling {

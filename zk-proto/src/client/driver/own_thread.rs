@@ -39,7 +39,7 @@ pub trait OffersThread: Runtime {
 
 impl<R: DedicatedThread> OffersThread for R {
     fn start_thread(&self, driver: Driver) {
-        OwnThread::spawn(|| R::drive_here(driver));
+        OwnThread::start(driver, R::drive_here as fn(Driver));
     }
 }
 
@@ -55,11 +55,6 @@ impl<R: OffersThread> Builder<R> {
     /// It costs a thread and about 30 KiB for each client, and a few microseconds for each request
     /// that is awaited, because it goes from one thread to another and back. With many requests in
     /// flight, it costs nothing that can be measured. The guide of `zk-tokio` has the figures.
-    ///
-    /// # Panics
-    ///
-    /// [`connect`](Self::connect) and [`connect_lazy`](Self::connect_lazy) panic when the system
-    /// cannot create a thread.
     pub fn dedicated_thread(mut self) -> Self {
         self.start = Some(R::start_thread);
         self
@@ -71,14 +66,26 @@ impl<R: OffersThread> Builder<R> {
 pub struct OwnThread<I>(pub I);
 
 impl OwnThread<()> {
+    /// Starts the thread of a client, in which `drive` runs its driver. If the system cannot create
+    /// a thread, the client [fails](Driver::failure_reporter) with that error.
+    pub fn start(driver: Driver, drive: impl FnOnce(Driver) + Send + 'static) {
+        let report = driver.failure_reporter();
+        if let Err(error) = Self::builder().spawn(|| drive(driver)) {
+            report(error);
+        }
+    }
+
     /// Starts the thread of a client.
     ///
     /// # Panics
     ///
-    /// When the system cannot create a thread.
+    /// When the system cannot create a thread; [`start`](Self::start) does not.
     pub fn spawn(drive: impl FnOnce() + Send + 'static) {
-        let thread = thread::Builder::new().name("zookeeper".into());
-        thread.spawn(drive).expect("the system has a thread for the client");
+        Self::builder().spawn(drive).expect("the system has a thread for the client");
+    }
+
+    fn builder() -> thread::Builder {
+        thread::Builder::new().name("zookeeper".into())
     }
 }
 

@@ -85,6 +85,8 @@ pub(crate) struct ClientState {
     pub(super) shared_values: super::shared_values::SharedValues,
     /// Why the last attempt with each server failed.
     pub(crate) failures: Vec<(Server, String)>,
+    /// Why the system could not start the driver.
+    pub(crate) start_failure: Option<Box<str>>,
     /// The waker of a `connect` that is to fail after the first round over the servers.
     pub(crate) round_waker: Option<Waker>,
     pub(crate) phase: Phase,
@@ -134,6 +136,7 @@ impl ClientState {
             #[cfg(feature = "recipes")]
             recipe_failures: Default::default(),
             failures: Vec::new(),
+            start_failure: None,
             round_waker: None,
             phase: Phase::Open,
             holds_rechecks: false,
