@@ -21,6 +21,15 @@ use super::{
 #[derive(Clone, Debug)]
 pub struct Background(pub(super) Client);
 
+#[cfg(feature = "recipes")]
+impl Background {
+    /// Returns a client without a chroot, for a task that all recipes share.
+    pub(super) fn for_recipes(shared: Arc<super::state::shared::Shared>) -> Self {
+        let session_ref = Arc::new(SessionRef { shared, by: RefKind::Background, request_timeout: None });
+        Self(Client { session_ref, root: crate::Chroot::default(), caller: Caller::RecipeTask })
+    }
+}
+
 impl Deref for Background {
     type Target = Client;
 

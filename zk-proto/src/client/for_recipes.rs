@@ -57,6 +57,12 @@ impl Client {
         if are_containers { CreateMode::Container } else { CreateMode::Persistent }
     }
 
+    /// Returns how many connections have served the client. What a recipe has read on one of them
+    /// may be wrong on the next without any event, if the servers were restored in between.
+    pub(crate) fn connections(&self) -> u64 {
+        self.session_ref.shared.lock().connections
+    }
+
     /// Adds one to a counter.
     pub(crate) fn count_failure(&self, counter: fn(&mut FailureCounts) -> &mut u64) {
         *counter(&mut self.session_ref.shared.lock().recipe_failures) += 1;

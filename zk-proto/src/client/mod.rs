@@ -81,6 +81,8 @@ mod interleavings;
 #[cfg(feature = "recipes")]
 mod node_claim;
 #[cfg(feature = "recipes")]
+mod node_ledger;
+#[cfg(feature = "recipes")]
 mod recheck_timers;
 #[cfg(feature = "recipes")]
 mod refusals;
@@ -110,6 +112,8 @@ pub use idle::Idling;
 pub use inspect::Inspection;
 #[cfg(feature = "recipes")]
 pub(crate) use node_claim::NodeClaim;
+#[cfg(feature = "recipes")]
+pub(crate) use node_ledger::{NodeLedger, Ownership, Place, Tag};
 #[cfg(feature = "recipes")]
 pub(crate) use refusals::UndeletedNode;
 pub use sleep::Sleep;

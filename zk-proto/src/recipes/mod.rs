@@ -127,7 +127,7 @@ mod value;
 mod walk;
 
 use support::{
-    cleanup, futures, guid, observable, parents,
+    cleanup, futures, guid, observable, orphans, parents,
     persistent_map::PersistentMap,
     protected, recheck, report,
     retry::{self, attempts, pause},

@@ -72,6 +72,12 @@ pub(crate) struct ClientState {
     /// The transactions that created the nodes with a [`NodeClaim`](super::NodeClaim).
     #[cfg(feature = "recipes")]
     pub(super) claimed_nodes: std::collections::BTreeSet<crate::Zxid>,
+    /// Boxed, because most clients have none.
+    #[cfg(feature = "recipes")]
+    pub(super) ledger: Option<Box<super::NodeLedger>>,
+    /// How often the state has become [`State::Connected`].
+    #[cfg(feature = "recipes")]
+    pub(super) connections: u64,
     #[cfg(feature = "recipes")]
     pub(super) refusals: super::refusals::Refusals,
     #[cfg(feature = "recipes")]
@@ -125,6 +131,10 @@ impl ClientState {
             challenge_waker: None,
             #[cfg(feature = "recipes")]
             claimed_nodes: Default::default(),
+            #[cfg(feature = "recipes")]
+            ledger: None,
+            #[cfg(feature = "recipes")]
+            connections: 0,
             #[cfg(feature = "recipes")]
             refusals: Default::default(),
             #[cfg(feature = "recipes")]
@@ -248,6 +258,8 @@ impl ClientState {
             }
             State::Connecting | State::Suspended { .. } | State::PresumedLost => None,
         };
+        #[cfg(feature = "recipes")]
+        self.tell_recipes(&state, wakes);
         wakes.trace.state(&self.session, &state);
         wakes.wake(self.round_waker.take());
         self.states.push(state, wakes);
@@ -256,6 +268,22 @@ impl ClientState {
             self.wait_queue.end(end, wakes);
             self.start_next_session(end, wakes);
             self.wake_driver(wakes);
+        }
+    }
+
+    #[cfg(feature = "recipes")]
+    fn tell_recipes(&mut self, state: &State, wakes: &mut DeferredWakes) {
+        self.connections += u64::from(matches!(state, State::Connected { .. }));
+        let Some(ledger) = &mut self.ledger else { return };
+        match state {
+            State::Connected { read_only: false, .. } => {
+                if let Some(task) = ledger.task(self.shared.clone()) {
+                    self.task_queue.add(task);
+                    self.wake_driver(wakes);
+                }
+            }
+            State::Ended(_) => ledger.end_session(),
+            State::Connected { .. } | State::Connecting | State::Suspended { .. } | State::PresumedLost => {}
         }
     }
 

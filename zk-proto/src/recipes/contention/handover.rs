@@ -1,10 +1,11 @@
-//! Passes a lock on in one round trip: from the holder's delete to the next waiter's event.
+//! Passes a lock on in one round trip: from the holder's delete to the next waiter's event. It is
+//! an option, [`Lock::fast_handover`](crate::recipes::Lock::fast_handover).
 //!
 //! A waiter watches the second node ahead. When that one is deleted, the waiter lists the queue,
 //! and watches its predecessor and its own node, all while the predecessor holds the lock. If the
 //! list shows no other node ahead, the predecessor's deletion makes the waiter the first.
 //!
-//! # Why that is safe
+//! # How far that is safe
 //!
 //! A contender is the first if no node is ahead, and its own node exists.
 //!
@@ -16,17 +17,20 @@
 //! **Its own node exists.** A read has shown the node and set a watch, and a connection delivers
 //! events in the order of the changes. So the event of a deletion before the predecessor's would
 //! have arrived first. The waiter relies on that only as long as all of the following holds.
-//! Otherwise it reads its node again, which costs a round trip.
+//! Otherwise it asks the server again, which costs a round trip.
 //!
 //! * The connection is that of the read. After a reconnect, events come in any order.
 //! * The client is not closing, and the session cannot have expired yet. The end of a session
 //!   deletes its nodes in any order, and the predecessor may be one of them.
 //! * The server has not refused the read.
 //! * The read is [recent](TRUSTED_ROUND_TRIPS). A server withholds the event if another client
-//!   first makes the node unreadable and then deletes it. No read can rule that out for the time
-//!   after it. A waiter to which it happens between its read and the hand-over is in the position
-//!   of a holder to which it happens a moment later: its transactions fail, its fencing token is
-//!   lower than the next holder's, and a [check](CheckedWatcher) finds the loss.
+//!   first makes the node unreadable and then deletes it.
+//!
+//! Two cases remain: such a deletion after a recent read, and one transaction that deletes the
+//! predecessor and then the waiter's node, whose event is still to come. Only another round trip
+//! would show them. The waiter is then in the position of a holder whose node is deleted a moment
+//! later: its transactions fail, its fencing token is lower than the next holder's, and the event
+//! or a [check](CheckedWatcher) reports the loss.
 
 use core::time::Duration;
 
@@ -165,9 +169,10 @@ impl ContenderQueue {
             Some(_) | None => self.watch_as_next(own, predecessor).await,
         };
         self.wait_until_gone(own.session(), predecessor, on_predecessor).await?;
-        let earlier = on_own.and_then(OwnWatch::if_unchanged);
-        if earlier.as_ref().is_some_and(|watch| watch.is_recent(&self.client)) {
-            return Ok(earlier);
+        // After a reconnect, a restore may have put other nodes ahead.
+        let Some(earlier) = on_own.and_then(OwnWatch::if_unchanged) else { return Ok(None) };
+        if earlier.is_recent(&self.client) {
+            return Ok(Some(earlier));
         }
         // The earlier watch is dropped after this one is set, so the server's is not removed.
         Ok(OwnWatch::set(own).await.and_then(OwnWatch::if_unchanged))

@@ -1,11 +1,11 @@
 //! The queue of contenders that locks, semaphores and elections share.
 //!
-//! Each contender creates an ephemeral sequential node below the queue's path. It waits for one of
-//! the two nearest contenders ahead that block it, so a contender that leaves does not wake the
-//! whole queue. A recipe chooses the names of the nodes and which names block which, in [`Names`].
+//! Each contender creates an ephemeral sequential node below the queue's path. It waits for the
+//! nearest contender ahead that blocks it, so a contender that leaves does not wake the whole
+//! queue. Its turn has come when one list shows its node, and none that blocks it. A recipe chooses the names of the nodes and which names block which, in [`Names`].
 //!
 //! Begin reading at [`ContenderQueue`]. [`order`] compares the numbers of nodes, and says what the
-//! server's counter does at its end. [`handover`] waits for the nodes ahead.
+//! server's counter does at its end. [`handover`] has a faster way to pass the turn on.
 
 mod handover;
 mod order;
@@ -17,6 +17,7 @@ use super::{
     cleanup::child,
     futures::join,
     guid::Guid,
+    orphans::tagged_name,
     protected::{self, OwnNode, Plan},
     session::{ErrorClass, repeat_in_session, session},
 };
@@ -50,6 +51,29 @@ pub(crate) struct Names {
     pub(crate) is_awaited: fn(&str) -> bool,
 }
 
+/// The rule by which a node holds: fewer than `holders` nodes that block it are ahead.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Admission {
+    pub(crate) contender: fn(&str) -> Option<Contender<'_>>,
+    pub(crate) is_awaited: fn(&str) -> bool,
+    pub(crate) holders: usize,
+}
+
+impl Admission {
+    /// Returns whether a list of the queue admits the node called `own`.
+    pub(crate) fn admits(&self, own: &str, names: &Children) -> bool {
+        let matters = |other: &Contender<'_>| other.name == own || (self.is_awaited)(other.name);
+        let ahead = order::count_ahead(own, names.iter().filter_map(self.contender).filter(matters));
+        ahead.is_some_and(|ahead| ahead < self.holders)
+    }
+}
+
+impl From<Names> for Admission {
+    fn from(Names { contender, is_awaited, .. }: Names) -> Self {
+        Self { contender, is_awaited, holders: 1 }
+    }
+}
+
 /// Blocks on every contender ahead.
 pub(crate) fn every_contender(_: &str) -> bool {
     true
@@ -70,8 +94,9 @@ pub(crate) struct ContenderQueue {
     /// Whether to fail with [`Error::SessionChanged`] when the session ends while waiting, instead
     /// of joining the queue again at its end.
     pub(crate) stays_in_session: bool,
-    /// Whether a holder may replace its node by another one, ahead of the waiters.
-    pub(crate) has_downgrades: bool,
+    /// Whether waiters prepare the [`handover`]. Not where a holder may replace its node by another
+    /// one, ahead of the waiters.
+    pub(crate) has_fast_handover: bool,
 }
 
 /// What to do when another contender is ahead.
@@ -113,7 +138,7 @@ impl ContenderQueue {
             data: Arc::new([]),
             acl: None,
             stays_in_session: false,
-            has_downgrades: false,
+            has_fast_handover: false,
         })
     }
 
@@ -230,7 +255,7 @@ impl ContenderQueue {
     async fn contend_once(&self, session: SessionId, when_busy: WhenBusy) -> Result<Attempt, Error> {
         let prefix = match &self.prefix {
             Some(prefix) => prefix.to_string(),
-            None => (self.names.prefix)(Guid::new(&self.client, session)),
+            None => (self.names.prefix)(tagged_name(&self.client, session)),
         };
         let plan = self.plan(&prefix);
         // Both requests go out together, so an uncontended lock costs one round trip.
@@ -287,7 +312,7 @@ impl ContenderQueue {
 
     /// Returns the nearest nodes ahead, if the waiter can prepare the [`handover`].
     fn look_ahead<'a>(&self, own: &OwnNode, names: &'a Children) -> Option<Ahead<'a>> {
-        if self.has_downgrades || own.has_shared_name() {
+        if !self.has_fast_handover || own.has_shared_name() {
             return None;
         }
         order::ahead(own.name(), self.blocking(own, names))

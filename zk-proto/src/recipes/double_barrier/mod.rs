@@ -14,6 +14,7 @@ use super::{
     cleanup::child,
     futures::{Either, join, select},
     guid::Guid,
+    orphans::tagged_name,
     protected::{self, OwnNode, Plan},
     recheck::CheckedWatcher,
     session::{ErrorClass, recover_in_session, repeat_in_session, session},
@@ -241,7 +242,7 @@ impl DoubleBarrier {
         end: &mut Option<Sleep>,
         is_late: &mut bool,
     ) -> Result<Entered, Error> {
-        let name = (self.name)(Guid::new(&self.client, session));
+        let name = (self.name)(tagged_name(&self.client, session));
         let (acl, mode) = (self.acl.as_deref(), CreateMode::Ephemeral);
         let plan = Plan { parent: &self.path, prefix: &name, is_unique: true, data: &self.data, acl, mode };
         let own = protected::create(&self.client, session, &plan).await?;
@@ -274,15 +275,7 @@ impl DoubleBarrier {
                     Err(error) => Err(error),
                 },
                 EntryState::Waiting => {
-                    // Any event leads to another read.
-                    match end {
-                        Some(end) => match select(pin!(view.watcher.changed()), end).await {
-                            Either::First(_) => {}
-                            Either::Second(_) => *is_late = true,
-                        },
-                        None => _ = view.watcher.changed().await,
-                    }
-                    Ok(())
+                    self.wait(&own, &mut view, end).await.map(|has_timed_out| *is_late = has_timed_out)
                 }
             };
             match step {
@@ -291,6 +284,19 @@ impl DoubleBarrier {
                 Err(error) => recover_in_session(&self.client, error).await?,
             }
         }
+    }
+
+    /// Waits until `ready` or the member's own node changes. Returns true if the time is up first.
+    async fn wait(&self, own: &OwnNode, view: &mut View, end: &mut Option<Sleep>) -> Result<bool, Error> {
+        let (_, stat, watcher) = self.client.get_data(own.path()).watch().in_session(own.session()).resend().await?;
+        let mut removed = CheckedWatcher::of_data(&self.client, own.path(), Some(stat), watcher);
+        let (opened, removed) = (pin!(view.watcher.changed()), pin!(removed.changed()));
+        let changed = pin!(select(opened, removed));
+        let Some(end) = end else {
+            changed.await;
+            return Ok(false);
+        };
+        Ok(matches!(select(changed, end).await, Either::Second(_)))
     }
 
     async fn read(&self, session: SessionId, own: &OwnNode) -> Result<View, Error> {

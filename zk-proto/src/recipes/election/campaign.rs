@@ -11,7 +11,7 @@ use std::pin::pin;
 
 use super::{
     super::{
-        contention::{ContenderQueue, Turn},
+        contention::ContenderQueue,
         futures::{Either, select},
         lock::{LockGuard, LockStatus, Loss},
         observable::Publisher,
@@ -67,7 +67,7 @@ async fn compete(client: &Client, contenders: &ContenderQueue, on_suspend: OnSus
     let mut pause = PAUSE;
     loop {
         let outcome = match contenders.wait().await {
-            Ok(turn) => lead(turn, on_suspend, status).await,
+            Ok(turn) => lead(LockGuard::recoverable(turn, contenders.names), on_suspend, status).await,
             Err(error) => Err(error),
         };
         match outcome {
@@ -87,8 +87,7 @@ async fn compete(client: &Client, contenders: &ContenderQueue, on_suspend: OnSus
 
 /// Leading with a node that is the first, until the node is gone or the candidate gives up the
 /// term.
-async fn lead(turn: Turn, on_suspend: OnSuspend, status: &SharedStatus) -> Result<(), Error> {
-    let held = LockGuard::recoverable(turn);
+async fn lead(held: LockGuard, on_suspend: OnSuspend, status: &SharedStatus) -> Result<(), Error> {
     let term = Term::of(&held);
     let mut reporter = TermReporter { client: held.client().clone(), term: &term, is_leading: false };
     let mut lock_status = held.status();

@@ -73,8 +73,7 @@ pub use status::{Leadership, LeadershipLoss, Term};
 ///
 /// The leader's node has the lowest number below the election's path, and the server has shown it
 /// as one of this session. A candidate sees gains and losses of leadership in turn. There is a
-/// leader as soon as any candidate can lead. The end of a term wakes at most two waiting
-/// candidates, and the next term begins as soon as a [lock](super::Lock#cost) would be passed on.
+/// leader as soon as any candidate can lead. The end of a term wakes one waiting candidate.
 ///
 /// Between the end of one term and the beginning of the next there is no leader. No election can
 /// stop a leader that was paused for longer than its session lived, and that goes on as if it still
@@ -180,6 +179,13 @@ impl LeaderLatch {
     /// [at once](OnSuspend::GiveUpNow).
     pub fn on_suspend(mut self, on_suspend: OnSuspend) -> Self {
         self.on_suspend = on_suspend;
+        self
+    }
+
+    /// Lets the next term begin one round trip sooner, with the risk that
+    /// [`Lock::fast_handover`](super::Lock::fast_handover) describes.
+    pub fn fast_handover(mut self) -> Self {
+        self.contenders.has_fast_handover = true;
         self
     }
 

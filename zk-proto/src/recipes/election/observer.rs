@@ -10,7 +10,7 @@ use super::{
         observable::{Publisher, Status, Subscription, publish},
         pause::{DoublingPause, after_throttling},
         recheck::CheckedWatcher,
-        session::{ErrorClass, session, wait_for_close},
+        session::{ErrorClass, reconnected, session, wait_for_close},
     },
     ElectionLayout, participants,
 };
@@ -193,6 +193,7 @@ async fn watch(client: Background, contenders: ContenderQueue, publisher: Publis
 async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Observed>) {
     let mut pause = PAUSE;
     while session(&contenders.client).await.is_ok() {
+        let mut connections = contenders.client.connections();
         let error = match read_state(contenders).await {
             Ok((observed, mut watcher)) => {
                 pause.reset();
@@ -200,9 +201,9 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
                     publisher.publish(observed);
                 }
                 // The event does not say what the state is now, and a watch also ends with its
-                // session.
+                // session. After a reconnect, a restore may have put another node ahead.
                 if let Some(watcher) = &mut watcher {
-                    _ = watcher.changed().await;
+                    select(pin!(reconnected(&contenders.client, &mut connections)), pin!(watcher.changed())).await;
                 }
                 continue;
             }

@@ -58,9 +58,9 @@ pub enum LeadershipLoss {
     /// No server has shown the node before the session could expire. If the session survives after
     /// all, the candidate leads again when a server does.
     Presumed,
-    /// The session is over.
+    /// The session is over, or the client has ended.
     SessionOver,
-    /// Another client has deleted the node.
+    /// Another client has deleted the node, or the servers were [restored](super::super::Loss::Removed).
     Removed,
     /// The candidate has [given up](super::Candidate::relinquish) the term.
     GivenUp,

@@ -3,14 +3,15 @@
 use super::{
     super::{
         cleanup::{self, Removable, child},
+        orphans::note_place,
         session::{exists_behind_sync, repeat, session},
     },
     KeptMode, TOUCH,
     steps::{StepContext, version},
 };
 use crate::{
-    SessionId,
-    client::{Client, Error},
+    SessionId, Zxid,
+    client::{Client, Error, Place},
     code::ErrorCode,
     request::Version,
 };
@@ -19,6 +20,18 @@ use crate::{
 struct Unkept {
     context: StepContext,
     is_numbered: bool,
+    /// The last transaction that the client had seen when it stopped keeping the node.
+    until: Zxid,
+}
+
+/// A restore may bring the node back.
+impl Drop for Unkept {
+    fn drop(&mut self) {
+        let StepContext { client, session, path, .. } = &self.context;
+        if self.is_numbered {
+            note_place(client, *session, Place::Node, path, self.until);
+        }
+    }
 }
 
 impl Removable for Unkept {
@@ -51,7 +64,8 @@ impl StepContext {
     pub(super) async fn remove(self, is_numbered: bool) -> Result<(), Error> {
         let client = self.client.clone();
         if self.plan.mode.is_ephemeral() {
-            return cleanup::remove(&client, self.session, Unkept { context: self, is_numbered }).await;
+            let (session, until) = (self.session, client.last_zxid());
+            return cleanup::remove(&client, session, Unkept { context: self, is_numbered, until }).await;
         }
         repeat(&client, || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove().await })
             .await

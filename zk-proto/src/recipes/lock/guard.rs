@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        contention::{FencingToken, Names, Number, Turn},
+        contention::{Admission, FencingToken, Names, Number, Turn},
         observable::{Subscription, publish},
         protected::OwnNode,
         report::Report,
@@ -34,33 +34,38 @@ impl LockGuard {
     pub(crate) fn new(turn: impl Into<Turn>, names: Names) -> Self {
         let turn = turn.into();
         let number = (names.contender)(turn.own.name()).map(|own| own.number);
-        let mut held = Self::begin(turn, LockStatus::Held, AfterPresumedLoss::Stop);
+        let mut held = Self::begin(turn, Some(names.into()), LockStatus::Held, AfterPresumedLoss::Stop);
         held.number = number;
         held
     }
 
-    /// Guards a node that has no place in a queue.
-    pub(crate) fn without_number(own: OwnNode) -> Self {
-        Self::begin(own.into(), LockStatus::Held, AfterPresumedLoss::Stop)
+    /// Guards a node that has no place in a lock's queue. Without an admission, it holds as long as
+    /// it exists.
+    pub(crate) fn without_number(own: OwnNode, admission: Option<Admission>) -> Self {
+        Self::begin(own.into(), admission, LockStatus::Held, AfterPresumedLoss::Stop)
     }
 
-    /// As [`without_number`](Self::without_number), but in doubt until the server has shown the
-    /// node as this session's. The status may change from presumed lost to held again.
-    pub(crate) fn recoverable(turn: Turn) -> Self {
+    /// As [`new`](Self::new), but in doubt until the server has shown the node as this session's.
+    /// The status may change from presumed lost to held again.
+    pub(crate) fn recoverable(turn: Turn, names: Names) -> Self {
         let lock_status = match turn.watch {
             Some(_) => LockStatus::Held,
             None => LockStatus::InDoubt { valid_until: turn.own.client().driver_time() },
         };
-        Self::begin(turn, lock_status, AfterPresumedLoss::Continue)
+        Self::begin(turn, Some(names.into()), lock_status, AfterPresumedLoss::Continue)
     }
 
-    fn begin(Turn { own, watch }: Turn, lock_status: LockStatus, after_presumed_loss: AfterPresumedLoss) -> Self {
+    fn begin(
+        Turn { own, watch }: Turn,
+        admission: Option<Admission>,
+        lock_status: LockStatus,
+        after_presumed_loss: AfterPresumedLoss,
+    ) -> Self {
         let watch = watch.map(|watch| *watch);
         let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE);
         let (publisher, published) =
             publish(Published { lock_status, after_presumed_loss, is_revoked, is_releasing: false });
-        let node = Node::of(&own);
-        own.client().spawn(|client| Tracker::new(client, node, publisher).run(watch));
+        own.client().spawn(|client| Tracker::new(client, &own, admission, publisher).run(watch));
         let held = Self { published, own, number: None };
         // An election reports its terms itself.
         if after_presumed_loss == AfterPresumedLoss::Stop {

@@ -69,11 +69,10 @@ pub use tracking::{LockStatus, Loss};
 ///     [otherwise](Self::stay_in_session)
 ///   * while held: [`Loss::SessionOver`]; the client neither deletes nor acquires anything on its
 ///     own
+/// * **the client ends**: waiting fails, and a held lock has [`Loss::SessionOver`]
 /// * **the future, or [`LockGuard`], is dropped**: the node is deleted in the background
 /// * **another client deletes the node**
-///   * while waiting: the waiter goes to the end of the queue. A deletion in the last twenty round
-///     trips before its turn counts as one while held if the server
-///     [withholds the event](crate::recipes#when-events-are-withheld)
+///   * while waiting: the waiter goes to the end of the queue
 ///   * while held: [`Loss::Removed`]
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails; the client
 ///   deletes its node as soon as it may
@@ -92,10 +91,10 @@ pub use tracking::{LockStatus, Loss};
 ///
 /// # Cost
 ///
-/// An uncontended lock costs one round trip. A release wakes at most two waiters: the next holder,
-/// and the one behind it, which prepares for its own turn. So the lock is passed on in one round
-/// trip, for seven requests in all. After it was held for a second or for twenty round trips, the
-/// next holder first reads its node again, which makes two round trips and eight requests.
+/// An uncontended lock costs one round trip. A release wakes one waiter, which lists the queue. So
+/// the lock is passed on in two round trips, for six requests in all; see also
+/// [`fast_handover`](Self::fast_handover). After a reconnect, the holder reads its node and lists
+/// the queue.
 #[derive(Clone, Debug)]
 pub struct Lock(ContenderQueue);
 
@@ -120,8 +119,7 @@ impl Lock {
     /// name ends with a number.
     ///
     /// * Other clients must also accept contenders of any name. Curator and kazoo do not.
-    /// * Acquiring and releasing the lock take one more round trip each, and a waiter does not
-    ///   prepare for its turn.
+    /// * Acquiring and releasing the lock take one more round trip each.
     /// * Give all contenders of one client the same [data](Self::data): after a lost connection,
     ///   they may have exchanged their nodes. Create no other ephemeral nodes with this prefix
     ///   there, because a contender could take one of them for its own.
@@ -164,6 +162,24 @@ impl Lock {
     /// ends with the session.
     pub fn stay_in_session(mut self) -> Self {
         self.0.stays_in_session = true;
+        self
+    }
+
+    /// Lets this contender take over in one round trip instead of two, which doubles the throughput
+    /// of a lock that is held only briefly. The waiter lists the queue while its predecessor holds
+    /// the lock, and relies on a watch for its own node.
+    ///
+    /// **The waiter may then get a guard that is already lost:** when one transaction deletes the
+    /// holder's node and its own, as [`delete_recursive`](super::delete_recursive) does, or when the
+    /// server [withholds](crate::recipes#when-events-are-withheld) the event of its deletion. Such
+    /// a guard says [`Held`](LockStatus::Held) until the event arrives or a check finds the loss.
+    /// Its transactions fail, and its fencing token is lower than the next holder's.
+    ///
+    /// A release wakes two waiters, and a turn costs seven requests. After the lock was held for a
+    /// second or for twenty round trips, the next holder reads its node again, in a second round
+    /// trip. The option has no effect with a [`node_prefix`](Self::node_prefix).
+    pub fn fast_handover(mut self) -> Self {
+        self.0.has_fast_handover = true;
         self
     }
 

@@ -1,7 +1,8 @@
 //! The background task that tells a holder what becomes of its lock.
 //!
 //! A [`Tracker`] watches the holder's node and the session's states, and publishes a
-//! [`LockStatus`].
+//! [`LockStatus`]. After a reconnect it also lists the queue: a restore may have brought back a
+//! node that is ahead, with its session and its holder.
 
 use std::{
     future::{Future, pending},
@@ -10,8 +11,9 @@ use std::{
 };
 
 use super::super::{
-    contention::OwnWatch,
-    futures::{Either, select},
+    cleanup::{self, Leftover},
+    contention::{Admission, OwnWatch},
+    futures::{Either, join, select},
     observable::{Publisher, Status},
     pause::{DoublingPause, jittered},
     protected::OwnNode,
@@ -62,7 +64,8 @@ pub enum Loss {
     /// The session is over, or the client has ended: it was closed or detached, its authentication
     /// has failed, or its driver was dropped. The server deletes the node with the session.
     SessionOver,
-    /// Another client has deleted the node.
+    /// Another client has deleted the node. Or the servers were restored from a backup that lacks
+    /// it, or that has an earlier holder: the client deletes the node then.
     Removed,
 }
 
@@ -136,11 +139,30 @@ impl Node {
         stat.ephemeral_owner == self.session && self.created.is_none_or(|created| created == stat.czxid)
     }
 
+    /// As [`read`](Self::read), and deletes the node unless the queue still admits it. That makes
+    /// the holder's transactions fail.
+    async fn read_in_queue(&self, client: &Background, admission: Admission) -> Result<NodeState, Error> {
+        let list = client.get_children(path::parent(&self.path).unwrap_or("/")).in_session(self.session).resend();
+        let (state, list) = join(self.read(client), list.into_future()).await;
+        match (state?, list) {
+            (NodeState::Removed, _) | (_, Err(Error::Server(ErrorCode::NoNode))) => Ok(NodeState::Removed),
+            (_, Err(error)) => Err(error),
+            (state, Ok((names, _))) if admission.admits(path::name(&self.path), &names) => Ok(state),
+            (_, Ok((names, _))) => {
+                if names.iter().any(|name| name == path::name(&self.path)) {
+                    // After an error, the client goes on in the background.
+                    _ = cleanup::remove(client, self.session, Leftover::Node { path: self.path.clone() }).await;
+                }
+                Ok(NodeState::Removed)
+            }
+        }
+    }
+
     /// Reads and watches the node.
-    async fn read(self, client: Background) -> Result<NodeState, Error> {
+    async fn read(&self, client: &Background) -> Result<NodeState, Error> {
         let error = match client.get_data(&self.path).watch().in_session(self.session).resend().await {
             Ok((data, stat, watcher)) if self.is_shown_by(&stat) => {
-                let watcher = CheckedWatcher::of_data(&client, &self.path, Some(stat), watcher);
+                let watcher = CheckedWatcher::of_data(client, &self.path, Some(stat), watcher);
                 return Ok(NodeState::Watched { is_revoked: data == REVOKE, watcher });
             }
             Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => return Ok(NodeState::Removed),
@@ -149,7 +171,7 @@ impl Node {
         };
         // Listing the nodes of one's own session needs no permission and no watch.
         let (parent, name) = (path::parent(&self.path).unwrap_or("/"), path::name(&self.path));
-        match search_for(&client, self.session, parent, name, str::is_empty).await? {
+        match search_for(client, self.session, parent, name, str::is_empty).await? {
             None => Ok(NodeState::Removed),
             Some(_) if self.created.is_none() => Ok(NodeState::Listed),
             // It may be a later node of the same path.
@@ -204,6 +226,11 @@ impl Awaited {
 pub(super) struct Tracker {
     client: Background,
     node: Node,
+    admission: Option<Admission>,
+    /// The client's [connections](crate::client::Client::connections) when the queue last admitted
+    /// the node, and when the latest read began.
+    admitted_at: u64,
+    read_at: u64,
     after_presumed_loss: AfterPresumedLoss,
     published: Publisher<Published>,
     pause: DoublingPause,
@@ -213,9 +240,24 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    pub(super) fn new(client: Background, node: Node, published: Publisher<Published>) -> Self {
+    pub(super) fn new(
+        client: Background,
+        own: &OwnNode,
+        admission: Option<Admission>,
+        published: Publisher<Published>,
+    ) -> Self {
         let after_presumed_loss = published.get().after_presumed_loss;
-        Self { client, node, after_presumed_loss, published, pause: PAUSE, refused_until: None }
+        Self {
+            client,
+            node: Node::of(own),
+            admission,
+            admitted_at: own.connections(),
+            read_at: own.connections(),
+            after_presumed_loss,
+            published,
+            pause: PAUSE,
+            refused_until: None,
+        }
     }
 
     /// Publishes the lock's status until the guard is gone or the status is final. Goes on with the
@@ -316,6 +358,7 @@ impl Tracker {
     }
 
     fn confirm(&mut self) {
+        self.admitted_at = self.read_at;
         self.refused_until = None;
         self.publish(LockStatus::Held);
     }
@@ -346,8 +389,16 @@ impl Tracker {
         self.client.valid_until().unwrap_or(self.client.driver_time())
     }
 
-    fn read(&self) -> Awaited {
-        Awaited::Read(Box::pin(self.node.clone().read(self.client.clone())))
+    fn read(&mut self) -> Awaited {
+        self.read_at = self.client.connections();
+        let admission = self.admission.filter(|_| self.read_at != self.admitted_at);
+        let (node, client) = (self.node.clone(), self.client.clone());
+        Awaited::Read(Box::pin(async move {
+            match admission {
+                Some(admission) => Box::pin(node.read_in_queue(&client, admission)).await,
+                None => node.read(&client).await,
+            }
+        }))
     }
 
     fn retry(&mut self) -> Awaited {

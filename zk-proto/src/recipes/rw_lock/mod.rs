@@ -95,8 +95,7 @@ impl RwLock {
     /// [`Error::Invalid`] when `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         let layout = RwLockLayout::default();
-        let contenders = ContenderQueue::new(client, path, layout.writers())?;
-        Ok(Self { contenders: ContenderQueue { has_downgrades: true, ..contenders }, layout })
+        Ok(Self { contenders: ContenderQueue::new(client, path, layout.writers())?, layout })
     }
 
     /// Sets how the nodes are named. Default: as Curator does.

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use super::super::{
-    cleanup::child, contention::ContenderQueue, guid::Guid, lock::LockGuard, session::recover_in_session,
+    cleanup::child, contention::ContenderQueue, lock::LockGuard, orphans::tagged_name, session::recover_in_session,
 };
 use crate::{
     client::Error,
@@ -48,7 +48,7 @@ impl WriteGuard {
         let Self { held, readers } = self;
         let number = held.number();
         let write = held.into_own();
-        let prefix = (readers.names.prefix)(Guid::new(&readers.client, write.session()));
+        let prefix = (readers.names.prefix)(tagged_name(&readers.client, write.session()));
         let name = number.map(|number| format!("{prefix}{}", number.for_successor()));
         let read = write.replaced_by(child(&readers.path, &name.expect("it stands in line, so it has a number")));
         loop {

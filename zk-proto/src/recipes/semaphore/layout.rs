@@ -1,6 +1,10 @@
 //! The nodes of a semaphore, which clients in other languages recognize.
 
-use super::super::{guid::Guid, lock::LockLayout};
+use super::super::{
+    contention::{Admission, Contender, Number, every_contender},
+    guid::Guid,
+    lock::LockLayout,
+};
 use crate::code::CreateMode;
 
 /// The nodes of a semaphore. Clients with different layouts do not see each other's leases.
@@ -24,6 +28,15 @@ pub enum SemaphoreLayout {
 }
 
 impl SemaphoreLayout {
+    /// Returns the rule by which a lease stays valid that was given under this maximum. A backup
+    /// may have more leases than that only in Curator's layout, where a waiter has its node already.
+    pub(super) fn admission(self, max: u32) -> Option<Admission> {
+        fn contender(name: &str) -> Option<Contender<'_>> {
+            Some(Contender { name, number: Number::parse(name.rsplit_once("lease-")?.1)? })
+        }
+        (self == Self::Curator).then_some(Admission { contender, is_awaited: every_contender, holders: max as usize })
+    }
+
     pub(super) fn lock_path(self, path: &str) -> String {
         match self {
             Self::Curator => super::super::cleanup::child(path, "locks"),

@@ -152,6 +152,13 @@ impl Semaphore {
         self
     }
 
+    /// Lets the next waiter take its turn one round trip sooner, with the risk that
+    /// [`Lock::fast_handover`](super::Lock::fast_handover) describes.
+    pub fn fast_handover(mut self) -> Self {
+        self.contenders.has_fast_handover = true;
+        self
+    }
+
     /// Returns the path.
     pub fn path(&self) -> &str {
         &self.path
@@ -244,7 +251,9 @@ impl Semaphore {
             Maximum::Fixed(_) | Maximum::Node(_) => {}
         }
         let taken = self.take(count as usize, when_busy).await?;
-        Ok(taken.map(|leases| leases.into_iter().map(|own| Lease(LockGuard::without_number(own))).collect()))
+        let Some((nodes, max)) = taken else { return Ok(None) };
+        let guard = |own| Lease(LockGuard::without_number(own, self.layout.admission(max)));
+        Ok(Some(nodes.into_iter().map(guard).collect()))
     }
 
     /// Checks that the maximum in the semaphore's node is this client's, and creates the node if it

@@ -15,7 +15,7 @@ use super::{
     super::{
         contention::WhenBusy,
         futures::{Either, join, join_all, select},
-        guid::Guid,
+        orphans::tagged_name,
         protected::{self, OwnNode, Plan},
         recheck::CheckedWatcher,
         session::{ErrorClass, recover_in_session, session},
@@ -30,7 +30,8 @@ const MAX_ATTEMPTS: usize = 16;
 
 /// The result of trying once.
 enum Taken {
-    All(Vec<OwnNode>),
+    /// The leases, and the maximum under which they were given.
+    All(Vec<OwnNode>, u32),
     /// Other clients hold what is wanted, and the caller does not wait.
     Busy,
     /// Another client has deleted one of the nodes.
@@ -82,8 +83,13 @@ impl Watchers {
 }
 
 impl Semaphore {
-    /// Takes `count` leases. `None` when there is no room and the caller does not wait.
-    pub(super) async fn take(&self, count: usize, when_busy: WhenBusy) -> Result<Option<Vec<OwnNode>>, SemaphoreError> {
+    /// Takes `count` leases, and also returns the maximum. `None` when there is no room and the
+    /// caller does not wait.
+    pub(super) async fn take(
+        &self,
+        count: usize,
+        when_busy: WhenBusy,
+    ) -> Result<Option<(Vec<OwnNode>, u32)>, SemaphoreError> {
         let (mut retries, mut before) = (MAX_ATTEMPTS, None);
         loop {
             let session = session(&self.contenders.client).await?;
@@ -91,7 +97,7 @@ impl Semaphore {
                 retries = MAX_ATTEMPTS;
             }
             match self.take_once(session, count, when_busy).await {
-                Ok(Taken::All(leases)) => return Ok(Some(leases)),
+                Ok(Taken::All(leases, max)) => return Ok(Some((leases, max))),
                 Ok(Taken::Busy) => return Ok(None),
                 Ok(Taken::Interrupted) if retries > 0 => retries -= 1,
                 Ok(Taken::Interrupted) => return Err(Error::Server(ErrorCode::NoNode).into()),
@@ -129,7 +135,7 @@ impl Semaphore {
                 if when_busy == WhenBusy::Return {
                     return Ok(Taken::Busy);
                 }
-                if !self.wait_for_room(session, turn, &[], count).await? {
+                if self.wait_for_room(session, turn, &[], count).await?.is_none() {
                     return Ok(Taken::Interrupted);
                 }
             }
@@ -142,7 +148,7 @@ impl Semaphore {
             }
             let is_interrupted = !snapshot.shows(&leases);
             if !is_interrupted && snapshot.has_room(0) {
-                return Ok(Taken::All(leases));
+                return Ok(Taken::All(leases, snapshot.max));
             }
             if is_interrupted || when_busy == WhenBusy::Return {
                 delete_all(leases).await?;
@@ -153,8 +159,8 @@ impl Semaphore {
                 delete_all(leases).await?;
                 continue;
             }
-            if self.wait_for_room(session, turn, &leases, 0).await? {
-                return Ok(Taken::All(leases));
+            if let Some(max) = self.wait_for_room(session, turn, &leases, 0).await? {
+                return Ok(Taken::All(leases, max));
             }
             delete_all(leases).await?;
             return Ok(Taken::Interrupted);
@@ -171,7 +177,7 @@ impl Semaphore {
     }
 
     async fn make_one(&self, session: SessionId) -> Result<OwnNode, Error> {
-        let (prefix, mode) = self.layout.lease(Guid::new(&self.contenders.client, session));
+        let (prefix, mode) = self.layout.lease(tagged_name(&self.contenders.client, session));
         let (data, acl) = (&*self.data, self.contenders.acl.as_deref());
         let plan = Plan { parent: &self.leases, prefix: &prefix, is_unique: true, data, acl, mode };
         protected::create(&self.contenders.client, session, &plan).await
@@ -199,23 +205,23 @@ impl Semaphore {
         Ok(Snapshot { leases, max: max? })
     }
 
-    /// Waits until there is room for `more` leases. `false` when another client has deleted one of
-    /// `own`, or the node of the turn.
+    /// Waits until there is room for `more` leases, and returns the maximum. `None` when another
+    /// client has deleted one of `own`, or the node of the turn.
     async fn wait_for_room(
         &self,
         session: SessionId,
         turn: &OwnNode,
         own: &[OwnNode],
         more: usize,
-    ) -> Result<bool, SemaphoreError> {
+    ) -> Result<Option<u32>, SemaphoreError> {
         let mut watchers: Option<Watchers> = None;
         loop {
-            let Some((snapshot, anew)) = self.watch(session, turn).await? else { return Ok(false) };
+            let Some((snapshot, anew)) = self.watch(session, turn).await? else { return Ok(None) };
             if !snapshot.shows(own) {
-                return Ok(false);
+                return Ok(None);
             }
             if snapshot.has_room(more) {
-                return Ok(true);
+                return Ok(Some(snapshot.max));
             }
             // This drops the previous watchers after the new ones are set, so the client does not
             // remove the server's watch in between.

@@ -153,6 +153,15 @@ pub(crate) enum Leftover {
 }
 
 impl Leftover {
+    /// Returns the name or data by which the client recognizes the node.
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Node { path } | Self::Claimed { path, .. } => crate::path::name(path),
+            Self::Perhaps { prefix, .. } | Self::Unclaimed { prefix, .. } => prefix,
+            Self::Shared { token, .. } => token,
+        }
+    }
+
     /// Returns the path of the node, unless it is known to be gone.
     async fn locate(&mut self, client: &Client, session: SessionId) -> Result<Option<String>, Error> {
         if let Self::Unclaimed { parent, prefix } = self {

@@ -8,7 +8,7 @@ use std::{
 use super::session::session;
 use crate::{
     SessionId,
-    client::{Client, Error},
+    client::{Client, Error, Tag},
 };
 
 /// A random name by which a client finds its own node after the reply to the create was lost.
@@ -47,25 +47,36 @@ impl Guid {
         }
     }
 
+    /// Returns the last group of the UUID.
+    pub(super) fn tag(self) -> Tag {
+        let [.., a, b, c, d, e, f] = self.0;
+        [a, b, c, d, e, f]
+    }
+
+    /// Replaces the last group. 74 random bits remain.
+    pub(super) fn with_tag(mut self, tag: Tag) -> Self {
+        self.0[10..].copy_from_slice(&tag);
+        self
+    }
+
     /// Returns the name as 32 hexadecimal digits.
     pub(crate) fn plain(self) -> String {
-        self.written(|_| false)
+        hex(&self.0)
     }
 
     /// Returns the name with the dashes of a UUID.
     pub(crate) fn dashed(self) -> String {
-        self.written(|index| matches!(index, 4 | 6 | 8 | 10))
+        [0..4, 4..6, 6..8, 8..10, 10..16].map(|group| hex(&self.0[group])).join("-")
     }
+}
 
-    fn written(self, has_dash: impl Fn(usize) -> bool) -> String {
-        let mut text = String::with_capacity(36);
-        for (index, byte) in self.0.iter().enumerate() {
-            let dash = if has_dash(index) { "-" } else { "" };
-            // Writing to a string cannot fail.
-            _ = write!(text, "{dash}{byte:02x}");
-        }
-        text
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(2 * bytes.len());
+    for byte in bytes {
+        // Writing to a string cannot fail.
+        _ = write!(text, "{byte:02x}");
     }
+    text
 }
 
 /// The name of a node whose handle may be made before the client has a session. Until the name is

@@ -53,6 +53,7 @@ pub(super) mod cleanup;
 pub(super) mod futures;
 pub(super) mod guid;
 pub(super) mod observable;
+pub(super) mod orphans;
 pub(super) mod outcome;
 mod parent_acl;
 pub(super) mod parents;

@@ -13,14 +13,15 @@
 use core::future::Future;
 
 use super::{
-    cleanup::{self, Leftover, child},
+    cleanup::{self, Leftover, Removable, child},
+    orphans,
     parents::{ensure_container, with_parents},
     search,
     session::{ErrorClass, WriteError, write_once},
 };
 use crate::{
     SessionId, Zxid,
-    client::{Client, Error, NodeClaim},
+    client::{Client, Error, NodeClaim, Ownership, Place},
     code::CreateMode,
     path,
     record::{Acl, Stat},
@@ -47,22 +48,48 @@ pub(crate) struct OwnNode {
     session: SessionId,
     /// `None` when there is nothing to delete.
     remains: Option<Leftover>,
+    ownership: Option<Ownership>,
     path: String,
     created: Zxid,
+    /// The client's [connections](Client::connections) before the node was created.
+    connections: u64,
+}
+
+/// A node that is being deleted. It keeps its owner meanwhile, so that it is not taken for an
+/// [orphan](orphans) and deleted twice.
+struct Released {
+    remains: Leftover,
+    _ownership: Option<Ownership>,
+}
+
+impl Removable for Released {
+    fn path(&self) -> String {
+        self.remains.path()
+    }
+
+    async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
+        self.remains.try_remove(client, session).await
+    }
 }
 
 impl OwnNode {
     /// Returns the owner of a node at `path` that is about to replace this one. It keeps this
     /// node's creation transaction.
     pub(crate) fn replaced_by(&self, path: String) -> Self {
-        let remains = Some(Leftover::Node { path: path.clone() });
-        Self { client: self.client.clone(), session: self.session, remains, path, created: self.created }
+        let mut successor = Self::expected(&self.client, self.session, path.clone(), Leftover::Node { path });
+        successor.created = self.created;
+        successor.connections = self.connections;
+        successor
     }
 
     /// Returns the owner of a node that a request of the caller is about to create. `remains` is
     /// what to delete if it is dropped.
     pub(crate) fn expected(client: &Client, session: SessionId, path: String, remains: Leftover) -> Self {
-        Self { client: client.clone(), session, remains: Some(remains), path, created: Zxid(0) }
+        if let (Leftover::Shared { .. }, Some(parent)) = (&remains, path::parent(&path)) {
+            orphans::note_place(client, session, Place::Claims, parent, client.last_zxid());
+        }
+        let (ownership, connections) = (orphans::own(client, remains.name()), client.connections());
+        Self { client: client.clone(), session, remains: Some(remains), ownership, path, created: Zxid(0), connections }
     }
 
     /// Returns whether another node can have the same path after this one is gone.
@@ -120,6 +147,11 @@ impl OwnNode {
         self.created
     }
 
+    /// Returns the client's [connections](Client::connections) before the node was created.
+    pub(crate) fn connections(&self) -> u64 {
+        self.connections
+    }
+
     pub(crate) fn client(&self) -> &Client {
         &self.client
     }
@@ -135,10 +167,14 @@ impl OwnNode {
     ///
     /// As [`cleanup::remove`]: the client then goes on in the background.
     pub(crate) async fn delete(mut self) -> Result<(), Error> {
-        match self.remains.take() {
+        match self.release() {
             Some(remains) => cleanup::remove(&self.client, self.session, remains).await,
             None => Ok(()),
         }
+    }
+
+    fn release(&mut self) -> Option<Released> {
+        Some(Released { remains: self.remains.take()?, _ownership: self.ownership.take() })
     }
 
     fn is_here(&mut self, path: String, created: Zxid) {
@@ -149,6 +185,7 @@ impl OwnNode {
 
     fn is_claimed(&mut self, path: String, claim: NodeClaim) {
         self.created = claim.created();
+        orphans::note_place(&self.client, self.session, Place::Numbered, orphans::without_number(&path), self.created);
         self.remains = Some(Leftover::Claimed { path: path.clone(), claim });
         self.path = path;
     }
@@ -156,7 +193,7 @@ impl OwnNode {
 
 impl Drop for OwnNode {
     fn drop(&mut self) {
-        if let Some(remains) = self.remains.take() {
+        if let Some(remains) = self.release() {
             cleanup::clean_up(&self.client, self.session, remains);
         }
     }

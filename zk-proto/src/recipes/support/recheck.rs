@@ -1,8 +1,12 @@
-//! Finds the changes whose events a server has withheld.
+//! Finds the changes for which a server sends no event.
 //!
 //! A server drops the event of a node that the client may not read, and uses up a one-shot watch
 //! all the same. No other watch is safe from that, because the parent's ACL may change too. So a
 //! recipe that waits reads the node's `Stat` from time to time, without a watch.
+//!
+//! After a reconnect, a server fires only the watches of nodes that are newer than what the client
+//! has seen. A restore makes nodes older. So the recipe also reads the `Stat` on each new
+//! connection.
 
 use core::{
     fmt,
@@ -10,7 +14,11 @@ use core::{
     pin::{Pin, pin},
 };
 
-use super::futures::{Either, select};
+use super::{
+    futures::{Either, select},
+    revision::Revision,
+    session::reconnected,
+};
 use crate::{
     client::{Client, Error, WatchEnd, Watcher},
     code::ErrorCode,
@@ -50,11 +58,12 @@ impl CheckedWatcher {
     }
 
     fn new(client: &Client, path: &str, seen: Seen, watcher: Watcher) -> Self {
-        Self { watcher, checks: Some(Box::pin(withheld_event(client.clone(), Text::from(path), seen))) }
+        let checks = withheld_event(client.clone(), Text::from(path), seen, client.connections());
+        Self { watcher, checks: Some(Box::pin(checks)) }
     }
 
     /// Waits for the event, as [`Watcher::changed`] does. Its kind is
-    /// [`Resync`](WatchedEventKind::Resync) if the client may no longer read the node. Cancel safe.
+    /// [`Resync`](WatchedEventKind::Resync) if the client could not check the node. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Result<WatchedEvent, WatchEnd> {
         let Some(checks) = &mut self.checks else { return Err(WatchEnd::Fired) };
         let first = select(pin!(self.watcher.changed()), checks).await;
@@ -78,11 +87,11 @@ impl Seen {
         match (self, now) {
             (Self::Absent, now) => now.map(|_| WatchedEventKind::NodeCreated),
             (Self::Data(seen), Some(now)) if now.czxid == seen.czxid => {
-                (now.mzxid != seen.mzxid).then_some(WatchedEventKind::NodeDataChanged)
+                (Revision::of(&now) != Revision::of(&seen)).then_some(WatchedEventKind::NodeDataChanged)
             }
             (Self::Children(seen), Some(now)) if now.czxid == seen.czxid => {
-                let has_changed = (now.pzxid, now.cversion) != (seen.pzxid, seen.cversion);
-                has_changed.then_some(WatchedEventKind::NodeChildrenChanged)
+                let numbers = |stat: Stat| (stat.ctime, stat.pzxid, stat.cversion, stat.num_children);
+                (numbers(now) != numbers(seen)).then_some(WatchedEventKind::NodeChildrenChanged)
             }
             (Self::Data(_) | Self::Children(_), _) => Some(WatchedEventKind::NodeDeleted),
         }
@@ -90,10 +99,19 @@ impl Seen {
 }
 
 /// Checks a node until it differs from what was seen.
-async fn withheld_event(client: Client, path: Text, seen: Seen) -> WatchedEvent {
+async fn withheld_event(client: Client, path: Text, seen: Seen, mut connections: u64) -> WatchedEvent {
     let mut denied = 0;
     let kind = loop {
-        match next_check(&client, &path).await {
+        let due = select(pin!(reconnected(&client, &mut connections)), pin!(next_check(&client, &path))).await;
+        let checked = match due {
+            Either::First(()) => match client.exists(&path).send().await {
+                // Checks may be turned off, so the recipe reads again, and retries in its own way.
+                Err(Error::Full | Error::Server(ErrorCode::ThrottledOp)) => break WatchedEventKind::Resync,
+                checked => checked,
+            },
+            Either::Second(checked) => checked,
+        };
+        match checked {
             Ok(now) => match seen.event_for(now) {
                 Some(kind) => break kind,
                 None => denied = 0,

@@ -1,7 +1,7 @@
 //! How recipes handle sessions and the errors of requests.
 
 use core::{
-    future::{Future, IntoFuture},
+    future::{Future, IntoFuture, pending},
     time::Duration,
 };
 
@@ -63,6 +63,18 @@ pub(crate) async fn in_time<T, E: From<Error>>(
 pub(crate) async fn wait_for_close(client: &Client) {
     let mut states = client.states();
     while states.next_while_open().await.is_some() {}
+}
+
+/// Waits until the client has had more [connections](Client::connections) than `known`, and updates
+/// that number. Waits for ever if the client has ended.
+pub(crate) async fn reconnected(client: &Client, known: &mut u64) {
+    let mut states = client.states();
+    while client.connections() == *known {
+        if states.next().await.is_none() {
+            return pending().await;
+        }
+    }
+    *known = client.connections();
 }
 
 /// Sends a request, in any session, until it succeeds. It must do no harm when it is applied twice.

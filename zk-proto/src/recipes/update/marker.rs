@@ -3,7 +3,7 @@
 
 use super::super::{
     cleanup::{Leftover, child},
-    guid::Guid,
+    orphans::tagged_name,
     parents::ensure_container,
     protected::OwnNode,
 };
@@ -19,7 +19,7 @@ use crate::{
 /// background.
 pub(super) fn marker(client: &Client, session: SessionId, target: &str) -> OwnNode {
     let parent = parent(target);
-    let name = Guid::new(client, session).plain();
+    let name = tagged_name(client, session).plain();
     let path = child(&parent, &name);
     OwnNode::expected(client, session, path, Leftover::Perhaps { parent, prefix: name })
 }

@@ -223,7 +223,7 @@ impl WorkQueue {
     fn deliver(&self, name: &str, claimed: Claimed) -> Option<Delivery> {
         match claimed {
             Claimed::Ours(own, item) => {
-                let held = LockGuard::without_number(own);
+                let held = LockGuard::without_number(own, None);
                 Some(Delivery::new(self.store.clone(), *item, held, self.most_claims.is_some()))
             }
             Claimed::Gone => {

@@ -13,7 +13,7 @@ use crate::{
     recipes::{
         cleanup::{Leftover, child},
         futures::join,
-        guid::Guid,
+        orphans::tagged_name,
         parents::{ensure_path_as, with_parents},
         protected::OwnNode,
         search::search_shared,
@@ -73,7 +73,7 @@ pub(super) struct ClaimTarget<'a> {
 
 impl<'a> ClaimTarget<'a> {
     pub(super) fn new(store: &'a Store, session: SessionId, claims: &'a str, name: &str) -> Self {
-        let token = Guid::new(&store.client, session).plain();
+        let token = tagged_name(&store.client, session).plain();
         Self { store, session, claims, token, counted: None, entry: store.child(name), claim: child(claims, name) }
     }
 

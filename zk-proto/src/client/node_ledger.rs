@@ -1,0 +1,98 @@
+//! Records which ephemeral nodes of a session are those of recipes, and which of them have an
+//! owner. `recipes/support/orphans.rs` says why.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak},
+};
+
+use super::{
+    Background, Client,
+    state::{shared::Shared, task_queue::BoxedTask},
+};
+use crate::Zxid;
+
+/// How many places the ledger remembers. It forgets the one that was used longest ago.
+const MAX_PLACES: usize = 1024;
+
+/// The bytes with which all unique names of a client's owned nodes end.
+pub(crate) type Tag = [u8; 6];
+
+/// Where a recipe has had nodes whose names do not show the tag. Paths are the server's.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Place {
+    /// One node.
+    Node(String),
+    /// Nodes with this beginning and a number.
+    Numbered(String),
+    /// Children of this node, with a unique name as their data.
+    Claims(String),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct NodeLedger {
+    pub(crate) tag: Option<Tag>,
+    /// The tagged names that have an [`Ownership`], without what follows the tag.
+    pub(crate) owned: BTreeSet<String>,
+    /// With the last transaction that can have created a recipe's node there.
+    pub(crate) places: BTreeMap<Place, Zxid>,
+    /// The task to start after each reconnect, once a recipe has used the session.
+    pub(crate) after_reconnect: Option<fn(Background) -> BoxedTask>,
+    /// Whether the servers cannot list the nodes of a session.
+    pub(crate) is_unsupported: bool,
+}
+
+impl NodeLedger {
+    pub(crate) fn add_place(&mut self, place: Place, until: Zxid) {
+        let known = self.places.entry(place).or_insert(until);
+        *known = until.max(*known);
+        if self.places.len() > MAX_PLACES {
+            let oldest = self.places.iter().min_by_key(|(_, until)| **until).map(|(place, _)| place.clone());
+            oldest.and_then(|place| self.places.remove(&place));
+        }
+    }
+
+    /// Forgets what held only for the session that has ended.
+    pub(super) fn end_session(&mut self) {
+        self.places.clear();
+        self.after_reconnect = None;
+        self.is_unsupported = false;
+    }
+
+    /// Returns the task for a new connection, if there is one.
+    pub(super) fn task(&self, shared: Weak<Shared>) -> Option<BoxedTask> {
+        let start = self.after_reconnect.filter(|_| !self.is_unsupported)?;
+        Some(Box::pin(async move {
+            if let Some(shared) = shared.upgrade() {
+                start(Background::for_recipes(shared)).await;
+            }
+        }))
+    }
+}
+
+/// Shows that a tagged name has an owner, until it is dropped. Does not keep the session open.
+#[derive(Debug)]
+pub(crate) struct Ownership {
+    shared: Arc<Shared>,
+    name: String,
+}
+
+impl Ownership {
+    pub(crate) fn new(client: &Client, name: &str) -> Self {
+        client.with_ledger(|ledger| ledger.owned.insert(name.to_string()));
+        Self { shared: client.session_ref.shared.clone(), name: name.to_string() }
+    }
+}
+
+impl Drop for Ownership {
+    fn drop(&mut self) {
+        self.shared.lock().ledger.get_or_insert_default().owned.remove(&self.name);
+    }
+}
+
+impl Client {
+    /// Passes the ledger to `work`, which must not call the client.
+    pub(crate) fn with_ledger<T>(&self, work: impl FnOnce(&mut NodeLedger) -> T) -> T {
+        work(self.session_ref.shared.lock().ledger.get_or_insert_default())
+    }
+}
