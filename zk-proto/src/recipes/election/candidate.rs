@@ -7,6 +7,7 @@ use super::{
     super::{
         contention::Participant,
         futures::{Either, select},
+        lock::failing_check,
         observable::{Subscription, publish},
         session::repeat_in_session,
     },
@@ -155,7 +156,8 @@ impl Candidate {
 
     /// As [`transaction`](Self::transaction), without the client's request timeout.
     pub(super) fn fenced<'a>(&'a self, term: &'a Term) -> Call<'a, Multi<'a>, Vec<OpResult>> {
-        self.client().multi().op(term.check()).in_session(term.session())
+        let check = if self.status.may_have_node(term) { term.check() } else { failing_check() };
+        self.client().multi().op(check).in_session(term.session())
     }
 
     /// Replaces the data of the leader's node, which [observers](super::LeaderObserver) see, for

@@ -112,6 +112,8 @@ pub(super) struct Status {
     /// The candidate has given up the term, so the task must delete the node although it is the
     /// first.
     is_given_up: bool,
+    /// The node of the latest term is gone, or is being deleted.
+    is_term_over: bool,
 }
 
 impl observable::Status for Status {
@@ -122,7 +124,8 @@ impl observable::Status for Status {
 }
 
 impl Status {
-    pub(super) const STANDING: Self = Self { leadership: Leadership::Standing, lost: None, is_given_up: false };
+    pub(super) const STANDING: Self =
+        Self { leadership: Leadership::Standing, lost: None, is_given_up: false, is_term_over: false };
 
     fn lose(&mut self, loss: LeadershipLoss) -> bool {
         let Leadership::Leading(term) = &self.leadership else { return false };
@@ -161,6 +164,17 @@ impl SharedStatus {
         self.find(ended).await
     }
 
+    /// Returns false if the term's node is known to be gone.
+    pub(super) fn may_have_node(&self, term: &Term) -> bool {
+        self.with(|status| match (status.leadership.term(), status.lost) {
+            (Some(current), _) => current == term,
+            (None, Some((token, loss))) => {
+                token == term.token && loss != LeadershipLoss::Removed && !status.is_term_over
+            }
+            (None, None) => true,
+        })
+    }
+
     /// Gives up the term, if it is the current one.
     pub(super) fn give_up(&self, term: &Term) {
         self.update(|status| {
@@ -184,6 +198,7 @@ impl SharedStatus {
             let is_new = !status.is_given_up && status.leadership.term() != Some(term);
             if is_new {
                 status.leadership = Leadership::Leading(term.clone());
+                status.is_term_over = false;
             }
             is_new
         });
@@ -196,7 +211,10 @@ impl SharedStatus {
 
     /// Notes that the node of the term is gone or is being deleted. The next gain is another term.
     pub(super) fn end_term(&self) {
-        self.update(|status| std::mem::replace(&mut status.is_given_up, false));
+        self.with(|status| {
+            status.is_given_up = false;
+            status.is_term_over = true;
+        });
     }
 
     /// Publishes that the server refuses the candidate's node.

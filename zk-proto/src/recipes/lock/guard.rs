@@ -16,6 +16,13 @@ use crate::{
     request::{Multi, Op, OpResult, Version},
 };
 
+/// Returns the check for a guard whose node is gone. It fails as the check of that node would,
+/// but also when another client has a node of the same name by now, as the next claim of an item
+/// does.
+pub(crate) fn failing_check() -> Op<'static> {
+    Op::Check { path: "/the-guard-has-lost-its-node", version: Version::Any }
+}
+
 /// A held lock. [Releasing](Self::release) or dropping the guard releases it. The holder can also
 /// [lose](Self::lost) it.
 ///
@@ -144,7 +151,11 @@ impl LockGuard {
     /// Returns an operation that makes a [multi](crate::client::Client::multi) fail when the lock
     /// is lost.
     pub fn check(&self) -> Op<'_> {
-        Op::Check { path: self.path(), version: Version::Any }
+        match self.status() {
+            LockStatus::Lost(Loss::Removed) => failing_check(),
+            LockStatus::Lost(Loss::SessionOver) if self.own.has_shared_name() => failing_check(),
+            _ => Op::Check { path: self.path(), version: Version::Any },
+        }
     }
 
     /// Begins a list of writes that the server applies only if the lock is held at that moment: a

@@ -22,6 +22,7 @@ use crate::{
 };
 
 pub use super::contention::FencingToken;
+pub(crate) use guard::failing_check;
 pub use guard::{LockGuard, revoke};
 pub use layout::LockLayout;
 pub use tracking::{LockStatus, Loss};
@@ -124,9 +125,9 @@ impl Lock {
     ///   they may have exchanged their nodes. Create no other ephemeral nodes with this prefix
     ///   there, because a contender could take one of them for its own.
     /// * Delete the lock's path only while there are no contenders. Numbers begin again then, and
-    ///   [`check`](LockGuard::check) cannot tell a later holder's node from this one's. After 2³¹
-    ///   nodes, deleting the path is necessary: the server refuses new ones with
-    ///   [`NodeExists`](crate::code::ErrorCode::NodeExists).
+    ///   [`check`](LockGuard::check) cannot tell a later holder's node from this one's until the
+    ///   guard has learnt of its loss. After 2³¹ nodes, deleting the path is necessary: the server
+    ///   refuses new ones with [`NodeExists`](crate::code::ErrorCode::NodeExists).
     ///
     /// # Errors
     ///

@@ -174,7 +174,8 @@ impl Leftover {
             Self::Unclaimed { .. } => None,
             Self::Claimed { path, claim } => {
                 let stat = exists_behind_sync(client, session, path).await?;
-                stat.filter(|stat| stat.czxid == claim.created()).map(|_| path.clone())
+                stat.filter(|stat| (stat.ephemeral_owner, stat.czxid) == (session, claim.created()))
+                    .map(|_| path.clone())
             }
             // Look each time: once this client's node is gone, the next one of that name belongs to
             // another client.

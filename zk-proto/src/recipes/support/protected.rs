@@ -124,9 +124,13 @@ impl OwnNode {
         Err(error.into())
     }
 
-    /// Notes that the node was created.
+    /// Notes that a node with a shared name was created. From now on the client recognizes it by
+    /// that transaction, because other clients can change its data.
     pub(crate) fn was_created(&mut self, created: Zxid) {
         self.created = created;
+        if let Some(claim) = NodeClaim::new(&self.client, created) {
+            self.remains = Some(Leftover::Claimed { path: self.path.clone(), claim });
+        }
     }
 
     pub(crate) fn session(&self) -> SessionId {
