@@ -137,3 +137,24 @@ fn a_runtime_without_timers_is_named_by_connect() {
 
     assert!(error.to_string().ends_with("cause: the client's driver ended in a panic"), "{error}");
 }
+
+/// Runs again in a process of its own, which uses up its file descriptors.
+#[cfg(unix)]
+#[test]
+fn connect_fails_with_the_error_of_the_system_without_file_descriptors() {
+    const CHILD: &str = "ZK_TEST_WITHOUT_DESCRIPTORS";
+    if std::env::var_os(CHILD).is_none() {
+        let mut child = std::process::Command::new("sh");
+        child
+            .args(["-c", "ulimit -n 64 && exec \"$0\" without_file_descriptors"])
+            .arg(std::env::current_exe().unwrap());
+        let output = child.env(CHILD, "1").output().unwrap();
+        return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+    }
+    let (server, runtime) = (TestServer::start().unwrap(), runtime::Runtime::new().unwrap());
+    let _files: Vec<_> = std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()).collect();
+
+    let error = runtime.block_on(builder(&server, SESSION_TIMEOUT).dedicated_thread().connect()).unwrap_err();
+
+    assert!(error.to_string().contains("the client cannot start: Too many open files"), "{error}");
+}

@@ -1,4 +1,4 @@
-//! Timeouts that must end calls in time.
+//! Timeouts that must end calls in time, and limits of the system.
 
 use std::{
     sync::mpsc,
@@ -113,4 +113,25 @@ fn a_limit_strikes_when_the_server_reads_nothing() {
     for (written, version) in stuck.into_iter().zip(1..) {
         assert_eq!(soon(written).unwrap().version, version);
     }
+}
+
+/// Runs again in a process of its own, which uses up its file descriptors.
+#[cfg(unix)]
+#[test]
+fn connect_fails_with_the_error_of_the_system_without_file_descriptors() {
+    const CHILD: &str = "ZK_TEST_WITHOUT_DESCRIPTORS";
+    if std::env::var_os(CHILD).is_none() {
+        let mut child = std::process::Command::new("sh");
+        child
+            .args(["-c", "ulimit -n 64 && exec \"$0\" without_file_descriptors"])
+            .arg(std::env::current_exe().unwrap());
+        let output = child.env(CHILD, "1").output().unwrap();
+        return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+    }
+    let server = TestServer::start().unwrap();
+    let _files: Vec<_> = std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()).collect();
+
+    let error = zk_blocking::connect(&server.connect_string()).unwrap_err();
+
+    assert!(error.to_string().contains("the client cannot start: Too many open files"), "{error}");
 }

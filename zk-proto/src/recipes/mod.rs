@@ -56,6 +56,20 @@
 //! the background what they leave on the server. No destructor waits. Nothing is left when the last
 //! client of the session is dropped, because that closes the session.
 //!
+//! # When the client ends
+//!
+//! A client ends when it is closed or detached, when its credentials are refused, when its driver
+//! is dropped, and with its session if it may not begin another one. Every guard is then
+//! [lost](Loss::SessionOver), every view is stale, and every waiting call returns.
+//!
+//! # When servers are restored
+//!
+//! After each reconnect, views read everything again, holders check their place in the queue, and
+//! waiters check their node. With one more request, the client finds the ephemeral nodes of its
+//! recipes that no handle owns, and deletes them. A server before 3.6 cannot answer that request,
+//! and closes the connection instead, once in a session. The guide's chapter on sessions lists what
+//! a restore still breaks.
+//!
 //! # When replies are lost
 //!
 //! A node that a recipe creates has a unique name. When the connection breaks before the reply, the

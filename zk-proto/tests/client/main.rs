@@ -9,6 +9,8 @@ mod codecs;
 mod defaults;
 #[cfg(feature = "recipes")]
 mod ensemble;
+#[cfg(feature = "discovery")]
+mod every_recipe;
 mod losses;
 #[cfg(feature = "recipes")]
 mod names;

@@ -135,6 +135,8 @@ fn serve_lock(world: &mut World, nodes: &[(&str, i64)], unanswered: Option<OpCod
         match (asked.op, stat) {
             (OpCode::Sync, _) => world.answer(&SyncResponse { path: Some(Text::from("/lock")) }),
             (OpCode::GetChildren2, _) => world.answer(&children(&names)),
+            // The search for orphans.
+            (OpCode::GetEphemerals, _) if asked.path == "/" => world.refuse(ErrorCode::NoAuth),
             (OpCode::GetEphemerals, _) => {
                 let paths = names.iter().map(|name| Some(Text::from(format!("/lock/{name}")))).collect();
                 world.answer(&GetEphemeralsResponse { ephemerals: Some(paths) });

@@ -12,7 +12,7 @@ mod support;
 mod recipes;
 #[cfg(feature = "recipes")]
 #[allow(dead_code, reason = "others need more of it")]
-#[path = "../client/refusals/world.rs"]
+#[path = "../client/refusals/world/mod.rs"]
 mod world;
 
 use std::{

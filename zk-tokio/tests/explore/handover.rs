@@ -1,5 +1,6 @@
 //! How a lock, a leadership and a lease pass to the next waiter: in how many round trips, for how
-//! many requests, and never to a waiter that is not the first.
+//! many requests, and never to a waiter that is not the first. Waiters ask for the fast hand-over
+//! unless a test says otherwise.
 
 use std::{
     sync::{
@@ -89,9 +90,23 @@ fn assert_throughputs(measured: &[Throughput], operations: [u64; 4], most_reques
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_passed_on_in_one_round_trip_for_seven_requests() {
+async fn by_default_a_lock_is_passed_on_in_two_round_trips_for_six_requests() {
     let measured = throughputs(false, async |client, tally| {
         let lock = Lock::new(&client, "/lock").unwrap();
+        loop {
+            let guard = lock.acquire().await.unwrap();
+            tally.count();
+            guard.release().await.unwrap();
+        }
+    });
+
+    assert_throughputs(&measured.await, [30, 30, 30, 30], 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_passed_on_in_one_round_trip_for_seven_requests() {
+    let measured = throughputs(false, async |client, tally| {
+        let lock = Lock::new(&client, "/lock").unwrap().fast_handover();
         loop {
             let guard = lock.acquire().await.unwrap();
             tally.count();
@@ -105,7 +120,7 @@ async fn a_lock_is_passed_on_in_one_round_trip_for_seven_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
     let measured = throughputs(false, async |client, tally| {
-        let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
+        let candidate = LeaderLatch::new(&client, "/election").unwrap().fast_handover().campaign();
         loop {
             let term = candidate.gained().await.unwrap();
             tally.count();
@@ -119,7 +134,7 @@ async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_semaphore_grants_a_lease_in_two_round_trips() {
     let measured = throughputs(false, async |client, tally| {
-        let semaphore = Semaphore::new(&client, "/semaphore", 5).unwrap();
+        let semaphore = Semaphore::new(&client, "/semaphore", 5).unwrap().fast_handover();
         loop {
             let lease = semaphore.acquire().await.unwrap();
             tally.count();
@@ -159,7 +174,7 @@ impl Waiter {
     }
 
     async fn join_with(cluster: &Cluster, client: Client) -> Self {
-        let lock = Lock::new(&client, "/lock").unwrap();
+        let lock = Lock::new(&client, "/lock").unwrap().fast_handover();
         let acquiring = tokio::spawn(async move { lock.acquire().await });
         sleep(ROUND_TRIP * 3).await;
         let names = cluster.children("/lock").unwrap();
@@ -224,7 +239,8 @@ async fn the_next_holder_reads_its_node_again_after_a_reconnect() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_after_a_long_term_leads_in_two_round_trips() {
     let cluster = distant_cluster();
-    let campaign = async || LeaderLatch::new(&cluster.connect().await.unwrap(), "/election").unwrap().campaign();
+    let campaign =
+        async || LeaderLatch::new(&cluster.connect().await.unwrap(), "/election").unwrap().fast_handover().campaign();
     let leader = campaign().await;
     leader.gained().await.unwrap();
     let next = campaign().await;

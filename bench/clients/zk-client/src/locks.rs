@@ -39,7 +39,7 @@ pub(crate) async fn chain<R: Runtime>(client: &Client, order: &Order) {
     let first = Lock::new(client, "/lock").expect("a good path").acquire().await.expect("it is free");
     let contenders: Vec<_> = (0..order.operations)
         .map(|_| {
-            let lock = Lock::new(client, "/lock").expect("a good path");
+            let lock = Lock::new(client, "/lock").expect("a good path").fast_handover();
             R::spawn(async move { lock.acquire().await.expect("it is its turn").release().await.expect("it was held") })
         })
         .collect();

@@ -9,7 +9,7 @@ use zk_tokio::{
 use crate::{Outcome, Worker, count};
 
 pub(crate) async fn lock(worker: Worker) -> Outcome {
-    let lock = Lock::new(&worker.client, &worker.path)?;
+    let lock = Lock::new(&worker.client, &worker.path)?.fast_handover();
     loop {
         lock.acquire().await?.release().await?;
         count(1);
@@ -17,7 +17,7 @@ pub(crate) async fn lock(worker: Worker) -> Outcome {
 }
 
 pub(crate) async fn semaphore(worker: Worker) -> Outcome {
-    let semaphore = Semaphore::new(&worker.client, &worker.path, 5)?;
+    let semaphore = Semaphore::new(&worker.client, &worker.path, 5)?.fast_handover();
     loop {
         semaphore.acquire().await?.release().await?;
         count(1);

@@ -1,8 +1,8 @@
 //! Commands that run while `zk` holds a lock or leads: `lock` and `elect`.
 
-use std::{io::Read, net::TcpListener, os::unix::process::ExitStatusExt};
+use std::{io::Read, net::TcpListener, os::unix::process::ExitStatusExt, time::Duration};
 
-use crate::support::{Running, Zk, in_memory, on_each_server, wait_until};
+use crate::support::{Running, Zk, file, in_memory, on_each_server, wait_until};
 
 /// A command that prints its node, and runs until its standard input ends.
 const PATIENT: &str = "echo $ZK_NODE; read line; exit 7";
@@ -106,6 +106,34 @@ fn a_command_that_does_not_end_is_killed_with_its_children() {
     assert_eq!((code, printed.as_str()), (Some(121), ""), "{said}");
     assert!(said.contains("the session has ended; telling the command to end"), "{said}");
     assert!(said.contains("has not ended; killing it"), "{said}");
+}
+
+#[test]
+fn commands_end_when_a_changed_password_ends_the_client() {
+    let login = |password| {
+        let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
+        file("rotated-jaas.conf", format!("Server {{ {module} required user_app=\"{password}\"; }};").as_bytes())
+    };
+    let server = zk_testing::ensemble::Builder::new()
+        .system_property("java.security.auth.login.config", login("first"))
+        .property("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
+        .max_session_timeout(Duration::from_secs(600));
+    let server = server.start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    let holders = ["lock /lock", "elect /election --again --on-suspend expired"].map(|line| {
+        let mut running = start(&zk, &format!("--sasl digest-md5:app:first --session-timeout 600s {line}"), OBEDIENT);
+        running.line();
+        running
+    });
+
+    server.stop().unwrap();
+    login("second");
+    server.start_again().unwrap();
+
+    for (running, code) in holders.into_iter().zip([121, 125]) {
+        let (found, printed, said) = end(running);
+        assert_eq!((found, printed.as_str()), (Some(code), "asked\n"), "{said}");
+    }
 }
 
 #[test]

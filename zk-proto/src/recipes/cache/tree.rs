@@ -48,7 +48,9 @@ use crate::{
 ///
 /// # What it guarantees
 ///
-/// Each node in a view is in a state that the server had, and never goes back within a session.
+/// Each node in a view is in a state that the server had. Within a session, it goes back only if
+/// the servers are restored.
+///
 /// When the tree stops changing and there is a connection, the cache shows its current state. The
 /// cache is not a log: it may skip intermediate states. A node that was deleted and created again
 /// is a new node, and is [removed and added](super::CacheEvent), even if the versions are the same.
@@ -77,9 +79,8 @@ use crate::{
 ///
 /// On servers since 3.6, the cache costs one recursive watch, and a read for each change. A node
 /// without children is read once and not listed. After each reconnect, the cache reads every node
-/// again, and lists the children of a node if its `Stat` shows that children were created or
-/// deleted. On older servers, each node has two watches, and each change costs a read that sets
-/// them again.
+/// again, and lists those that have children. On older servers, each node has two watches, and each
+/// change costs a read that sets them again.
 ///
 /// At most 512 requests are in flight; [`window`](TreeCacheBuilder::window) sets another limit. All
 /// nodes with their data are in memory; [`without_data`](TreeCacheBuilder::without_data) leaves out

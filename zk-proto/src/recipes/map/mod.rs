@@ -58,10 +58,9 @@ pub use view::{MapEntry, SharedMapView};
 /// # What it guarantees
 ///
 /// Each entry gives the guarantees of a [`SharedValue`](super::SharedValue): a view shows a value
-/// that the server has had, never an older one than an earlier view of the same session, and the
-/// current one when nothing changes any more and the client has a connection. Clients set and see
-/// entries one by one, so they may see two writes in another order. [Publish](super::Releases)
-/// settings that belong together as one release instead.
+/// that the server has had, and the current one when nothing changes any more and the client has a
+/// connection. Clients set and see entries one by one, so they may see two writes in another order.
+/// [Publish](super::Releases) settings that belong together as one release instead.
 ///
 /// Effects of faults and other events:
 ///

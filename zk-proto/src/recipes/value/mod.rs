@@ -62,8 +62,10 @@ pub(super) use follow::Published;
 ///
 /// # What it guarantees
 ///
-/// A view shows a value that the server has had, never an older one than an earlier view of the
-/// same session. When the value stops changing and the client has a connection, the view shows the
+/// A view shows a value that the server has had. Within a session, it goes back only if the
+/// servers are restored.
+///
+/// When the value stops changing and the client has a connection, the view shows the
 /// current value. It may leave out values in between. A conditional write succeeds only if no
 /// client has written since the view: a node that was deleted and created again counts as another
 /// one. (During the few milliseconds between a write's own read and the write itself, only the

@@ -25,7 +25,7 @@ impl Scene {
     }
 }
 
-pub(super) fn settings(value: &'static str) -> Settings {
+pub(crate) fn settings(value: &'static str) -> Settings {
     ["a", "b"].into_iter().map(|key| (key.to_string(), value.into())).collect()
 }
 

@@ -19,12 +19,12 @@ type Plan = Vec<(usize, Fault)>;
 /// Runs the script without a fault, then once for each of its requests and each refusal that real
 /// servers have for it. Then loses the reply to each write, and refuses each request that follows
 /// closely. Every run must end, leave no ephemeral node and keep the session.
-pub(super) fn refuse_each_request<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
+pub(crate) fn refuse_each_request<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
     refuse_each_request_and_check(None, script);
 }
 
 /// As [`refuse_each_request`], with checks for withheld events at this interval among the requests.
-pub(super) fn refuse_each_request_and_check<F: Future<Output = ()>>(
+pub(crate) fn refuse_each_request_and_check<F: Future<Output = ()>>(
     interval: Option<Duration>,
     script: impl Fn(Scene) -> F,
 ) {
@@ -100,7 +100,7 @@ fn is_write(op: OpCode) -> bool {
 }
 
 /// An error that may contain a code of the server.
-pub(super) trait Failure: Debug {
+pub(crate) trait Failure: Debug {
     fn server_code(&self) -> Option<ErrorCode>;
 }
 
@@ -122,11 +122,17 @@ macro_rules! failures {
 
 failures!(EpochError, NumberError, SemaphoreError);
 
+impl<E: Failure + std::error::Error + 'static> From<E> for Box<dyn Failure> {
+    fn from(error: E) -> Self {
+        Box::new(error)
+    }
+}
+
 impl Scene {
     /// Returns the result of a call, or `None` if it has failed with the code of this run's
     /// refusal. No call may fail because it was throttled, or with any other error.
     #[track_caller]
-    pub(super) fn unless_refused<T>(&self, result: Result<T, impl Failure>) -> Option<T> {
+    pub(crate) fn unless_refused<T>(&self, result: Result<T, impl Failure>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
             Err(error) => error,
@@ -140,7 +146,7 @@ impl Scene {
     }
 
     /// Makes a call, and once more if it was refused. The second must succeed.
-    pub(super) async fn call<T, E: Failure>(&self, mut call: impl AsyncFnMut() -> Result<T, E>) -> T {
+    pub(crate) async fn call<T, E: Failure>(&self, mut call: impl AsyncFnMut() -> Result<T, E>) -> T {
         match self.unless_refused(call().await) {
             Some(value) => value,
             None => call().await.expect("the server refuses only once"),
@@ -148,7 +154,7 @@ impl Scene {
     }
 
     /// Returns whether a reply was lost, so that an outcome may be unknown.
-    pub(super) fn has_lost_a_reply(&self) -> bool {
+    pub(crate) fn has_lost_a_reply(&self) -> bool {
         self.faults().iter().any(|fault| matches!(fault, Fault::LoseReply))
     }
 }

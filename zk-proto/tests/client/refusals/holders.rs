@@ -21,7 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 impl Scene {
     /// Deletes a holder's node right after its first read of it, and waits until it must know.
-    pub(super) async fn evict(&self, path: &str) {
+    pub(crate) async fn evict(&self, path: &str) {
         self.sleep(1).await;
         self.other.delete(path).await.unwrap();
         self.settle().await;
@@ -69,9 +69,10 @@ fn a_lock_without_unique_names() {
 }
 
 #[test]
-fn a_lock_that_passes_along_a_queue() {
+fn a_lock_with_a_fast_handover() {
     refuse_each_request(async |scene| {
-        let (ours, theirs) = (Lock::new(&scene.client, "/a").unwrap(), Lock::new(&scene.other, "/a").unwrap());
+        let new = |client| Lock::new(client, "/a").unwrap().fast_handover();
+        let (ours, theirs) = (new(&scene.client), new(&scene.other));
         let holders = Cell::new(1);
         let first = theirs.acquire().await.unwrap();
         let hold = async |guard: LockGuard, millis| {

@@ -160,27 +160,20 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
 }
 
 #[test]
-fn children_are_not_listed_again_when_the_stat_is_the_same() {
-    let mut mirror = filled(Watching::Whole);
-    mirror.rescan();
-    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
-    answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 2, 1, 3)));
-    answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
-    assert!(mirror.is_complete());
-    assert_eq!((mirror.next(), changed(&mut mirror)), (None, vec![]));
-}
-
-#[test]
-fn a_child_created_when_the_counter_is_at_its_end_is_found() {
-    let mut mirror = filled(Watching::Whole);
-    mirror.rescan();
-    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
-    // There is one more child, but `pzxid` is the same.
-    answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 2, 2, 3)));
-    answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
-    answer(&mut mirror, "/r/a", ReadKind::Children, list(&["b", "c"], stat(2, 2, 2, 3)));
-    answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(9, 9, 0, 9)));
-    assert_eq!(mirror.children("/r/a").count(), 2);
+fn each_round_lists_again_and_takes_what_it_finds() {
+    for watching in [Watching::Whole, Watching::Each] {
+        let mut mirror = filled(watching);
+        mirror.rescan();
+        answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
+        // The numbers of the list are the same, and the data is older.
+        answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 1, 1, 3)));
+        answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
+        answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
+        answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(2, 1, 1, 3)));
+        answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(3, 3, 0, 3)));
+        assert_eq!(shown(&mirror), [("/r", 1, 1), ("/r/a", 2, 1), ("/r/a/c", 3, 3)]);
+        assert_eq!(changed(&mut mirror), ["/r/a", "/r/a/b", "/r/a/c"]);
+    }
 }
 
 #[test]
@@ -215,6 +208,7 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
     assert!(!mirror.is_complete());
     answer(&mut mirror, "/r/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
+    answer(&mut mirror, "/r", ReadKind::Children, list(&["b"], stat(1, 1, 1, 3)));
     assert!(mirror.errors().is_empty() && mirror.is_complete());
 }
 

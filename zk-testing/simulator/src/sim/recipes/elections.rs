@@ -322,6 +322,7 @@ impl<'a> Participant<'a> {
         let layout = process.rng(|rng| rng.choose(&layouts));
         let on_suspend = process.rng(|rng| rng.choose(&POLICIES));
         let latch = LeaderLatch::new(client, path).expect("the path is fine").layout(layout);
+        let latch = if process.number() % 2 == 0 { latch.fast_handover() } else { latch };
         let latch = latch.on_suspend(on_suspend).data(format!("P{}", process.number()).as_bytes());
         Self { process, client, index, on_suspend, latch }
     }

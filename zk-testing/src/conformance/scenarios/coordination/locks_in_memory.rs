@@ -40,7 +40,7 @@ pub async fn a_released_lock_wakes_two_of_a_thousand_and_costs_no_more_than_with
     let mut waiting: Vec<Waiting> = Vec::new();
     for number in 1..CONTENDERS {
         let client = &clients[number % CLIENTS];
-        let lock = Lock::new(client, "/lock").unwrap();
+        let lock = Lock::new(client, "/lock").unwrap().fast_handover();
         let mut newcomer: Waiting = Box::pin(async move { lock.acquire().await });
         while server.children("/lock").unwrap().len() <= number {
             poll_waiters(slice::from_mut(&mut newcomer)).await;

@@ -127,6 +127,9 @@ async fn lock_once(contender: &Contender) {
     if LOCKS[index] == NAMED {
         lock = lock.node_prefix("worker_").expect("a number can follow it");
     }
+    if process.number() % 2 == 0 {
+        lock = lock.fast_handover();
+    }
     let stays = process.rng(|rng| rng.once_in(5));
     if stays {
         lock = lock.stay_in_session();

@@ -200,6 +200,9 @@ impl Worker {
         let place = &SEMAPHORES[index];
         let max = place.max.map_or_else(|| Maximum::Node(COUNT.into()), Maximum::Fixed);
         let mut semaphore = Semaphore::new(client, place.path, max).expect("the paths are fine").layout(place.layout);
+        if process.number() % 2 == 0 {
+            semaphore = semaphore.fast_handover();
+        }
         let stays = process.rng(|rng| rng.once_in(5));
         if stays {
             semaphore = semaphore.stay_in_session();

@@ -1,5 +1,7 @@
-//! Two clients and the server in memory, in virtual time. A filter between the first client and the
+//! Clients and the server in memory, in virtual time. A filter between the first client and the
 //! server refuses requests and loses replies.
+
+mod journal;
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,16 +15,19 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use smol::{LocalExecutor, Task};
 use zk_proto::{
-    Config, Instant, LinkId, Machine, Wants,
+    Config, Instant, LinkId, Machine, Wants, Zxid,
     client::{Builder, Client, Driver},
     code::{ErrorCode, OpCode},
     record::{Acl, MultiHeader, MultiRequest, ReplyHeader, RequestHeader},
     session::State,
     wire::{Decoder, Encoder, split_frame},
 };
-use zk_testing::server::{ConnectionId, Options, ReadOnly, Server};
+use zk_testing::server::{ConnectionId, Options, ReadOnly};
 
+pub(crate) use self::journal::Backup;
+use self::journal::JournaledServer;
 use crate::support::Count;
 
 /// A script that takes longer hangs.
@@ -59,7 +64,10 @@ pub(crate) struct Scene {
 }
 
 struct Shared {
-    server: RefCell<Server>,
+    server: RefCell<JournaledServer>,
+    /// The drivers, in the order of their clients.
+    processes: RefCell<Vec<Process>>,
+    executor: LocalExecutor<'static>,
     now: Cell<Instant>,
     filter: RefCell<Filter>,
     requests: RefCell<Vec<Request>>,
@@ -67,6 +75,9 @@ struct Shared {
     faults: RefCell<Vec<(usize, Fault)>>,
     /// Whether the first client is kept from connecting.
     is_cut_off: Cell<bool>,
+    /// How many of the first clients are kept from connecting after a restore.
+    excluded: Cell<usize>,
+    delivers_singly: Cell<bool>,
 }
 
 impl Scene {
@@ -75,7 +86,7 @@ impl Scene {
     }
 
     /// Refuses all requests of these operations, and no others.
-    pub(super) fn refuse_all(&self, ops: &'static [OpCode], code: ErrorCode) {
+    pub(crate) fn refuse_all(&self, ops: &'static [OpCode], code: ErrorCode) {
         self.set_filter(move |_, request| ops.contains(&request.op).then_some(Fault::Refuse(code)));
     }
 
@@ -109,6 +120,62 @@ impl Scene {
         let result = meanwhile.await;
         self.shared.is_cut_off.set(false);
         result
+    }
+
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        self.shared.is_cut_off.set(is_cut_off);
+    }
+
+    /// Lets each client react to a frame before it gets the next one.
+    pub(crate) fn deliver_frames_singly(&self) {
+        self.shared.delivers_singly.set(true);
+    }
+
+    /// Runs a future beside the script, until the task is dropped.
+    pub(crate) fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> Task<T> {
+        self.shared.executor.spawn(future)
+    }
+
+    pub(crate) fn new_client(&self) -> Client {
+        self.shared.add_process(|builder| builder)
+    }
+
+    /// Drops the first client's driver.
+    pub(crate) fn drop_driver(&self) {
+        let driver = self.shared.processes.borrow_mut()[0].driver.take();
+        drop(driver);
+    }
+
+    pub(crate) fn expire(&self, client: &Client) {
+        self.shared.server.borrow_mut().expire(client.session().unwrap());
+    }
+
+    pub(crate) fn backup(&self) -> Backup {
+        self.shared.server.borrow().backup()
+    }
+
+    /// Restores the server. Until [`admit_all`](Self::admit_all), only new clients reach it.
+    pub(crate) fn restore(&self, backup: Backup, has_new_epoch: bool) {
+        let mut server = self.shared.server.borrow_mut();
+        server.restore(backup, self.shared.now.get());
+        if has_new_epoch {
+            server.begin_epoch();
+        }
+        self.shared.excluded.set(self.shared.processes.borrow().len());
+    }
+
+    pub(crate) fn admit_all(&self) {
+        self.shared.excluded.set(0);
+        self.shared.is_cut_off.set(false);
+    }
+
+    pub(crate) fn zxid(&self) -> Zxid {
+        self.shared.server.borrow().zxid()
+    }
+
+    /// Returns the transaction that created a node, as the server has it.
+    pub(crate) fn created(&self, path: &str) -> Option<Zxid> {
+        self.shared.server.borrow().node(path).map(|node| node.stat.czxid)
     }
 
     /// Cuts the server off from its ensemble, and gives the first client a session there. It must
@@ -175,7 +242,7 @@ impl Drop for Report {
 
 /// Runs a script to its end, without checks for withheld events, which could make up for a watch
 /// that a refusal has cost.
-pub(super) fn run<F: Future>(script: impl FnOnce(Scene) -> F) -> F::Output {
+pub(crate) fn run<F: Future>(script: impl FnOnce(Scene) -> F) -> F::Output {
     run_unconnected(None, async |scene| {
         scene.connect().await;
         script(scene).await
@@ -204,22 +271,24 @@ fn run_configured<F: Future>(configure: impl FnOnce(Builder) -> Builder, script:
     options.enforce_quota = true;
     options.container_check_interval = Duration::from_secs(10);
     let shared = Rc::new(Shared {
-        server: RefCell::new(Server::new(options, 1)),
+        server: RefCell::new(JournaledServer::new(options)),
+        processes: RefCell::default(),
+        executor: LocalExecutor::new(),
         now: Cell::new(Instant::ORIGIN),
         filter: RefCell::new(Box::new(|_, _| None)),
         requests: RefCell::default(),
         faults: RefCell::default(),
         is_cut_off: Cell::new(true),
+        excluded: Cell::new(0),
+        delivers_singly: Cell::new(false),
     });
     let _report = Report(shared.clone());
-    let (client, first) = Process::new(1, true, configure);
-    let (other, second) = Process::new(2, false, |builder| builder);
-    let mut processes = [first, second];
+    let (client, other) = (shared.add_process(configure), shared.add_process(|builder| builder));
     let scene = Scene { client, other, shared: shared.clone() };
-    let mut script = pin!(async {
+    let mut script = pin!(shared.executor.run(async {
         scene.other.connected().await.unwrap();
         script(scene.clone()).await
-    });
+    }));
     let wakes = Arc::new(Count::default());
     let waker = Waker::from(wakes.clone());
     let mut cx = Context::from_waker(&waker);
@@ -229,8 +298,9 @@ fn run_configured<F: Future>(configure: impl FnOnce(Builder) -> Builder, script:
             return output;
         }
         let mut is_busy = false;
-        for process in &mut processes {
-            is_busy |= process.turn(&shared, &mut cx);
+        let mut processes = shared.processes.borrow_mut();
+        for (index, process) in processes.iter_mut().enumerate() {
+            is_busy |= process.turn(index, &shared, &mut cx);
         }
         if wakes.take() > 0 || is_busy {
             turns_at_once += 1;
@@ -239,7 +309,7 @@ fn run_configured<F: Future>(configure: impl FnOnce(Builder) -> Builder, script:
         }
         turns_at_once = 0;
         let mut server = shared.server.borrow_mut();
-        let deadlines = processes.iter_mut().map(|process| process.driver.poll_timeout());
+        let deadlines = processes.iter_mut().map(|process| process.running()?.poll_timeout());
         let next = deadlines.chain([server.poll_timeout()]).flatten().min().expect("heartbeats are due");
         assert!(next < Instant::ORIGIN + TIME_LIMIT, "the script hangs");
         shared.now.set(shared.now.get().max(next));
@@ -249,85 +319,93 @@ fn run_configured<F: Future>(configure: impl FnOnce(Builder) -> Builder, script:
 
 /// A client's driver, and its connection.
 struct Process {
-    driver: Driver,
-    is_filtered: bool,
+    driver: Option<Driver>,
     link: Option<Link>,
 }
 
 struct Link {
     id: LinkId,
     connection: ConnectionId,
+    /// How often the server had been restored when the connection was opened.
+    restores: usize,
     has_handshake: bool,
     to_server: BytesMut,
     to_client: BytesMut,
 }
 
 impl Process {
-    fn new(seed: u8, is_filtered: bool, configure: impl FnOnce(Builder) -> Builder) -> (Client, Self) {
-        let mut config = Config::new("server".parse().unwrap());
-        // Each read is a request of its own, so that it can be refused alone.
-        config.limits.bundled_reads = 1;
-        config.recheck_interval = None;
-        let builder = Builder::from_config(config).session_timeout(Duration::from_secs(60)).read_only();
-        let (client, driver) = configure(builder).build([seed; 32]);
-        (client, Self { driver, is_filtered, link: None })
+    /// Returns the driver unless it has ended. The process keeps it then, as a user's loop may.
+    fn running(&mut self) -> Option<&mut Driver> {
+        self.driver.as_mut().filter(|driver| !matches!(driver.wants(), Wants::Nothing(_)))
     }
 
     /// Does what is due. Returns whether there was anything.
-    fn turn(&mut self, shared: &Shared, cx: &mut Context<'_>) -> bool {
+    fn turn(&mut self, index: usize, shared: &Shared, cx: &mut Context<'_>) -> bool {
         let (server, now) = (&mut *shared.server.borrow_mut(), shared.now.get());
-        let mut is_busy = self.driver.poll_timeout().is_some_and(|deadline| deadline <= now);
+        let Some(driver) = &mut self.driver else { return Link::close(&mut self.link, server) };
+        let mut is_busy = driver.poll_timeout().is_some_and(|deadline| deadline <= now);
         if is_busy {
-            self.driver.handle_timeout(now);
+            driver.handle_timeout(now);
         }
-        is_busy |= self.follow_wants(server, now);
+        is_busy |= Link::follow_wants(&mut self.link, driver, server, now);
         if let Some(link) = &mut self.link {
-            while let Some(mut transmit) = self.driver.poll_transmit(link.id, now) {
+            while let Some(mut transmit) = driver.poll_transmit(link.id, now) {
                 link.to_server.extend_from_slice(&transmit.copy_to_bytes(transmit.remaining()));
                 is_busy = true;
             }
-            let filter = self.is_filtered.then_some(shared);
-            let is_open = !(self.is_filtered && shared.is_cut_off.get()) && link.serve(server, filter, now);
-            if !link.to_client.is_empty() {
-                self.driver.handle_input(link.id, &mut link.to_client, now);
+            let is_cut_off = index == 0 && shared.is_cut_off.get() || index < shared.excluded.get();
+            let is_open = !is_cut_off && link.serve(server, (index == 0).then_some(shared), now);
+            let is_open = is_open && !server.wants_close(link.connection);
+            if is_open && shared.delivers_singly.get() {
+                if let Some(frame) = split_frame(&mut link.to_client, usize::MAX).unwrap() {
+                    driver.handle_input(link.id, &mut framed(&frame), now);
+                    is_busy = true;
+                }
+            } else if !link.to_client.is_empty() {
+                driver.handle_input(link.id, &mut link.to_client, now);
                 is_busy = true;
             }
-            if !is_open || server.wants_close(link.connection) {
-                server.handle_disconnected(link.connection);
-                self.driver.handle_disconnected(link.id, now);
-                self.link = None;
-                is_busy = true;
+            if !is_open {
+                driver.handle_disconnected(link.id, now);
+                is_busy = Link::close(&mut self.link, server);
             }
         }
-        self.driver.poll_work(cx, now).is_ready() || is_busy
-    }
-
-    /// Opens the connection that the driver wants. Returns whether that is another one.
-    fn follow_wants(&mut self, server: &mut Server, now: Instant) -> bool {
-        let wanted = match self.driver.wants() {
-            Wants::Link { id, .. } => Some(id),
-            Wants::Offline | Wants::Nothing(_) => None,
-        };
-        if wanted == self.link.as_ref().map(|link| link.id) {
-            return false;
-        }
-        if let Some(link) = self.link.take() {
-            server.handle_disconnected(link.connection);
-        }
-        if let Some(id) = wanted {
-            let connection = server.connect(([127, 0, 0, 1], 50_000).into(), now);
-            let (to_server, to_client) = (BytesMut::new(), BytesMut::new());
-            self.link = Some(Link { id, connection, has_handshake: false, to_server, to_client });
-            self.driver.handle_connected(id, now);
-        }
-        true
+        driver.poll_work(cx, now).is_ready() || is_busy
     }
 }
 
 impl Link {
+    /// Opens the connection that the driver wants. Returns whether that is another one.
+    fn follow_wants(link: &mut Option<Self>, driver: &mut Driver, server: &mut JournaledServer, now: Instant) -> bool {
+        let wanted = match driver.wants() {
+            Wants::Link { id, .. } => Some(id),
+            Wants::Offline | Wants::Nothing(_) => None,
+        };
+        if wanted == link.as_ref().map(|link| link.id) {
+            return false;
+        }
+        Self::close(link, server);
+        if let Some(id) = wanted {
+            let (connection, restores) = (server.connect(now), server.restores);
+            let (to_server, to_client) = (BytesMut::new(), BytesMut::new());
+            *link = Some(Self { id, connection, restores, has_handshake: false, to_server, to_client });
+            driver.handle_connected(id, now);
+        }
+        true
+    }
+
+    /// Closes the connection. Returns whether there was one.
+    fn close(link: &mut Option<Self>, server: &mut JournaledServer) -> bool {
+        let Some(link) = link.take() else { return false };
+        if link.restores == server.restores {
+            server.handle_disconnected(link.connection);
+        }
+        true
+    }
+
     /// Passes requests to the server, and collects its output. Returns false when the connection is
     /// to break.
-    fn serve(&mut self, server: &mut Server, filter: Option<&Shared>, now: Instant) -> bool {
+    fn serve(&mut self, server: &mut JournaledServer, filter: Option<&Shared>, now: Instant) -> bool {
         loop {
             while let Some(output) = server.poll_transmit(self.connection) {
                 self.to_client.extend_from_slice(&output);
@@ -337,9 +415,9 @@ impl Link {
             let fault = filter.filter(|_| is_request).and_then(|shared| shared.fault(&frame));
             let zxid = server.zxid();
             match fault {
-                None => server.handle_input(self.connection, &mut framed(&frame), now),
+                None => server.handle_frame(self.connection, framed(&frame), now),
                 Some((Fault::LoseReply, ..)) => {
-                    server.handle_input(self.connection, &mut framed(&frame), now);
+                    server.handle_frame(self.connection, framed(&frame), now);
                     return false;
                 }
                 Some((Fault::Refuse(err), xid, _)) => {
@@ -364,10 +442,10 @@ impl Link {
 
     /// Answers in the server's place. A refused request keeps the session alive, so the server gets
     /// a heartbeat instead.
-    fn refuse(&mut self, server: &mut Server, now: Instant, write: impl FnOnce(&mut Encoder<'_>)) {
+    fn refuse(&mut self, server: &mut JournaledServer, now: Instant, write: impl FnOnce(&mut Encoder<'_>)) {
         let mut ping = BytesMut::new();
         Encoder::new(&mut ping).put(&RequestHeader { xid: -2, op: OpCode::Ping });
-        server.handle_input(self.connection, &mut framed(&ping), now);
+        server.handle_frame(self.connection, framed(&ping), now);
         while server.poll_transmit(self.connection).is_some() {}
         let mut body = BytesMut::new();
         write(&mut Encoder::new(&mut body));
@@ -376,6 +454,18 @@ impl Link {
 }
 
 impl Shared {
+    fn add_process(&self, configure: impl FnOnce(Builder) -> Builder) -> Client {
+        let mut config = Config::new("server".parse().unwrap());
+        // Each read is a request of its own, so that it can be refused alone.
+        config.limits.bundled_reads = 1;
+        config.recheck_interval = None;
+        let builder = Builder::from_config(config).session_timeout(Duration::from_secs(60)).read_only();
+        let mut processes = self.processes.borrow_mut();
+        let (client, driver) = configure(builder).build([u8::try_from(processes.len() + 1).unwrap(); 32]);
+        processes.push(Process { driver: Some(driver), link: None });
+        client
+    }
+
     /// Notes a request, and returns the fault that it meets, with the request and its number.
     fn fault(&self, frame: &Bytes) -> Option<(Fault, i32, Request)> {
         let mut decoder = Decoder::new(frame.clone());

@@ -1,0 +1,134 @@
+//! When a client ends, all of its handles say so, and all of its futures return.
+
+use std::time::Duration;
+
+use zk_proto::{
+    AuthInfo,
+    client::{Builder, OnExpiry},
+    code::{ErrorCode, OpCode},
+    recipes::KeptState,
+    session::State,
+};
+
+use super::{
+    Cell,
+    kinds::{Recipe, Shown},
+};
+use crate::refusals::world::{Scene, run_with};
+
+#[derive(Clone, Copy, Debug)]
+enum Way {
+    Close,
+    Detach,
+    /// As with its runtime.
+    DropDriver,
+    Expire,
+    /// The credentials are refused on the next connection.
+    FailAuth,
+    GiveUp,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Moment {
+    Connected,
+    Disconnected,
+    /// Before the driver has seen the handle.
+    AtOnce,
+    /// Before the handle is made.
+    Before,
+}
+
+fn configure(builder: Builder) -> Builder {
+    builder.on_expiry(OnExpiry::End).auth(AuthInfo::digest("user", "word")).give_up_after(Duration::from_secs(50))
+}
+
+async fn end(scene: &Scene, way: Way) {
+    let client = &scene.client;
+    match way {
+        Way::Close => client.close().await,
+        Way::Detach => drop(client.detach()),
+        Way::DropDriver => scene.drop_driver(),
+        Way::Expire => {
+            scene.expire(client);
+            scene.set_cut_off(false);
+        }
+        Way::FailAuth => {
+            scene.refuse_all(&[OpCode::Auth], ErrorCode::AuthFailed);
+            scene.offline(async {}).await;
+        }
+        Way::GiveUp => scene.set_cut_off(true),
+    }
+    let mut states = client.states();
+    while states.next().await.is_some() {}
+    assert!(matches!(client.state(), State::Ended(_)));
+    scene.sleep(1).await;
+}
+
+/// Makes a handle, and ends the client at this moment.
+async fn end_with<T>(scene: &Scene, way: Way, moment: Moment, make: impl FnOnce() -> T) -> T {
+    if moment == Moment::Before {
+        end(scene, way).await;
+        return make();
+    }
+    let made = make();
+    if moment != Moment::AtOnce {
+        scene.settle().await;
+    }
+    if moment == Moment::Disconnected {
+        scene.set_cut_off(true);
+        scene.sleep(1).await;
+    }
+    end(scene, way).await;
+    made
+}
+
+pub(super) fn check(recipe: &Recipe) {
+    for way in [Way::Close, Way::Detach, Way::DropDriver, Way::Expire, Way::FailAuth, Way::GiveUp] {
+        for moment in [Moment::Connected, Moment::Disconnected, Moment::AtOnce, Moment::Before] {
+            let _cell = Cell(format!("{way:?}, {moment:?}"));
+            run_with(configure, async |scene| script(&scene, recipe, way, moment).await);
+        }
+    }
+}
+
+async fn script(scene: &Scene, recipe: &Recipe, way: Way, moment: Moment) {
+    let client = &scene.client;
+    match recipe {
+        Recipe::Exclusive(recipe) => {
+            (recipe.supply)(&scene.other).await.unwrap();
+            let holder = (recipe.take)(client).await.unwrap();
+            let waiter = end_with(scene, way, moment, || scene.spawn((recipe.rival)(client))).await;
+            scene.expect_lost(&*holder).await;
+            assert!(scene.soon(waiter).await.is_err());
+            assert!(scene.soon((recipe.take)(client)).await.is_err());
+        }
+        Recipe::Followed(recipe) => {
+            (recipe.write)(&scene.other, "good").await;
+            let follow = || {
+                let view = (recipe.follow)(client);
+                (scene.spawn((view.told)()), view)
+            };
+            let (told, view) = end_with(scene, way, moment, follow).await;
+            assert_eq!((view.shown)(), Shown::Doubt);
+            scene.soon(told).await;
+            scene.soon((view.told)()).await;
+        }
+        Recipe::Kept(keep) => {
+            let keeper = end_with(scene, way, moment, || keep(client)).await;
+            assert_eq!(keeper.state(), KeptState::Ended);
+            scene.soon(keeper.told()).await;
+        }
+        Recipe::Waiting(recipe) => {
+            (recipe.block)(&scene.other).await.unwrap();
+            let waiter = end_with(scene, way, moment, || scene.spawn((recipe.wait)(client))).await;
+            assert!(scene.soon(waiter).await.is_err());
+        }
+        Recipe::Calls(new) => {
+            let call = new(client);
+            scene.set_cut_off(moment != Moment::Connected);
+            let first = end_with(scene, way, moment, || scene.spawn(call())).await;
+            assert_eq!(scene.soon(first).await.is_ok(), moment == Moment::Connected);
+            assert!(scene.soon(call()).await.is_err());
+        }
+    }
+}

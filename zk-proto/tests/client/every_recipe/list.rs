@@ -1,0 +1,406 @@
+//! The list of all recipes.
+
+use std::{
+    cell::Cell,
+    num::NonZeroU32,
+    rc::Rc,
+    time::{Duration, SystemTime},
+};
+
+use smol::lock::Mutex;
+use zk_proto::{
+    client::{Client, Error},
+    recipes::{discovery::*, *},
+    request::Op,
+    session::Sent,
+};
+
+use super::kinds::{Action, Calls, Exclusive, Fallible, Followed, Holder, Recipe, Shown, View, Waiting, action};
+use crate::refusals::data::settings;
+
+macro_rules! recipes {
+    ($($name:ident: $recipe:expr;)*) => {$(
+        mod $name {
+            use super::{super::{ends, operators, refusals, restores}, *};
+
+            fn recipe() -> Recipe {
+                $recipe
+            }
+
+            #[test]
+            fn when_the_client_ends() {
+                ends::check(&recipe());
+            }
+
+            #[test]
+            fn when_the_servers_are_restored() {
+                restores::check(&recipe());
+            }
+
+            #[test]
+            fn when_an_operator_changes_its_nodes() {
+                operators::check(&recipe());
+            }
+
+            #[test]
+            fn when_the_server_refuses() {
+                refusals::check(&recipe());
+            }
+        }
+    )*};
+}
+
+/// Makes a [`View`] of a handle with a current state and `changed`. `$also` must return as well.
+macro_rules! view {
+    ($handle:expr, $current:ident, |$view:ident| $is_doubtful:expr, $text:expr $(, $also:ident)?) => {{
+        let handle = Rc::new($handle);
+        let waiting = handle.clone();
+        View {
+            shown: Box::new(move || {
+                let $view = handle.$current();
+                Shown::unless($is_doubtful, $text)
+            }),
+            told: Box::new(move || {
+                let handle = waiting.clone();
+                Box::pin(async move {
+                    $(_ = handle.$also().await;)?
+                    let mut known = handle.$current();
+                    while let Ok(newer) = handle.changed(&known).await {
+                        known = newer;
+                    }
+                })
+            }),
+        }
+    }};
+}
+
+/// Makes a [`View`] of what a stream of events has reported so far.
+macro_rules! events {
+    ($handle:expr, |$text:ident, $is_stale:ident| $($event:pat => $effect:expr),*) => {{
+        let handle = $handle;
+        let state = Rc::new(Mutex::new((handle.events(), None, true, handle)));
+        let waiting = state.clone();
+        let apply = |event, $text: &mut Option<bytes::Bytes>, $is_stale: &mut bool| match event {
+            $($event => $effect,)*
+            _ => {}
+        };
+        View {
+            shown: Box::new(move || {
+                let (events, text, is_stale, _) = &mut *state.try_lock().expect("the stream has ended");
+                while let Some(Some(event)) = smol::future::block_on(smol::future::poll_once(events.next())) {
+                    apply(event, text, is_stale);
+                }
+                Shown::unless(*is_stale, text.as_ref())
+            }),
+            told: Box::new(move || {
+                let state = waiting.clone();
+                Box::pin(async move {
+                    let (events, text, is_stale, _) = &mut *state.lock().await;
+                    while let Some(event) = events.next().await {
+                        apply(event, text, is_stale);
+                    }
+                })
+            }),
+        }
+    }};
+}
+
+macro_rules! plain_queue {
+    (|$client:ident| $queue:expr $(, $argument:expr)?) => {
+        waiting(
+            async |$client| {
+                ensure_path(&$client, "/a", None).await?;
+                while $queue.try_take().await?.is_some() {}
+                Ok(())
+            },
+            async |$client| Ok(drop($queue.take().await?)),
+            async |$client| Ok(_ = $queue.put($($argument,)? b"item").await?),
+        )
+    };
+}
+
+recipes! {
+    lock: exclusive(async |client| Ok(Lock::new(&client, "/a")?.acquire().await?));
+    lock_with_a_prefix: exclusive(async |client| Ok(Lock::new(&client, "/a")?.node_prefix("n_")?.acquire().await?));
+    writer: exclusive(write_lock);
+    reader: with_rival(async |client| Ok(RwLock::new(&client, "/a")?.read().await?), write_lock);
+    downgraded_writer: with_rival(async |client| Ok(write_lock(client).await?.downgrade().await?), write_lock);
+    multi_lock: with_rival(
+        async |client| Ok(MultiLock::new(&client, ["/a/1", "/a/2"])?.acquire().await?),
+        async |client| Ok(Lock::new(&client, "/a/1")?.acquire().await?),
+    );
+    semaphore: exclusive(async |client| Ok(Semaphore::new(&client, "/a", 1)?.acquire().await?));
+    semaphore_of_kazoo: exclusive(async |client| {
+        Ok(Semaphore::new(&client, "/a", 1)?.layout(SemaphoreLayout::Kazoo).acquire().await?)
+    });
+    leader: exclusive(async |client| lead(LeaderLatch::new(&client, "/a")?).await);
+    leader_with_a_prefix: exclusive(async |client| lead(LeaderLatch::new(&client, "/a")?.node_prefix("n_")?).await);
+    leader_until_expired: exclusive(async |client| {
+        lead(LeaderLatch::new(&client, "/a")?.on_suspend(OnSuspend::UntilExpired)).await
+    });
+    partition: with_rival(
+        async |client| {
+            let share = Partitioner::new(&client, "/a", ["p"])?.join("us")?;
+            Ok((share.next().await?, share))
+        },
+        async |client| Ok(Lock::new(&client, "/a/locks/p")?.acquire().await?),
+    );
+    work_queue: supplied(
+        async |client| {
+            let queue = WorkQueue::new(&client, "/a")?;
+            Ok(if queue.is_empty().await? { _ = queue.put(b"item").await? })
+        },
+        async |client| Ok(WorkQueue::new(&client, "/a")?.take().await?),
+    );
+    id_queue: supplied(
+        async |client| {
+            let queue = IdQueue::new(&client, "/a")?;
+            Ok(if queue.is_empty().await? { _ = queue.put("id", b"item").await? })
+        },
+        async |client| Ok(IdQueue::new(&client, "/a")?.take().await?),
+    );
+
+    node_cache: node("/a/b", |client| {
+        view!(NodeCache::new(client, "/a/b").unwrap(), current, |view| view.is_stale, view.data())
+    });
+    children_cache: node("/a/b", |client| {
+        let cache = ChildrenCache::new(client, "/a").unwrap();
+        view!(cache, snapshot, |view| view.is_stale(), view.get("b").map(|node| &node.data), synced)
+    });
+    tree_cache: node("/a/b", |client| tree(TreeCache::new(client, "/a").unwrap()));
+    tree_cache_that_watches_each_node: node("/a/b", |client| {
+        tree(TreeCache::builder(client, "/a").unwrap().watch_each_node().start())
+    });
+    cache_events: node("/a/b", |client| events!(ChildrenCache::new(client, "/a").unwrap(), |text, is_stale|
+        CacheEvent::Added { node, .. } | CacheEvent::Updated { node, .. } => *text = Some(node.data.clone()),
+        CacheEvent::Removed { .. } => *text = None,
+        CacheEvent::Synced { .. } => *is_stale = false,
+        CacheEvent::Stale => *is_stale = true
+    ));
+    shared_value: node("/a/b", |client| {
+        view!(SharedValue::new(client, "/a/b", Utf8).unwrap(), current, |view| view.is_stale(), view.value(), ready)
+    });
+    shared_map: node("/a/b", |client| {
+        view!(SharedMap::new(client, "/a", Utf8).unwrap(), current, |view| view.is_stale(), view.get("b"), ready)
+    });
+    members: node("/a/b", |client| {
+        let members = Group::new(client, "/a").unwrap().members().unwrap();
+        view!(members, snapshot, |view| view.is_stale(), view.iter().next().map(|member| &member.payload), synced)
+    });
+    group_events: node("/a/b", |client| events!(Group::new(client, "/a").unwrap().members().unwrap(), |text, is_stale|
+        GroupEvent::Joined(one) | GroupEvent::Updated(one) | GroupEvent::Rejoined(one) => *text = Some(one.payload),
+        GroupEvent::Left(_) => *text = None,
+        GroupEvent::Synced => *is_stale = false,
+        GroupEvent::Stale => *is_stale = true
+    ));
+    service_directory: followed(
+        async |client, text| set(&client, "/a/db/one", ServiceInstance::new("db", "one").address(text).to_json()).await,
+        |client| {
+            let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
+            view!(directory, snapshot, |view| view.is_stale(), view.iter().find_map(|one| one.address.as_ref()), synced)
+        },
+    );
+    followed_release: followed(
+        async |client, text| {
+            let releases = ConfigReleases::new(&client, "/a", RawSettings).unwrap();
+            releases.publish(&settings(text)).await.unwrap().applied().unwrap();
+        },
+        |client| {
+            let release = ConfigReleases::new(client, "/a", RawSettings).unwrap().follow().unwrap();
+            let is_doubtful = |view: &ReleaseView<_>| view.is_stale() || view.rejected().is_some();
+            view!(release, current, |view| is_doubtful(&view), view.value().map(|all| &all["a"]), ready)
+        },
+    );
+    leader_observer: node("/a/latch-0000000000", observe);
+
+    kept_node: Recipe::Kept(|client| Box::new(keep(client).keep()));
+    sequential_kept_node: Recipe::Kept(|client| Box::new(keep(client).mode(KeptMode::EphemeralSequential).keep()));
+    protected_kept_node: Recipe::Kept(|client| {
+        Box::new(keep(client).mode(KeptMode::EphemeralSequential).protected().keep())
+    });
+    persistent_kept_node: Recipe::Kept(|client| Box::new(keep(client).mode(KeptMode::Persistent).keep()));
+    membership: Recipe::Kept(|client| Box::new(Group::new(client, "/a").unwrap().join("us", "mine").unwrap()));
+    registration: Recipe::Kept(|client| {
+        Box::new(Discovery::new(client, "/a").unwrap().register(&ServiceInstance::new("db", "mine")).unwrap())
+    });
+
+    barrier: waiting(
+        async |client| Ok(Barrier::new(&client, "/a")?.set().await?),
+        async |client| Ok(Barrier::new(&client, "/a")?.wait().await?),
+        async |client| Ok(_ = Barrier::new(&client, "/a")?.remove().await?),
+    );
+    entering_a_double_barrier: waiting(
+        async |client| Ok(_ = delete_recursive(&client, "/a").await?),
+        async |client| Ok(drop(DoubleBarrier::new(&client, "/a", 2)?.enter().await?)),
+        async |client| {
+            // As a member of Curator does.
+            client.create("/a/other", b"").parents().await?;
+            Ok(if client.get_children("/a").await?.0.len() == 2 { _ = client.create("/a/ready", b"").await? })
+        },
+    );
+    leaving_a_double_barrier: waiting(
+        async |client| Ok(ensure_path(&client, "/a/other", None).await?),
+        async |client| Ok(DoubleBarrier::new(&client, "/a", 2)?.enter().await?.leave().await?),
+        async |client| Ok(_ = delete_recursive(&client, "/a/other").await?),
+    );
+    queue: plain_queue!(|client| Queue::new(&client, "/a")?);
+    exact_queue: plain_queue!(|client| Queue::new(&client, "/a")?.exact());
+    queue_in_turn: plain_queue!(|client| Queue::new(&client, "/a")?.in_turn());
+    priority_queue: plain_queue!(|client| PriorityQueue::new(&client, "/a")?, 1);
+    delay_queue: plain_queue!(|client| DelayQueue::new(&client, "/a", clock)?, clock());
+    full_queue: waiting(
+        async |client| Ok(_ = Queue::new(&client, "/a")?.put(b"first").await?),
+        async |client| Ok(_ = Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await?),
+        async |client| Ok(drop(Queue::new(&client, "/a")?.try_take().await?)),
+    );
+
+    atomic_number: Recipe::Calls(|client| {
+        let number = AtomicNumber::new(client, "/a").unwrap().effect(Effect::ExactlyOnce);
+        calls(number, async |number| applied(number.add(1).await?))
+    });
+    id_allocator: Recipe::Calls(|client| {
+        let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), NonZeroU32::MIN);
+        calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
+            Ok(id) => Ok(assert!(id > last.replace(id), "{id} was given before")),
+            Err(NumberError::WentBack { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        })
+    });
+    updates: Recipe::Calls(|client| {
+        calls(Update::new(client, "/a").unwrap(), async |update| applied(update.run(|_| Change::set("text")).await?))
+    });
+    transactions: Recipe::Calls(|client| calls(client.clone(), async |client| {
+        let write = async |nodes: &mut Transaction| nodes.read("/a").await.and_then(|_| nodes.write("/a", "text"));
+        applied(transact(client, RetryPolicy::default(), write).await?)
+    }));
+    releases: Recipe::Calls(|client| {
+        let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();
+        calls(releases, async |releases| applied(releases.publish(&settings("text")).await?))
+    });
+    time_lease: Recipe::Calls(|client| calls(TimeLease::new(client, "/a", "us", clock).unwrap(), async |lease| {
+        Ok(_ = lease.try_obtain(Duration::from_secs(1)).await?)
+    }));
+    multi_time_lease: Recipe::Calls(|client| {
+        let leases = MultiTimeLease::new(client, "/a", 1, "us", clock).unwrap();
+        calls(leases, async |leases| Ok(_ = leases.try_obtain(Duration::from_secs(1)).await?))
+    });
+    queue_with_a_kept_list: Recipe::Calls(|client| {
+        calls(Queue::new(client, "/a").unwrap().keep_list_above(0), async |queue| {
+            _ = (queue.put(b"one").await?, queue.put(b"two").await?);
+            Ok(drop(queue.take().await?))
+        })
+    });
+    write_batcher: Recipe::Calls(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
+        Ok(drop(batcher.write(Op::create(&format!("/a{}", count.replace(count.get() + 1)), b"")).await?))
+    }));
+    trees: Recipe::Calls(|client| calls(client.clone(), async |client| {
+        delete_recursive(client, "/a").await?;
+        ensure_path(client, "/a", None).await?;
+        BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result?;
+        let (mut walk, mut count) = (TreeWalk::new(client, "/a")?, 0);
+        while let Some(walked) = walk.next().await {
+            count += walked?.node.map(|_| 1)?;
+        }
+        Ok(assert_eq!(count, 2))
+    }));
+}
+
+fn holders<H: Holder + 'static>(take: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static) -> Action<Box<dyn Holder>> {
+    action(async move |client| Ok(Box::new(take(client).await?) as Box<dyn Holder>))
+}
+
+fn exclusive<H: Holder + 'static>(take: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static) -> Recipe {
+    with_rival(take, take)
+}
+
+fn with_rival<H: Holder + 'static, R: Holder + 'static>(
+    take: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static,
+    rival: impl AsyncFn(Client) -> Fallible<R> + Copy + 'static,
+) -> Recipe {
+    Recipe::Exclusive(Exclusive { supply: action(async |_| Ok(())), take: holders(take), rival: holders(rival) })
+}
+
+fn supplied(
+    supply: impl AsyncFn(Client) -> Fallible + Copy + 'static,
+    take: impl AsyncFn(Client) -> Fallible<Delivery> + Copy + 'static,
+) -> Recipe {
+    Recipe::Exclusive(Exclusive { supply: action(supply), take: holders(take), rival: holders(take) })
+}
+
+async fn write_lock(client: Client) -> Fallible<WriteGuard> {
+    Ok(RwLock::new(&client, "/a")?.write().await?)
+}
+
+async fn lead(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
+    let candidate = latch.campaign();
+    let term = candidate.gained().await?;
+    Ok((candidate, term))
+}
+
+fn followed(write: impl AsyncFn(Client, &'static str) + Copy + 'static, follow: fn(&Client) -> View) -> Recipe {
+    let write = move |client: &Client, text| {
+        let client = client.clone();
+        Box::pin(async move { write(client, text).await }) as _
+    };
+    Recipe::Followed(Followed { write: Box::new(write), follow })
+}
+
+/// A view of the data of this node.
+fn node(path: &'static str, follow: fn(&Client) -> View) -> Recipe {
+    followed(async move |client, text| set(&client, path, text.into()).await, follow)
+}
+
+async fn set(client: &Client, path: &str, data: Vec<u8>) {
+    update(client, path, |_| Change::set(data.clone())).await.unwrap().applied().unwrap();
+}
+
+fn tree(cache: TreeCache) -> View {
+    view!(cache, snapshot, |view| view.is_stale(), view.get("/a/b").map(|node| &node.data), synced)
+}
+
+fn observe(client: &Client) -> View {
+    let observation = Rc::new(LeaderObserver::new(client, "/a").unwrap().observe());
+    let waiting = observation.clone();
+    let shown = move || {
+        let now = observation.now();
+        Shown::unless(!matches!(now, Observed::Nobody | Observed::Leader(_)), now.leader().map(|leader| &leader.data))
+    };
+    let told = move || {
+        let observation = waiting.clone();
+        Box::pin(async move {
+            while let known @ (Observed::Unknown | Observed::Nobody | Observed::Leader(_)) = observation.now() {
+                observation.changed(&known).await;
+            }
+        }) as _
+    };
+    View { shown: Box::new(shown), told: Box::new(told) }
+}
+
+fn keep(client: &Client) -> KeptNode {
+    KeptNode::new(client, "/a/node").unwrap().data("mine")
+}
+
+fn waiting(
+    block: impl AsyncFn(Client) -> Fallible + Copy + 'static,
+    wait: impl AsyncFn(Client) -> Fallible + Copy + 'static,
+    unblock: impl AsyncFn(Client) -> Fallible + Copy + 'static,
+) -> Recipe {
+    Recipe::Waiting(Waiting { block: action(block), wait: action(wait), unblock: action(unblock) })
+}
+
+fn calls<H: 'static>(handle: H, call: impl AsyncFn(&H) -> Fallible + Copy + 'static) -> Calls {
+    let handle = Rc::new(handle);
+    Rc::new(move || {
+        let handle = handle.clone();
+        Box::pin(async move { call(&handle).await })
+    })
+}
+
+/// Counts any other outcome as a failure.
+fn applied<T>(outcome: Outcome<T>) -> Fallible {
+    Ok(outcome.applied().map(drop).ok_or(Error::TimedOut { sent: Sent::Perhaps })?)
+}
+
+fn clock() -> SystemTime {
+    SystemTime::UNIX_EPOCH
+}
