@@ -9,11 +9,13 @@ use alloc::{
 };
 use core::time::Duration;
 
+#[cfg(feature = "client")]
+use super::report::LossCause;
 use super::{
     facts::{Fact, FactKind, Lost, ServerStatus},
     judge::{error_behind, is_out_of_reach, judge, keeps_closing, last_answer},
     obstacle,
-    report::{LossCause, Observation, SessionReport, Span},
+    report::{Observation, SessionReport, Span},
 };
 use crate::{
     Delivery, Instant, LinkId, Server, Stage,
