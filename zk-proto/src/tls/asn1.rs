@@ -2,10 +2,12 @@
 
 use der::{Reader, SliceReader, asn1::AnyRef, oid::ObjectIdentifier};
 
+const BOOLEAN: u8 = 0x01;
 pub(super) const INTEGER: u8 = 0x02;
 pub(super) const BIT_STRING: u8 = 0x03;
 pub(super) const OCTET_STRING: u8 = 0x04;
 const OID: u8 = 0x06;
+const UTC_TIME: u8 = 0x17;
 pub(super) const SEQUENCE: u8 = 0x30;
 pub(super) const SET: u8 = 0x31;
 /// The tag `[0]` around another value.
@@ -44,6 +46,45 @@ impl<'a> Der<'a> {
     /// Reads a value that consists of others.
     pub(super) fn nested(&mut self, tag: u8) -> Result<Self, Malformed> {
         self.value(tag).map(Self)
+    }
+
+    /// Reads the next value, and returns it with its tag and length.
+    pub(super) fn encoded(&mut self) -> Result<&'a [u8], Malformed> {
+        let start = self.0;
+        self.any()?;
+        Ok(&start[..start.len() - self.0.len()])
+    }
+
+    /// Reads a time, and returns `YYYYMMDDHHMMSSZ`, which sorts by time (RFC 5280, 4.1.2.5).
+    pub(super) fn time(&mut self) -> Result<Vec<u8>, Malformed> {
+        match self.optional(UTC_TIME)? {
+            Some(short @ [b'5'..=b'9', ..]) => Ok([b"19", short].concat()),
+            Some(short) => Ok([b"20", short].concat()),
+            None => self.any().map(Vec::from),
+        }
+    }
+
+    /// Skips to the optional field with this tag, and returns the extensions in it.
+    pub(super) fn extensions(mut self, tag: u8) -> Result<Self, Malformed> {
+        while !self.is_empty() {
+            if let Some(field) = self.optional(tag)? {
+                return Self(field).nested(SEQUENCE);
+            }
+            self.any()?;
+        }
+        Ok(self)
+    }
+
+    /// Finds an extension among those of a certificate or a revocation list, and returns its value.
+    pub(super) fn extension(mut self, wanted: &str) -> Result<Option<Self>, Malformed> {
+        while !self.is_empty() {
+            let (id, mut fields) = self.identified()?;
+            if id == wanted {
+                let _is_critical = fields.optional(BOOLEAN)?;
+                return fields.nested(OCTET_STRING).map(Some);
+            }
+        }
+        Ok(None)
     }
 
     /// Reads a sequence that begins with an object identifier. Returns the identifier with dots,

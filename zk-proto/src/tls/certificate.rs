@@ -1,12 +1,14 @@
 //! The fields of an X.509 certificate (RFC 5280) that rustls does not expose.
+#![cfg_attr(not(feature = "tls-stores"), allow(dead_code, reason = "only stores look for issuers"))]
 
-use super::asn1::{BIT_STRING, Der, EXPLICIT_0, INTEGER, Malformed, OCTET_STRING, SEQUENCE, SET};
+use rustls::crypto::CryptoProvider;
+
+use super::asn1::{BIT_STRING, Der, EXPLICIT_0, INTEGER, Malformed, SEQUENCE, SET};
 
 const COMMON_NAME: &str = "2.5.4.3";
 const SUBJECT_ALT_NAME: &str = "2.5.29.17";
 const NAME_CONSTRAINTS: &str = "2.5.29.30";
 
-const BOOLEAN: u8 = 0x01;
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 const EXTENSIONS: u8 = 0xA3;
@@ -15,9 +17,13 @@ const EXTENSIONS: u8 = 0xA3;
 pub(super) struct Certificate<'a> {
     pub(super) issuer: &'a [u8],
     pub(super) subject: &'a [u8],
+    /// The subject's key with its algorithm, as DER.
+    pub(super) key_info: &'a [u8],
     /// The contents of the bit string that is the subject's key.
     pub(super) public_key: &'a [u8],
     extensions: Der<'a>,
+    der: Der<'a>,
+    validity: Der<'a>,
 }
 
 impl<'a> Certificate<'a> {
@@ -27,18 +33,35 @@ impl<'a> Certificate<'a> {
         let _serial_number = fields.value(INTEGER)?;
         let _algorithm = fields.value(SEQUENCE)?;
         let issuer = fields.value(SEQUENCE)?;
-        let _validity = fields.value(SEQUENCE)?;
+        let validity = fields.nested(SEQUENCE)?;
         let subject = fields.value(SEQUENCE)?;
-        let mut key_info = fields.nested(SEQUENCE)?;
-        let _key_algorithm = key_info.value(SEQUENCE)?;
-        let public_key = key_info.value(BIT_STRING)?;
-        while !fields.is_empty() {
-            if let Some(extensions) = fields.optional(EXTENSIONS)? {
-                return Ok(Self { issuer, subject, public_key, extensions: Der(extensions).nested(SEQUENCE)? });
-            }
-            fields.any()?;
-        }
-        Ok(Self { issuer, subject, public_key, extensions: Der(&[]) })
+        let key_info = fields.encoded()?;
+        let mut key = Der(key_info).nested(SEQUENCE)?;
+        let _key_algorithm = key.value(SEQUENCE)?;
+        let public_key = key.value(BIT_STRING)?;
+        let extensions = fields.extensions(EXTENSIONS)?;
+        Ok(Self { issuer, subject, key_info, public_key, extensions, der: Der(der), validity })
+    }
+
+    /// Returns the end of the validity, as [`Der::time`] does.
+    pub(super) fn not_after(&self) -> Result<Vec<u8>, Malformed> {
+        let mut times = self.validity;
+        times.any()?;
+        times.time()
+    }
+
+    /// Returns whether the key of `issuer` has signed this, by any algorithm of the provider.
+    pub(super) fn is_signed_by(&self, issuer: &Certificate<'_>, provider: &CryptoProvider) -> bool {
+        let parts = |mut der: Der<'a>| {
+            let mut parts = der.nested(SEQUENCE)?;
+            Ok::<_, Malformed>((parts.encoded()?, parts.value(SEQUENCE)?, parts.value(BIT_STRING)?))
+        };
+        // A bit string begins with its number of unused bits.
+        let (Ok((signed, id, [0, signature @ ..])), [0, key @ ..]) = (parts(self.der), issuer.public_key) else {
+            return false;
+        };
+        let mut algorithms = provider.signature_verification_algorithms.all.iter();
+        algorithms.any(|one| *one.signature_alg_id() == *id && one.verify_signature(key, signed, signature).is_ok())
     }
 
     /// Returns the last common name of the subject, which is the most specific one.
@@ -59,7 +82,7 @@ impl<'a> Certificate<'a> {
 
     /// Returns whether a DNS name or an IP address is among the subject alternative names.
     pub(super) fn has_alternative_host(&self) -> Result<bool, Malformed> {
-        let Some(mut extension) = self.extension(SUBJECT_ALT_NAME)? else { return Ok(false) };
+        let Some(mut extension) = self.extensions.extension(SUBJECT_ALT_NAME)? else { return Ok(false) };
         let mut names = extension.nested(SEQUENCE)?;
         while let Some(&tag) = names.0.first() {
             if matches!(tag, DNS_NAME | IP_ADDRESS) {
@@ -72,18 +95,6 @@ impl<'a> Certificate<'a> {
 
     /// Returns whether this authority may certify only certain names.
     pub(super) fn has_name_constraints(&self) -> Result<bool, Malformed> {
-        Ok(self.extension(NAME_CONSTRAINTS)?.is_some())
-    }
-
-    fn extension(&self, wanted: &str) -> Result<Option<Der<'a>>, Malformed> {
-        let mut extensions = self.extensions;
-        while !extensions.is_empty() {
-            let (id, mut fields) = extensions.identified()?;
-            if id == wanted {
-                let _is_critical = fields.optional(BOOLEAN)?;
-                return fields.nested(OCTET_STRING).map(Some);
-            }
-        }
-        Ok(None)
+        Ok(self.extensions.extension(NAME_CONSTRAINTS)?.is_some())
     }
 }

@@ -64,7 +64,7 @@ pub(super) enum ChannelError {
 
 impl Channel {
     pub(super) fn new(tls: &Tls, server: &Server) -> Result<Self, ChannelError> {
-        let (config, name) = (tls.source.config()?, tls.name_of(server)?);
+        let (config, name) = tls.config_for(server)?;
         let connection = UnbufferedClientConnection::new(config, name).map_err(TlsError::from)?;
         let mut channel = Self {
             connection,

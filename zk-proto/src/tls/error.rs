@@ -40,8 +40,12 @@ pub enum TlsError {
     /// There are no trusted roots.
     #[error("no trusted roots: add the certificate of the authority, or enable the feature `tls-platform`")]
     NoRoots,
-    /// There is no cryptography provider.
-    #[error("no cryptography provider: enable the feature `tls-ring`, or set a provider")]
+    /// rustls was built with no cryptography provider or with two, and the program has chosen none.
+    #[error(
+        "no cryptography provider is chosen: call `install_default` of a `rustls::crypto::CryptoProvider` first. If the \
+        program has no provider, enable the feature `tls-ring`; beside aws-lc-rs that makes two, with which rustls's own \
+        builders panic unless one is installed"
+    )]
     NoProvider,
     /// The options contradict each other.
     #[error("{0}")]

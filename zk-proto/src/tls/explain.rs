@@ -26,17 +26,20 @@ fn advice(error: &Error) -> Option<&'static str> {
                 name as subject alternative name, or the client must accept common names (`accept_common_name`)",
             ),
             CertificateError::UnknownIssuer => Some(
-                "no trusted root has signed the server's certificate: trust the root of its authority, or the certificate itself \
-                if it is self-signed",
+                "no trusted root has signed the server's certificate: trust the root of its authority, or, without \
+                revocation lists, the certificate itself",
             ),
+            CertificateError::UnknownRevocationStatus => {
+                Some("the revocation lists have none of an authority in the server's chain: add its list")
+            }
             CertificateError::Other(error) if is_authority_as_server(error) => Some(
                 "the server uses the certificate of an authority: trust that very certificate, without revocation lists, or \
                 give the server a certificate with CA:FALSE",
             ),
             // rustls has no variant for this error either.
             CertificateError::Other(error) if error.0.to_string() == "UnsupportedCertVersion" => Some(
-                "the certificate is of version 1, which cannot contain names: create one of version 3, with its name as \
-                subject alternative name, by `openssl x509 -req -extfile`",
+                "the certificate is of version 1, which cannot contain names: issue the server a new one by \
+                `openssl x509 -req -extfile FILE`, with the line `subjectAltName=DNS:HOST` in that file",
             ),
             _ => None,
         },

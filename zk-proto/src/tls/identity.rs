@@ -3,16 +3,12 @@
 use core::iter;
 
 use rustls::{
-    Error, InconsistentKeys,
     crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer},
     sign::CertifiedKey,
 };
 
-use super::{ec_key::BareEcKey, explain::Explained, pem};
-
-/// A certificate chain, the client's own certificate first, and its private key.
-pub(super) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+use super::{certificate::Certificate, ec_key::BareEcKey, pem};
 
 /// Why there is no such pair.
 pub(super) enum Mismatch {
@@ -24,45 +20,40 @@ pub(super) enum Mismatch {
 
 /// Finds the first key that belongs to one of the certificates, and puts that certificate first.
 /// Files contain them in any order.
+///
+/// This compares the keys itself, because rustls refuses certificates of version 1, which Java's
+/// servers accept.
 pub(super) fn pair(
     mut chain: Vec<CertificateDer<'static>>,
     keys: Vec<PrivateKeyDer<'static>>,
     provider: &CryptoProvider,
-) -> Result<Identity, Mismatch> {
+) -> Result<CertifiedKey, Mismatch> {
+    let parsed: Vec<_> = chain.iter().map(|der| Certificate::parse(der).ok()).collect();
     let mut refused = None;
     for stored in &keys {
         let bare = BareEcKey::new(stored);
         let completed = bare.iter().flat_map(|bare| chain.iter().filter_map(|certificate| bare.complete(certificate)));
-        let load =
-            |key: PrivateKeyDer<'static>| Some((provider.key_provider.load_private_key(key.clone_key()).ok()?, key));
-        let Some((signer, key)) = iter::once(stored.clone_key()).chain(completed).find_map(load) else {
+        let load = |key| provider.key_provider.load_private_key(key).ok();
+        let Some(signer) = iter::once(stored.clone_key()).chain(completed).find_map(load) else {
             // A bare key on a common curve fails because no certificate has its public key.
             if bare.is_none() || pem::rare_kind(stored).is_some() {
                 refused.get_or_insert_with(|| unsupported(stored));
             }
             continue;
         };
-        for index in 0..chain.len() {
-            match CertifiedKey::new(vec![chain[index].clone()], signer.clone()).keys_match() {
-                // Some providers cannot compare them.
-                Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {
-                    chain[..=index].rotate_right(1);
-                    return Ok((chain, key));
-                }
-                Err(Error::InconsistentKeys(_)) => {}
-                Err(error) => {
-                    return Err(Mismatch::Certificates(format!(
-                        "certificate number {} cannot be used: {}",
-                        index + 1,
-                        Explained(&error)
-                    )));
-                }
-            }
+        // Some providers cannot tell the public key.
+        let public_key = signer.public_key();
+        let is_own =
+            |certificate: &Certificate<'_>| public_key.as_deref().is_none_or(|key| key == certificate.key_info);
+        if let Some(index) = parsed.iter().position(|certificate| certificate.as_ref().is_some_and(is_own)) {
+            chain[..=index].rotate_right(1);
+            return Ok(CertifiedKey::new(chain, signer));
         }
     }
-    Err(match refused {
-        Some(reason) => Mismatch::Key(reason),
-        None => Mismatch::Certificates("the private key matches none of the certificates".into()),
+    Err(match (refused, parsed.iter().position(Option::is_none)) {
+        (Some(reason), _) => Mismatch::Key(reason),
+        (None, Some(index)) => Mismatch::Certificates(format!("certificate number {} is damaged", index + 1)),
+        (None, None) => Mismatch::Certificates("the private key matches none of the certificates".into()),
     })
 }
 

@@ -1,12 +1,13 @@
 //! The files and texts that a configuration is built from.
 
-use core::fmt;
+use core::{fmt, time::Duration};
 use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::{self, Read},
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io::{self, ErrorKind, Read},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, mpsc},
+    thread,
 };
 
 use rustls::pki_types::pem::PemObject;
@@ -16,6 +17,10 @@ use super::{
     pem::{self, Kind},
 };
 
+/// The size of the largest store, or file of certificates and keys. Java's `cacerts` has less than
+/// 200 KiB.
+pub(super) const MAX_FILE_BYTES: usize = 4 << 20;
+
 /// A file, or bytes that the caller has given.
 #[derive(Clone)]
 pub(super) enum Input {
@@ -24,15 +29,21 @@ pub(super) enum Input {
 }
 
 /// The contents of files at one time.
-#[derive(Default, Hash)]
-pub(super) struct Snapshot(BTreeMap<PathBuf, Vec<u8>>);
+#[derive(Clone)]
+pub(super) struct Snapshot {
+    pub(super) contents: BTreeMap<PathBuf, Vec<u8>>,
+    /// The pipes and devices among the files, which give their contents only once.
+    pipes: BTreeSet<PathBuf>,
+    /// How long to wait for each of those. `None` in the driver, which must not wait.
+    timeout: Option<Duration>,
+}
 
 impl Input {
     /// Returns how messages name this input.
     pub(super) fn place(&self) -> String {
         match self {
             Self::File(path) if is_text(path) => "the text given as the name of a file".into(),
-            Self::File(path) => path.display().to_string(),
+            Self::File(path) => without_password(path).display().to_string(),
             Self::Given(what, _) => format!("the {what} given"),
         }
     }
@@ -40,7 +51,7 @@ impl Input {
     /// Returns the contents. A file must have been added to the snapshot.
     pub(super) fn contents<'a>(&'a self, files: &'a Snapshot) -> &'a [u8] {
         match self {
-            Self::File(path) => files.0.get(path).map_or(&[], Vec::as_slice),
+            Self::File(path) => files.contents.get(path).map_or(&[], Vec::as_slice),
             Self::Given(_, contents) => contents,
         }
     }
@@ -62,30 +73,63 @@ impl fmt::Debug for Input {
 }
 
 impl Snapshot {
-    /// Reads an input, if it is a file.
-    pub(super) fn add(&mut self, input: &Input) -> Result<(), TlsError> {
-        self.add_up_to(input, usize::MAX)
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { contents: BTreeMap::new(), pipes: BTreeSet::new(), timeout: Some(timeout) }
     }
 
-    /// Reads the first `limit` bytes of an input, if it is a file.
-    pub(super) fn add_up_to(&mut self, input: &Input, limit: usize) -> Result<(), TlsError> {
+    /// Returns what each later snapshot starts with: the contents of the pipes.
+    pub(super) fn for_reloads(mut self) -> Self {
+        self.contents.retain(|path, _| self.pipes.contains(path));
+        Self { timeout: None, ..self }
+    }
+
+    /// Reads an input of at most `limit` bytes, if it is a file that was not read yet.
+    pub(super) fn add(&mut self, input: &Input, limit: usize) -> Result<(), TlsError> {
         let Input::File(path) = input else { return Ok(()) };
-        let contents = match read(path, limit) {
+        if self.contents.contains_key(path) {
+            return Ok(());
+        }
+        let contents = match self.read(path, limit) {
             Ok(contents) => contents,
             // A variable that should contain the name of a file often contains its text. No message
             // may show that as a path.
             Err(_) if is_text(path) => path.as_os_str().as_encoded_bytes().into(),
-            Err(error) => return Err(TlsError::Unreadable { path: path.clone(), error }),
+            Err(error) => return Err(TlsError::Unreadable { path: without_password(path), error }),
         };
-        self.0.insert(path.clone(), contents);
+        self.contents.insert(path.clone(), contents);
         Ok(())
+    }
+
+    fn read(&mut self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+        if fs::metadata(path)?.is_file() {
+            return read(path, limit);
+        }
+        let timeout = self.timeout.ok_or_else(|| io::Error::other("it is no longer a regular file"))?;
+        self.pipes.insert(path.into());
+        // Even opening a pipe blocks until it has a writer, and nothing can interrupt that.
+        let (path, (sender, receiver)) = (path.to_owned(), mpsc::channel());
+        thread::Builder::new().spawn(move || _ = sender.send(read(&path, limit)))?;
+        let timed_out = |_| io::Error::new(ErrorKind::TimedOut, format!("it did not end within {timeout:?}"));
+        receiver.recv_timeout(timeout).map_err(timed_out)?
     }
 }
 
 fn read(path: &Path, limit: usize) -> io::Result<Vec<u8>> {
     let mut contents = Vec::new();
-    File::open(path)?.take(limit as u64).read_to_end(&mut contents)?;
+    File::open(path)?.take(limit as u64 + 1).read_to_end(&mut contents)?;
+    if contents.len() > limit {
+        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than the limit of {limit} bytes")));
+    }
     Ok(contents)
+}
+
+/// Cuts a name that has swallowed the next setting, as in `a.jks -Dkey.password=secret`.
+fn without_password(path: &Path) -> PathBuf {
+    let name = path.to_string_lossy();
+    match name.to_ascii_lowercase().find("password=") {
+        Some(start) => format!("{}…", &name[..start + "password=".len()]).into(),
+        None => path.into(),
+    }
 }
 
 fn is_text(path: &Path) -> bool {

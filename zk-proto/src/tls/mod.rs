@@ -31,7 +31,8 @@
 //! The client verifies the server's certificate against the given roots (or those of the platform,
 //! with the feature `tls-platform`), its validity, revocation lists if there are any, and its name.
 //! That is the name in the connect string, unless [another](Tls::server_name) is given; the same
-//! name is sent to the server (SNI). An address is compared with the certificate's IP addresses.
+//! name is sent to the server (SNI), unless it has an underscore, which Java's servers refuse
+//! there. An address is compared with the certificate's IP addresses.
 //! ZooKeeper requires a client certificate by default (`ssl.clientAuth=need`), and gives the client
 //! the id `x509:<subject>`. The common name counts only with [`TlsBuilder::accept_common_name`].
 //!
@@ -45,7 +46,11 @@
 //! The application chooses the provider: by [`TlsBuilder::provider`], by its own [`ClientConfig`],
 //! or for the process by [`install_default`](rustls::crypto::CryptoProvider::install_default). So
 //! it can use `aws-lc-rs`, including the FIPS build, which is a feature of [`rustls`] itself. If
-//! none was chosen, the feature `tls-ring` provides one.
+//! none was chosen, the client uses the one that rustls was built with.
+//!
+//! The feature `tls-ring` builds it with `ring`. An application that has rustls with its default
+//! features needs only `tls`. With both `ring` and `aws-lc-rs`, its own `ClientConfig::builder()`
+//! panics unless it has called `install_default`.
 //!
 //! # When a connection ends
 //!
@@ -65,7 +70,9 @@ mod identity;
 mod input;
 mod options;
 mod pem;
+mod provider;
 mod reload;
+mod revocation;
 mod secured;
 #[cfg(feature = "tls-stores")]
 mod store;
@@ -79,6 +86,7 @@ use std::sync::Arc;
 
 pub use error::TlsError;
 pub use options::TlsBuilder;
+pub use provider::default_provider;
 pub use rustls;
 #[cfg(feature = "client")]
 pub(crate) use secured::NOT_CONFIGURED;
@@ -153,14 +161,19 @@ impl Tls {
     ///
     /// When there is no configuration now, or the server's name cannot be in a certificate.
     pub fn connection(&self, server: &Server) -> Result<ClientConnection, TlsError> {
-        Ok(ClientConnection::new(self.source.config()?, self.name_of(server)?)?)
+        let (config, name) = self.config_for(server)?;
+        Ok(ClientConnection::new(config, name)?)
     }
 
-    fn name_of(&self, server: &Server) -> Result<ServerName<'static>, TlsError> {
-        match &self.server_name {
-            Some(name) => Ok(name.clone()),
-            None => name_of(&server.host),
+    /// Returns the configuration of a new connection, and the name to expect.
+    fn config_for(&self, server: &Server) -> Result<(Arc<ClientConfig>, ServerName<'static>), TlsError> {
+        let mut config = self.source.config()?;
+        let name = self.server_name.clone().map_or_else(|| name_of(&server.host), Ok)?;
+        // Docker makes such names. Java's servers end the handshake at them: "Illegal server name".
+        if name.to_str().contains('_') {
+            Arc::make_mut(&mut config).enable_sni = false;
         }
+        Ok((config, name))
     }
 }
 

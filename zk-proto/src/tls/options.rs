@@ -1,6 +1,6 @@
 //! Builds a TLS configuration from files, texts and key stores.
 
-use core::fmt;
+use core::{fmt, time::Duration};
 use std::{path::PathBuf, sync::Arc};
 
 use rustls::{
@@ -8,19 +8,25 @@ use rustls::{
     client::{WebPkiServerVerifier, danger::ServerCertVerifier},
     crypto::CryptoProvider,
     pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 
 #[cfg(feature = "tls-stores")]
-use super::store::{self, KeyStore};
+use super::store::{self, KeyStore, Password};
 use super::{
     Tls, TlsError,
     common_name::CommonNames,
-    identity::{self, Identity, Mismatch},
-    input::{Input, Snapshot},
+    default_provider,
+    identity::{self, Mismatch},
+    input::{Input, MAX_FILE_BYTES, Snapshot},
     pem::Kind,
     reload::Reloading,
+    revocation,
     verify::Verifier,
 };
+
+/// How long to wait for a file that is a pipe.
+const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Chooses which servers to trust, and which certificate to present. Made by [`Tls::builder`].
 ///
@@ -34,6 +40,9 @@ use super::{
 /// contents are unusable, for example because a new key does not fit the old certificate, the last
 /// good configuration stays in effect. [`Tls::reload_failures`] counts that, and `tracing` gets a
 /// warning with the target `zk::tls`.
+///
+/// A file may have 4 MiB, one of revocation lists 64 MiB. A pipe or a device is read only once, and
+/// must end within 10 s.
 #[derive(Clone, Default)]
 #[must_use = "a builder does nothing until `build`"]
 pub struct TlsBuilder {
@@ -41,11 +50,12 @@ pub struct TlsBuilder {
     roots: Vec<Roots>,
     identity: Option<Credentials>,
     #[cfg(feature = "tls-stores")]
-    key_password: Option<String>,
+    key_password: Option<Password>,
     crls: Vec<Input>,
     trusts_platform: bool,
     takes_any_name: bool,
     takes_common_name: bool,
+    pipe_timeout: Option<Duration>,
 }
 
 /// Where trusted certificates come from.
@@ -69,7 +79,7 @@ enum Credentials {
 
 impl TlsBuilder {
     /// Trusts the authorities in a file, and servers that present one of its certificates
-    /// themselves, such as a self-signed one.
+    /// themselves, whether it is self-signed or not.
     pub fn roots_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.roots.push(Roots::Pem(Input::File(path.into())));
         self
@@ -130,12 +140,24 @@ impl TlsBuilder {
     /// mode.
     #[cfg(feature = "tls-stores")]
     pub fn key_password(mut self, password: impl Into<String>) -> Self {
-        self.key_password = Some(password.into());
+        self.key_password = Some(Password::Given(password.into()));
+        self
+    }
+
+    /// Reads the [`key_password`](Self::key_password) from a file, and again when the file has
+    /// changed, as [`KeyStore::password_file`] does.
+    #[cfg(feature = "tls-stores")]
+    pub fn key_password_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.key_password = Some(Password::File(Input::File(path.into())));
         self
     }
 
     /// Refuses certificates that are revoked by the lists in a file. If there are lists, a
-    /// certificate from an authority without a published list is refused too.
+    /// certificate from an authority without a published list is refused too, even if it is among
+    /// the roots itself.
+    ///
+    /// Of several lists under the name of one authority, the newest counts. An expired list stays
+    /// in effect: it refuses what it lists, and nothing else. Replace the file to renew it.
     pub fn revocations_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.crls.push(Input::File(path.into()));
         self
@@ -148,8 +170,8 @@ impl TlsBuilder {
         self
     }
 
-    /// Sets the cryptography provider. Default: the one of the process, or else `ring` with the
-    /// feature `tls-ring`.
+    /// Sets the cryptography provider. Default: the one of the process, or else the one that
+    /// rustls was built with. See [Cryptography](super#cryptography).
     pub fn provider(mut self, provider: Arc<CryptoProvider>) -> Self {
         self.provider = Some(provider);
         self
@@ -170,8 +192,16 @@ impl TlsBuilder {
 
     /// Accepts a trusted certificate for any name. **Dangerous**: anyone with any certificate of a
     /// trusted authority can impersonate the server. Everything else is still verified.
+    /// [`Tls::server_name`] then only sets the name that is sent to the server.
     pub fn dangerous_without_name_check(mut self) -> Self {
         self.takes_any_name = true;
+        self
+    }
+
+    /// Sets how long to wait for a pipe. `zk-settings` passes its timeout for connecting.
+    #[doc(hidden)]
+    pub fn pipe_timeout(mut self, timeout: Duration) -> Self {
+        self.pipe_timeout = Some(timeout);
         self
     }
 
@@ -182,56 +212,51 @@ impl TlsBuilder {
     /// When a file cannot be read, a text or a store is invalid, a password is wrong, or options
     /// contradict each other.
     pub fn build(self) -> Result<Tls, TlsError> {
-        let source = Reloading::new(self)?;
+        let files = self.read(Snapshot::new(self.pipe_timeout.unwrap_or(PIPE_TIMEOUT)))?;
+        let source = Reloading::new(self, files)?;
         let reload_failures = source.failures();
         Ok(Tls { reload_failures, ..Tls::from_source(source) })
     }
 
-    fn provider_in_force(&self) -> Result<Arc<CryptoProvider>, TlsError> {
-        match self.provider.as_ref().or_else(|| CryptoProvider::get_default()) {
-            Some(provider) => Ok(provider.clone()),
-            #[cfg(feature = "tls-ring")]
-            #[allow(deprecated, reason = "it lacks post-quantum algorithms, which users of `tls-ring` accept")]
-            None => Ok(Arc::new(rustls::crypto::ring::default_provider())),
-            #[cfg(not(feature = "tls-ring"))]
-            None => Err(TlsError::NoProvider),
-        }
-    }
-
-    /// Reads all files that the options name.
-    pub(super) fn read(&self) -> Result<Snapshot, TlsError> {
-        let mut files = Snapshot::default();
+    /// Adds all files that the options name to a snapshot.
+    pub(super) fn read(&self, mut files: Snapshot) -> Result<Snapshot, TlsError> {
         for roots in &self.roots {
             match roots {
-                Roots::Pem(input) => files.add(input)?,
+                Roots::Pem(input) => files.add(input, MAX_FILE_BYTES)?,
                 #[cfg(feature = "tls-stores")]
                 Roots::Store(store) => store.add_to(&mut files)?,
             }
         }
         match &self.identity {
             Some(Credentials::Pem { certificates, key }) => {
-                files.add(certificates)?;
-                files.add(key)?;
+                files.add(certificates, MAX_FILE_BYTES)?;
+                files.add(key, MAX_FILE_BYTES)?;
             }
             #[cfg(feature = "tls-stores")]
             Some(Credentials::Store(store)) => store.add_to(&mut files)?,
             None => {}
         }
+        #[cfg(feature = "tls-stores")]
+        if let (Some(password), Some(_)) = (&self.key_password, &self.identity) {
+            password
+                .add_to(&mut files)
+                .map_err(|reason| TlsError::BadPem { place: "the private key".into(), reason })?;
+        }
         for list in &self.crls {
-            files.add(list)?;
+            files.add(list, revocation::MAX_FILE_BYTES)?;
         }
         Ok(files)
     }
 
     /// Builds a configuration from the files that [`read`](Self::read) has returned.
     pub(super) fn config(&self, files: &Snapshot) -> Result<ClientConfig, TlsError> {
-        let provider = self.provider_in_force()?;
+        let provider = self.provider.clone().map_or_else(default_provider, Ok)?;
         let verifier = self.verifier(files, &provider)?;
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = config.dangerous().with_custom_certificate_verifier(verifier);
         let Some(credentials) = &self.identity else { return Ok(config.with_no_client_auth()) };
-        let (chain, key) = self.load_identity(credentials, files, config.crypto_provider())?;
-        Ok(config.with_client_auth_cert(chain, key)?)
+        let identity = self.load_identity(credentials, files, config.crypto_provider())?;
+        Ok(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
     }
 
     fn load_identity(
@@ -239,7 +264,7 @@ impl TlsBuilder {
         credentials: &Credentials,
         files: &Snapshot,
         provider: &CryptoProvider,
-    ) -> Result<Identity, TlsError> {
+    ) -> Result<CertifiedKey, TlsError> {
         match credentials {
             Credentials::Pem { certificates, key } => {
                 let chain = certificates.pem(files, Kind::Certificate)?;
@@ -249,14 +274,19 @@ impl TlsBuilder {
                 })
             }
             #[cfg(feature = "tls-stores")]
-            Credentials::Store(store) => store.identity(files, self.key_password.as_deref(), provider),
+            Credentials::Store(store) => store.identity(files, self.key_password_in(files).as_deref(), provider),
         }
+    }
+
+    #[cfg(feature = "tls-stores")]
+    fn key_password_in(&self, files: &Snapshot) -> Option<String> {
+        self.key_password.as_ref()?.text(files)
     }
 
     fn pem_keys(&self, key: &Input, files: &Snapshot) -> Result<Vec<PrivateKeyDer<'static>>, TlsError> {
         #[cfg(feature = "tls-stores")]
-        if let Some(password) = &self.key_password {
-            return store::pem_keys(key, files, password);
+        if let Some(password) = self.key_password_in(files) {
+            return store::pem_keys(key, files, &password);
         }
         key.pem(files, Kind::PrivateKey)
     }
@@ -281,8 +311,9 @@ impl TlsBuilder {
         for list in &self.crls {
             lists.extend(list.pem::<CertificateRevocationListDer<'static>>(files, Kind::RevocationList)?);
         }
+        revocation::sort(&mut lists);
         if !lists.is_empty() {
-            // There are no revocation lists for a certificate that is its own authority.
+            // A list can be verified only by the certificate's authority.
             trusted.clear();
         }
         let common_names = self.takes_common_name.then(|| CommonNames::new(&store));

@@ -8,11 +8,13 @@ use std::{
 
 use rustls::ClientConfig;
 
-use super::{Source, TlsBuilder, TlsError};
+use super::{Source, TlsBuilder, TlsError, input::Snapshot};
 
 /// A configuration made from files that may change.
 pub(super) struct Reloading {
     options: TlsBuilder,
+    /// The files that are not read again.
+    pipes: Snapshot,
     /// Locked during a reload, so that clients with one configuration derive its keys once.
     state: Mutex<State>,
     failures: Arc<AtomicUsize>,
@@ -28,12 +30,11 @@ struct State {
 }
 
 impl Reloading {
-    pub(super) fn new(options: TlsBuilder) -> Result<Self, TlsError> {
-        let files = options.read()?;
+    pub(super) fn new(options: TlsBuilder, files: Snapshot) -> Result<Self, TlsError> {
         let config = Arc::new(options.config(&files)?);
-        let built_from = hash(&files);
+        let built_from = hash(&files.contents);
         let state = Mutex::new(State { config, built_from, seen: built_from });
-        Ok(Self { options, state, failures: Arc::default() })
+        Ok(Self { options, pipes: files.for_reloads(), state, failures: Arc::default() })
     }
 
     /// Returns the counter of failed reloads.
@@ -47,8 +48,8 @@ impl Reloading {
     /// Contents are tried once, also if they are unusable: deriving a key from a password is slow,
     /// and this runs in the driver.
     fn reload(&self, state: &mut State) -> Option<Result<(), TlsError>> {
-        let files = self.options.read();
-        let seen = files.as_ref().map_or_else(|error| hash(&error.to_string()), hash);
+        let files = self.options.read(self.pipes.clone());
+        let seen = files.as_ref().map_or_else(|error| hash(&error.to_string()), |files| hash(&files.contents));
         if seen == state.seen {
             return None;
         }

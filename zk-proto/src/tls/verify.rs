@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use rustls::{
-    CertificateError, DigitallySignedStruct, Error, SignatureScheme,
+    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
@@ -19,8 +19,7 @@ use super::{common_name::CommonNames, explain::is_authority_as_server};
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) webpki: Arc<WebPkiServerVerifier>,
-    /// Certificates that are trusted themselves, although they are marked as those of authorities:
-    /// `openssl req -x509` marks all self-signed ones so.
+    /// Certificates that a server may present itself, whoever has signed them.
     pub(super) trusted: Vec<CertificateDer<'static>>,
     /// Whether to accept any name.
     pub(super) takes_any_name: bool,
@@ -37,16 +36,10 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.webpki.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
-        let verified = match verified {
-            // At this point, webpki has checked the dates but not the name.
-            Err(Error::InvalidCertificate(CertificateError::Other(error)))
-                if is_authority_as_server(&error) && self.trusted.contains(end_entity) =>
-            {
-                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)
-                    .map(|()| ServerCertVerified::assertion())
-            }
-            verified => verified,
+        let verified = if self.trusted.contains(end_entity) {
+            verify_trusted(end_entity, server_name, now)
+        } else {
+            self.webpki.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
         };
         // The name is checked last, so everything else is valid if the error is about the name.
         let Err(
@@ -85,4 +78,17 @@ impl ServerCertVerifier for Verifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.webpki.supported_verify_schemes()
     }
+}
+
+/// Verifies the dates and the name of a certificate that needs no issuer.
+fn verify_trusted(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<ServerCertVerified, Error> {
+    let certificate = ParsedCertificate::try_from(der)?;
+    // webpki checks the dates, then that this is no authority, then the purpose, then the issuer.
+    match verify_server_cert_signed_by_trust_anchor(&certificate, &RootCertStore::empty(), &[], now, &[]) {
+        Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {}
+        // `openssl req -x509` marks all self-signed certificates as those of authorities.
+        Err(Error::InvalidCertificate(CertificateError::Other(error))) if is_authority_as_server(&error) => {}
+        outcome => outcome?,
+    }
+    verify_server_name(&certificate, name).map(|()| ServerCertVerified::assertion())
 }

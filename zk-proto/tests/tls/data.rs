@@ -1,6 +1,6 @@
 //! The files that `keytool` and `openssl` have written, by `data/stores/make`.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, process};
 
 use zk_proto::tls::{KeyStore, Tls, TlsBuilder};
 
@@ -38,6 +38,27 @@ pub(crate) fn connect_with(host: &str, tls: &Tls, server: ServerProtocol) -> Res
     let mut world = World::new(&format!("{host}:2281"), Some(tls.clone()), server);
     world.run();
     if world.is_connected { Ok(()) } else { Err(world.run_to_failure()) }
+}
+
+/// A file that is removed at the end of a test.
+pub(crate) struct TempFile(pub(crate) PathBuf);
+
+impl TempFile {
+    pub(crate) fn new(name: &str, contents: impl AsRef<[u8]>) -> Self {
+        let file = Self(PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("tls-{}-{name}", process::id())));
+        file.write(contents);
+        file
+    }
+
+    pub(crate) fn write(&self, contents: impl AsRef<[u8]>) {
+        fs::write(&self.0, contents).unwrap();
+    }
+}
+
+impl Drop for TempFile {
+    fn drop(&mut self) {
+        _ = fs::remove_file(&self.0);
+    }
 }
 
 #[track_caller]

@@ -13,26 +13,6 @@ QRH6+ce1O2zAfQQU9rvjTgGgH9GkQncrUaAHBgUrgQQAIw==
 -----END EC PRIVATE KEY-----
 ";
 
-/// A certificate of version 1, as `openssl x509 -req` makes it without further options, and its
-/// key.
-const VERSION_1: [&str; 2] = [
-    "-----BEGIN CERTIFICATE-----
-MIIBGDCBvwIUAsDkrZ+UBoonX9SAQ/sC8XQH1H4wCgYIKoZIzj0EAwIwDjEMMAoG
-A1UEAwwDemsxMCAXDTI2MTIxOTAyMjQyOVoYDzIxMjYxMTI1MDIyNDI5WjAOMQww
-CgYDVQQDDAN6azEwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAAR4u+L7qEewuTJs
-gO7z/dJKr/AWZUNv3gyLBnvgBZiuIRyGUqetaPpcNZyJUIlElLnb2wK5GIS2mqEY
-J738CMSHMAoGCCqGSM49BAMCA0gAMEUCIQCOzpG9ee6X53q9D5f/q86A+mI/54/Y
-VhagWvOkt470fgIgFe7hDZcZJKuLMA/sSMUT+982ApOTu7zOOYPt0XlNYRg=
------END CERTIFICATE-----
-",
-    "-----BEGIN EC PRIVATE KEY-----
-MHcCAQEEIDQeTwmj+pgNQWkUnCTjmfiQ8q5PUzNGgpSNO+7sI4eZoAoGCCqGSM49
-AwEHoUQDQgAEeLvi+6hHsLkybIDu8/3SSq/wFmVDb94MiwZ74AWYriEchlKnrWj6
-XDWciVCJRJS529sCuRiEtpqhGCe9/AjEhw==
------END EC PRIVATE KEY-----
-",
-];
-
 fn refusal(builder: TlsBuilder) -> String {
     builder.build().map(|_| ()).unwrap_err().to_string()
 }
@@ -139,16 +119,6 @@ fn the_error_of_an_unusable_text_names_the_cause() {
     ] {
         assert!(message.contains(expected), "{message}");
     }
-}
-
-#[test]
-fn the_error_names_a_certificate_of_version_1() {
-    let [certificate, key] = VERSION_1;
-    let builder = Tls::builder().roots(certificate).identity(certificate, key);
-
-    let message = refusal(builder);
-
-    assert!(message.contains("the certificates given") && message.contains("of version 1"), "{message}");
 }
 
 #[test]

@@ -4,7 +4,9 @@ mod common_names;
 mod data;
 mod edited_stores;
 mod forms;
+mod issuers;
 mod large;
+mod limits;
 mod reload;
 #[allow(dead_code, reason = "others need more of it")]
 #[path = "../secrets/search.rs"]

@@ -1,31 +1,10 @@
 //! Key stores, keys and passwords that change while the program runs.
 
-use std::{fs, path::PathBuf, process};
-
 use zk_proto::tls::{KeyStore, Tls};
 
-use crate::data::{PASSWORD, assert_fails, connect, connect_with, demanding_server, read, store, trusting_root};
-
-/// A file that is removed at the end of a test.
-struct TempFile(PathBuf);
-
-impl TempFile {
-    fn new(name: &str, contents: impl AsRef<[u8]>) -> Self {
-        let file = Self(PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("tls-{}-{name}", process::id())));
-        file.write(contents);
-        file
-    }
-
-    fn write(&self, contents: impl AsRef<[u8]>) {
-        fs::write(&self.0, contents).unwrap();
-    }
-}
-
-impl Drop for TempFile {
-    fn drop(&mut self) {
-        _ = fs::remove_file(&self.0);
-    }
-}
+use crate::data::{
+    PASSWORD, TempFile, assert_fails, connect, connect_with, demanding_server, path, read, store, trusting_root,
+};
 
 fn is_accepted(tls: &Tls) -> bool {
     connect_with("zk1", tls, demanding_server()).is_ok()
@@ -43,6 +22,20 @@ fn a_store_and_its_password_are_read_again() {
 
     assert!(is_accepted(&tls));
     assert_eq!(tls.reload_failures(), 1);
+}
+
+#[test]
+fn a_key_and_its_password_are_read_again() {
+    let chain = TempFile::new("renewed-chain", read("client.pem"));
+    let (key, password) = (TempFile::new("renewed-key", read("client.key")), TempFile::new("key-password", "old"));
+    let tls = trusting_root().identity_files(&chain.0, &key.0).key_password_file(&password.0).build().unwrap();
+
+    chain.write(read("client-rsa.pem"));
+    key.write(read("traditional-rsa-des3.key"));
+    password.write(PASSWORD);
+
+    assert!(is_accepted(&tls));
+    assert_eq!(tls.reload_failures(), 0);
 }
 
 #[test]
@@ -89,14 +82,18 @@ fn unchanged_files_are_not_decrypted_again_even_if_they_are_unusable() {
 fn a_password_file_is_read_as_editors_save_it() {
     let present = |contents: &[u8]| {
         let file = TempFile::new("edited", contents);
-        connect("zk1", trusting_root().identity_store(store("keytool.jks").password_file(&file.0)), demanding_server())
+        let of_store = trusting_root().identity_store(store("keytool.jks").password_file(&file.0));
+        let of_key = trusting_root().identity_files(path("client.pem"), path("pkcs8-md5-des.key"));
+        [of_store, of_key.key_password_file(&file.0)].map(|options| connect("zk1", options, demanding_server()))
     };
-    let utf_16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
 
     for text in [format!("{PASSWORD}\n"), format!("\u{feff}{PASSWORD}\r\n")] {
-        assert_eq!(present(text.as_bytes()), Ok(()), "{text:?}");
+        for contents in [utf_16(&text, u16::to_le_bytes), utf_16(&text, u16::to_be_bytes), text.into()] {
+            assert_eq!(present(&contents), [Ok(()), Ok(())], "{contents:?}");
+        }
     }
-    assert_fails(present(&utf_16(PASSWORD)), "its password file is not UTF-8");
-    assert_fails(present(&utf_16(&format!("\u{feff}{PASSWORD}"))), "its password file is not UTF-8");
-    assert_fails(present(&[b'a'; 4097]), "its password file is larger than 4096 bytes");
+    for outcome in present(b"gr\xf6\xdfe") {
+        assert_fails(outcome, "its password file is neither UTF-8 nor UTF-16");
+    }
 }

@@ -1,12 +1,18 @@
 //! The entries of a store, in either format.
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, PrivateKeyDer},
+};
 
 use super::{failure::Failure, kdf::Budget, scheme};
 use crate::tls::certificate::Certificate;
 
 /// The length at which the search for further issuers ends. Certificates may sign each other.
 const MAX_CHAIN: usize = 10;
+
+/// How many certificates of one name are tried as an issuer. Each costs the check of a signature.
+const MAX_CANDIDATES: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Contents {
@@ -56,24 +62,29 @@ impl Contents {
 
     /// Returns the certificates of a key, followed by their issuers. Returns all certificates if
     /// the store assigns none to the key.
-    pub(super) fn chain(&self, key: &StoredKey) -> Vec<CertificateDer<'static>> {
+    pub(super) fn chain(&self, key: &StoredKey, provider: &CryptoProvider) -> Vec<CertificateDer<'static>> {
         let own = self.certificates.iter().filter(|stored| key.id.is_some() && stored.key_id == key.id);
         let mut chain: Vec<_> = own.map(|stored| stored.der.clone()).collect();
         if chain.is_empty() {
             return self.certificates.iter().map(|stored| stored.der.clone()).collect();
         }
         while chain.len() < MAX_CHAIN {
-            let Some(issuer) = chain.last().and_then(|last| self.issuer_of(last)) else { break };
+            let Some(issuer) = chain.last().and_then(|last| self.issuer_of(last, provider)) else { break };
             chain.push(issuer.clone());
         }
         chain
     }
 
     /// Returns the certificate of the issuer. `None` for a self-signed certificate.
-    fn issuer_of(&self, der: &[u8]) -> Option<&CertificateDer<'static>> {
+    ///
+    /// An authority keeps its name when it gets a new key or certificate. So of those with the
+    /// name, this prefers the one whose key has signed, and then the one that expires last.
+    fn issuer_of(&self, der: &[u8], provider: &CryptoProvider) -> Option<&CertificateDer<'static>> {
         let issued = Certificate::parse(der).ok().filter(|issued| issued.issuer != issued.subject)?;
-        let mut all = self.certificates.iter().map(|stored| &stored.der);
-        all.find(|der| Certificate::parse(der).is_ok_and(|candidate| candidate.subject == issued.issuer))
+        let all = self.certificates.iter().filter_map(|stored| Some((Certificate::parse(&stored.der).ok()?, stored)));
+        let named = all.filter(|(candidate, _)| candidate.subject == issued.issuer).take(MAX_CANDIDATES);
+        let best = named.max_by_key(|(issuer, _)| (issued.is_signed_by(issuer, provider), issuer.not_after().ok()));
+        best.map(|(_, stored)| &stored.der)
     }
 }
 

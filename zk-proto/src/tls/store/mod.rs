@@ -11,31 +11,28 @@ mod decode;
 mod failure;
 mod jks;
 mod kdf;
+mod password;
 mod pem_key;
 mod pkcs12;
 mod scheme;
 
-use core::{fmt, str};
+use core::fmt;
 use std::path::PathBuf;
 
 use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer},
+    sign::CertifiedKey,
 };
 
+pub(super) use self::password::Password;
 use self::{contents::Contents, failure::Failure, kdf::Budget};
 use super::{
     TlsError,
-    identity::{self, Identity, Mismatch},
-    input::{Input, Snapshot},
+    identity::{self, Mismatch},
+    input::{Input, MAX_FILE_BYTES, Snapshot},
     pem::{self, Kind},
 };
-
-/// The size of the largest store. Java's `cacerts` has less than 200 KiB.
-const MAX_STORE_BYTES: usize = 4 << 20;
-
-/// The size of the largest password file.
-const MAX_PASSWORD_BYTES: usize = 4096;
 
 /// A key store or trust store, as `keytool` and `openssl pkcs12` write them.
 ///
@@ -75,14 +72,6 @@ pub struct KeyStore {
     alias: Option<String>,
 }
 
-/// A password or its file. Not even the name of the file is shown: it may be the password, given in
-/// the wrong place.
-#[derive(Clone)]
-enum Password {
-    Given(String),
-    File(Input),
-}
-
 impl KeyStore {
     /// Reads a store from a file, and again when the file has changed.
     pub fn file(path: impl Into<PathBuf>) -> Self {
@@ -105,7 +94,8 @@ impl KeyStore {
     }
 
     /// Reads the [`password`](Self::password) from a file, and again when the file has changed. The
-    /// file is UTF-8 of at most 4 KiB. A byte-order mark and final line breaks are ignored.
+    /// file is UTF-8 or UTF-16 of at most 4 KiB. A byte-order mark and final line breaks are
+    /// ignored.
     pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.password = Some(Password::File(Input::File(path.into())));
         self
@@ -118,14 +108,10 @@ impl KeyStore {
         self
     }
 
-    /// Reads the files of this store: one byte more than their limits, to notice larger ones.
+    /// Reads the files of this store.
     pub(super) fn add_to(&self, files: &mut Snapshot) -> Result<(), TlsError> {
-        files.add_up_to(&self.input, MAX_STORE_BYTES + 1)?;
-        let Some(Password::File(password)) = &self.password else { return Ok(()) };
-        files.add_up_to(password, MAX_PASSWORD_BYTES + 1).map_err(|error| match error {
-            TlsError::Unreadable { error, .. } => self.bad(&format_args!("cannot read its password file: {error}")),
-            error => error,
-        })
+        files.add(&self.input, MAX_FILE_BYTES)?;
+        self.password.iter().try_for_each(|password| password.add_to(files)).map_err(|reason| self.bad(&reason))
     }
 
     /// Returns the trusted certificates, at least one.
@@ -142,15 +128,16 @@ impl KeyStore {
         files: &Snapshot,
         key_password: Option<&str>,
         provider: &CryptoProvider,
-    ) -> Result<Identity, TlsError> {
-        let key_password = key_password.or(self.password_in(files)?);
+    ) -> Result<CertifiedKey, TlsError> {
+        let password = self.password_in(files);
+        let key_password = key_password.or(password.as_deref());
         let mut budget = Budget::default();
         let (chain, keys) = match (self.open(files, &mut budget)?, key_password) {
             (Some(contents), _) => {
                 let key = contents.key(self.alias.as_deref()).map_err(|failure| failure.at(self.input.place()))?;
                 let secret =
                     key.decrypt(key_password, &mut budget).map_err(|failure| failure.at(key_in(&self.input)))?;
-                (contents.chain(key), vec![secret])
+                (contents.chain(key, provider), vec![secret])
             }
             (None, Some(password)) => {
                 (self.input.pem(files, Kind::Certificate)?, pem_keys(&self.input, files, password)?)
@@ -167,39 +154,22 @@ impl KeyStore {
 
     /// Checks the store's integrity and returns its entries. `None` if it is PEM.
     fn open(&self, files: &Snapshot, budget: &mut Budget) -> Result<Option<Contents>, TlsError> {
-        let password = self.password_in(files)?;
+        let password = self.password_in(files);
         let bytes = self.input.contents(files);
-        if bytes.len() > MAX_STORE_BYTES {
-            return Err(self.bad(&format_args!("it is larger than {} MiB", MAX_STORE_BYTES >> 20)));
+        if bytes.len() > MAX_FILE_BYTES {
+            return Err(self.bad(&format_args!("it is larger than {} MiB", MAX_FILE_BYTES >> 20)));
         }
         let contents = match bytes {
-            _ if bytes.starts_with(jks::MAGIC) => jks::read(bytes, password),
-            _ if pkcs12::is_pkcs12(bytes) => pkcs12::read(bytes, password, budget),
+            _ if bytes.starts_with(jks::MAGIC) => jks::read(bytes, password.as_deref()),
+            _ if pkcs12::is_pkcs12(bytes) => pkcs12::read(bytes, password.as_deref(), budget),
             _ if pem::has_marker(bytes) => return Ok(None),
             _ => return Err(self.bad(&other_format(bytes))),
         };
         contents.map(Some).map_err(|failure| failure.at(self.input.place()))
     }
 
-    fn password_in<'a>(&'a self, files: &'a Snapshot) -> Result<Option<&'a str>, TlsError> {
-        let bytes = match &self.password {
-            None => return Ok(None),
-            Some(Password::Given(password)) => return Ok(Some(password)),
-            Some(Password::File(file)) => file.contents(files),
-        };
-        if bytes.len() > MAX_PASSWORD_BYTES {
-            return Err(self.bad(&format_args!("its password file is larger than {MAX_PASSWORD_BYTES} bytes")));
-        }
-        // UTF-16 without a byte-order mark is valid UTF-8, with zeros.
-        let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-        let text = text.ok_or_else(|| self.bad(&"its password file is not UTF-8"))?;
-        Ok(Some(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])))
-    }
-}
-
-impl fmt::Debug for Password {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("<hidden>")
+    fn password_in(&self, files: &Snapshot) -> Option<String> {
+        self.password.as_ref()?.text(files)
     }
 }
 
