@@ -10,6 +10,7 @@ use zk_proto::{
 use crate::{
     error::SettingsError,
     kerberos::{KerberosLogin, KerberosSettings},
+    value,
 };
 
 /// The password of a key or a store. In a file of settings: `"secret"`, or
@@ -51,6 +52,7 @@ pub enum Sasl {
 impl Sasl {
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         const EXPECTED: &str = "expected digest-md5:USER:PASSWORD or kerberos";
+        let text = value::secret(text);
         match text.split_once(':').unwrap_or((text, "")) {
             ("digest-md5", rest) => {
                 let (user, password) = rest.split_once(':').filter(|(user, _)| !user.is_empty()).ok_or(EXPECTED)?;
@@ -89,12 +91,16 @@ impl fmt::Debug for Sasl {
     }
 }
 
-/// Parses credentials as `ZK_AUTH` has them: `SCHEME:SECRET`, such as `digest:user:password`.
+/// Parses credentials as `ZK_AUTH` has them: `SCHEME:SECRET`, such as `digest:user:password`. Drops
+/// final line breaks; [`AuthInfo::new`] takes a secret as it is.
 ///
 /// # Errors
 ///
 /// When there is no scheme before the first colon.
-pub fn parse_auth(text: &[u8]) -> Result<AuthInfo, SettingsError> {
+pub fn parse_auth(mut text: &[u8]) -> Result<AuthInfo, SettingsError> {
+    while let [rest @ .., b'\r' | b'\n'] = text {
+        text = rest;
+    }
     let is_visible = |character: char| !character.is_whitespace() && !character.is_control();
     let mut parts = text.splitn(2, |byte| *byte == b':');
     match (parts.next().map(std::str::from_utf8), parts.next()) {

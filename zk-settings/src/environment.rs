@@ -2,6 +2,8 @@
 
 use std::{cell::RefCell, env, ffi::OsString, fmt::Display, path::PathBuf};
 
+use zk_proto::record::Acl;
+
 use crate::{
     credentials::{Password, Sasl, parse_auth},
     error::{SettingsError, shown},
@@ -10,12 +12,27 @@ use crate::{
     value,
 };
 
+/// A variable that begins like this is, or was meant to be, a security setting.
+const SECURITY_PREFIXES: [&str; 9] = [
+    "ZK_ACL",
+    "ZK_AUTH",
+    "ZK_CLIENT_CONFIG",
+    "ZK_DEFAULT_ACL",
+    "ZK_JAAS",
+    "ZK_KERBEROS",
+    "ZK_SASL",
+    "ZK_SSL",
+    "ZK_TLS",
+];
+
 impl Settings {
-    /// Reads the environment. An empty variable counts as not set.
+    /// Reads the environment. Final line breaks are no part of a value, and an empty variable
+    /// counts as not set.
     ///
     /// | variable | setting |
     /// |---|---|
     /// | `ZK_SERVERS`, `ZK_AUTH`, `ZK_SASL`, `ZK_JAAS`, `ZK_CLIENT_CONFIG` | `servers`, `auth`, `sasl`, `jaas`, `client_config` |
+    /// | `ZK_DEFAULT_ACL` | `default_acl` |
     /// | `ZK_TLS` | `tls.enabled` |
     /// | `ZK_TLS_CA`, `ZK_TLS_CERT`, `ZK_TLS_KEY`, `ZK_TLS_CRL`, `ZK_TLS_NAME` | `tls.ca` and so on |
     /// | `ZK_TLS_KEY_STORE`, `ZK_TLS_KEY_ALIAS`, `ZK_TLS_TRUST_STORE`, `ZK_TLS_ACCEPT_COMMON_NAME` | `tls.key_store` and so on |
@@ -23,25 +40,30 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// With the name of a variable whose value is invalid, or of an unknown one that begins with
-    /// `ZK_TLS_`: a misspelled name could leave TLS off. Other programs use other names with `ZK_`.
+    /// With the names of unknown variables that look like security settings, separated by commas: a
+    /// misspelled name could leave TLS off. These begin with `ZK_` and `TLS`, `SSL`, `AUTH`,
+    /// `SASL`, `JAAS`, `KERBEROS`, `ACL`, `DEFAULT_ACL` or `CLIENT_CONFIG`. The addresses that
+    /// Kubernetes sets for a service are allowed, such as `ZK_TLS_SERVICE_HOST`, and so are parts of
+    /// `ZK_AUTH` or `ZK_SASL` beside that variable, such as `ZK_SASL_PASSWORD`.
+    ///
+    /// Otherwise with the name of a variable whose value is invalid.
     pub fn from_env() -> Result<Self, SettingsError> {
         let known = RefCell::new(Vec::new());
-        let settings = Self::from_variables(|name| {
+        // Without values, this asks for every name.
+        Self::from_variables(|name| {
             known.borrow_mut().push(name.to_owned());
-            env::var_os(name)
+            None
         })?;
-        let mut known = known.into_inner();
-        known.retain(|name| name.starts_with("ZK_TLS_"));
+        let known = known.into_inner();
         let set = env::vars_os().filter(|(_, value)| !value.is_empty());
-        let mut names = set.map(|(name, _)| name.to_string_lossy().into_owned());
-        match names.find(|name| name.starts_with("ZK_TLS_") && !known.contains(name)) {
-            Some(name) => Err(SettingsError::new(
-                shown(&name),
-                format_args!("unknown variable, expected one of {}", known.join(", ")),
-            )),
-            None => Ok(settings),
+        let set: Vec<_> = set.map(|(name, _)| name.to_string_lossy().into_owned()).collect();
+        let unknown = set.iter().filter(|name| !known.contains(name) && is_for_security(name, &set));
+        let unknown: Vec<_> = unknown.map(|name| shown(name)).collect();
+        if !unknown.is_empty() {
+            let reason = format!("unknown variable, expected one of {}", known.join(", "));
+            return Err(SettingsError::new(unknown.join(", "), reason));
         }
+        Self::from_variables(|name| env::var_os(name))
     }
 
     /// Reads the variables of [`from_env`](Self::from_env) by a function, for example to give them
@@ -56,6 +78,7 @@ impl Settings {
         Ok(Self {
             servers: variables.parsed("ZK_SERVERS", str::parse)?,
             auth: auth.map_err(|error| SettingsError::new("ZK_AUTH", error.reason()))?.into_iter().collect(),
+            default_acl: variables.parsed("ZK_DEFAULT_ACL", Acl::parse_list)?,
             sasl: variables.parsed("ZK_SASL", Sasl::parse)?,
             jaas: variables.path("ZK_JAAS"),
             client_config: variables.path("ZK_CLIENT_CONFIG"),
@@ -80,11 +103,23 @@ impl Settings {
     }
 }
 
+/// Returns whether an unknown variable was meant as a security setting. `set` has all variables.
+fn is_for_security(name: &str, set: &[String]) -> bool {
+    let Some(prefix) = SECURITY_PREFIXES.into_iter().find(|prefix| name.starts_with(prefix)) else { return false };
+    // For a service `zk-tls`: `ZK_TLS_SERVICE_HOST`, `ZK_TLS_PORT_2281_TCP_ADDR` and the like.
+    let is_address = name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| word == "PORT");
+    let is_composed = matches!(prefix, "ZK_AUTH" | "ZK_SASL") && set.iter().any(|whole| whole == prefix);
+    let is_part = is_composed && !name.ends_with("_FILE");
+    !is_address && !is_part
+}
+
 struct Variables<'a>(&'a dyn Fn(&str) -> Option<OsString>);
 
 impl Variables<'_> {
     fn raw(&self, name: &str) -> Option<OsString> {
-        self.0(name).filter(|value| !value.is_empty())
+        let raw = self.0(name)?;
+        let trimmed = raw.to_str().map(|text| value::secret(text).into());
+        Some(trimmed.unwrap_or(raw)).filter(|value| !value.is_empty())
     }
 
     fn path(&self, name: &str) -> Option<PathBuf> {

@@ -176,7 +176,7 @@ pub(crate) fn password<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opt
 
     match FieldValue::deserialize(deserializer) {
         Ok(FieldValue::Null) => Ok(None),
-        Ok(FieldValue::Text(text)) => Ok(Some(Password::Text(text))),
+        Ok(FieldValue::Text(text)) => Ok(Some(Password::Text(value::secret(&text).into()))),
         Ok(FieldValue::Table(InFile { file: Some(path) })) => Ok(Some(Password::File(path))),
         // A format may have changed a number, such as 0123 or 1e3.
         _ => Err(D::Error::custom("expected a password in quotes, or a table with the key `file` alone")),

@@ -1,15 +1,21 @@
 //! Reads files within a limit, and decodes text as editors save it.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{self, Read},
     path::Path,
+    sync::mpsc,
+    thread,
+    time::Duration,
 };
 
 use crate::error::{SettingsError, shown};
 
 /// The largest file or text that is read: 1 MiB.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
+
+/// How long to wait for a pipe, unless there is a `connect_timeout`.
+const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The encoding of a text that is not UTF-16 and has no byte-order mark.
 #[derive(Clone, Copy)]
@@ -30,16 +36,26 @@ pub(crate) fn name_of(path: &Path) -> String {
 }
 
 /// Reads a file, and returns its name for messages and its contents.
-pub(crate) fn read(path: &Path) -> Result<(String, Vec<u8>), SettingsError> {
+pub(crate) fn read(path: &Path, timeout: Option<Duration>) -> Result<(String, Vec<u8>), SettingsError> {
     let name = name_of(path);
-    match read_bytes(path) {
+    match read_within(path, timeout.unwrap_or(PIPE_TIMEOUT)) {
         Ok(bytes) => Ok((name, bytes)),
         Err(error) => Err(SettingsError::new(name, format_args!("cannot read it: {error}"))),
     }
 }
 
+fn read_within(path: &Path, timeout: Duration) -> io::Result<Vec<u8>> {
+    if fs::metadata(path)?.is_file() {
+        return read_bytes(path);
+    }
+    // Even opening a pipe blocks until it has a writer, and nothing can interrupt that.
+    let (path, (sender, receiver)) = (path.to_owned(), mpsc::channel());
+    thread::Builder::new().spawn(move || _ = sender.send(read_bytes(&path)))?;
+    receiver.recv_timeout(timeout).map_err(|_| io::Error::other(format!("it did not end within {timeout:?}")))?
+}
+
 /// Reads one byte more than the limit at most, which [`decode`] then refuses.
-pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     Ok(bytes)

@@ -78,7 +78,7 @@ impl KerberosLogin {
 
 #[cfg(feature = "kerberos")]
 mod with_library {
-    use std::fs::File;
+    use std::fs::{self, File};
 
     use zk_gssapi::Gssapi;
     use zk_proto::{
@@ -143,7 +143,9 @@ mod with_library {
     /// cache, the library itself reads the keytab only when it needs new tickets.
     fn optional_keytab_error(login: &KerberosLogin) -> Option<String> {
         let keytab = login.keytab.as_ref().filter(|_| login.is_keytab_optional && login.ticket_cache.is_none())?;
-        let error = File::open(keytab).err()?;
+        // Opening a pipe would block.
+        let open = |found: fs::Metadata| found.is_file().then(|| File::open(keytab)).transpose();
+        let error = fs::metadata(keytab).and_then(open).err()?;
         Some(format!("cannot read the keytab {}: {error}", shown(keytab)))
     }
 

@@ -61,7 +61,8 @@ pub struct Settings {
     /// commas.
     #[serde(deserialize_with = "field::acl")]
     pub default_acl: Option<Vec<Acl>>,
-    /// Credentials, such as `"digest:user:password"`: one, or a list.
+    /// Credentials, such as `"digest:user:password"`: one, or a list. [`Builder::auth`] adds to
+    /// them.
     #[serde(deserialize_with = "field::auth")]
     pub auth: Vec<AuthInfo>,
     /// The SASL login.
@@ -74,6 +75,9 @@ pub struct Settings {
     #[serde(deserialize_with = "field::text")]
     pub jaas_section: Option<String>,
     /// Whether to use `jaas`. Default yes.
+    ///
+    /// `true`, `jaas_section` and `kerberos` ask for SASL, so they are an error without a login.
+    /// Set `false` if the program passes the login to [`Builder::sasl`].
     #[serde(deserialize_with = "field::boolean")]
     pub jaas_enabled: Option<bool>,
     /// A file with the Java client's properties, for what is not set here. See
@@ -94,13 +98,28 @@ pub struct Settings {
 impl Settings {
     /// Takes what these settings do not set from `lower`.
     ///
-    /// Alternatives replace each other: `sasl` and `jaas`; `tls.ca` and `tls.trust_store`;
-    /// `tls.key_store` and `tls.cert` with `tls.key`. The credentials in `auth` add up.
+    /// A setting also replaces its alternatives and its opposite in `lower`:
+    ///
+    /// | this | and this replace each other |
+    /// |---|---|
+    /// | `sasl` | `jaas` |
+    /// | `tls.ca` | `tls.trust_store` |
+    /// | `tls.cert`, `tls.key` | `tls.key_store`, `tls.key_alias` |
+    /// | `tls.name` | `tls.dangerous_without_name_check = true` |
+    /// | what turns [TLS](TlsSettings::enabled) on | `tls.enabled = false` |
+    /// | `jaas`, `jaas_section`, `kerberos` | `jaas_enabled = false` |
+    ///
+    /// `auth` is replaced as a whole.
     #[must_use]
     pub fn or(self, mut lower: Self) -> Self {
         if self.sasl.is_some() || self.jaas.is_some() {
-            lower.sasl = None;
             lower.jaas = None;
+        }
+        if self.jaas.is_some() || self.jaas_section.is_some() {
+            lower.sasl = None;
+        }
+        if self.jaas.is_some() || self.asking_for_login().is_some() {
+            lower.jaas_enabled = None;
         }
         Self {
             servers: self.servers.or(lower.servers),
@@ -112,7 +131,7 @@ impl Settings {
             fail_fast: self.fail_fast.or(lower.fail_fast),
             read_only: self.read_only.or(lower.read_only),
             default_acl: self.default_acl.or(lower.default_acl),
-            auth: [self.auth, lower.auth].concat(),
+            auth: if self.auth.is_empty() { lower.auth } else { self.auth },
             sasl: self.sasl.or(lower.sasl),
             jaas: self.jaas.or(lower.jaas),
             jaas_section: self.jaas_section.or(lower.jaas_section),
@@ -124,35 +143,49 @@ impl Settings {
         }
     }
 
+    /// Returns the name of a setting that has no effect without a SASL login.
+    fn asking_for_login(&self) -> Option<&'static str> {
+        let KerberosSettings { service, server_principal, server_realm, canonicalize_host } = &self.kerberos;
+        let settings = [
+            (self.jaas_section.is_some(), "jaas_section or zookeeper.sasl.clientconfig"),
+            (self.jaas_enabled == Some(true), "jaas_enabled or zookeeper.sasl.client"),
+            (service.is_some(), "kerberos.service or zookeeper.sasl.client.username"),
+            (server_principal.is_some(), "kerberos.server_principal or zookeeper.server.principal"),
+            (server_realm.is_some(), "kerberos.server_realm or zookeeper.server.realm"),
+            (canonicalize_host.is_some(), "kerberos.canonicalize_host or zookeeper.sasl.client.canonicalize.hostname"),
+        ];
+        settings.into_iter().find_map(|(is_set, name)| is_set.then_some(name))
+    }
+
     /// Reads the files `client_config` and `jaas`, and returns settings that have their contents
     /// instead of their names. [`builder`](Self::builder) does this itself; call it to see the
     /// settings in effect.
     ///
     /// # Errors
     ///
-    /// When a file is unusable, or the settings for SASL contradict each other.
+    /// When a file is unusable, or the settings for SASL contradict each other or lack a login.
     pub fn resolve(mut self) -> Result<Self, SettingsError> {
         if let Some(path) = self.client_config.take() {
-            let (name, bytes) = file::read(&path)?;
+            let (name, bytes) = file::read(&path, self.connect_timeout)?;
             let from_java = java::client_config::parse(&name, &bytes, self.tls.decision().is_some())?;
             self = self.or(from_java);
         }
+        let asking = self.asking_for_login();
         let section = self.jaas_section.take();
-        match (self.jaas.take(), &self.sasl) {
-            (Some(_), Some(_)) => {
+        match (self.jaas.take(), &self.sasl, asking) {
+            (Some(_), Some(_), _) => {
                 return Err(SettingsError::new("SASL", "set either sasl (ZK_SASL) or jaas (ZK_JAAS), not both"));
             }
             _ if self.jaas_enabled == Some(false) => {}
-            (Some(path), None) => {
-                let (name, bytes) = file::read(&path)?;
+            (Some(path), None, _) => {
+                let (name, bytes) = file::read(&path, self.connect_timeout)?;
                 self.sasl = Some(java::login::parse(&name, &bytes, section.as_deref().unwrap_or("Client"))?);
             }
-            (None, None) if section.is_some() => {
-                let reason =
-                    "jaas_section or zookeeper.sasl.clientconfig is set, but no jaas.conf: set jaas or ZK_JAAS";
-                return Err(SettingsError::new("SASL", reason));
+            (None, None, Some(setting)) => {
+                let advice = "set jaas or ZK_JAAS, or turn SASL off by jaas_enabled or zookeeper.sasl.client";
+                return Err(SettingsError::new("SASL", format_args!("{setting} is set, but no jaas.conf: {advice}")));
             }
-            (None, _) => {}
+            (None, ..) => {}
         }
         Ok(self)
     }
@@ -185,12 +218,13 @@ impl Settings {
             builder = builder.default_acl(acl);
         }
         #[cfg(feature = "tls")]
-        if let Some(tls) = settings.tls.build()? {
+        if let Some(tls) = settings.tls.build_within(settings.connect_timeout)? {
             builder = builder.tls(tls);
         }
         #[cfg(not(feature = "tls"))]
         if settings.tls.is_enabled() {
-            return Err(SettingsError::new("TLS", "this program was built without it: enable the feature `tls-ring`"));
+            let reason = "this program was built without it: enable the feature `tls-ring`, or `tls` if it has rustls";
+            return Err(SettingsError::new("TLS", reason));
         }
         if let Some(sasl) = &settings.sasl {
             builder = builder.sasl(sasl.factory(&settings.kerberos)?);

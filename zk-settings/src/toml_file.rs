@@ -16,7 +16,7 @@ impl Settings {
     /// When the file cannot be read or is too large, or with the line of a syntax error, an unknown
     /// key or an invalid value.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SettingsError> {
-        let (name, bytes) = file::read(path.as_ref())?;
+        let (name, bytes) = file::read(path.as_ref(), None)?;
         parse(&name, &bytes)
     }
 

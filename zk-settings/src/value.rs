@@ -49,6 +49,12 @@ pub(crate) fn boolean(text: &str) -> Result<bool, &'static str> {
     text.trim().to_ascii_lowercase().parse().map_err(|_| "expected true or false")
 }
 
+/// Drops the final line breaks of a secret, which `echo` and editors add. They would make another
+/// identity.
+pub(crate) fn secret(text: &str) -> &str {
+    text.trim_end_matches(['\r', '\n'])
+}
+
 /// Splits a list at its commas.
 pub(crate) fn list(text: &str) -> Vec<String> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(String::from).collect()

@@ -1,12 +1,12 @@
 //! Credentials from the command line or a file. No message contains them.
 
-use std::{ffi::OsStr, path::Path};
+use std::{ffi::OsStr, io::Read, path::Path, sync::mpsc, thread, time::Duration};
 
 use zk_proto::AuthInfo;
-use zk_settings::{Sasl, SettingsError, parse_auth};
+use zk_settings::{MAX_FILE_BYTES, Sasl, SettingsError, parse_auth};
 
 use crate::{
-    failure::{Exit, Failure},
+    failure::{About, Exit, Failure},
     input::Source,
     options::Options,
 };
@@ -18,7 +18,7 @@ pub(super) fn of_options(options: &Options) -> Result<Vec<AuthInfo>, Failure> {
         all.push(parse_auth(auth.as_encoded_bytes()).map_err(|error| Failure::usage(error.reason()).about("--auth"))?);
     }
     if let Some(file) = &options.auth_file {
-        all.extend(from_file(file)?);
+        all.extend(from_file(file, options.connect_timeout())?);
     }
     Ok(all)
 }
@@ -32,16 +32,18 @@ pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
 
 /// Reads credentials, one per line. Skips empty lines and comments. Refuses a blank at the end of a
 /// line, because it may or may not belong to the password.
-fn from_file(path: &Path) -> Result<Vec<AuthInfo>, Failure> {
+fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let file = Source::new(Some(path.to_path_buf()));
-    let lines = match file.byte_lines() {
+    let text = match read(&file, timeout) {
         // The name may be a secret that was passed by mistake, so the message must not contain it.
         Err(_) if parse_auth(path.as_os_str().as_encoded_bytes()).is_ok() => {
             let advice = "expected the name of a file; use the variable ZK_AUTH to pass credentials directly";
             return Err(Failure::usage(advice).about("--auth-file"));
         }
-        lines => lines?,
+        text => text?,
     };
+    let lines = text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    let lines = lines.flat_map(|line| line.split(|byte| *byte == b'\r'));
     let mut all = Vec::new();
     for (number, line) in (1..).zip(lines) {
         let position = file.line(number);
@@ -56,5 +58,31 @@ fn from_file(path: &Path) -> Result<Vec<AuthInfo>, Failure> {
         }
         all.push(parse_auth(line).map_err(|error| wrong(error.reason()))?);
     }
+    if all.is_empty() {
+        // A command that fails before a pipe leaves it empty too.
+        return Err(Failure::usage(format_args!("there are no credentials in {file}")).about("--auth-file"));
+    }
     Ok(all)
+}
+
+/// Reads a file within the limit, which applies after unpacking. Waits for a pipe until the timeout.
+fn read(file: &Source, timeout: Duration) -> Result<Vec<u8>, Failure> {
+    let source = file.clone();
+    let read = move || {
+        let mut text = Vec::new();
+        source.open()?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut text).about(&source)?;
+        if text.len() > MAX_FILE_BYTES {
+            return Err(
+                Failure::usage(format_args!("it is larger than the limit of {MAX_FILE_BYTES} bytes")).about(source)
+            );
+        }
+        Ok(text)
+    };
+    if file.is_regular_file() || file.is_terminal() {
+        return read();
+    }
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || _ = sender.send(read()));
+    let timed_out = |_| Failure::usage(format_args!("it did not end within {timeout:?}")).about(file);
+    receiver.recv_timeout(timeout).map_err(timed_out)?
 }

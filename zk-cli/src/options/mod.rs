@@ -25,15 +25,15 @@ pub(crate) struct Options {
     /// Credentials, such as digest:user:password; may be repeated. Visible to other users in the
     /// list of processes
     #[arg(long, global = true, value_name = "SCHEME:SECRET")]
-    pub(crate) auth: Vec<OsString>,
+    auth: Vec<OsString>,
 
     /// A file with credentials, one per line
     #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) auth_file: Option<PathBuf>,
+    auth_file: Option<PathBuf>,
 
     /// Authenticate by SASL: digest-md5:USER:PASSWORD, or kerberos, with this user's tickets
     #[arg(long, global = true, value_name = "MECHANISM")]
-    pub(crate) sasl: Option<OsString>,
+    sasl: Option<OsString>,
 
     /// Authenticate by SASL as the section Client of this jaas.conf says: digest, or Kerberos
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "sasl")]
@@ -68,9 +68,14 @@ pub(crate) struct Options {
     #[command(flatten)]
     tls_options: TlsOptions,
 
-    /// In the shell: whether the line has its own servers or credentials.
+    /// In the shell: whether the line has its own servers, credentials or TLS.
     #[arg(skip)]
     has_own_session: bool,
+
+    /// What the options for credentials, TLS and Java's files set; in the shell, over those of the
+    /// shell.
+    #[arg(skip)]
+    given: Settings,
 
     /// The settings in effect, if they come from the Java client's files. These are read once,
     /// because they may be pipes.
@@ -79,31 +84,39 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Reads the Java client's files, if options or variables name any.
+    /// Reads the file of credentials, and the Java client's files if options or variables name any.
     pub(crate) fn load(mut self) -> Result<Self, Failure> {
-        if self.loaded.is_none() && self.java_files().next().is_some() {
+        let mut own = Settings::default();
+        own.auth = credentials::of_options(&self)?;
+        own.sasl = self.sasl.as_deref().map(credentials::sasl).transpose()?;
+        own.jaas.clone_from(&self.jaas);
+        own.client_config.clone_from(&self.client_config);
+        own.tls = self.tls_options.settings();
+        own.connect_timeout = self.timeout;
+        self.given = own.or(self.given);
+        let has_java_files = self.given.jaas.is_some()
+            || self.given.client_config.is_some()
+            || variable("ZK_JAAS").or_else(|| variable("ZK_CLIENT_CONFIG")).is_some();
+        if self.loaded.is_none() && has_java_files {
             self.loaded = Some(self.layers()?);
         }
         Ok(self)
     }
 
-    fn java_files(&self) -> impl Iterator<Item = PathBuf> {
-        let files = [(self.jaas.clone(), "ZK_JAAS"), (self.client_config.clone(), "ZK_CLIENT_CONFIG")];
-        files.into_iter().filter_map(|(file, name)| file.or_else(|| variable(name).map(PathBuf::from)))
-    }
-
-    /// Puts the options for TLS and SASL over the variables, and both over Java's files.
+    /// Puts the options over the variables, and both over Java's files.
     fn layers(&self) -> Result<Settings, Failure> {
-        let mut flags = Settings::default();
-        flags.tls = self.tls_options.settings();
-        flags.sasl = self.sasl.as_deref().map(credentials::sasl).transpose()?;
-        flags.jaas.clone_from(&self.jaas);
-        flags.client_config.clone_from(&self.client_config);
-        // A variable that an option replaces may be invalid. `servers` reads `ZK_SERVERS`.
-        let has_sasl = self.sasl.is_some() || self.jaas.is_some();
-        let is_replaced = |name: &str| name == "ZK_SERVERS" || (name == "ZK_SASL" && has_sasl);
-        let variables = Settings::from_variables(|name| variable(name).filter(|_| !is_replaced(name)))?;
-        Ok(flags.or(variables).resolve()?)
+        let has_sasl = self.given.sasl.is_some() || self.given.jaas.is_some();
+        // A variable that an option replaces may be invalid or unknown. `servers` reads its own.
+        let is_replaced = |name: &str| {
+            name == "ZK_SERVERS"
+                || (name.starts_with("ZK_SASL") && has_sasl)
+                || (name.starts_with("ZK_AUTH") && !self.given.auth.is_empty())
+        };
+        let variables = match Settings::from_env() {
+            Err(error) if !error.place().split(", ").all(is_replaced) => return Err(error.into()),
+            _ => Settings::from_variables(|name| variable(name).filter(|_| !is_replaced(name)))?,
+        };
+        Ok(self.given.clone().or(variables).resolve()?)
     }
 
     /// Returns the settings of a session, except for its servers.
@@ -113,7 +126,6 @@ impl Options {
             let message = "this zk was built without Kerberos: install it with --features cli-kerberos";
             return Err(Failure::usage(message).about(self.source_of_sasl()));
         }
-        settings.auth.splice(..0, credentials::of_options(self)?);
         settings.session_timeout = Some(self.session_timeout());
         settings.connect_timeout = Some(self.connect_timeout());
         // Each command sets the limits of its requests.
@@ -124,14 +136,14 @@ impl Options {
     }
 
     fn source_of_sasl(&self) -> &'static str {
-        match self {
-            Self { sasl: Some(_), .. } => "--sasl",
-            Self { jaas: None, .. } if variable("ZK_SASL").is_some() => "ZK_SASL",
+        match self.given {
+            Settings { sasl: Some(_), .. } => "--sasl",
+            Settings { jaas: None, .. } if variable("ZK_SASL").is_some() => "ZK_SASL",
             _ => "jaas.conf",
         }
     }
 
-    /// Returns the settings of TLS. Unlike [`settings`](Self::settings), it reads no pipe.
+    /// Returns the settings of TLS.
     pub(crate) fn tls(&self) -> Result<TlsSettings, Failure> {
         Ok(self.loaded.clone().map_or_else(|| self.layers(), Ok)?.tls)
     }
@@ -159,23 +171,25 @@ impl Options {
     pub(crate) fn with_defaults_of(self, shell: &Self) -> Result<Self, Failure> {
         let has_credentials =
             !self.auth.is_empty() || self.auth_file.is_some() || self.sasl.is_some() || self.jaas.is_some();
-        let has_own_settings = has_credentials || self.client_config.is_some();
-        let has_own_tls = self.tls_options.settings().is_enabled();
+        let has_own_settings =
+            has_credentials || self.client_config.is_some() || self.tls_options.settings().is_enabled();
+        let mut given = shell.given.clone();
+        if has_credentials {
+            given.auth.clear();
+            given.sasl = None;
+            given.jaas = None;
+        }
         let options = Self {
             has_own_session: has_own_settings || self.servers.is_some(),
-            loaded: shell.loaded.clone().filter(|_| !has_own_settings && !has_own_tls),
+            given,
+            loaded: shell.loaded.clone().filter(|_| !has_own_settings),
             servers: self.servers.or_else(|| shell.servers.clone()),
-            auth: if has_credentials { self.auth } else { shell.auth.clone() },
-            auth_file: if has_credentials { self.auth_file } else { shell.auth_file.clone() },
-            sasl: if has_credentials { self.sasl } else { shell.sasl.clone() },
-            jaas: if has_credentials { self.jaas } else { shell.jaas.clone() },
-            client_config: self.client_config.or_else(|| shell.client_config.clone()),
             json: self.json || shell.json,
             timeout: self.timeout.or(shell.timeout),
             session_timeout: shell.session_timeout,
             max_size: self.max_size.or(shell.max_size),
             read_only: self.read_only || shell.read_only,
-            tls_options: if has_own_tls { self.tls_options } else { shell.tls_options.clone() },
+            ..self
         };
         options.load()
     }

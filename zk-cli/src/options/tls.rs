@@ -1,12 +1,12 @@
 //! The TLS options of the command line.
 
-use std::{env, ffi::OsStr, path::PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use zk_settings::TlsSettings;
 
-/// Options for TLS. Most can also be set in the environment.
-#[derive(Args, Clone, Debug)]
+/// Options for TLS. Each has a variable too, which `zk-settings` reads.
+#[derive(Args, Debug)]
 #[command(next_help_heading = "TLS")]
 pub(crate) struct TlsOptions {
     /// Use TLS for all servers without tcp://, and trust the platform's certificate authorities
@@ -14,7 +14,7 @@ pub(crate) struct TlsOptions {
     tls: bool,
 
     /// Use TLS, and trust the certificate authorities in this file (PEM)
-    #[arg(long, global = true, value_name = "FILE", env = "ZK_TLS_CA")]
+    #[arg(long, global = true, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 
     /// Use TLS, and trust the certificate authorities in this store (PKCS #12 or JKS). Its password
@@ -24,12 +24,12 @@ pub(crate) struct TlsOptions {
 
     /// Authenticate with the client certificate in this file (PEM, followed by intermediate
     /// certificates)
-    #[arg(long, global = true, value_name = "FILE", env = "ZK_TLS_CERT", hide_env_values = true, requires = "tls_key")]
+    #[arg(long, global = true, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
 
     /// The private key of that certificate (PEM). If it is encrypted, its password is in
     /// ZK_TLS_KEY_PASSWORD
-    #[arg(long, global = true, value_name = "FILE", env = "ZK_TLS_KEY", hide_env_values = true, requires = "tls_cert")]
+    #[arg(long, global = true, value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
     /// Authenticate with the certificate and key in this store (PKCS #12 or JKS). Its password is
@@ -42,11 +42,11 @@ pub(crate) struct TlsOptions {
     tls_key_alias: Option<String>,
 
     /// Refuse certificates that are revoked by the lists in this file (PEM)
-    #[arg(long, global = true, value_name = "FILE", env = "ZK_TLS_CRL")]
+    #[arg(long, global = true, value_name = "FILE")]
     tls_crl: Option<PathBuf>,
 
     /// Expect this name in the certificates of all servers, instead of their host names
-    #[arg(long, global = true, value_name = "NAME", env = "ZK_TLS_NAME")]
+    #[arg(long, global = true, value_name = "NAME")]
     tls_name: Option<String>,
 
     /// Check the common name of a server's certificate that has no alternative names, as Java does
@@ -59,21 +59,15 @@ impl TlsOptions {
     pub(super) fn settings(&self) -> TlsSettings {
         let mut settings = TlsSettings::default();
         settings.enabled = self.tls.then_some(true);
-        settings.ca = unless_variable(self.tls_ca.clone(), "ZK_TLS_CA");
+        settings.ca.clone_from(&self.tls_ca);
         settings.trust_store.clone_from(&self.tls_trust_store);
-        settings.cert = unless_variable(self.tls_cert.clone(), "ZK_TLS_CERT");
-        settings.key = unless_variable(self.tls_key.clone(), "ZK_TLS_KEY");
+        settings.cert.clone_from(&self.tls_cert);
+        settings.key.clone_from(&self.tls_key);
         settings.key_store.clone_from(&self.tls_key_store);
         settings.key_alias.clone_from(&self.tls_key_alias);
-        settings.crl = unless_variable(self.tls_crl.clone(), "ZK_TLS_CRL");
-        settings.name = unless_variable(self.tls_name.clone(), "ZK_TLS_NAME");
+        settings.crl.clone_from(&self.tls_crl);
+        settings.name.clone_from(&self.tls_name);
         settings.accept_common_name = self.tls_accept_common_name.then_some(true);
         settings
     }
-}
-
-/// Drops a value that clap has taken from a variable. Clap reads these to check which options need
-/// each other, but they rank below the options.
-fn unless_variable<T: AsRef<OsStr>>(value: Option<T>, name: &str) -> Option<T> {
-    value.filter(|value| env::var_os(name).as_deref() != Some(value.as_ref()))
 }

@@ -45,6 +45,10 @@ fn in_properties() {
     for text in damaged("zookeeper.ssl.keyStore.password=@\nzookeeper.ssl.truststore.password=a\\\n@\\u0041") {
         print(&mut printed, Settings::from_properties(text.as_bytes()));
     }
+    for joint in [" ", " -D", " \\\n"] {
+        let text = format!("zookeeper.ssl.trustStore.location=a{joint}zookeeper.ssl.trustStore.password={SECRET}");
+        print(&mut printed, Settings::from_properties(format!("zookeeper.client.secure=true\n{text}").as_bytes()));
+    }
     for key in
         ["client.secure", "ssl.keyStore.type", "ssl.key.password", "request.timeout", "ssl.keyStore.passwordPath"]
     {

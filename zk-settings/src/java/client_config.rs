@@ -45,7 +45,8 @@ impl Settings {
     /// * a security setting that is misspelled or not supported, such as `zookeeper.ssl.ocsp=true`,
     ///   `zookeeper.ssl.crl=true`, `zookeeper.fips-mode=true` or a store of the type BCFKS;
     /// * a boolean other than `true` and `false`, which Java would read as false;
-    /// * two spellings of one key with different values.
+    /// * two spellings of one key with different values;
+    /// * a backslash at the end of a line that makes the next property part of a value.
     ///
     /// Also when TLS is configured but neither turned on nor off, where Java would silently use
     /// plain text; and when there are keys but none of ZooKeeper.
@@ -57,7 +58,7 @@ impl Settings {
 /// Parses properties. `is_tls_decided` says that other settings turn TLS on or off.
 pub(crate) fn parse(name: &str, bytes: &[u8], is_tls_decided: bool) -> Result<Settings, SettingsError> {
     let text = file::decode(name, bytes, Unmarked::Latin1)?;
-    let mut keys = Keys::new(name, properties::parse(name, &text)?);
+    let mut keys = Keys::new(name, properties::parse(name, &text)?)?;
     let count = keys.len();
     let settings = settings(&mut keys)?;
     refuse_missing_capabilities(&mut keys)?;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Display};
 
-use super::properties::Property;
+use super::properties::{self, Property};
 use crate::error::{SettingsError, shown_key};
 
 /// ZooKeeper's names, and Kafka's for the same properties.
@@ -57,11 +57,14 @@ pub(super) struct Keys<'a> {
 
 impl<'a> Keys<'a> {
     /// Keeps the last value of each key, and trims both as ZooKeeper's `ZKConfig` does.
-    pub(super) fn new(file: &'a str, properties: Vec<Property>) -> Self {
+    pub(super) fn new(file: &'a str, properties: Vec<Property>) -> Result<Self, SettingsError> {
+        if let Some(property) = properties.iter().find(|property| swallows_another(property)) {
+            let reason = "a backslash at the end of a line joins the next property to this one: delete it";
+            return Err(SettingsError::at_line(file, property.line, reason));
+        }
         let trim = |text: &str| text.trim_matches(|character| character <= ' ').to_owned();
-        let entry =
-            |Property { line, key, value }| (trim(&key), Property { line, key: trim(&key), value: trim(&value) });
-        Self { file, left: properties.into_iter().map(entry).collect() }
+        let entry = |old: Property| (trim(&old.key), Property { key: trim(&old.key), value: trim(&old.value), ..old });
+        Ok(Self { file, left: properties.into_iter().map(entry).collect() })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -113,6 +116,21 @@ impl<'a> Keys<'a> {
     fn error(&self, property: &Property, reason: impl Display) -> SettingsError {
         SettingsError::at_line(self.file, property.line, format_args!("{}: {reason}", property.key))
     }
+}
+
+/// Returns whether a property continues on a line that was meant as a property itself, as lines do
+/// that were copied from the flags of a JVM. That loses a security setting, or puts a password into
+/// a value that messages show. Properties of other programs may continue with their own options.
+fn swallows_another(property: &Property) -> bool {
+    let is_ours = ["zookeeper.", "java.", "jute."].iter().any(|prefix| property.key.starts_with(prefix));
+    property.continuations.iter().any(|line| {
+        let (key, value) = properties::split(line);
+        let is_name = key.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
+            && (key.contains('.') || key.to_ascii_lowercase().contains("password"));
+        let is_server = line[key.len()..].starts_with(':') && value.starts_with(|first: char| first.is_ascii_digit());
+        let is_in_list = is_server && !key.to_ascii_lowercase().contains("password");
+        is_name && !value.is_empty() && !is_in_list && (is_ours || is_for_security(key))
+    })
 }
 
 /// Returns whether a key is, or was meant to be, a security setting of a ZooKeeper client.

@@ -26,7 +26,7 @@ const WITHOUT_EFFECT: [&str; 9] = [
     "debug",
     "doNotPrompt",
     "refreshKrb5Config",
-    "renewTGT",
+    "renewTicket",
     "serviceName",
     "storeKey",
     "storePass",
@@ -41,9 +41,12 @@ impl Sasl {
     /// | ZooKeeper's `DigestLoginModule`, Kafka's `PlainLoginModule` and `ScramLoginModule` | `username`, `password` |
     /// | `Krb5LoginModule` | `principal`, `useKeyTab`, `keyTab`, `useTicketCache`, `ticketCache`; see [`KerberosLogin`] |
     ///
-    /// `clearPass`, `client`, `debug`, `doNotPrompt`, `refreshKrb5Config`, `renewTGT`,
+    /// `clearPass`, `client`, `debug`, `doNotPrompt`, `refreshKrb5Config`, `renewTicket`,
     /// `serviceName`, `storeKey`, `storePass` and a server's `user_…` have no effect. Values may
     /// contain `${user.home}`, `${user.name}`, `${user.dir}` and `${/}`.
+    ///
+    /// `renewTGT=true` needs a keytab, by which the client gets new tickets. GSSAPI cannot renew
+    /// those in a cache.
     ///
     /// # Errors
     ///
@@ -103,6 +106,11 @@ fn kerberos(options: &mut Options<'_>) -> Result<Sasl, SettingsError> {
     if !uses_keytab && !uses_cache {
         let reason = "asking for a password is not supported: set useKeyTab=true or useTicketCache=true";
         return Err(options.error(KERBEROS_MODULE, reason));
+    }
+    if options.boolean("renewTGT")? == Some(true) && !uses_keytab {
+        let reason = "this client cannot renew the tickets in a cache: use a keytab, or delete this option and let \
+                      another program renew them, such as `kinit -R`";
+        return Err(options.error("renewTGT", reason));
     }
     Ok(Sasl::Kerberos(login))
 }

@@ -11,47 +11,50 @@ pub(super) struct Property {
     pub(super) line: usize,
     pub(super) key: String,
     pub(super) value: String,
+    /// The further lines that backslashes have joined to the first.
+    pub(super) continuations: Vec<String>,
 }
 
 /// Parses a text whose lines end by LF.
 pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsError> {
-    let property = |(line, text): (usize, String)| {
+    let property = |(line, mut parts): (usize, Vec<String>)| {
+        let text = parts.concat();
         let (key, value) = split(&text);
         match (unescape(key), unescape(value)) {
-            (Some(key), Some(value)) => Ok(Property { line, key, value }),
+            (Some(key), Some(value)) => Ok(Property { line, key, value, continuations: parts.split_off(1) }),
             _ => Err(SettingsError::at_line(name, line, r"\u needs four hexadecimal digits; write a backslash as \\")),
         }
     };
     logical_lines(text).into_iter().map(property).collect()
 }
 
-/// Drops comments and empty lines, and joins a line that ends with a backslash to the next one.
-fn logical_lines(text: &str) -> Vec<(usize, String)> {
+/// Drops comments and empty lines, and groups a line that ends with a backslash with the next one.
+fn logical_lines(text: &str) -> Vec<(usize, Vec<String>)> {
     let mut lines = Vec::new();
-    let mut joined = String::new();
+    let mut parts = Vec::new();
     let mut first = 0;
     // The added empty line ends a last line that asks for another one.
     for (number, line) in (1..).zip(text.split('\n').chain([""])) {
         let line = line.trim_start_matches(BLANKS);
-        if joined.is_empty() {
+        if parts.is_empty() {
             if line.is_empty() || line.starts_with(['#', '!']) {
                 continue;
             }
             first = number;
         }
-        joined.push_str(line);
         let backslashes = line.len() - line.trim_end_matches('\\').len();
-        if backslashes % 2 == 1 {
-            joined.pop();
-        } else {
-            lines.push((first, mem::take(&mut joined)));
+        if backslashes % 2 == 0 {
+            parts.push(line.into());
+            lines.push((first, mem::take(&mut parts)));
+        } else if line.len() > 1 {
+            parts.push(line[..line.len() - 1].into());
         }
     }
     lines
 }
 
 /// Splits a line at its first `=`, `:` or blank that is not escaped.
-fn split(line: &str) -> (&str, &str) {
+pub(super) fn split(line: &str) -> (&str, &str) {
     let mut is_escaped = false;
     let end = line.find(|character| {
         let ends_key = !is_escaped && (matches!(character, '=' | ':') || BLANKS.contains(&character));

@@ -1,6 +1,6 @@
 //! Makes a TLS configuration from settings.
 
-use std::fmt::Display;
+use std::{fmt::Display, time::Duration};
 
 use zk_proto::tls::{Tls, TlsBuilder};
 
@@ -18,10 +18,23 @@ impl TlsSettings {
     ///
     /// When a file is unusable, settings contradict each other, or one needs a missing feature.
     pub fn build(&self) -> Result<Option<Tls>, SettingsError> {
+        self.build_within(None)
+    }
+
+    /// As [`build`](Self::build), with the time to wait for a pipe.
+    pub(crate) fn build_within(&self, timeout: Option<Duration>) -> Result<Option<Tls>, SettingsError> {
         if !self.is_enabled() {
             return Ok(None);
         }
-        let mut builder = self.with_stores(Tls::builder())?;
+        if self.key_alias.is_some() && self.key_store.is_none() {
+            return Err(unusable(
+                "key_alias needs a key store: set tls.key_store, ZK_TLS_KEY_STORE or --tls-key-store",
+            ));
+        }
+        if self.name.is_some() && self.dangerous_without_name_check == Some(true) {
+            return Err(unusable("set either tls.name or tls.dangerous_without_name_check, not both"));
+        }
+        let mut builder = self.with_stores(timeout.into_iter().fold(Tls::builder(), TlsBuilder::pipe_timeout))?;
         if let Some(path) = &self.ca {
             builder = builder.roots_file(path);
         }
@@ -29,8 +42,12 @@ impl TlsSettings {
             (None, None, _) => {}
             (Some(cert), Some(key), None) => builder = builder.identity_files(cert, key),
             (_, _, Some(_)) => return Err(unusable("set either a key store, or a certificate and a key, not both")),
-            (Some(_), None, None) => return Err(unusable("a certificate needs its key: set tls.key or ZK_TLS_KEY")),
-            (None, Some(_), None) => return Err(unusable("a key needs its certificate: set tls.cert or ZK_TLS_CERT")),
+            (Some(_), None, None) => {
+                return Err(unusable("a certificate needs its key: set tls.key, ZK_TLS_KEY or --tls-key"));
+            }
+            (None, Some(_), None) => {
+                return Err(unusable("a key needs its certificate: set tls.cert, ZK_TLS_CERT or --tls-cert"));
+            }
         }
         if let Some(path) = &self.crl {
             builder = builder.revocations_file(path);
@@ -72,7 +89,7 @@ impl TlsSettings {
         match self.key_password.as_ref().filter(|_| self.key.is_some() || self.key_store.is_some()) {
             None => Ok(builder),
             Some(Password::Text(text)) => Ok(builder.key_password(text)),
-            Some(Password::File(path)) => Ok(builder.key_password(read_key_password(path)?)),
+            Some(Password::File(path)) => Ok(builder.key_password_file(path)),
         }
     }
 
@@ -86,15 +103,4 @@ impl TlsSettings {
             _ => Ok(builder),
         }
     }
-}
-
-/// Reads the password of a key. Errors leave out the path, which may be the password itself.
-#[cfg(feature = "tls-stores")]
-fn read_key_password(path: &std::path::Path) -> Result<String, SettingsError> {
-    use crate::file::{self, Unmarked};
-
-    const NAME: &str = "the file with the key's password";
-    let bytes = file::read_bytes(path).map_err(|error| unusable(format_args!("cannot read {NAME}: {error}")))?;
-    let text = file::decode(NAME, &bytes, Unmarked::Utf8)?;
-    Ok(text.trim_end_matches('\n').into())
 }

@@ -51,7 +51,8 @@ pub struct TlsSettings {
     /// Which key of `key_store` to use, if it has several.
     #[serde(deserialize_with = "field::text")]
     pub key_alias: Option<String>,
-    /// Lists of revoked certificates, in PEM.
+    /// Lists of revoked certificates, in PEM. The newest of each authority counts, also after it has
+    /// expired.
     #[serde(deserialize_with = "field::path")]
     pub crl: Option<PathBuf>,
     /// The name to expect in the certificates of all servers, instead of their host names.
@@ -61,7 +62,7 @@ pub struct TlsSettings {
     #[serde(deserialize_with = "field::boolean")]
     pub accept_common_name: Option<bool>,
     /// Whether to accept a trusted certificate for any name. **Dangerous**: the holder of any
-    /// certificate of a trusted authority can impersonate the server.
+    /// certificate of a trusted authority can impersonate the server. It contradicts `name`.
     #[serde(deserialize_with = "field::boolean")]
     pub dangerous_without_name_check: Option<bool>,
     /// The allowed versions, of which this client has `TLSv1.2` and `TLSv1.3`.
@@ -98,7 +99,7 @@ impl TlsSettings {
             lower.ca = None;
             lower.trust_store = None;
         }
-        if self.key_store.is_some() {
+        if self.key_store.is_some() || self.key_alias.is_some() {
             lower.cert = None;
             lower.key = None;
             lower.key_alias = None;
@@ -106,6 +107,12 @@ impl TlsSettings {
         if self.cert.is_some() || self.key.is_some() {
             lower.key_store = None;
             lower.key_alias = None;
+        }
+        if self.name.is_some() || self.accept_common_name.is_some() {
+            lower.dangerous_without_name_check = None;
+        }
+        if self.dangerous_without_name_check == Some(true) {
+            lower.name = None;
         }
         Self {
             enabled,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use zk_proto::tls::{
-    TlsError,
+    default_provider,
     rustls::{SupportedCipherSuite, crypto::CryptoProvider},
 };
 
@@ -16,7 +16,7 @@ pub(super) fn provider(
     versions: Option<&[String]>,
     suites: Option<&[String]>,
 ) -> Result<Arc<CryptoProvider>, SettingsError> {
-    let mut provider = default_provider().ok_or_else(|| unusable(TlsError::NoProvider))?;
+    let mut provider = Arc::unwrap_or_clone(default_provider().map_err(unusable)?);
     if let Some(allowed) = versions {
         keep(
             &mut provider.cipher_suites,
@@ -61,12 +61,4 @@ fn version_of(suite: &SupportedCipherSuite) -> String {
 /// Returns IANA's name, from which rustls differs for TLS 1.3.
 fn name_of(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
-}
-
-fn default_provider() -> Option<CryptoProvider> {
-    let provider = CryptoProvider::get_default().map(|provider| CryptoProvider::clone(provider));
-    #[cfg(feature = "tls-ring")]
-    #[allow(deprecated, reason = "it lacks post-quantum algorithms, which users of `tls-ring` accept")]
-    let provider = provider.or_else(|| Some(zk_proto::tls::rustls::crypto::ring::default_provider()));
-    provider
 }

@@ -17,6 +17,7 @@ fn each_variable_sets_its_key() {
         ("ZK_SERVERS", "", ""),
         ("ZK_AUTH", "digest:a:b,c ", "auth = 'digest:a:b,c '"),
         ("ZK_SASL", "kerberos:bob@A", "sasl = 'kerberos:bob@A'"),
+        ("ZK_DEFAULT_ACL", "auth::cdrwa", "default_acl = 'auth::cdrwa'"),
         ("ZK_JAAS", "a", "jaas = 'a'"),
         ("ZK_CLIENT_CONFIG", "a", "client_config = 'a'"),
         ("ZK_TLS", "True", "tls.enabled = true"),
@@ -33,13 +34,15 @@ fn each_variable_sets_its_key() {
         ("ZK_TLS_KEY_STORE_PASSWORD_FILE", "a", "tls.key_store_password.file = 'a'"),
         ("ZK_TLS_TRUST_STORE_PASSWORD", "a", "tls.trust_store_password = 'a'"),
     ] {
-        assert_eq!(from(&[(name, value)]), Ok(toml(text)), "{name}");
+        for end in ["", "\n", "\r\n"] {
+            assert_eq!(from(&[(name, &format!("{value}{end}"))]), Ok(toml(text)), "{name}, {end:?}");
+        }
     }
 }
 
 #[test]
 fn an_invalid_variable_is_named() {
-    for name in ["ZK_SERVERS", "ZK_AUTH", "ZK_SASL", "ZK_TLS"] {
+    for name in ["ZK_SERVERS", "ZK_AUTH", "ZK_SASL", "ZK_DEFAULT_ACL", "ZK_TLS"] {
         assert_eq!(from(&[(name, "a b")]).unwrap_err().place(), name);
     }
     assert_refused(from(&[("ZK_TLS_KEY_PASSWORD", "a"), ("ZK_TLS_KEY_PASSWORD_FILE", "b")]), &["not both"]);
@@ -51,11 +54,17 @@ fn each_adapter_reads_the_environment() {
     let mut process = own_process("environment::connects_by_each_adapter");
     process.env("ZK_SERVERS", server.connect_string()).env("ZK_SASL", "digest-md5:bob:secret");
 
-    run(process.env("ZK_NODE", "of another program"));
-    let misspelled = process.env("ZK_TLS_KEYSTORE", "a.jks").output().unwrap();
+    let of_others =
+        ["ZK_NODE", "ZK_SASL_PASSWORD", "ZK_TLS_SERVICE_HOST", "ZK_TLS_SERVICE_PORT_A", "ZK_TLS_PORT_1_TCP"];
+    let unknown =
+        ["ZK_ACL", "ZK_AUTH_FILE", "ZK_JAAS_SECTION", "ZK_SASL_FILE", "ZK_SSL_CA", "ZK_TLSCA", "ZK_TLS_KEYSTORE"];
+
+    run(process.envs(of_others.map(|name| (name, "a"))));
+    let refused = process.envs(unknown.map(|name| (name, "a"))).output().unwrap();
 
     assert_eq!(server.children("/").unwrap(), ["async-std", "blocking", "tokio", "zookeeper"]);
-    assert!(String::from_utf8_lossy(&misspelled.stderr).contains("ZK_TLS_KEYSTORE: unknown variable"));
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(said.contains(&format!(": {}: unknown variable", unknown.join(", "))), "{said}");
 }
 
 #[tokio::test]

@@ -123,6 +123,15 @@ fn a_file_has_a_limit() {
 }
 
 #[test]
+fn a_final_line_break_is_no_part_of_a_secret() {
+    for line in ["auth = \"digest:a:b@\"", "sasl = \"digest-md5:a:b@\"", "tls.key_password = \"b@\""] {
+        for end in [r"\n", r"\r\n", r"\n\n"] {
+            assert_eq!(toml(&line.replace('@', end)), toml(&line.replace('@', "")), "{line}");
+        }
+    }
+}
+
+#[test]
 fn higher_settings_replace_lower_ones_and_their_alternatives() {
     let lower = toml(
         "servers = 'a'\nclose_timeout = '1s'\nauth = 'ip:1'\njaas = 'jaas.conf'
@@ -134,7 +143,7 @@ fn higher_settings_replace_lower_ones_and_their_alternatives() {
 
     assert_eq!(both.servers, "b".parse().ok());
     assert_eq!(both.close_timeout, Some(Duration::from_secs(1)));
-    assert_eq!(both.auth, [AuthInfo::new("ip", b"2"), AuthInfo::new("ip", b"1")]);
+    assert_eq!(both.auth, [AuthInfo::new("ip", b"2")]);
     assert!(matches!(both, Settings { sasl: Some(Sasl::Kerberos(_)), jaas: None, .. }));
     assert_eq!(
         both.tls,
@@ -161,8 +170,6 @@ fn the_java_files_fill_in_what_is_not_set() {
     assert_eq!(resolved.tls.key_store, Some("a.jks".into()));
     assert_eq!(resolved.tls.key_store_password, Some(Password::Text("new".into())));
     assert_eq!(resolved.clone().resolve(), Ok(resolved));
-    directory.write("client.properties", "zookeeper.sasl.client=false");
-    assert_eq!(settings.resolve().unwrap().sasl, None);
 }
 
 #[test]
@@ -173,6 +180,8 @@ fn incomplete_settings_make_no_builder() {
         ("servers = 'a'\ntls.cert = 'a'", "needs its key"),
         ("servers = 'a'\ntls.key = 'a'", "needs its certificate"),
         ("servers = 'a'\ntls = { cert = 'a', key = 'a', key_store = 'a' }", "not both"),
+        ("servers = 'a'\ntls = { cert = 'a', key = 'a', key_alias = 'a' }", "key_alias needs a key store"),
+        ("servers = 'a'\ntls = { name = 'a', dangerous_without_name_check = true }", "tls.name or tls.dangerous"),
     ] {
         assert_refused(toml(text).builder(), &[said]);
     }

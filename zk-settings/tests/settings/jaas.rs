@@ -52,9 +52,9 @@ fn kerberos_has_a_keytab_or_a_cache() {
         other => panic!("{other:?}"),
     };
 
-    assert_eq!(login(r#"useKeyTab=true keyTab="file:/a" storeKey=true principal="bob@A""#), ["bob@A", "/a", ""]);
-    assert_eq!(login(r#"useTicketCache="true" ticketCache="/b" renewTGT=true"#), ["", "", "/b"]);
-    assert_eq!(login("useKeyTab=false useTicketCache=true"), ["", "", ""]);
+    assert_eq!(login(r#"useKeyTab=true keyTab="file:/a" renewTGT=true principal="bob@A""#), ["bob@A", "/a", ""]);
+    assert_eq!(login(r#"useTicketCache="true" ticketCache="/b" renewTicket=true"#), ["", "", "/b"]);
+    assert_eq!(login("useKeyTab=false useTicketCache=true storeKey=true renewTGT=false"), ["", "", ""]);
 }
 
 #[test]
@@ -83,6 +83,7 @@ fn what_is_not_supported_is_named() {
         (KERBEROS, "useKeyTab=true isInitiator=false", "isInitiator: only true"),
         (KERBEROS, "useTicketCache=true keyTab=a", "keyTab: it needs useKeyTab"),
         (KERBEROS, "useKeyTab=true ticketCache=a", "ticketCache: it needs useTicketCache"),
+        (KERBEROS, "useTicketCache=true renewTGT=true", "renewTGT: this client cannot renew"),
         (KERBEROS, "principal=bob", "asking for a password"),
     ] {
         assert_refused(client(module, options), &["jaas.conf, line 2: ", said]);

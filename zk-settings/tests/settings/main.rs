@@ -4,6 +4,7 @@ mod beside_java;
 mod environment;
 mod files;
 mod jaas;
+mod layers;
 mod properties;
 #[cfg(unix)]
 mod service;

@@ -144,3 +144,27 @@ fn a_security_setting_is_never_ignored() {
     assert_refused(read("zookeeper.ssl.trustStore.location=a"), &["without zookeeper.client.secure"]);
     assert_refused(read("Client {\n};"), &["no property of a ZooKeeper client"]);
 }
+
+#[test]
+fn a_stray_backslash_swallows_no_property() {
+    for (first, next) in [
+        ("zookeeper.ssl.trustStore.location=a ", "zookeeper.ssl.trustStore.password=secret"),
+        ("zookeeper.ssl.trustStore.location=a", "  -Dzookeeper.ssl.trustStore.password : secret"),
+        ("zookeeper.ssl.trustStore.location=a", "zookeeper.ssl.trustStore.password:1secret"),
+        ("zookeeper.sasl.clientconfig=a", "db.token=secret"),
+        ("java.security.auth.login.config=a", "password secret"),
+        ("zookeeper.clientCnxnSocket=a", "zookeeper.client.secure=true"),
+        ("broker.id=1", "zookeeper.set.acl=true"),
+    ] {
+        let error = read(&format!("\n{first}\\\n{next}\n")).unwrap_err().to_string();
+        assert!(error.contains("line 2: a backslash") && !error.contains("secret"), "{next}: {error}");
+    }
+    for text in [
+        "zookeeper.connect=a:1,\\\n zookeeper.tls.example.com:2281,\\\n 10.0.0.1:2281",
+        "zookeeper.client.secure=true\nzookeeper.ssl.enabledProtocols=\\\n TLSv1.2, TLSv1.3",
+        "zookeeper.ssl.keyStore.password=\\\n c2VjcmV0cw==",
+        "zookeeper.connect=a\nsasl.jaas.config=a.Module required \\\n oauth.id=\"a\" \\\n password=\"b\";",
+    ] {
+        assert_eq!(read(text), Ok(read(&text.replace("\\\n ", "")).unwrap()), "{text}");
+    }
+}

@@ -6,9 +6,9 @@ use zk_testing::{Authority, TestServer};
 
 use crate::support::{Outcome, Zk, file};
 
-const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+pub(super) const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 
-fn run(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> Outcome {
+pub(super) fn run(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> Outcome {
     let words: Vec<_> = line.split_whitespace().collect();
     Outcome::of(zk.command(&words).envs(variables.iter().copied()).output().unwrap())
 }

@@ -4,4 +4,6 @@ mod access;
 mod credentials;
 mod forbidden_nodes;
 mod java_files;
+mod layers;
+mod limits;
 mod tls;

@@ -82,7 +82,8 @@ impl Doctor {
 /// Returns the certificate that this side shows, if it comes from a file in PEM.
 fn own_certificate(tls: &TlsSettings) -> Option<CertificateDer<'static>> {
     let given = tls.cert.as_ref().filter(|_| tls.is_enabled())?;
-    // The text itself will do in the place of its file's name.
-    let text = fs::read(given).unwrap_or_else(|_| given.as_os_str().as_encoded_bytes().to_vec());
+    // The text itself will do in the place of its file's name. A pipe has been read already.
+    let text = given.is_file().then(|| fs::read(given).ok()).flatten();
+    let text = text.unwrap_or_else(|| given.as_os_str().as_encoded_bytes().to_vec());
     CertificateDer::from_pem_slice(&text).ok()
 }
