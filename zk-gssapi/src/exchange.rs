@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
 };
 
 use bytes::Bytes;
@@ -88,6 +88,7 @@ impl ExchangeState {
     fn step(&mut self, token: Option<&[u8]>) -> Step {
         self.rounds += 1;
         let stage = std::mem::replace(&mut self.stage, Stage::Over);
+        let gets_ticket = matches!((&stage, token), (Stage::Beginning, None));
         let outcome = match (stage, token) {
             (Stage::Beginning, None) => self.login.begin().and_then(|context| advance(context, None)),
             (Stage::Context(_), Some(_)) if self.rounds > ROUNDS => {
@@ -101,12 +102,15 @@ impl ExchangeState {
         };
         match outcome {
             Ok((step, stage)) => {
+                self.login.tickets.has_worked.store(true, Ordering::Relaxed);
                 self.stage = stage;
                 step
             }
-            Err(trouble) => {
-                let failure = SaslFailure(escaped(&format!("GSSAPI: {trouble}{}", Context(&self.login))));
-                if trouble.is_passing() { Step::Abort(failure) } else { Step::Fail(failure) }
+            Err(failure) => {
+                let (failure, retries) =
+                    if gets_ticket { self.login.tickets.diagnose(failure) } else { (failure, false) };
+                let failure = SaslFailure(escaped(&format!("GSSAPI: {failure}{}", Context(&self.login))));
+                if retries { Step::Abort(failure) } else { Step::Fail(failure) }
             }
         }
     }

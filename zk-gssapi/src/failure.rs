@@ -2,10 +2,18 @@
 
 use std::{fmt, io, path::PathBuf};
 
-use libgssapi::error::Error;
+use libgssapi::error::{Error, MajorFlags};
 
-/// The library's numbers of the errors `KRB5_REALM_CANT_RESOLVE` and `KRB5_KDC_UNREACH`.
-const UNREACHABLE: [i32; 2] = [-1_765_328_164, -1_765_328_228];
+/// The library's numbers of `KRB5_REALM_CANT_RESOLVE`, `KRB5_KDC_UNREACH` and
+/// `KRB5KDC_ERR_SVC_UNAVAILABLE`.
+const OUTAGE: [i32; 3] = [-1_765_328_164, -1_765_328_228, -1_765_328_355];
+
+/// Those of `KRB5KDC_ERR_C_PRINCIPAL_UNKNOWN`, `KRB5KDC_ERR_CLIENT_REVOKED`,
+/// `KRB5KDC_ERR_PREAUTH_FAILED` and `KRB5KRB_AP_ERR_BAD_INTEGRITY`.
+const REFUSED: [i32; 4] = [-1_765_328_378, -1_765_328_366, -1_765_328_360, -1_765_328_353];
+
+/// That of `KRB5KRB_AP_ERR_TKT_EXPIRED`.
+const EXPIRED: i32 = -1_765_328_352;
 
 pub(crate) enum Failure {
     /// An error of the library, and the failed operation.
@@ -19,9 +27,19 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Returns whether a later attempt may succeed.
-    pub(crate) fn is_passing(&self) -> bool {
-        matches!(self, Self::Library(_, error) if UNREACHABLE.contains(&(error.minor as i32)))
+    /// Returns whether no key server is available.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self, Self::Library(_, error) if OUTAGE.contains(&(error.minor as i32)))
+    }
+
+    /// Returns whether the key server has refused the client's principal or key.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Library(_, error) if REFUSED.contains(&(error.minor as i32)))
+    }
+
+    pub(crate) fn is_expiry(&self) -> bool {
+        let Self::Library(_, error) = self else { return false };
+        error.major.bits() == MajorFlags::GSS_S_CREDENTIALS_EXPIRED.bits() || error.minor as i32 == EXPIRED
     }
 }
 

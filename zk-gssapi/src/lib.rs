@@ -28,8 +28,9 @@
 //! | keytab | [`Gssapi::keytab`] | `KRB5_CLIENT_KTNAME`, or `default_client_keytab_name` in `krb5.conf` |
 //! | realms and key servers | | `KRB5_CONFIG`, or `/etc/krb5.conf` |
 //!
-//! With a keytab, the library gets tickets, and renews them before they expire. If there are
-//! tickets or keys of several principals, [`Gssapi::principal`] selects one.
+//! With a keytab, the library gets tickets, and replaces them before they expire. Without one,
+//! another program must renew the cache, such as `kinit -R`. If there are tickets or keys of
+//! several principals, [`Gssapi::principal`] selects one.
 //!
 //! ```
 //! let gssapi = zk_gssapi::Gssapi::new().keytab("/etc/orders.keytab").principal("orders@EXAMPLE.COM");
@@ -62,12 +63,18 @@
 //!
 //! # Failures
 //!
+//! | failure | at the first login | after a login has worked |
+//! |---|---|---|
+//! | no key server is available | retry | retry |
+//! | no tickets or expired ones, an unreadable keytab, an unknown server | the session ends | retry |
+//! | the key server refuses the client's principal or key | the session ends | the session ends |
+//! | one side cannot prove its identity | the session ends | the session ends |
+//!
 //! The session ends with [`AuthFailure::Mechanism`](zk_proto::session::AuthFailure::Mechanism) and
-//! the library's message when there are no tickets or only expired ones, when the key server does
-//! not know a principal, or when one side cannot prove its identity. When no key server can be
-//! reached, the client closes the connection, and tries again on the next one. It also does so when
-//! a step takes longer than [`Config::link_timeout`](zk_proto::Config::link_timeout). The library
-//! waits some seconds for each key server that does not answer.
+//! the library's message. To retry, the client closes the connection with that message, and reads
+//! the tickets again on the next one. It also retries when a step takes longer than
+//! [`Config::link_timeout`](zk_proto::Config::link_timeout). The library waits some seconds for
+//! each key server that does not answer.
 //!
 //! # Building
 //!
@@ -151,12 +158,13 @@ impl Gssapi {
     pub fn principal(mut self, principal: &str) -> Self {
         self.tickets.principal = Some(principal.to_owned());
         self.tickets.memory = Arc::default();
+        self.tickets.has_worked = Arc::default();
         self
     }
 
     /// Sets the keytab, like `keyTab` in Java's `jaas.conf`: a path, or `TYPE:name`. The library
-    /// reads it whenever it needs new tickets. If that fails, the session ends with a message that
-    /// names the file.
+    /// reads it whenever it needs new tickets. If that [fails](crate#failures), the message names
+    /// the file.
     ///
     /// Without a [`ticket_cache`](Self::ticket_cache), the tickets stay in memory, and the user's
     /// cache is neither read nor changed. All connections use them, and dropping the last clone
@@ -164,6 +172,7 @@ impl Gssapi {
     pub fn keytab(mut self, keytab: impl AsRef<OsStr>) -> Self {
         self.tickets.keytab = Some(StoreName::new(keytab.as_ref()));
         self.tickets.memory = Arc::default();
+        self.tickets.has_worked = Arc::default();
         self
     }
 
@@ -174,6 +183,7 @@ impl Gssapi {
     /// [need a variable](crate#tickets) too.
     pub fn ticket_cache(mut self, cache: impl AsRef<OsStr>) -> Self {
         self.tickets.cache = Some(StoreName::new(cache.as_ref()));
+        self.tickets.has_worked = Arc::default();
         self
     }
 }

@@ -11,7 +11,7 @@ use std::{
     path::Path,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -35,9 +35,28 @@ pub(crate) struct Tickets {
     pub(crate) cache: Option<StoreName>,
     /// The cache for a keytab without a named cache. It belongs to one keytab and one principal.
     pub(crate) memory: Arc<MemoryCache>,
+    /// Whether this principal, keytab and cache have ever given a ticket for a server.
+    pub(crate) has_worked: Arc<AtomicBool>,
 }
 
 impl Tickets {
+    /// Returns the cause of a failure to get a ticket, and whether to try again.
+    ///
+    /// A login that has never worked is set up wrongly, unless the key servers are away. One that
+    /// has worked waits for new tickets, but not with a refused key, which could lock the account.
+    pub(crate) fn diagnose(&self, mut failure: Failure) -> (Failure, bool) {
+        // The library hides why a keytab could not replace expired tickets. With an empty cache, it
+        // reports the cause.
+        if let Some(store) = CredentialStore::get().filter(|_| failure.is_expiry()) {
+            let empty = Self { cache: None, memory: Arc::default(), ..self.clone() };
+            let keytab = self.keytab.as_ref().and_then(|name| CString::new(name.0.as_bytes()).ok());
+            let cause = empty.acquire_from(store, keytab.as_deref(), None).err();
+            failure = cause.filter(|cause| cause.is_outage() || cause.is_refusal()).unwrap_or(failure);
+        }
+        let retries = failure.is_outage() || (self.has_worked.load(Ordering::Relaxed) && !failure.is_refusal());
+        (failure, retries)
+    }
+
     /// Returns the tickets. Blocks while key servers are asked.
     pub(crate) fn acquire(&self) -> Result<Cred, Failure> {
         if self.keytab.is_none() && self.cache.is_none() {
@@ -77,8 +96,7 @@ impl Tickets {
         if credentials.lifetime().is_ok_and(|lifetime| !lifetime.is_zero()) {
             return Ok(credentials);
         }
-        // The library hides why it could not replace expired tickets, and "expired" would end the
-        // session during an outage of the key servers. With an empty cache, it reports the cause.
+        // After a failure to replace tickets, the library may pause for 30 s, unless it has none.
         drop(credentials);
         store.destroy(self.memory.name());
         acquire(self.memory.name())

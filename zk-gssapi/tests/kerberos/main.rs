@@ -6,6 +6,7 @@
 
 #![cfg(unix)]
 
+mod lifetimes;
 mod named;
 mod realm;
 mod scenarios;
@@ -79,7 +80,7 @@ scenarios! {
     a_keytab_is_as_good_as_a_ticket_and_the_principal_picks_the_key: Tickets::Keytab,
     a_keytab_outlives_its_tickets: Tickets::Keytab,
     without_a_ticket_the_session_ends_and_says_so: Tickets::None,
-    an_expired_ticket_ends_the_session_and_a_new_one_does_not: Tickets::Cache,
+    an_expired_ticket_ends_only_a_first_login: Tickets::Cache,
     a_principal_that_is_none_is_named: Tickets::Cache,
     a_server_with_another_key_is_not_taken_for_the_one_asked_for: Tickets::Cache,
     without_a_key_server_the_client_goes_on_trying: Tickets::CacheWithoutServer,
@@ -88,6 +89,8 @@ scenarios! {
     a_named_cache_is_read_and_a_keytab_fills_it: Tickets::Named,
     reconnects_reuse_the_tickets_of_a_named_keytab: Tickets::Named,
     a_named_keytab_outlives_its_tickets_and_an_outage_of_the_key_server: Tickets::Named,
+    every_login_outlives_tickets_of_a_minute_and_an_outage: Tickets::Named,
+    a_refused_key_ends_the_session: Tickets::Named,
     an_unusable_keytab_is_named: Tickets::Named,
     nul_in_a_name_is_an_error: Tickets::Named,
     jaas_names_the_keytab_or_the_cache: Tickets::Named,

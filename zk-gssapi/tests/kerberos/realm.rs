@@ -14,15 +14,18 @@ use std::{
 
 use zk_testing::ensemble::{Builder, Kdc, Server};
 
-/// Principals: two users, one with short-lived tickets, the server, and a service without a server.
+/// Principals: two users, three with short-lived tickets, the server, and a service without a server.
 const USERS: [&str; 2] = ["bob", "ann"];
 const SHORT: &str = "short";
+const FOR_A_MINUTE: [&str; 2] = ["minute", "keyed"];
 const SERVICE: &str = "zookeeper/localhost";
 const OTHER_SERVICE: &str = "zookeeper/elsewhere";
 
 const USERS_CACHE: &str = "users-cache";
+const DEFAULT_KEYTAB: &str = "default-keytab";
 
 const HOUR: Duration = Duration::from_secs(3600);
+pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 /// The lifetime of the tickets of `short`.
 pub(crate) const SHORTLY: Duration = Duration::from_secs(4);
 
@@ -68,10 +71,20 @@ impl Realm {
         }
     }
 
-    /// Fills the ticket cache.
+    /// Fills the default ticket cache.
     pub(crate) fn kinit(&self, user: &str) {
-        let status = Command::new("kinit").arg("-k").arg("-t").arg(&self.keytab).arg(user).status().unwrap();
+        self.kinit_into(user, &self.users_cache());
+    }
+
+    pub(crate) fn kinit_into(&self, user: &str, cache: &Path) {
+        let status =
+            Command::new("kinit").arg("-kt").arg(&self.keytab).arg("-c").arg(cache).arg(user).status().unwrap();
         assert!(status.success(), "kinit {user}");
+    }
+
+    /// Puts the key of `keyed` alone into the default keytab of [`Tickets::Named`].
+    pub(crate) fn fill_default_keytab(&self) {
+        fs::copy(self.keytab.with_file_name("keyed.keytab"), self.directory.join(DEFAULT_KEYTAB)).unwrap();
     }
 
     /// Returns the path of the default ticket cache.
@@ -123,8 +136,10 @@ fn shared() -> &'static Shared {
         let kdc = Kdc::start().unwrap();
         USERS.into_iter().chain([SERVICE, OTHER_SERVICE]).for_each(|principal| kdc.add(principal, HOUR).unwrap());
         kdc.add(SHORT, SHORTLY).unwrap();
+        FOR_A_MINUTE.into_iter().for_each(|principal| kdc.add(principal, MINUTE).unwrap());
+        kdc.keytab("keyed.keytab", &FOR_A_MINUTE[1..]).unwrap();
         let server_keys = kdc.keytab("server.keytab", &[SERVICE]).unwrap();
-        let keytab = kdc.keytab("client.keytab", &[USERS[0], USERS[1], SHORT]).unwrap();
+        let keytab = kdc.keytab("client.keytab", &[USERS[0], USERS[1], SHORT, FOR_A_MINUTE[0]]).unwrap();
         let server = Builder::new().kerberos(&kdc, SERVICE, &server_keys).required_sasl().start().unwrap();
         Shared { kdc, server, plain: Server::start().unwrap(), keytab }
     })
@@ -139,7 +154,7 @@ pub(crate) fn run(adapter: &str, scenario: &str, tickets: Tickets) {
     let cache = directory.join(USERS_CACHE);
     let configuration = directory.join("krb5.conf");
     fs::copy(kdc.configuration(), &configuration).unwrap();
-    let client_keytab = if tickets == Tickets::Keytab { keytab.clone() } else { directory.join("no-such-keytab") };
+    let client_keytab = if tickets == Tickets::Keytab { keytab.clone() } else { directory.join(DEFAULT_KEYTAB) };
     let mut command = Command::new(env::current_exe().unwrap());
     command
         .args(["--ignored", "--exact", "--nocapture", "--test-threads=1", "a_process_of_its_own"])

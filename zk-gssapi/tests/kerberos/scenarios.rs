@@ -12,11 +12,11 @@ use zk_proto::{
 };
 use zk_testing::ensemble::Proxy;
 
-pub(crate) use crate::named::*;
 use crate::{
     Adapter,
     realm::{Realm, SHORTLY},
 };
+pub(crate) use crate::{lifetimes::*, named::*};
 
 /// Waits until the client is connected again.
 pub(crate) async fn resumed(states: &mut States) {
@@ -29,7 +29,7 @@ pub(crate) async fn resumed(states: &mut States) {
 }
 
 /// Returns why the session has ended.
-async fn failure(client: &Client) -> String {
+pub(crate) async fn failure(client: &Client) -> String {
     let mut states = client.states();
     while let Some(state) = states.next().await {
         assert!(!matches!(state, State::Ended(end) if end != End::AuthFailed), "{state:?}");
@@ -106,22 +106,20 @@ pub(crate) async fn without_a_ticket_the_session_ends_and_says_so(adapter: impl 
     assert!(text.ends_with("(as the default principal, with zookeeper@localhost)"), "{text}");
 }
 
-pub(crate) async fn an_expired_ticket_ends_the_session_and_a_new_one_does_not(adapter: impl Adapter, realm: &Realm) {
+pub(crate) async fn an_expired_ticket_ends_only_a_first_login(adapter: impl Adapter, realm: &Realm) {
     realm.kinit("short");
     let (proxy, servers) = proxy(realm);
     let client = adapter.connect(&servers, Gssapi::new()).await.unwrap();
-    let mut states = client.states();
-
-    client.sleep(SHORTLY + Duration::from_secs(1)).await.unwrap();
-    realm.kinit("short");
-    proxy.cut();
-    resumed(&mut states).await;
 
     client.sleep(SHORTLY + Duration::from_secs(1)).await.unwrap();
     client.exists("/").await.expect("a link that is up does not mind");
-    proxy.cut();
-    let text = failure(&client).await;
+    let text = refused(adapter.connect(&servers, Gssapi::new()).await);
     assert!(text.contains("expired"), "{text}");
+
+    proxy.cut();
+    retries(&client).await;
+    realm.kinit("short");
+    client.exists("/").resend().await.unwrap();
 }
 
 pub(crate) async fn a_principal_that_is_none_is_named(adapter: impl Adapter, realm: &Realm) {

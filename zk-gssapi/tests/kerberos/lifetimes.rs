@@ -1,0 +1,86 @@
+//! The scenarios in which tickets expire and the key server is away.
+
+use std::{fs, sync::Arc, time::Duration};
+
+use zk_gssapi::Gssapi;
+use zk_proto::client::{Builder, Client, Error};
+
+use crate::{
+    Adapter,
+    realm::{ClosedPort, MINUTE, Realm, SHORTLY},
+    scenarios::{failure, proxy},
+};
+
+/// Waits until several connections have failed, none of which may end the session.
+pub(crate) async fn retries(client: &Client) {
+    let before = client.metrics().links_failed;
+    let failed = async {
+        while client.metrics().links_failed < before + 2 {
+            assert_eq!(client.sleep(Duration::from_millis(50)).await, Ok(()));
+            assert_eq!(client.auth_failure(), None);
+        }
+    };
+    client.timeout(MINUTE, failed).await.unwrap();
+}
+
+pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapter: impl Adapter, realm: &Realm) {
+    let [cache, filled] = ["cache", "filled"].map(|name| realm.directory.join(name));
+    let renew = || realm.kinit_into("minute", &cache);
+    let by_keytab = || Gssapi::new().keytab(&realm.keytab).principal("minute@EXAMPLE.COM");
+    let logins = || {
+        [
+            Gssapi::new().ticket_cache(&cache),
+            by_keytab(),
+            by_keytab().ticket_cache(&filled),
+            Gssapi::new(),
+            Gssapi::new().principal("keyed@EXAMPLE.COM"),
+        ]
+    };
+    renew();
+    let (proxy, servers) = proxy(realm);
+    realm.fill_default_keytab();
+    let mut clients = Vec::new();
+    for gssapi in logins() {
+        clients.push(adapter.connect(&servers, gssapi).await.unwrap());
+    }
+    let configuration = realm.directory.join("krb5.conf");
+    let closed = ClosedPort::new();
+    let with_key_server = closed.replace_key_server(&configuration);
+
+    clients[0].sleep(MINUTE + Duration::from_secs(2)).await.unwrap();
+    proxy.cut();
+
+    for client in &clients {
+        retries(client).await;
+    }
+    // A program that starts now waits too, if it has a keytab.
+    for gssapi in logins().into_iter().skip(1) {
+        let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).fail_fast();
+        let error = builder.sasl(Arc::new(gssapi)).connect().await.unwrap_err();
+        assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
+    }
+    fs::write(&configuration, with_key_server).unwrap();
+    renew();
+    for client in &clients {
+        client.exists("/").resend().timeout(MINUTE).await.unwrap();
+    }
+}
+
+pub(crate) async fn a_refused_key_ends_the_session(adapter: impl Adapter, realm: &Realm) {
+    let keytab = realm.directory.join("keytab");
+    let mut keys = fs::read(&realm.keytab).unwrap();
+    fs::write(&keytab, &keys).unwrap();
+    let (proxy, servers) = proxy(realm);
+    let gssapi = Gssapi::new().keytab(&keytab).principal("short@EXAMPLE.COM").ticket_cache(realm.users_cache());
+    let client = adapter.connect(&servers, gssapi).await.unwrap();
+
+    // An entry has the name, 13 bytes of its type, date, version, cipher and length, and the key.
+    let names: Vec<_> = (0..keys.len()).filter(|at| keys[*at..].starts_with(b"short")).collect();
+    names.into_iter().for_each(|at| keys[at + "short".len() + 13] ^= 1);
+    fs::write(&keytab, &keys).unwrap();
+    client.sleep(SHORTLY + Duration::from_secs(1)).await.unwrap();
+    proxy.cut();
+
+    let text = client.timeout(MINUTE, failure(&client)).await.unwrap();
+    assert!(text.contains("no tickets") && !text.contains("expired"), "{text}");
+}
