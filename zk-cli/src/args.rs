@@ -35,19 +35,18 @@ With --json, each result is a JSON value on its own line. So is each error, on s
 except for errors in the command line. The field \"data\" contains text; binary data is in the field
 \"base64\". Transactions and sessions are strings (\"0x1f\").
 
-Environment:
+Environment (unknown names that look like security settings are an error):
   ZK_SERVERS   as --servers
+  ZK_DEFAULT_ACL   the list of new nodes that are given none: auth::cdrwa
   ZK_AUTH      as --auth, but not visible in the list of processes
   ZK_SASL      as --sasl, but not visible in the list of processes
   ZK_JAAS, ZK_CLIENT_CONFIG   as --jaas and --client-config
-  ZK_DEFAULT_ACL   the access control list of new nodes that are given none, such as auth::cdrwa
   ZK_TLS_CA, ZK_TLS_CERT, ZK_TLS_KEY, ZK_TLS_CRL, ZK_TLS_NAME   as the options --tls-…
   ZK_TLS_KEY_STORE, ZK_TLS_KEY_ALIAS, ZK_TLS_TRUST_STORE        the same
   ZK_TLS, ZK_TLS_ACCEPT_COMMON_NAME                             the same, true or false
   ZK_TLS_KEY_PASSWORD, ZK_TLS_KEY_STORE_PASSWORD, ZK_TLS_TRUST_STORE_PASSWORD
                passwords; with _FILE appended to the name, a file that contains one
-An option replaces its variable, and both replace a property of --client-config. An unknown
-variable that looks like a security setting, such as ZK_TLS_TRUSTSTORE, is an error.
+An option replaces its variable, and both replace a property of --client-config.
 
 Exit codes:
   0  success

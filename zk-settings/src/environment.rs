@@ -43,8 +43,8 @@ impl Settings {
     /// With the names of unknown variables that look like security settings, separated by commas: a
     /// misspelled name could leave TLS off. These begin with `ZK_` and `TLS`, `SSL`, `AUTH`,
     /// `SASL`, `JAAS`, `KERBEROS`, `ACL`, `DEFAULT_ACL` or `CLIENT_CONFIG`. The addresses that
-    /// Kubernetes sets for a service are allowed, such as `ZK_TLS_SERVICE_HOST`, and so are parts of
-    /// `ZK_AUTH` or `ZK_SASL` beside that variable, such as `ZK_SASL_PASSWORD`.
+    /// Kubernetes sets for a service are allowed, such as `ZK_TLS_SERVICE_HOST`, and so are parts
+    /// of `ZK_AUTH` or `ZK_SASL` beside that variable, such as `ZK_SASL_PASSWORD`.
     ///
     /// Otherwise with the name of a variable whose value is invalid.
     pub fn from_env() -> Result<Self, SettingsError> {

@@ -50,7 +50,14 @@ pub struct KerberosSettings {
 }
 
 impl KerberosSettings {
-    pub(crate) fn or(self, lower: Self) -> Self {
+    pub(crate) fn or(self, mut lower: Self) -> Self {
+        // A whole principal would override its parts.
+        if self.service.is_some() {
+            lower.server_principal = None;
+        }
+        if let (Some(_), Some(principal)) = (&self.server_realm, &mut lower.server_principal) {
+            principal.truncate(principal.rfind('@').unwrap_or(principal.len()));
+        }
         Self {
             service: self.service.or(lower.service),
             server_principal: self.server_principal.or(lower.server_principal),

@@ -109,7 +109,8 @@ impl Settings {
     /// | what turns [TLS](TlsSettings::enabled) on | `tls.enabled = false` |
     /// | `jaas`, `jaas_section`, `kerberos` | `jaas_enabled = false` |
     ///
-    /// `auth` is replaced as a whole.
+    /// `auth` is replaced as a whole. `kerberos.service` replaces a lower `server_principal`, and
+    /// `server_realm` the realm in it.
     #[must_use]
     pub fn or(self, mut lower: Self) -> Self {
         if self.sasl.is_some() || self.jaas.is_some() {

@@ -34,7 +34,7 @@ pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
 /// line, because it may or may not belong to the password.
 fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let file = Source::new(Some(path.to_path_buf()));
-    let text = match read(&file, timeout) {
+    let text = match read(&file, Some(timeout).filter(|_| !path.is_file() && !file.is_terminal())) {
         // The name may be a secret that was passed by mistake, so the message must not contain it.
         Err(_) if parse_auth(path.as_os_str().as_encoded_bytes()).is_ok() => {
             let advice = "expected the name of a file; use the variable ZK_AUTH to pass credentials directly";
@@ -65,8 +65,8 @@ fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     Ok(all)
 }
 
-/// Reads a file within the limit, which applies after unpacking. Waits for a pipe until the timeout.
-fn read(file: &Source, timeout: Duration) -> Result<Vec<u8>, Failure> {
+/// Reads a file within the limit, which applies after unpacking. A pipe needs a timeout.
+fn read(file: &Source, timeout: Option<Duration>) -> Result<Vec<u8>, Failure> {
     let source = file.clone();
     let read = move || {
         let mut text = Vec::new();
@@ -78,9 +78,7 @@ fn read(file: &Source, timeout: Duration) -> Result<Vec<u8>, Failure> {
         }
         Ok(text)
     };
-    if file.is_regular_file() || file.is_terminal() {
-        return read();
-    }
+    let Some(timeout) = timeout else { return read() };
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || _ = sender.send(read()));
     let timed_out = |_| Failure::usage(format_args!("it did not end within {timeout:?}")).about(file);

@@ -14,7 +14,8 @@ use std::{
 
 use zk_testing::ensemble::{Builder, Kdc, Server};
 
-/// Principals: two users, three with short-lived tickets, the server, and a service without a server.
+/// Principals: two users, three with short-lived tickets, the server, and a service without a
+/// server.
 const USERS: [&str; 2] = ["bob", "ann"];
 const SHORT: &str = "short";
 const FOR_A_MINUTE: [&str; 2] = ["minute", "keyed"];

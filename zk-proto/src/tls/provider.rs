@@ -30,7 +30,7 @@ pub fn default_provider() -> Result<Arc<CryptoProvider>, TlsError> {
 /// ask for the features of another. But rustls has a module for each provider that it was built
 /// with, and an import in an inner scope hides the stand-in of the same name.
 #[allow(deprecated, reason = "`ring` lacks post-quantum algorithms, which its users accept")]
-#[allow(dead_code, unused_imports, clippy::wildcard_imports, reason = "the features of rustls decide what is used")]
+#[allow(dead_code, unused_imports, clippy::useless_conversion, reason = "it depends on the features of rustls")]
 fn compiled_in() -> [Option<CryptoProvider>; 2] {
     mod missing {
         pub(super) fn default_provider() -> Option<super::CryptoProvider> {

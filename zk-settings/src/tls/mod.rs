@@ -51,8 +51,8 @@ pub struct TlsSettings {
     /// Which key of `key_store` to use, if it has several.
     #[serde(deserialize_with = "field::text")]
     pub key_alias: Option<String>,
-    /// Lists of revoked certificates, in PEM. The newest of each authority counts, also after it has
-    /// expired.
+    /// Lists of revoked certificates, in PEM. The newest of each authority counts, also after it
+    /// has expired.
     #[serde(deserialize_with = "field::path")]
     pub crl: Option<PathBuf>,
     /// The name to expect in the certificates of all servers, instead of their host names.
@@ -98,6 +98,9 @@ impl TlsSettings {
         if self.ca.is_some() || self.trust_store.is_some() {
             lower.ca = None;
             lower.trust_store = None;
+        }
+        if self.key_store.is_some() && lower.key.is_some() {
+            lower.key_password = None;
         }
         if self.key_store.is_some() || self.key_alias.is_some() {
             lower.cert = None;

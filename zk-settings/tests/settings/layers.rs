@@ -167,3 +167,17 @@ fn a_setting_of_sasl_is_named_unless_some_layer_has_a_login() {
         assert_eq!(below.sasl, "digest-md5:a:p".parse().ok());
     }
 }
+
+#[test]
+fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
+    for (higher, lower, left) in [
+        ("kerberos.service = 'a'", "kerberos.server_principal = 'b/c'", ""),
+        ("kerberos.server_realm = 'A'", "kerberos.server_principal = 'b/c@D'", "kerberos.server_principal = 'b/c'"),
+        ("jaas_section = 'a'", "sasl = 'kerberos'", ""),
+        ("tls.key_store = 'a'", "tls = { cert = 'b', key = 'b', key_password = 'p' }", ""),
+        ("tls.key_store = 'a'", "tls.key_password = 'p'", "tls.key_password = 'p'"),
+    ] {
+        let expected = toml(&format!("{higher}\n{left}")).or(Settings::default());
+        assert_eq!(toml(higher).or(toml(lower)), expected, "{higher} over {lower}");
+    }
+}
