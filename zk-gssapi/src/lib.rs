@@ -179,7 +179,7 @@ impl Gssapi {
     /// Sets the ticket cache, like `ticketCache` in Java's `jaas.conf`: a path, or `TYPE:name` as
     /// `klist` prints it. The library reads it for each connection, and stores new tickets there,
     /// also those from a keytab. If it belongs to another than the set
-    /// [`principal`](Self::principal), the session ends. Some libraries
+    /// [`principal`](Self::principal), the login fails. Some libraries
     /// [need a variable](crate#tickets) too.
     pub fn ticket_cache(mut self, cache: impl AsRef<OsStr>) -> Self {
         self.tickets.cache = Some(StoreName::new(cache.as_ref()));

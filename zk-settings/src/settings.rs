@@ -98,9 +98,9 @@ pub struct Settings {
 impl Settings {
     /// Takes what these settings do not set from `lower`.
     ///
-    /// A setting also replaces its alternatives and its opposite in `lower`:
+    /// Alternatives and opposites replace each other too:
     ///
-    /// | this | and this replace each other |
+    /// | setting | alternative or opposite |
     /// |---|---|
     /// | `sasl` | `jaas` |
     /// | `tls.ca` | `tls.trust_store` |
