@@ -22,6 +22,10 @@ pub enum Version {
     /// client may read it or not. There is a node `/keeper`, and no `/zookeeper`. Null data is read
     /// as empty data.
     ///
+    /// An access control list loses all entries but those of `digest` and `auth`, and an empty one
+    /// is open. No hash is hidden. A change of a child's data counts in the parent's `cversion`,
+    /// and a deletion leaves its `pzxid`.
+    ///
     /// Not imitated: its own operations (500 and above), replies to pings that overtake others, its
     /// four-letter words, and its handling of create modes that 3.4 does not have.
     Keeper,
@@ -44,7 +48,8 @@ pub enum Version {
     /// It is not part of the order: it lacks `getEphemerals`, `getAllChildrenNumber`, `whoAmI` and
     /// SASL, and has all other features of 3.9.
     ///
-    /// Sessions, the handshake, authentication and invalid requests are as in
+    /// Lists keep `world:anyone` too, but one that only grants everything to it is stored as empty.
+    /// Sessions, the handshake, authentication, stats and invalid requests are as in
     /// [`Keeper`](Self::Keeper). Each kind of watch is kept separately and sends its own event,
     /// whether the client may read the node or not. The event of a recursive watch has the watched
     /// path, not that of the changed node. Reads do not keep a session alive; pings and writes do.

@@ -54,6 +54,7 @@ impl Tree {
         let restored = Node {
             mzxid: stat.mzxid,
             pzxid: stat.pzxid,
+            child_sets: 0,
             mtime: stat.mtime,
             version: stat.version,
             cversion: stat.cversion,

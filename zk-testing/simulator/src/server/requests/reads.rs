@@ -135,7 +135,7 @@ impl<'a> Reader<'a, '_> {
 
     fn acl(&self, request: &GetAclRequest) -> Result<Answer<'a>, ErrorCode> {
         let node = self.node(&required(request.path.as_ref())?, Perms::READ | Perms::ADMIN)?;
-        let is_shown = allows(&node.acl, Perms::ADMIN, self.identities);
+        let is_shown = self.options.version.is_keeper() || allows(&node.acl, Perms::ADMIN, self.identities);
         let list = if is_shown { node.acl.to_vec() } else { node.acl.iter().map(masked).collect() };
         Ok(Answer::Acl(list, node.stat()))
     }

@@ -34,6 +34,9 @@ pub(crate) fn allows(list: &[Acl], wanted: Perms, identities: &[Identity]) -> bo
 /// `InvalidAcl` for lists that real servers refuse, `MarshallingError` for null ids, which make
 /// real servers fail.
 pub(crate) fn checked(list: Option<&[Acl]>, identities: &[Identity], options: &Options) -> Result<Vec<Acl>, ErrorCode> {
+    if options.version.is_keeper() {
+        return checked_by_keeper(list.unwrap_or_default(), identities, options.version);
+    }
     let mut stored = Vec::new();
     for acl in without_duplicates(list.unwrap_or_default())? {
         let scheme = acl.id.scheme.as_ref().ok_or(ErrorCode::InvalidAcl)?;
@@ -66,6 +69,32 @@ pub(crate) fn checked(list: Option<&[Acl]>, identities: &[Identity], options: &O
         }
     }
     if stored.is_empty() { Err(ErrorCode::InvalidAcl) } else { Ok(stored) }
+}
+
+/// As [`checked`], for ClickHouse Keeper (`fixupACL`). It drops the entries that it cannot use, and
+/// refuses a list only if none was usable. An open list is stored as an empty one.
+fn checked_by_keeper(list: &[Acl], identities: &[Identity], version: Version) -> Result<Vec<Acl>, ErrorCode> {
+    let mut stored = Vec::new();
+    for acl in list {
+        match parts(&acl.id) {
+            ("auth", _) => {
+                let authenticated = identities.iter().filter(|identity| identity.is_authenticated());
+                stored.extend(authenticated.map(|identity| entry(acl.perms, identity.scheme, &identity.id)));
+            }
+            ("digest", id) if id.matches(':').count() != 1 => return Err(ErrorCode::InvalidAcl),
+            ("digest", _) | ("world", "anyone") => stored.push(acl.clone()),
+            _ => {}
+        }
+    }
+    if stored.is_empty() && !list.is_empty() {
+        return Err(ErrorCode::InvalidAcl);
+    }
+    if version == Version::Keeper {
+        stored.retain(|acl| parts(&acl.id).0 != "world");
+    } else if stored.iter().all(|acl| *acl == Acl::anyone(Perms::ALL)) {
+        stored.clear();
+    }
+    Ok(stored)
 }
 
 /// Returns the entries without duplicates, in order.
@@ -176,6 +205,26 @@ mod tests {
         let stored = checked(Some(&list(&[("auth", "ignored"), OPEN, OPEN])), &identities);
 
         assert_eq!(stored, Ok(list(&[("digest", "a:1"), ("digest", "b:2"), OPEN])));
+    }
+
+    #[test]
+    fn keeper_drops_what_it_cannot_use_and_stores_an_open_list_as_empty() {
+        let table = [
+            ("", Some(""), Some("")),
+            ("world:anyone:cdrwa", Some(""), Some("")),
+            ("world:anyone:r", Some(""), Some("world:anyone:r")),
+            ("world:anyone:cdrwa digest:a:1:r", Some("digest:a:1:r"), Some("world:anyone:cdrwa digest:a:1:r")),
+            ("ip:127.0.0.1:r auth::r digest:a:1:r", Some("digest:a:1:r"), Some("digest:a:1:r")),
+            ("ip:127.0.0.1:r auth::r", None, None),
+            ("world:anyone:r digest:a:r", None, None),
+        ];
+        let parse = |text: &str| text.split_whitespace().map(|entry| entry.parse().unwrap()).collect::<Vec<Acl>>();
+
+        for (given, old, current) in table {
+            let stored = [Version::Keeper, Version::Keeper26]
+                .map(|version| checked_by_keeper(&parse(given), &[local()], version).ok());
+            assert_eq!(stored, [old.map(parse), current.map(parse)], "{given}");
+        }
     }
 
     #[test]

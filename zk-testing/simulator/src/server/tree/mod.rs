@@ -67,6 +67,7 @@ pub(super) struct Tree {
     pub(super) containers: BTreeSet<Arc<str>>,
     pub(super) with_ttl: BTreeSet<Arc<str>>,
     ephemerals: usize,
+    is_keeper: bool,
 }
 
 /// A node to be created.
@@ -96,8 +97,9 @@ impl Tree {
             containers: BTreeSet::new(),
             with_ttl: BTreeSet::new(),
             ephemerals: 0,
+            is_keeper: version.is_keeper(),
         };
-        let open = tree.intern(Acl::open().into());
+        let open = tree.intern(if version.is_keeper() { Vec::new() } else { Acl::open() }.into());
         let read_only = tree.intern(Acl::read_only().into());
         let empty = |acl: &AclList| Node::new(Some(Box::default()), acl.clone(), Owner::None, Zxid(0), 0);
         tree.nodes.insert("/".into(), Box::new(empty(&open)));
@@ -216,9 +218,11 @@ impl Tree {
     pub(super) fn delete(&mut self, path: &str, zxid: Zxid) -> Option<Deleted> {
         let parent_path = parent(path)?;
         let node = self.nodes.remove(key(path))?;
-        let parent = self.get_mut(parent_path)?;
+        let parent = self.nodes.get_mut(key(parent_path))?;
         parent.children.remove(path);
-        parent.pzxid = parent.pzxid.max(zxid);
+        if !self.is_keeper {
+            parent.pzxid = parent.pzxid.max(zxid);
+        }
         let parent_acl = parent.acl.clone();
         match node.owner {
             Owner::None => {}
@@ -247,6 +251,10 @@ impl Tree {
         node.mtime = time;
         let (stat, acl, after) = (node.stat(), node.acl.clone(), node.data_len());
         self.quota_changed(path, before, after);
+        if let Some(parent) = parent(path).filter(|_| self.is_keeper && path != "/").and_then(|path| self.get_mut(path))
+        {
+            parent.child_sets = parent.child_sets.wrapping_add(1);
+        }
         Some((stat, acl))
     }
 
@@ -335,6 +343,19 @@ mod tests {
         let stat = tree.get("/a").unwrap().stat();
         assert_eq!((stat.cversion, stat.pzxid, stat.mzxid, stat.version), (2, Zxid(7), Zxid(5), 0));
         assert!(tree.delete("/a/b", Zxid(8)).is_none());
+    }
+
+    #[test]
+    fn keeper_counts_changes_of_children_and_keeps_the_pzxid_at_a_deletion() {
+        let mut tree = Tree::new(Version::Keeper26);
+        create(&mut tree, "/a", 1, 5);
+        create(&mut tree, "/a/b", 1, 6);
+
+        tree.set_data("/a/b", None, 1, Zxid(7), 0).unwrap();
+        tree.delete("/a/b", Zxid(8)).unwrap();
+
+        let node = tree.get("/a").unwrap();
+        assert_eq!((node.stat().cversion, node.pzxid, node.cversion), (3, Zxid(6), 1));
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub(crate) struct Node {
     /// The sequence counter: how many children were ever created. Differs from the `cversion` that
     /// clients see.
     pub(crate) cversion: i32,
+    /// How often the data of children was set, which only ClickHouse Keeper counts.
+    pub(crate) child_sets: i32,
     pub(crate) aversion: i32,
     pub(crate) children: Children,
 }
@@ -64,6 +66,7 @@ impl Node {
             mtime: time,
             version: 0,
             cversion: 0,
+            child_sets: 0,
             aversion: 0,
             children: Children::default(),
         }
@@ -83,7 +86,7 @@ impl Node {
             ctime: self.ctime,
             mtime: self.mtime,
             version: self.version,
-            cversion: self.cversion.wrapping_mul(2).wrapping_sub(num_children),
+            cversion: self.cversion.wrapping_mul(2).wrapping_sub(num_children).wrapping_add(self.child_sets),
             aversion: self.aversion,
             ephemeral_owner: match self.owner {
                 Owner::Session(session) => session,

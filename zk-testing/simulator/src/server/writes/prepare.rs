@@ -200,11 +200,18 @@ impl<'a> Preparation<'a> {
         if acls::allows(&facts.acl, wanted, self.identities) { Ok(()) } else { Err(ErrorCode::NoAuth) }
     }
 
+    /// Returns the list to store. ZooKeeper refuses an invalid one first, by the outer error, and
+    /// ClickHouse Keeper last.
+    fn checked_list(&self, list: Option<&[Acl]>) -> Result<Result<Vec<Acl>, ErrorCode>, ErrorCode> {
+        let checked = acls::checked(list, self.identities, self.options);
+        if self.options.version.is_keeper() { Ok(checked) } else { checked.map(Ok) }
+    }
+
     fn create(&self, create: &Create) -> Result<Change, ErrorCode> {
         self.check_mode(create)?;
         let mut path = required(create.path.as_ref())?.into_owned();
         let parent = parent(&path).filter(|_| !path.contains('\0')).ok_or(ErrorCode::BadArguments)?;
-        let acl = acls::checked(create.acl.as_deref(), self.identities, self.options)?;
+        let acl = self.checked_list(create.acl.as_deref())?;
         let above = self.facts(parent)?;
         self.permit(&above, Perms::CREATE)?;
         if create.mode.is_sequential() {
@@ -233,7 +240,7 @@ impl<'a> Preparation<'a> {
             kind: create.kind,
             path,
             data: create.data.clone(),
-            acl: acl.into(),
+            acl: acl?.into(),
             owner,
             parent_cversion,
         })
@@ -283,11 +290,11 @@ impl<'a> Preparation<'a> {
 
     fn set_acl(&self, request: &SetAclRequest) -> Result<Change, ErrorCode> {
         let path = valid(request.path.as_ref())?;
-        let acl = acls::checked(request.acl.as_deref(), self.identities, self.options)?;
+        let acl = self.checked_list(request.acl.as_deref())?;
         let node = self.facts(&path)?;
         self.permit(&node, Perms::ADMIN)?;
         let version = next_version(node.aversion, request.version)?;
-        Ok(Change::SetAcl { path: path.into_owned(), acl: acl.into(), version })
+        Ok(Change::SetAcl { path: path.into_owned(), acl: acl?.into(), version })
     }
 
     fn check(&self, request: &CheckVersionRequest) -> Result<Change, ErrorCode> {
