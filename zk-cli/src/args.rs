@@ -1,6 +1,9 @@
 //! The command line: the list of commands, and the help for all of them.
 
-use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{
+    ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand,
+    error::{ContextKind, ErrorKind},
+};
 
 use crate::{
     commands::{
@@ -9,7 +12,8 @@ use crate::{
         nodes::{acl, create, digest, edit, multi, read, remove},
         servers::{admin, doctor, log, reconfig, server, snapshot},
         shell::{self, CommandLine},
-        trees::{copy, diff, download, ephemerals, export, find, import, list, mirror, quota, upload, usage},
+        trees::{copy, diff, download, ephemerals, export, find, import, list, mirror, quota, rename, upload, usage},
+        zkcli,
     },
     failure::Failure,
     options::Options,
@@ -17,22 +21,22 @@ use crate::{
 
 const AFTER_HELP: &str = "\
 Examples:
-  zk ls /                                   list the children of the root
-  zk -s zk1:2181,zk2:2181/app tree /        draw a tree, with /app as the root
-  zk create -p /app/config '{\"a\": 1}'       create a node and missing parents
-  zk get /app/config | jq .a                print its data unchanged
-  zk set --version 3 /app/config -f new     only if it has not changed since; else exit code 4
-  zk watch -R /app                          print changes of a tree, line by line
-  zk lock /locks/backup -- ./backup.sh      run a command on one machine at a time
+  zk ls /                                list the children of the root
+  zk -s zk1:2181,zk2:2181/app tree /     draw a tree, with /app as the root
+  zk create -p /app/config '{\"a\": 1}'    create a node and missing parents
+  zk get /app/config | jq .a             print its data unchanged
+  zk set --version 3 /app/config -f new  exit code 4 if it has changed since
+  zk watch -R /app                       print changes of a tree, line by line
+  zk lock /locks/backup -- ./backup.sh   run a command on one machine at a time
   zk export --acl /app > app.json && zk import /copy app.json
-  zk mntr                                   the metrics of every server in the list
-  zk doctor                                 checks every server and lists problems
+  zk mntr                                the metrics of every server
+  zk doctor                              check every server and list problems
 
-Data is an argument, the contents of a file (-f FILE), or standard input (-). Binary
+Data is an argument, the contents of a file (-f FILE), or standard input (-). Binary \
 data is printed unchanged to a file or a pipe, and escaped on a terminal.
 
-With --json, each result is a JSON value on its own line. So is each error, on standard error,
-except for errors in the command line. The field \"data\" contains text; binary data is in the field
+With --json, each result is a JSON value on its own line. So is each error, on standard error, \
+except for errors in the command line. The field \"data\" contains text; binary data is in the field \
 \"base64\". Transactions and sessions are strings (\"0x1f\").
 
 Environment (unknown names that look like security settings are an error):
@@ -41,11 +45,11 @@ Environment (unknown names that look like security settings are an error):
   ZK_AUTH      as --auth, but not visible in the list of processes
   ZK_SASL      as --sasl, but not visible in the list of processes
   ZK_JAAS, ZK_CLIENT_CONFIG   as --jaas and --client-config
-  ZK_TLS_CA, ZK_TLS_CERT, ZK_TLS_KEY, ZK_TLS_CRL, ZK_TLS_NAME   as the options --tls-…
+  ZK_TLS_CA, ZK_TLS_CERT, ZK_TLS_KEY, ZK_TLS_CRL, ZK_TLS_NAME   as --tls-…
   ZK_TLS_KEY_STORE, ZK_TLS_KEY_ALIAS, ZK_TLS_TRUST_STORE        the same
-  ZK_TLS, ZK_TLS_ACCEPT_COMMON_NAME                             the same, true or false
+  ZK_TLS, ZK_TLS_ACCEPT_COMMON_NAME                             true or false
   ZK_TLS_KEY_PASSWORD, ZK_TLS_KEY_STORE_PASSWORD, ZK_TLS_TRUST_STORE_PASSWORD
-               passwords; with _FILE appended to the name, a file that contains one
+               passwords; with _FILE appended, a file that contains one
 An option replaces its variable, and both replace a property of --client-config.
 
 Exit codes:
@@ -58,7 +62,7 @@ Exit codes:
   6  no server could be reached, a request timed out, or the session ended
   7  doctor has found a problem
 lock and elect return the exit code of their command, and have further ones: see their help.
-An interrupted command closes its session and then ends by the signal, which shells show as 130
+An interrupted command closes its session and then ends by the signal, which shells show as 130 \
 (Ctrl-C) or 143. Output to a closed pipe, as with \"| head\", is not an error.";
 
 /// ZooKeeper from the command line.
@@ -82,6 +86,7 @@ pub(crate) enum Command {
     Create(create::Create),
     Rm(remove::Rm),
     Cp(copy::Cp),
+    Mv(rename::Mv),
     Find(find::Find),
     Du(usage::Du),
     Watch(watch::Watch),
@@ -128,6 +133,7 @@ impl Command {
             Self::Create(create) => create.run(options),
             Self::Rm(rm) => rm.run(options),
             Self::Cp(cp) => cp.run(options),
+            Self::Mv(mv) => mv.run(options),
             Self::Find(find) => find.run(options),
             Self::Du(du) => du.run(options),
             Self::Watch(watch) => watch.run(options),
@@ -161,6 +167,17 @@ impl Command {
     }
 }
 
+/// Makes the error about a command of zkCli name the command of `zk`.
+pub(crate) fn name_replacement(error: clap::Error) -> clap::Error {
+    let name = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string).unwrap_or_default();
+    let Some(own) = zkcli::replacement(&name).filter(|_| error.kind() == ErrorKind::InvalidSubcommand) else {
+        return error;
+    };
+    let message =
+        format!("'{name}' is a command of zkCli: use '{own}'\n\n'zk shell' runs zkCli's lines as they are.\n");
+    clap::Error::raw(ErrorKind::InvalidSubcommand, message)
+}
+
 /// Runs a line of the shell. Options that the line does not have are those of the shell.
 fn run_in_shell(line: &ArgMatches, shell: &Options) -> Result<(), Failure> {
     let Cli { options, command } = Cli::from_arg_matches(line).map_err(Failure::usage)?;
@@ -177,6 +194,33 @@ mod tests {
     #[test]
     fn the_command_line_has_no_contradictions() {
         Cli::command().debug_assert();
+    }
+
+    // clap wraps each line by itself, and without regard to columns.
+    #[test]
+    fn help_has_tables_of_80_columns_and_paragraphs_that_can_be_wrapped() {
+        let mut commands = vec![Cli::command()];
+        while let Some(command) = commands.pop() {
+            for text in [command.get_after_help(), command.get_after_long_help()].into_iter().flatten() {
+                for line in text.to_string().lines().filter(|line| line.chars().count() > 80) {
+                    assert!(!line.starts_with(' ') && line.ends_with(['.', ':']), "{}: {line}", command.get_name());
+                }
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
+
+    #[test]
+    fn a_command_of_zkcli_names_the_one_of_zk() {
+        for (line, said) in [
+            ("zk deleteall /a", "use 'zk rm -r'"),
+            ("zk -s a getacl /a", "use 'zk acl get'"),
+            ("zk printwatches on", "use 'zk shell'"),
+            ("zk frobnicate", "unrecognized subcommand"),
+        ] {
+            let error = name_replacement(Cli::try_parse_from(line.split(' ')).unwrap_err());
+            assert!(error.exit_code() == 2 && error.to_string().contains(said), "{error}");
+        }
     }
 
     #[test]

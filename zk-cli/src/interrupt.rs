@@ -109,6 +109,15 @@ pub(crate) fn begin_shell_command() {
     state.is_command_interrupted = false;
 }
 
+/// Waits for the next line of a script. Meanwhile, Ctrl-C has no command to end, and ends the shell.
+pub(crate) fn between_commands<T>(wait: impl FnOnce() -> T) -> T {
+    state().is_shell = false;
+    let waited = wait();
+    end_if_interrupted();
+    state().is_shell = true;
+    waited
+}
+
 /// Fails if the user has pressed Ctrl-C in the shell. Long operations call this repeatedly.
 pub(crate) fn check() -> Result<(), Failure> {
     if state().is_command_interrupted { Err(Failure::Silent(INTERRUPTED_EXIT_CODE)) } else { Ok(()) }

@@ -56,7 +56,7 @@ pub fn main(runtime: &'static (dyn Runtime + Sync), block_on: BlockOn) -> ExitCo
     runtime::install(runtime, block_on);
     let Cli { options, command } = match Cli::try_parse() {
         Ok(line) => line,
-        Err(error) => return note::print_parse_error(&error),
+        Err(error) => return note::print_parse_error(&args::name_replacement(error)),
     };
     let json = options.json;
     let outcome = options.load().and_then(|options| command.run(&options));

@@ -144,7 +144,7 @@ impl NonFatalFailures {
 
     /// Returns the result of the command: its own failure, or else the first one that did not end
     /// it.
-    fn command_result(&self, result: Result<(), Failure>) -> Result<(), Failure> {
+    pub(crate) fn command_result(&self, result: Result<(), Failure>) -> Result<(), Failure> {
         match (result, self.code.get()) {
             (Ok(()), 0) => Ok(()),
             (Ok(()), code) => Err(Failure::Silent(code)),

@@ -161,7 +161,7 @@ fn a_mistyped_option_is_no_data() {
 fn everything_else_is_1() {
     on_each_server("else", |zk| {
         let large = file("two-megabytes", &vec![b'x'; 2 << 20]);
-        zk.run(&format!("create /a -f {large}")).fails(1, &["zk: /a", "the limit is"]);
+        zk.run(&format!("create /a -f {large}")).fails(1, &["two-megabytes: too large", "the limit is"]);
         zk.run("create /a -f /no/such/file").fails(1, &["zk: /no/such/file", "No such file"]);
     });
 }

@@ -57,7 +57,8 @@ zk export --acl /config >"$work/config.json"
 zk import /restored "$work/config.json"
 zk diff /config /restored
 printf '/restored/db\n/restored/new\n/restored/none\n' | zk rm -f -
-zk rm -r /restored /before
+zk mv /before /earlier
+zk rm -r /restored /earlier
 printf "check /config/db\nset /config/db 'host=db4' # as in a shell\n" | zk multi
 prints host=db4 zk get /config/db
 

@@ -7,4 +7,4 @@ pub(crate) mod servers;
 pub(crate) mod shell;
 mod shell_completer;
 pub(crate) mod trees;
-mod zkcli;
+pub(crate) mod zkcli;

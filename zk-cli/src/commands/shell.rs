@@ -23,21 +23,23 @@ use crate::{
     note::{note, print_parse_error},
     options::Options,
     output::Output,
+    platform,
     session::{self, Session},
     text::escape,
 };
 
 const HELP: &str = "\
-All commands of zk work here, without \"zk\" before them. The shell also has these:
+All commands of zk work here, without \"zk\" before them, and these:
   cd [PATH]        change the current node, to which relative paths refer
   pwd              print the current node
   help [COMMAND]   print help
   exit, quit       end the shell, as Ctrl-D does
-Words are quoted as in a shell. # begins a comment, except in data such as #ff0000. Ctrl-C ends the
-current command, not the session, so ephemeral nodes exist until the shell ends. Tab completes
+Words are quoted as in a shell. # begins a comment, except in data such as #ff0000. Ctrl-C ends the \
+current command, not the session, so ephemeral nodes exist until the shell ends. Tab completes \
 commands and nodes.
 
-The shell also runs the lines of a file or a pipe, and stops at the first that fails:
+The shell also runs the lines of a file or a pipe, each as it arrives, and stops at the first that \
+fails:
   printf 'cd /app\\nset a 1\\nset b 2\\n' | zk shell
 
 Lines that begin with a blank or contain secrets are not kept in the history.";
@@ -98,14 +100,21 @@ impl Shell {
     /// Runs the lines of standard input.
     fn run_script(&self, shell: &mut Interpreter<'_>) -> Result<(), Failure> {
         let source = Source::new(None);
-        let mut lines = source.lines()?.into_iter();
-        while let Some((number, line)) = lines.next() {
+        // Otherwise a command that reads standard input would take the next lines.
+        let text = interrupt::between_commands(|| source.decode(platform::take_standard_input().about(&source)?))?;
+        let mut lines = source.arriving_lines(text);
+        while let Some(line) = interrupt::between_commands(|| lines.next()) {
+            let (number, line) = line?;
             set_script_line(&source, number);
             match interrupt::check().and_then(|()| shell.run_line(&line)) {
                 // `lock` and `elect` return the exit code of their command in this form.
                 Ok(Next::Continue) | Err(Failure::Silent(0)) => {}
                 Ok(Next::End) => break,
-                Err(Failure::ClosedPipe) if lines.any(|(_, line)| !line.trim().is_empty()) => {
+                Err(Failure::ClosedPipe)
+                    if interrupt::between_commands(|| {
+                        lines.any(|line| !line.is_ok_and(|(_, line)| line.trim().is_empty()))
+                    }) =>
+                {
                     return Err(Failure::new(Exit::Other, "the output was closed, so the later lines were not run"));
                 }
                 Err(failure) => {

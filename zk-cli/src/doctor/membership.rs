@@ -58,7 +58,7 @@ impl ClosingSession {
     /// Returns the server's last transaction, after it has caught up with its leader.
     fn synced(&self, options: &Options) -> Option<Zxid> {
         self.0.sync("/").timeout(options.timeout()).wait().ok()?;
-        self.0.exists("/").timeout(options.timeout()).wait().ok()?;
+        super::probe::read_root(&self.0, options.timeout()).ok()?;
         Some(self.0.last_zxid())
     }
 }

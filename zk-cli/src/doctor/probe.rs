@@ -10,6 +10,7 @@ use zk_proto::{
     Chroot, ConnectString, Security, Server, Servers,
     admin::{Answer, Connection, Pairs, Status, Word},
     client::{Client, Error, OnExpiry},
+    code::ErrorCode,
     session::State,
     tls::{Tls, rustls::pki_types::CertificateDer},
 };
@@ -220,7 +221,7 @@ fn measure_session(
         State::Connected { timeout, read_only, .. } => (timeout, read_only),
         _ => (options.session_timeout(), false),
     };
-    let read = measure(READS, || without_chroot.exists("/").timeout(request_timeout).wait().map(drop));
+    let read = measure(READS, || read_root(without_chroot, request_timeout));
     let sync = measure(SYNCS, || without_chroot.sync("/").timeout(request_timeout).wait());
     let mut leader_clock = None;
     let write = (writes && !is_read_only).then(|| {
@@ -246,6 +247,14 @@ fn measure_session(
     let ensemble_config = without_chroot.get_config().timeout(request_timeout).wait().ok();
     let ensemble_config = ensemble_config.map(|(data, _)| String::from_utf8_lossy(&data).into_owned());
     SessionReport { connect_time, timeout, is_read_only, ensemble_config, read, sync, write, leader_clock }
+}
+
+/// Sends the smallest read. A refusal is an answer too: since 3.8.4, it needs a permission.
+pub(super) fn read_root(client: &Client, timeout: Duration) -> Result<(), Error> {
+    match client.exists("/").timeout(timeout).wait() {
+        Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Repeats a request the given number of times, or until it fails.

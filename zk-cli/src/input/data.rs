@@ -1,14 +1,10 @@
 //! The data of a node, from the command line, a file or standard input.
 
-use std::{
-    ffi::OsString,
-    fs,
-    io::{self, Read},
-    path::PathBuf,
-};
+use std::{ffi::OsString, io, path::PathBuf};
 
 use clap::Args;
 
+use super::file::{self, Limit};
 use crate::failure::{About, Failure};
 
 /// Data of a node on the command line.
@@ -29,13 +25,16 @@ pub(crate) struct Data {
 
 impl Data {
     /// Returns the data, or `None` when there is none.
-    pub(crate) fn read(self) -> Result<Option<Vec<u8>>, Failure> {
+    pub(crate) fn read(self, limit: Limit) -> Result<Option<Vec<u8>>, Failure> {
+        let standard_input = || limit.read(io::stdin()).about("standard input");
         match (self.argument, self.file) {
             (None, None) => Ok(None),
             (Some(argument), _) if argument == "-" => standard_input().map(Some),
             (Some(argument), _) => Ok(Some(argument.into_encoded_bytes())),
             (None, Some(file)) if file.as_os_str() == "-" => standard_input().map(Some),
-            (None, Some(file)) => fs::read(&file).map(Some).about(file.display()),
+            (None, Some(file)) => {
+                file::open(&file).and_then(|opened| limit.read(opened)).map(Some).about(file.display())
+            }
         }
     }
 
@@ -44,10 +43,4 @@ impl Data {
         self.argument.as_ref().is_some_and(|argument| argument == "-")
             || self.file.as_ref().is_some_and(|file| file.as_os_str() == "-")
     }
-}
-
-fn standard_input() -> Result<Vec<u8>, Failure> {
-    let mut data = Vec::new();
-    io::stdin().lock().read_to_end(&mut data).about("standard input")?;
-    Ok(data)
 }

@@ -6,19 +6,35 @@
 //! The modules below parse particular inputs: data, paths and command lines.
 
 pub(crate) mod data;
+pub(crate) mod file;
+pub(crate) mod gzip;
 pub(crate) mod node_path;
+pub(crate) mod question;
 pub(crate) mod words;
 
 use std::{
     fmt,
-    fs::File,
-    io::{self, BufReader, Cursor, IsTerminal, Read},
+    io::{self, BufRead, BufReader, Cursor, IsTerminal, Read},
+    iter,
     path::PathBuf,
 };
 
 use flate2::read::MultiGzDecoder;
+use zk_proto::Limits;
 
-use crate::failure::{About, Exit, Failure};
+use self::file::Limit;
+use crate::{
+    failure::{About, Exit, Failure},
+    options::Options,
+};
+
+/// The limit of a text that a command needs as a whole, and of a line of any other.
+pub(crate) const TEXT: Limit = Limit(256 << 20, "for a text that is read as a whole");
+
+/// Returns the size of the largest request, which no data of a node can pass.
+pub(crate) fn node_limit(options: &Options) -> Limit {
+    Limit(options.max_size().unwrap_or(Limits::default().send_frame_bytes), "for a request (--max-size)")
+}
 
 /// A file, or standard input.
 #[derive(Clone, Debug)]
@@ -32,10 +48,15 @@ impl Source {
 
     /// Opens the source, to read it as UTF-8. Decompresses gzip.
     pub(crate) fn open(&self) -> Result<Input<Box<dyn Read>>, Failure> {
-        let mut raw: Box<dyn Read> = match &self.0 {
-            Some(path) => Box::new(BufReader::new(File::open(path).about(self)?)),
-            None => Box::new(BufReader::new(io::stdin())),
-        };
+        match &self.0 {
+            Some(path) => self.decode(file::open(path).about(self)?),
+            None => self.decode(io::stdin()),
+        }
+    }
+
+    /// As [`open`](Self::open), if the caller has opened the source.
+    pub(crate) fn decode(&self, raw: impl Read + 'static) -> Result<Input<Box<dyn Read>>, Failure> {
+        let mut raw = BufReader::new(raw);
         let mut start = Vec::new();
         raw.by_ref().take(2).read_to_end(&mut start).about(self)?;
         let is_gzip = start == [0x1F, 0x8B];
@@ -47,29 +68,24 @@ impl Source {
 
     /// Reads all lines, without their line ends, with their numbers.
     pub(crate) fn lines(&self) -> Result<Vec<(usize, String)>, Failure> {
-        let lines = (1..).zip(self.byte_lines()?);
-        let text = |(number, line)| match String::from_utf8(line) {
-            Ok(line) => Ok((number, line)),
-            Err(_) => {
-                let message = "this is neither UTF-8 nor UTF-16: save the file as UTF-8";
-                Err(Failure::new(Exit::Usage, message).about(self.line(number)))
-            }
-        };
-        lines.map(text).collect()
+        (1..).zip(self.byte_lines()?).map(|(number, line)| self.text(number, line)).collect()
     }
 
     /// As [`lines`](Self::lines), for lines that may contain any bytes.
     pub(crate) fn byte_lines(&self) -> Result<Vec<Vec<u8>>, Failure> {
-        let mut text = Vec::new();
-        self.open()?.read_to_end(&mut text).about(self)?;
-        let mut lines = Vec::new();
-        let mut rest = &text[..];
-        while !rest.is_empty() {
-            let end = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n')).unwrap_or(rest.len());
-            lines.push(rest[..end].to_vec());
-            rest = rest[end..].strip_prefix(b"\r\n").or(rest.get(end + 1..)).unwrap_or_default();
-        }
-        Ok(lines)
+        let text = TEXT.read(self.open()?).about(self)?;
+        split_lines(&text[..]).collect::<io::Result<_>>().about(self)
+    }
+
+    /// As [`lines`](Self::lines), but returns each line of the opened source as soon as it arrives.
+    pub(crate) fn arriving_lines(&self, text: impl Read) -> impl Iterator<Item = Result<(usize, String), Failure>> {
+        let lines = (1..).zip(split_lines(BufReader::new(text)));
+        lines.map(|(number, line)| self.text(number, line.about(self.line(number))?))
+    }
+
+    fn text(&self, number: usize, line: Vec<u8>) -> Result<(usize, String), Failure> {
+        let message = "this is neither UTF-8 nor UTF-16: save the file as UTF-8";
+        Ok((number, String::from_utf8(line).map_err(|_| Failure::new(Exit::Usage, message).about(self.line(number)))?))
     }
 
     /// Describes a line of the source, for messages.
@@ -81,11 +97,32 @@ impl Source {
     pub(crate) fn is_terminal(&self) -> bool {
         self.0.is_none() && io::stdin().is_terminal()
     }
+}
 
-    /// Returns whether the source can be read more than once.
-    pub(crate) fn is_regular_file(&self) -> bool {
-        self.0.as_ref().is_some_and(|path| path.is_file())
-    }
+/// Splits a text at LF, CR LF and CR. Reads nothing beyond the end of the line that it returns.
+fn split_lines(mut text: impl BufRead) -> impl Iterator<Item = io::Result<Vec<u8>>> {
+    let mut last_end = None;
+    let mut next = move || {
+        if last_end == Some(b'\r') && text.fill_buf()?.starts_with(b"\n") {
+            text.consume(1);
+        }
+        let mut line = Vec::new();
+        loop {
+            let arrived = text.fill_buf()?;
+            if arrived.is_empty() {
+                return Ok(Some(line).filter(|line| !line.is_empty()));
+            }
+            let len = arrived.iter().position(|byte| matches!(byte, b'\r' | b'\n')).unwrap_or(arrived.len());
+            line.extend_from_slice(&arrived[..len]);
+            TEXT.check(line.len())?;
+            last_end = arrived.get(len).copied();
+            text.consume(len + usize::from(last_end.is_some()));
+            if last_end.is_some() {
+                return Ok(Some(line));
+            }
+        }
+    };
+    iter::from_fn(move || next().transpose())
 }
 
 impl fmt::Display for Source {
@@ -121,7 +158,11 @@ impl<R: Read> Input<R> {
     /// Reads the first bytes, and detects the encoding.
     fn new(mut raw: R) -> io::Result<Self> {
         let mut start = Vec::new();
-        raw.by_ref().take(4).read_to_end(&mut start)?;
+        raw.by_ref().take(2).read_to_end(&mut start)?;
+        // Otherwise two bytes decide, and a pipe may not have more yet.
+        if matches!(start[..], [0 | 0xef | 0xff, _]) {
+            raw.by_ref().take(2).read_to_end(&mut start)?;
+        }
         let (encoding, mark) = match start[..] {
             [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => {
                 return Err(io::Error::other("this is UTF-32: save the file as UTF-8"));

@@ -1,8 +1,19 @@
 //! Paths of nodes on the command line.
 
-use std::{borrow::Cow, cell::RefCell, convert::Infallible, ffi::OsStr, fmt, ops::Deref};
+use std::{
+    borrow::Cow,
+    cell::RefCell,
+    convert::Infallible,
+    ffi::OsStr,
+    fmt,
+    io::{self, IsTerminal},
+    ops::Deref,
+};
 
 use clap::builder::{StringValueParser, TypedValueParser, ValueParserFactory};
+
+use super::question;
+use crate::failure::Failure;
 
 /// A path from the command line. It is validated when it is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,6 +21,8 @@ pub(crate) struct NodePath {
     path: String,
     /// Whether the path ended with a slash, which completion adds to nodes with children.
     has_slash: bool,
+    /// Whether it had a name `.` or `..`.
+    has_dots: bool,
 }
 
 impl NodePath {
@@ -22,7 +35,26 @@ impl NodePath {
             Some(current_node) if path != "-" && !has_empty_name(text) => resolve(&current_node, path),
             _ => path.to_string(),
         };
-        Self { path, has_slash: without.is_some() }
+        Self { path, has_slash: without.is_some(), has_dots: text.split('/').any(|name| matches!(name, "." | "..")) }
+    }
+
+    /// Refuses the root of a tree to delete or replace if an empty variable may have made it the
+    /// parent of the one that was meant, as in `/topics/$TOPIC`.
+    ///
+    /// In the shell, a terminal means that the user has typed the path. On the command line, a
+    /// script may run at a terminal too, so this asks.
+    pub(crate) fn confirm_tree(&self) -> Result<(), Failure> {
+        let is_typed = CURRENT.with_borrow(Option::is_some) && io::stdin().is_terminal();
+        // An invalid path has its own error. Outside the shell, dots make one.
+        if is_typed || !(self.has_slash || self.has_dots) || zk_proto::path::validate(self).is_err() {
+            return Ok(());
+        }
+        if question::go_on(&format!("the path ends with a slash, and means all of {self}"))? == Some(true) {
+            return Ok(());
+        }
+        let message = "a script must name a tree to delete or replace without a final slash, \".\" or \"..\", \
+                       which an empty variable may leave; nothing was changed";
+        Err(Failure::usage(message).about(self.with_slash()))
     }
 
     /// Returns the path with its slash, for sequential nodes: the name then consists only of the
@@ -88,7 +120,11 @@ impl TypedValueParser for PathParser {
 
 /// Parses the root of a command. `.` is the shell's current node, or `/` outside the shell.
 pub(crate) fn root_path(text: &str) -> Result<NodePath, Infallible> {
-    Ok(if text == "." { NodePath { path: current_node(), has_slash: false } } else { NodePath::new(text) })
+    Ok(if text == "." {
+        NodePath { path: current_node(), has_slash: false, has_dots: true }
+    } else {
+        NodePath::new(text)
+    })
 }
 
 /// Returns whether a path is empty or contains `//`, as when a variable in a script is not set.

@@ -162,6 +162,11 @@ impl Options {
         self.session_timeout.or_else(|| self.loaded.as_ref()?.session_timeout).unwrap_or(DEFAULT_TIMEOUT)
     }
 
+    /// Returns the access control list of new nodes that are given none, unless it is the open one.
+    pub(crate) fn default_acl(&self) -> Result<Option<Vec<zk_proto::record::Acl>>, Failure> {
+        Ok(self.loaded.clone().map_or_else(|| self.layers(), Ok)?.default_acl)
+    }
+
     /// Returns the size of the largest request, unless it is the default.
     pub(crate) fn max_size(&self) -> Option<usize> {
         self.max_size.or_else(|| self.loaded.as_ref()?.limits.send_frame_bytes)

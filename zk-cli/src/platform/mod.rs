@@ -12,11 +12,11 @@ mod windows;
 pub(crate) use descendants::{Descendants, wait_until_exited};
 #[cfg(unix)]
 pub(crate) use unix::{
-    Interrupt, StopSignal, Target, exit_code, host_name, is_input_pipe_open, on_interrupt, os_string, private_file,
-    set_process_group,
+    Interrupt, StopSignal, Target, copy_owner, exit_code, host_name, is_input_pipe_open, on_interrupt, os_string,
+    private_directory, private_file, set_process_group, take_standard_input,
 };
 #[cfg(not(unix))]
 pub(crate) use windows::{
-    Descendants, Interrupt, StopSignal, Target, exit_code, host_name, is_input_pipe_open, on_interrupt, os_string,
-    private_file, set_process_group, wait_until_exited,
+    Descendants, Interrupt, StopSignal, Target, copy_owner, exit_code, host_name, is_input_pipe_open, on_interrupt,
+    os_string, private_directory, private_file, set_process_group, take_standard_input, wait_until_exited,
 };

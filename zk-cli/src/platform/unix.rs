@@ -2,11 +2,11 @@
 
 use std::{
     ffi::OsString,
-    fs::{File, OpenOptions},
-    io::{self, IsTerminal},
+    fs::{DirBuilder, File, Metadata, OpenOptions},
+    io::{self, IsTerminal, Read},
     os::unix::{
         ffi::OsStringExt,
-        fs::OpenOptionsExt,
+        fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown},
         process::{CommandExt, ExitStatusExt},
     },
     path::Path,
@@ -164,7 +164,30 @@ pub(crate) fn os_string(bytes: Vec<u8>) -> Result<OsString, String> {
 
 /// Creates a file that only this user can read.
 pub(crate) fn private_file(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+    OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Creates a directory that only this user can enter.
+pub(crate) fn private_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).create(path)
+}
+
+/// Gives a new file the owner and the group of the one that it replaces.
+pub(crate) fn copy_owner(old: &Metadata, new: &File) -> io::Result<()> {
+    let own = new.metadata()?;
+    // Some file systems refuse even a change to the same owner.
+    if (own.uid(), own.gid()) == (old.uid(), old.gid()) {
+        return Ok(());
+    }
+    fchown(new, Some(old.uid()), Some(old.gid()))
+        .map_err(|error| io::Error::other(format!("not replaced, because it would get another owner: {error}")))
+}
+
+/// Returns standard input, and leaves an empty one to the rest of the process and to its children.
+pub(crate) fn take_standard_input() -> io::Result<impl Read> {
+    let input = File::from(rustix::io::fcntl_dupfd_cloexec(io::stdin(), 0)?);
+    rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
+    Ok(input)
 }
 
 /// Returns the name of this machine.

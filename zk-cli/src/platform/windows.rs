@@ -3,8 +3,8 @@
 use std::{
     env,
     ffi::OsString,
-    fs::{File, OpenOptions},
-    io,
+    fs::{self, File, Metadata, OpenOptions},
+    io::{self, Cursor, Read},
     path::Path,
     process::{self, Child, Command, ExitStatus, Stdio},
 };
@@ -112,7 +112,23 @@ pub(crate) fn os_string(bytes: Vec<u8>) -> Result<OsString, String> {
 
 /// Creates a file. The folder for temporary files is the user's own.
 pub(crate) fn private_file(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create_new(true).open(path)
+    OpenOptions::new().read(true).write(true).create_new(true).open(path)
+}
+
+/// Creates a directory, which gets the permissions of its parent.
+pub(crate) fn private_directory(path: &Path) -> io::Result<()> {
+    fs::create_dir(path)
+}
+
+/// Does nothing: the standard library cannot set owners here.
+#[expect(clippy::unnecessary_wraps, reason = "it can fail on Unix")]
+pub(crate) fn copy_owner(_old: &Metadata, _new: &File) -> io::Result<()> {
+    Ok(())
+}
+
+/// Reads standard input to its end, so that the rest of the process and its children find it empty.
+pub(crate) fn take_standard_input() -> io::Result<impl Read> {
+    crate::input::TEXT.read(io::stdin()).map(Cursor::new)
 }
 
 /// Returns the name of this machine.

@@ -3,7 +3,6 @@
 
 use std::{
     collections::BTreeMap,
-    fs::File,
     io::{BufRead, BufReader},
     path::PathBuf,
 };
@@ -20,7 +19,7 @@ impl Addresses {
     pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, Failure> {
         let mut addresses = Self::default();
         for path in paths {
-            let log = BufReader::new(File::open(path).about(path.display())?);
+            let log = BufReader::new(crate::input::file::open(path).about(path.display())?);
             for line in log.split(b'\n') {
                 addresses.add_line(&String::from_utf8_lossy(&line.about(path.display())?));
             }

@@ -1,7 +1,6 @@
 //! Reads a single file: decompresses it, and passes it to the decoders in pieces.
 
 use std::{
-    fs::File,
     io::{self, BufReader, Cursor, Read},
     path::Path,
 };
@@ -27,7 +26,7 @@ pub(super) enum Kind {
 /// Opens a file, and decompresses it if its first bytes show that it is compressed.
 fn open_decompressed(path: &Path) -> Result<Box<dyn Read>, Failure> {
     let open = || -> io::Result<Box<dyn Read>> {
-        let mut file = BufReader::with_capacity(PIECE_BYTES, File::open(path)?);
+        let mut file = BufReader::with_capacity(PIECE_BYTES, crate::input::file::open_regular(path)?);
         let first = first_bytes(&mut file, snappy::MAGIC.len())?;
         let whole = Cursor::new(first.clone()).chain(file);
         Ok(match first.as_slice() {

@@ -15,8 +15,8 @@ use crate::{failure::Failure, text::utc};
 
 /// The help of the forms of [`When`].
 pub(crate) const WHEN_HELP: &str = "\
-WHEN is a transaction (0x1f), a time before now (1h, 90m, \"2 days\"), or a date with an optional
-time: 2026-11-22T10:00. That is in UTC, or in the zone of --time-zone, unless it has its own:
+WHEN is a transaction (0x1f), a time before now (1h, 90m, \"2 days\"), or a date with an optional \
+time: 2026-11-22T10:00. That is in UTC, or in the zone of --time-zone, unless it has its own: \
 2026-11-22T10:00+01:00, \"2026-11-22 10:00 Europe/Berlin\".";
 
 const EXPECTED: &str = "expected a transaction (0x1a), a time (2026-11-22T10:00:00Z), or a time before now (1h)";

@@ -14,7 +14,10 @@ use zk_proto::{
     session::State,
 };
 
-use super::walk::{Content, ContentRequest, Position, Walked, contents, has_same_list};
+use super::{
+    lists::effective,
+    walk::{Content, ContentRequest, Position, Walked, contents, has_same_list},
+};
 use crate::{
     failure::{About, Failure, ReadError},
     interrupt,
@@ -130,7 +133,7 @@ impl WithAcls<'_> {
     fn wait(&self, request: AclRequest, position: &Position, read: Content) -> Result<Result<Content, Error>, Failure> {
         match interrupt::wait(request.reply)? {
             Ok((acl, stat)) if has_same_list(&stat, &read.node.stat) => {
-                return Ok(Ok(Content { acl: Some(acl), ..read }));
+                return Ok(Ok(Content { acl: Some(effective(acl)), ..read }));
             }
             Err(error) if request.is_own => return Ok(Err(error)),
             _ => {}

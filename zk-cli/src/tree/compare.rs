@@ -53,6 +53,8 @@ pub(crate) enum Compared {
     },
     /// The node is ephemeral in the first tree, and missing or ephemeral in the second.
     Ephemeral,
+    /// The node is ephemeral only in the second tree, which was reported.
+    Occupied,
 }
 
 /// Passes all nodes to `on_node`, parents first.
@@ -81,6 +83,7 @@ pub(crate) fn compare(
                         let what = "the node is ephemeral in the second tree, but not in the first";
                         second_root.unwrap_or(first_root).report(Exit::Conflict, what, &path);
                         skip_below(&mut walk.first, &path)?;
+                        on_node(Compared::Occupied)?;
                     }
                     Some(second) if !differs(&first, &second) => on_node(Compared::Equal { path, first, second })?,
                     second => on_node(Compared::MissingOrChanged { path, first, second })?,

@@ -5,12 +5,10 @@
 //! deleting children advances it.
 
 use clap::Args;
-use zk_proto::{path, record::Stat};
+use zk_proto::{Zxid, path, record::Stat};
 
-use super::{compare::Compared, rebase::relative_path};
-
-/// By how much a command advances counters in all, unless told otherwise.
-pub(crate) const MAX_STEPS: u64 = 1_000_000;
+use super::{compare::Compared, rebase::relative_path, reserved::is_keeper};
+use crate::{failure::Failure, session::Session};
 
 /// How a copy gets the counters of its source.
 #[derive(Args, Clone, Copy, Debug)]
@@ -20,14 +18,49 @@ pub(crate) struct CounterOptions {
     pub(crate) no_counters: bool,
 
     /// Advance counters by at most this much in all. Each step creates and deletes a node
-    #[arg(long, value_name = "N", default_value_t = MAX_STEPS, conflicts_with = "no_counters")]
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, conflicts_with = "no_counters")]
     pub(crate) max_counter_steps: u64,
 }
 
-/// Returns the number that the next sequential child of a node gets.
-pub(crate) fn next_number(stat: &Stat) -> u32 {
-    // Servers send twice the counter less the children, which wraps at 32 bits.
-    u32::from_ne_bytes(stat.cversion.wrapping_add(stat.num_children).to_ne_bytes()) / 2
+impl CounterOptions {
+    /// Returns the counters to advance.
+    pub(crate) fn lags(self, lags: Lags) -> Vec<Lag> {
+        if self.no_counters { Vec::new() } else { lags.finish() }
+    }
+}
+
+/// The counter of a node, as far as clients can see it.
+///
+/// On ClickHouse Keeper, `cversion` also counts each change of a child's data. Those of existing
+/// children can be taken off. Those of deleted ones make the counter look higher than it is.
+#[derive(Clone, Copy)]
+pub(crate) struct Counter {
+    /// Twice the counter: servers send that less the children, and it wraps at 32 bits.
+    doubled: i32,
+    /// On Keeper, a transaction that the `Stat` includes. It has not counted later changes.
+    keeper_zxid: Option<Zxid>,
+}
+
+impl Counter {
+    pub(crate) fn new(stat: &Stat, keeper_zxid: Option<Zxid>) -> Self {
+        Self { doubled: stat.cversion.wrapping_add(stat.num_children), keeper_zxid }
+    }
+
+    pub(crate) fn add_child(&mut self, child: &Stat) {
+        if self.keeper_zxid.is_some_and(|seen| child.mzxid <= seen) && (0..=self.doubled).contains(&child.version) {
+            self.doubled -= child.version;
+        }
+    }
+
+    /// Returns the number that the next sequential child gets.
+    pub(crate) fn next_number(self) -> u32 {
+        u32::from_ne_bytes(self.doubled.to_ne_bytes()) / 2
+    }
+}
+
+/// Returns the last transaction if the servers are ClickHouse Keeper.
+pub(crate) fn keeper_zxid(session: &Session) -> Result<Option<Zxid>, Failure> {
+    Ok(is_keeper(session)?.then(|| session.client.last_zxid()))
 }
 
 /// A counter that is lower in the copy than in the source.
@@ -48,26 +81,51 @@ impl Lag {
     }
 }
 
+/// A node whose children the walk has not finished.
+struct Open {
+    path: String,
+    source: Counter,
+    copy: Option<Counter>,
+    missing_children: u32,
+    highest_used: Option<u32>,
+}
+
 /// Finds the counters that a copy must advance, during a walk of the source.
-#[derive(Default)]
 pub(crate) struct Lags {
+    /// Of the source and of the copy.
+    keeper_zxids: [Option<Zxid>; 2],
     /// The last node and those above it.
-    open: Vec<Lag>,
+    open: Vec<Open>,
     found: Vec<Lag>,
 }
 
 impl Lags {
+    /// Begins before the walk.
+    pub(crate) fn new(source: &Session, copy: &Session) -> Result<Self, Failure> {
+        Ok(Self { keeper_zxids: [keeper_zxid(source)?, keeper_zxid(copy)?], open: Vec::new(), found: Vec::new() })
+    }
+
     /// Takes the next node of the walk, with its copy if that exists already.
     pub(crate) fn visit(&mut self, path: &str, source: &Stat, copy: Option<&Stat>) {
         while self.open.last().is_some_and(|open| relative_path(path, &open.path).is_none()) {
             self.close_last();
         }
         if let Some(parent) = self.open.last_mut() {
-            parent.reached += u32::from(copy.is_none());
-            parent.highest_used = parent.highest_used.max(path::sequence(path).filter(|used| *used < parent.wanted));
+            let used = path::sequence(path).filter(|used| *used < parent.source.next_number());
+            parent.highest_used = parent.highest_used.max(used);
+            parent.source.add_child(source);
+            match parent.copy.as_mut().zip(copy) {
+                Some((counter, copy)) => counter.add_child(copy),
+                None => parent.missing_children += 1,
+            }
         }
-        let reached = copy.map_or(0, next_number);
-        self.open.push(Lag { path: path.to_owned(), wanted: next_number(source), reached, highest_used: None });
+        self.open.push(Open {
+            path: path.to_owned(),
+            source: Counter::new(source, self.keeper_zxids[0]),
+            copy: copy.map(|copy| Counter::new(copy, self.keeper_zxids[1])),
+            missing_children: 0,
+            highest_used: None,
+        });
     }
 
     /// Takes the next node of a comparison in which the first tree is the source.
@@ -77,7 +135,7 @@ impl Lags {
             Compared::MissingOrChanged { path, first, second } => {
                 self.visit(path, &first.node.stat, second.as_ref().map(|second| &second.node.stat));
             }
-            Compared::OnlyInSecond { .. } | Compared::Ephemeral => {}
+            Compared::OnlyInSecond { .. } | Compared::Ephemeral | Compared::Occupied => {}
         }
     }
 
@@ -89,7 +147,11 @@ impl Lags {
     }
 
     fn close_last(&mut self) {
-        self.found.extend(self.open.pop().filter(|lag| lag.reached < lag.wanted));
+        let Some(Open { path, source, copy, missing_children, highest_used }) = self.open.pop() else { return };
+        let (wanted, reached) = (source.next_number(), copy.map_or(0, Counter::next_number) + missing_children);
+        if reached < wanted {
+            self.found.push(Lag { path, wanted, reached, highest_used });
+        }
     }
 }
 
@@ -101,7 +163,8 @@ mod tests {
     fn the_counter_is_found_up_to_its_end() {
         for (counter, num_children) in [(0, 1), (6, 3), (1 << 30, 0), (i32::MAX, 5)] {
             let cversion = i32::wrapping_mul(counter, 2).wrapping_sub(num_children);
-            assert_eq!(next_number(&Stat { cversion, num_children, ..Stat::default() }), counter.unsigned_abs());
+            let stat = Stat { cversion, num_children, ..Stat::default() };
+            assert_eq!(Counter::new(&stat, None).next_number(), counter.unsigned_abs());
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Recognizes the formats that `import` reads, and reads those of other programs.
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     io::{self, BufReader, Cursor, Read},
 };
@@ -14,7 +15,10 @@ use super::{
     export_file::{self, Entry},
     rebase::join_path,
 };
-use crate::failure::{Exit, Failure};
+use crate::{
+    failure::{Exit, Failure},
+    input::{TEXT, file::Limit},
+};
 
 const EXPECTED: &str = "expected an array of nodes from \"zk export\", or an export of zk-shell or ZooNavigator";
 
@@ -36,17 +40,45 @@ enum Format {
 
 /// Passes the items of a file to `take`, parents first. Files of other programs are checked as a
 /// whole before the first item, because their order is arbitrary.
-pub(crate) fn read(mut input: impl Read, mut take: impl FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
+pub(crate) fn read(
+    mut input: impl Read,
+    max_node_bytes: usize,
+    mut take: impl FnMut(Item) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let start = read_start(&mut input)?;
     let format = recognize(&start).map_err(|what| invalid(format!("unknown format{what}; {EXPECTED}")))?;
-    let input = BufReader::new(Cursor::new(start).chain(input));
-    let json = |input| serde_json::from_reader::<_, Value>(input).map_err(|error| invalid(error.to_string()));
+    let input = Cursor::new(start).chain(input);
+    let json = |input| serde_json::from_slice::<Value>(&TEXT.read(input)?).map_err(|error| invalid(error.to_string()));
     let entries = match format {
-        Format::Own => return export_file::read(input, |entry| take(Item::Node(entry))),
+        Format::Own => {
+            // JSON takes at most six characters for a byte. The rest is for blanks and the buffer.
+            let limit =
+                Limit(max_node_bytes.saturating_mul(6).saturating_add(1 << 20), "for a node in JSON (--max-size)");
+            let count = Cell::new(0);
+            return export_file::read(BufReader::new(Counted { input, count: &count, limit }), |entry| {
+                count.set(0);
+                take(Item::Node(entry))
+            });
+        }
         Format::ZkShell => of_zk_shell(json(input)?),
         Format::ZooNavigator => of_zoonavigator(json(input)?),
     };
     with_parents(entries.map_err(invalid)?)?.try_for_each(take)
+}
+
+/// Fails when more than a limit was read since the count was reset.
+struct Counted<'a, R> {
+    input: R,
+    count: &'a Cell<usize>,
+    limit: Limit,
+}
+
+impl<R: Read> Read for Counted<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.input.read(buffer)?;
+        self.count.set(self.count.get() + len);
+        self.limit.check(self.count.get()).map(|()| len)
+    }
 }
 
 fn invalid(message: String) -> Failure {

@@ -6,7 +6,17 @@ use crate::session::Session;
 
 /// The message about access control lists with hidden hashes.
 pub(crate) const MASKED_ACL: &str = "the server hides hashes of passwords in the access control list without the \
-                                     permission \"a\": a copy grants nothing to these users";
+                                     permission \"a\": a copy would grant nothing to these users";
+
+/// Returns a list as other servers need it. ClickHouse Keeper has an empty one for an open node.
+pub(crate) fn effective(acl: Vec<Acl>) -> Vec<Acl> {
+    if acl.is_empty() { Acl::open() } else { acl }
+}
+
+/// Returns whether a list says nothing but that all clients may do everything.
+pub(crate) fn is_open(acl: &[Acl]) -> bool {
+    acl.iter().all(|entry| *entry == Acl::anyone(Perms::ALL))
+}
 
 /// Returns whether a list grants these permissions to all clients.
 pub(crate) fn grants_anyone(acl: &[Acl], perms: Perms) -> bool {
@@ -19,10 +29,12 @@ pub(crate) fn has_scheme(entry: &Acl, scheme: &str) -> bool {
 
 /// Returns whether a client may get at a node's data under `acl`, but not under `other`.
 pub(crate) fn reveals_more(acl: &[Acl], other: &[Acl]) -> bool {
-    [Perms::READ, Perms::ADMIN].into_iter().any(|perms| {
-        let is_granted = |entry: &Acl| other.iter().any(|other| other.id == entry.id && other.perms.contains(perms));
-        !grants_anyone(other, perms) && acl.iter().any(|entry| entry.perms.contains(perms) && !is_granted(entry))
-    })
+    !grants_anyone(other, Perms::READ)
+        && [Perms::READ, Perms::ADMIN].into_iter().any(|perms| {
+            let is_granted =
+                |entry: &Acl| other.iter().any(|other| other.id == entry.id && other.perms.contains(perms));
+            !grants_anyone(other, perms) && acl.iter().any(|entry| entry.perms.contains(perms) && !is_granted(entry))
+        })
 }
 
 /// Returns whether a list contains users without the hashes of their passwords. Servers hide the
@@ -88,7 +100,8 @@ mod tests {
         for (acl, other, expected) in [
             ("world:anyone:r", "digest:bob:A:cdrwa", true),
             ("digest:bob:A:cdrwa", "world:anyone:ra", false),
-            ("digest:bob:A:ra", "world:anyone:r", true),
+            ("digest:bob:A:ra", "world:anyone:r", false),
+            ("digest:bob:A:ra", "digest:bob:A:r", true),
             ("digest:bob:A:r", "digest:eve:A:r", true),
             ("digest:bob:A:r world:anyone:cdw", "digest:bob:A:r", false),
         ] {

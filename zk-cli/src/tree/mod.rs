@@ -1,11 +1,10 @@
 //! Reads, compares, writes and deletes trees. A copy reads nodes with [`walk`], translates their
-//! paths with [`rebase`], and passes them to a [`writer`].
+//! paths with [`rebase`], and adds them to the plan of the [`writer`].
 
 pub(crate) mod acls;
 pub(crate) mod bulk;
 pub(crate) mod compare;
 pub(crate) mod counters;
-pub(crate) mod creating;
 pub(crate) mod deletion;
 pub(crate) mod export_file;
 pub(crate) mod import_file;

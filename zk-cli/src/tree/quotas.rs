@@ -17,6 +17,7 @@ use zk_proto::{
 use super::{
     rebase::relative_path,
     walk::{walk_tree, walked_nodes},
+    writer::trial,
 };
 use crate::{
     failure::{About, Exit, Failure},
@@ -101,6 +102,29 @@ impl<'a> QuotaNodes<'a> {
     pub(crate) fn acl(&self) -> Result<Vec<Acl>, Failure> {
         let limits = path::join(&self.folder, LIMITS);
         Ok(self.session.read(self.session.without_chroot.get_acl(&limits)).about(&limits)?.0)
+    }
+
+    /// Fails if the quota cannot be created, or, if it `exists`, replaced. Changes nothing.
+    pub(crate) fn check_writable(&self, exists: bool) -> Result<(), Failure> {
+        if !exists {
+            self.refuse_nested()?;
+        }
+        let limits = path::join(&self.folder, LIMITS);
+        // The nearest node that exists decides.
+        let tried = trial::each(self.session, path::ancestors(&limits).skip(usize::from(!exists)), |path| {
+            vec![if exists {
+                Op::set_data(*path, b"", None).into_owned()
+            } else {
+                trial::create(&trial::child_of(path))
+            }]
+        })?;
+        match tried.into_iter().find(|(_, refused)| !matches!(refused, Some((_, ErrorCode::NoNode)))) {
+            Some((path, Some((_, error)))) => Err(Error::Server(error)).about(path),
+            Some((path, None)) if path.len() < QUOTAS.len() => {
+                Err(Failure::new(Exit::Other, "the servers have no quotas"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Replaces limits that were read with this version.
@@ -229,7 +253,6 @@ impl Quota {
 }
 
 /// Adds up how much planned writes would grow the trees that have hard limits.
-#[derive(Clone, Default)]
 pub(crate) struct Growth {
     chroot: Chroot,
     /// Each quota by its path, with the additional nodes and bytes.
@@ -243,17 +266,16 @@ impl Growth {
         Self { chroot: session.client.root().clone(), trees }
     }
 
-    pub(crate) fn has_limits(&self) -> bool {
-        !self.trees.is_empty()
+    /// Returns whether a node can get no further child.
+    pub(crate) fn is_full(&self, server_path: &str) -> bool {
+        path::ancestors(server_path).find_map(|above| self.trees.get(above)).is_some_and(|(quota, nodes, _)| {
+            quota.limits.hard_nodes >= 0 && quota.usage.nodes.saturating_add(*nodes) >= quota.limits.hard_nodes
+        })
     }
 
     /// Adds the change of a node, by its sizes. `None` means that it does not exist.
-    pub(crate) fn add(&mut self, path: &str, old: Option<usize>, new: Option<usize>) {
-        if !self.has_limits() {
-            return;
-        }
-        let path = self.chroot.to_server(path);
-        let nearest = path::ancestors(&path).find(|above| self.trees.contains_key(*above));
+    pub(crate) fn add(&mut self, server_path: &str, old: Option<usize>, new: Option<usize>) {
+        let nearest = path::ancestors(server_path).find(|above| self.trees.contains_key(*above));
         if let Some((_, nodes, bytes)) = nearest.and_then(|nearest| self.trees.get_mut(nearest)) {
             let size = |size: Option<usize>| size.and_then(|size| i64::try_from(size).ok()).unwrap_or(0);
             *nodes += i64::from(new.is_some()) - i64::from(old.is_some());

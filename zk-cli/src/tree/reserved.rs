@@ -12,6 +12,16 @@ const ZOOKEEPER: &str = "/zookeeper";
 /// ClickHouse Keeper's. On ZooKeeper, this is a node like any other.
 const KEEPER: &str = "/keeper";
 
+/// Returns whether the servers are ClickHouse Keeper.
+pub(crate) fn is_keeper(session: &Session) -> Result<bool, Failure> {
+    match session.read(session.without_chroot.exists(KEEPER)) {
+        // No transaction has created the nodes that a server starts with.
+        Ok(stat) => Ok(stat.is_some_and(|stat| stat.czxid == Zxid(0))),
+        Err(error) if error.0.code().is_some() => Ok(false),
+        Err(error) => Err(session.locate(error.into())),
+    }
+}
+
 /// Tells the servers' own nodes from others.
 #[derive(Clone)]
 pub(crate) struct Reserved {
@@ -24,13 +34,8 @@ impl Reserved {
     pub(crate) fn in_tree(session: &Session, root: &str) -> Result<Self, Failure> {
         let chroot = session.client.root().clone();
         let on_server = chroot.to_server(root);
-        let is_keeper = (on_server == "/" || relative_path(&on_server, KEEPER).is_some())
-            && match session.read(session.without_chroot.exists(KEEPER)) {
-                // No transaction has created the nodes that a server starts with.
-                Ok(stat) => stat.is_some_and(|stat| stat.czxid == Zxid(0)),
-                Err(error) if error.0.code().is_some() => false,
-                Err(error) => return Err(error).about(root),
-            };
+        let is_keeper =
+            (on_server == "/" || relative_path(&on_server, KEEPER).is_some()) && is_keeper(session).about(root)?;
         Ok(Self { chroot, is_keeper })
     }
 

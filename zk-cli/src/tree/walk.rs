@@ -13,6 +13,10 @@ use zk_proto::{
     request::{GetData, NodeData},
 };
 
+use super::{
+    lists::{effective, hides_hashes},
+    writer::Node,
+};
 use crate::{
     failure::{About, Failure, ReadError},
     interrupt,
@@ -80,6 +84,12 @@ impl Content {
     pub(crate) fn is_ephemeral(&self) -> bool {
         self.node.stat.ephemeral_owner.0 != 0
     }
+
+    /// Returns the node to write at `path`, as a copy of one that `session` has read.
+    pub(crate) fn into_copy(self, session: &Session, path: String) -> Node {
+        let hides_hashes = self.acl.as_deref().is_some_and(|acl| hides_hashes(session, acl));
+        Node { path, data: self.node.data, acl: self.acl, keeps_data: false, hides_hashes }
+    }
 }
 
 /// Returns all nodes of a walk with their data, without their access control lists.
@@ -108,7 +118,7 @@ impl ContentRequest {
         let node = self.node.wait()?;
         match self.acl.map(Wait::wait).transpose()? {
             Some((_, stat)) if !has_same_list(&stat, &node.stat) => Err(Error::Server(ErrorCode::BadVersion)),
-            listed => Ok(Content { node, acl: listed.map(|(acl, _)| acl) }),
+            listed => Ok(Content { node, acl: listed.map(|(acl, _)| effective(acl)) }),
         }
     }
 }

@@ -2,8 +2,9 @@
 
 use std::{
     fs::{self, Permissions},
-    os::unix::fs::{PermissionsExt, symlink},
+    os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use crate::{
@@ -59,6 +60,10 @@ fn nothing_is_replaced_unless_that_is_wanted() {
     let (old, new) = (with_files("old-conf", &FILES), with_files("new-conf", &[("solrconfig.xml", b"new")]));
     let config = old.join("solrconfig.xml");
     fs::set_permissions(&config, Permissions::from_mode(0o600)).unwrap();
+    // Only root may give files away.
+    _ = chown(&config, Some(1), Some(2));
+    let owner = || fs::metadata(&config).map(|file| (file.uid(), file.gid())).unwrap();
+    let owner_before = owner();
     let (old, new) = (old.display(), new.display());
     zk.ok(&format!("upload {old} /a --acl world:anyone:crwa"));
 
@@ -71,6 +76,7 @@ fn nothing_is_replaced_unless_that_is_wanted() {
     assert_eq!(zk.ok("acl get /a/solrconfig.xml"), "world:anyone:crwa\n");
     assert_eq!(fs::read(&config).unwrap(), b"new");
     assert_eq!(fs::metadata(&config).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(owner(), owner_before);
 }
 
 #[test]
@@ -100,9 +106,10 @@ fn an_upload_checks_all_files_before_it_writes() {
     let (server, zk) = in_memory();
     let outside = with_files("private", &[("key", b"secret")]).join("key");
     type AddProblem<'a> = &'a dyn Fn(&Path);
-    let problems: [(AddProblem<'_>, &str); 5] = [
+    let problems: [(AddProblem<'_>, &str); 6] = [
         (&|folder| symlink(&outside, folder.join("z")).unwrap(), "leads out of the directory"),
         (&|folder| symlink(&outside, folder.join("zknode.data")).unwrap(), "leads out of the directory"),
+        (&|folder| _ = Command::new("mkfifo").arg(folder.join("z")).status(), "not a regular file"),
         (&|folder| symlink(".", folder.join("z")).unwrap(), "leads to a directory above it"),
         (&|folder| fs::write(folder.join("z\u{1}"), "").unwrap(), "invalid path"),
         (&|folder| fs::write(folder.join("z"), vec![0; 2 << 20]).unwrap(), "--max-size"),
@@ -123,4 +130,36 @@ fn an_upload_checks_all_files_before_it_writes() {
     symlink(&outside, source.join("key")).unwrap();
     zk.ok(&format!("upload -L --hidden {} /u", source.display()));
     assert_eq!([zk.ok("get /t/a"), zk.ok("get /u/..data/a"), zk.ok("get /u/key")], ["1", "1", "secret"]);
+}
+
+#[test]
+fn a_protected_tree_stays_protected_on_its_way_through_files() {
+    on_each_server("protected-files", |zk| {
+        let (bob, target) = ("--auth digest:bob:pw", folder("protected").join("conf"));
+        zk.ok(&format!("{bob} create /conf --acl auth::cdrwa"));
+        zk.ok(&format!("{bob} create /conf/password secret --acl auth::cdrwa"));
+
+        zk.run(&format!("{bob} download /conf {}", target.display())).fails(0, &["2 nodes are protected"]);
+        fs::create_dir(target.join("keys")).unwrap();
+        fs::write(target.join("keys/new"), "secret").unwrap();
+        zk.ok(&format!("{bob} upload --overwrite {} /conf", target.display()));
+
+        assert_eq!([&target, &target.join("password")].map(|file| fs::metadata(file).unwrap().mode() & 0o77), [0, 0]);
+        assert_eq!(zk.ok(&format!("{bob} acl get /conf/keys/new")), zk.ok(&format!("{bob} acl get /conf")));
+        zk.run(&format!("{bob} upload {} /conf/other", target.display())).fails(0, &["/conf is protected"]);
+    });
+}
+
+#[test]
+fn an_upload_advances_no_counter_and_reads_directories_together() {
+    let (server, zk) = in_memory();
+    let source = with_files("many", &[("order-0000020000", b"x")]);
+    (0..300).for_each(|number| fs::create_dir(source.join(number.to_string())).unwrap());
+    zk.ok(&format!("upload {} /t", source.display()));
+
+    zk.ok(&format!("upload --overwrite {} /t", source.display()));
+
+    assert_eq!(server.get("/t").unwrap().1.cversion, 301);
+    // `exists` is the read that shares no request.
+    assert!(server.requests().get(&zk_proto::code::OpCode::Exists).is_none_or(|count| *count < 10));
 }

@@ -71,6 +71,17 @@ impl Report {
 }
 
 #[test]
+fn a_closed_root_is_no_problem() {
+    let (server, zk) = in_memory();
+    zk.ok("create /app");
+    zk.ok("acl set / digest:admin:x:cdrwa");
+
+    let report = Report::run(&Zk::on(format!("{}/app", server.connect_string())), "");
+
+    assert!(report.findings().all(|finding| finding["severity"] != "problem"), "{:#}", report.all);
+}
+
+#[test]
 fn a_healthy_server_is_measured_and_keeps_no_node() {
     on_each_server("doctor", |zk| {
         let report = Report::run(zk, "");

@@ -1,10 +1,15 @@
-//! `edit`.
+//! `edit`, and `--gzip`.
 
+use std::io::Read;
+
+use flate2::read::GzDecoder;
+
+use super::foreign_exports::gzip;
 use crate::support::{Outcome, Zk, in_memory};
 
 /// Runs `zk edit` with an editor.
 fn edit(zk: &Zk, path: &str, editor: &str) -> Outcome {
-    let mut command = zk.command(&["edit", path]);
+    let mut command = zk.command(&format!("edit {path}").split(' ').collect::<Vec<_>>());
     command.env("EDITOR", editor).env_remove("VISUAL").env("PROGRAM", env!("CARGO_BIN_EXE_zk"));
     Outcome::of(command.output().unwrap())
 }
@@ -32,6 +37,7 @@ fn nothing_is_written_if_the_editor_fails_or_changes_nothing() {
     let outcome = edit(&zk, "/a", "true");
     assert_eq!((outcome.code, outcome.stderr.as_str()), (Some(0), "zk: /a: not changed\n"));
     edit(&zk, "/a", "/none/such").fails(127, &["/none/such"]);
+    edit(&zk, "/a", "sh -c 'ln -sf /dev/zero $0'").fails(1, &["not a regular file"]);
     edit(&zk, "/none", "true").fails(3, &["/none"]);
     zk.run_with("create /binary -", &b"\xff"[..]).ok();
     edit(&zk, "/binary", "true").fails(1, &["the data is not text"]);
@@ -52,4 +58,37 @@ fn a_text_that_came_too_late_is_kept_in_a_file() {
     assert_eq!(std::fs::read(file).unwrap(), b"mine\n");
     std::fs::remove_file(file).unwrap();
     outcome.fails(4, &[]);
+}
+
+#[test]
+fn compressed_data_is_read_edited_and_written() {
+    let (server, zk) = in_memory();
+    let stored = || {
+        let mut text = String::new();
+        GzDecoder::new(&server.get("/a").unwrap().0.unwrap()[..]).read_to_string(&mut text).unwrap();
+        text
+    };
+    zk.run_with("create /a -", gzip(b"host=db1")).ok();
+    assert_eq!(zk.ok("get --gzip /a"), "host=db1");
+    assert_eq!(zk.json("get --gzip /a")[0]["data"], "host=db1");
+
+    edit(&zk, "--gzip /a", "sed -i s/1/2/").ok();
+    assert_eq!(stored(), "host=db2");
+
+    let large = "x".repeat(1 << 20);
+    zk.run_with("set --gzip /a -", large.clone()).ok();
+    assert!(stored() == large);
+}
+
+#[test]
+fn data_that_cannot_be_unpacked_is_an_error() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a");
+    let too_much = gzip(&vec![0; 1 << 20]).repeat(65);
+    for (data, said) in [(&b"plain"[..], "not gzip"), (&too_much[..20], "cannot unpack"), (&too_much, "67108864 bytes")]
+    {
+        zk.run_with("set /a -", data).ok();
+
+        zk.run("get --gzip /a").fails(1, &["zk: /a: ", said]);
+    }
 }

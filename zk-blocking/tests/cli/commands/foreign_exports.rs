@@ -10,7 +10,7 @@ use crate::{
     support::{Zk, file, in_memory, on_each_server},
 };
 
-fn gzip(text: &[u8]) -> Vec<u8> {
+pub(super) fn gzip(text: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(text).unwrap();
     encoder.finish().unwrap()
@@ -85,6 +85,7 @@ fn other_formats_and_invalid_files_are_named_and_write_nothing() {
         (br#"[{"name": "a"}]"#.to_vec(), "unknown format of JSON"),
         (br#"[{"path": "/a", "children": []}]"#.to_vec(), "unknown format"),
         (br#"{"/a": "value"}"#.to_vec(), "/a: unknown format"),
+        ([gzip(br#"[{"path":"/"},{"data":""#), gzip(&vec![b'x'; 1 << 20]).repeat(8)].concat(), "for a node in JSON"),
         (gzip(&snapshot), "zk snapshot --export"),
         (compressed[..compressed.len() - 6].to_vec(), "standard input: "),
         (changed("aGVsbG8=", "hello!"), "/prod/app: \"content\" is not Base64"),

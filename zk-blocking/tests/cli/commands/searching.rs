@@ -28,6 +28,8 @@ fn nodes_are_found_by_name_size_and_kind() {
             ("--larger 1k", "/t/big\n"),
             ("--smaller 1 --no-children", ""),
             ("--smaller 1", "/t\n/t/sub\n"),
+            ("--min-children 1", "/t\n/t/sub\n"),
+            ("--min-children 2", "/t\n"),
             ("--older 1h", ""),
             ("--newer 1h --name big", "/t/big\n"),
             ("--ephemeral", ""),

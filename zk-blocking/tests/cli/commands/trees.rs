@@ -1,6 +1,6 @@
 //! Many nodes: listing, drawing, copying, deleting, exporting, importing.
 
-use std::{collections::BTreeMap, io::Write, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
 use zk_proto::code::OpCode;
@@ -244,22 +244,6 @@ fn a_node_is_not_below_another_because_its_name_begins_alike() {
 }
 
 #[test]
-fn an_import_writes_nothing_behind_the_batch_that_has_failed() {
-    // The rest of the file: more than a batch, less than one, and a damaged end.
-    for (count, end) in [(3000, "]"), (1500, "]"), (1500, ", {")] {
-        let (server, zk) = in_memory();
-        let name = |number| if number == 500 { 1 } else { number };
-        let nodes: String =
-            (1..count).map(|number| format!(r#", {{"path": "/{}", "data": ""}}"#, name(number))).collect();
-
-        let outcome = zk.run_with("import /t", format!(r#"[{{"path": "/", "data": ""}}{nodes}{end}"#));
-
-        outcome.fails(4, &["zk: /t/1: node exists", "1000 nodes were written before"]);
-        assert_eq!(server.children("/t").unwrap().len(), 999, "{count} nodes");
-    }
-}
-
-#[test]
 fn ephemeral_nodes_are_not_copied() {
     let (_server, zk) = in_memory();
     create_nodes(&zk);
@@ -349,6 +333,7 @@ fn a_file_that_is_no_export_is_refused() {
         ("", "EOF"),
         ("{}", "expected an array of nodes"),
         ("[1]", "unknown format"),
+        ("[{\"path\":\"/\"},", "standard input: EOF"),
         ("[{\"data\":\"x\"}]", "has no \"path\""),
         ("[{\"path\":\"a\"}]", "invalid path"),
         ("[{\"path\":\"/\",\"data\":1}]", "\"data\" must be a string"),
@@ -358,8 +343,6 @@ fn a_file_that_is_no_export_is_refused() {
         zk.run_with("import /t", contents).fails(1, &[said]);
         assert!(server.get("/t").is_none(), "{contents}");
     }
-    zk.run_with("import /t", "[{\"path\":\"/\"},").fails(1, &["standard input: EOF", "1 nodes were written before"]);
-    assert!(server.get("/t").is_some());
 }
 
 #[test]
@@ -416,22 +399,4 @@ fn nodes_that_vanish_on_the_way_are_left_out() {
 
 fn data(server: &TestServer, root: &str) -> BTreeMap<String, Option<bytes::Bytes>> {
     server.dump(root).into_iter().map(|NodeInfo { path, data, .. }| (path, data)).collect()
-}
-
-#[test]
-fn an_import_from_a_pipe_begins_before_the_pipe_ends() {
-    let (server, zk) = in_memory();
-    let mut importing = zk.start("--json import /t");
-    let mut stdin = importing.stdin.take().unwrap();
-    stdin.write_all(b"[{\"path\":\"/\"}").unwrap();
-    for n in 0..2_000 {
-        stdin.write_all(format!(",\n{{\"path\":\"/{n}\"}}").as_bytes()).unwrap();
-    }
-    stdin.flush().unwrap();
-    wait_until(|| server.children("/t").is_some_and(|children| children.len() >= 1_000));
-
-    stdin.write_all(b"]").unwrap();
-    drop(stdin);
-
-    assert_eq!(values(&importing.line())[0]["written"], 2_001);
 }

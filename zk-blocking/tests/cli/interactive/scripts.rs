@@ -1,6 +1,8 @@
 //! Scripts for `shell`: their mistakes, and those that were written for zkCli.
 
-use crate::support::{in_memory, on_each_server, values};
+use std::io::Write;
+
+use crate::support::{in_memory, on_each_server, typed, values};
 
 #[test]
 fn a_path_with_an_unset_variable_is_not_the_current_node_or_a_parent() {
@@ -15,6 +17,44 @@ fn a_path_with_an_unset_variable_is_not_the_current_node_or_a_parent() {
     }
     assert_eq!(zk.ok("ls -R /app"), "/app\n/app/a\n/app/a/b\n");
     assert_eq!(server.get("/app").unwrap().1.version, 0);
+}
+
+#[test]
+fn a_script_deletes_or_replaces_no_tree_by_a_final_slash_or_dots() {
+    let (server, zk) = in_memory();
+    zk.ok("create -p /topics/a");
+    zk.ok("create /other");
+    let before = server.dump("/");
+    let own = ["rm -r /other /topics/", "mv /topics/ /new", "mirror /other /topics/", "cp --overwrite /other /topics/"];
+    let more = ["import --overwrite /topics/ -", "upload --overwrite . /topics/", "acl set -R /topics/ world:anyone:r"];
+
+    for line in own.iter().chain(&more) {
+        zk.run(line).fails(2, &["/topics/: ", "final slash"]);
+    }
+    for line in ["deleteall /topics/", "rmr /topics/a/..", "cd /topics\nrm -r ./", "cd /topics\nrm -r ."] {
+        zk.run_with("shell", line).fails(2, &["final slash"]);
+    }
+    zk.run_with("rm -r -", "/topics/\n").fails(2, &["final slash"]);
+    assert!(typed(&zk.command(&["rm", "-r", "/topics/"]), "\n").contains("means all of /topics. Go on?"));
+    assert_eq!(server.dump("/"), before);
+
+    typed(&zk.command(&["rm", "-r", "/topics/"]), "y\n");
+    assert!(server.get("/topics").is_none());
+}
+
+#[test]
+fn each_line_of_a_pipe_runs_as_it_arrives_and_no_command_takes_the_next() {
+    let (_server, zk) = in_memory();
+    let mut shell = zk.start("shell");
+    let mut input = shell.stdin.take().unwrap();
+
+    for (line, printed) in [("ls\r", "zookeeper"), ("\ncreate /a -\n", "/a"), ("create /b\n", "/b")] {
+        input.write_all(line.as_bytes()).unwrap();
+        assert_eq!(shell.line(), printed);
+    }
+
+    input.write_all(b"get /none\n").unwrap();
+    assert!(shell.end().1.contains("line 4: /none"));
 }
 
 #[test]

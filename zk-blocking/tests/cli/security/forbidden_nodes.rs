@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Zk, in_memory, on_each_server};
+use crate::support::{Zk, on_each_server};
 
 /// Creates `/t`, in which `/t/b` is closed.
 fn create_nodes(zk: &Zk) {
@@ -86,19 +86,6 @@ fn protected_nodes_stay_protected_in_a_copy() {
 }
 
 #[test]
-fn a_list_that_cannot_be_read_whole_closes_the_copy_and_is_reported() {
-    on_each_server("masked", |zk| {
-        zk.ok("create /t x --acl digest:bob:aGFzaA==:cdrwa --acl world:anyone:r");
-
-        let outcome = zk.run("cp /t /u");
-
-        assert_eq!(outcome.code, Some(5), "{outcome}");
-        assert!(outcome.stderr.contains("/t: the server hides hashes of passwords"), "{outcome}");
-        assert_eq!(zk.ok("acl get /u"), "digest:bob:x:cdrwa\nworld:anyone:r\n");
-    });
-}
-
-#[test]
 fn parents_are_created_below_a_node_that_is_closed() {
     on_each_server("closed-parents", |zk| {
         zk.ok("create /t");
@@ -108,19 +95,4 @@ fn parents_are_created_below_a_node_that_is_closed() {
         assert_eq!(zk.ok("create -p /t/mine/a/b x"), "/t/mine/a/b\n");
         zk.run("create -p /t/new/a").fails(5, &["/t/new: permission missing"]);
     });
-}
-
-#[test]
-fn a_failed_import_reports_the_written_nodes() {
-    let (server, zk) = in_memory();
-    zk.ok("create /t");
-    let nodes = |range: std::ops::Range<u32>| range.map(|n| format!("{{\"path\":\"/{n:04}\"}}")).collect::<Vec<_>>();
-    zk.run_with("import --overwrite /t", format!("[{}]", nodes(300..301).join(","))).ok();
-
-    // The conflict appears when hundreds of other writes are in flight.
-    let outcome = zk.run_with("import /t", format!("[{}]", nodes(0..700).join(",")));
-
-    let written = server.children("/t").unwrap().len() - 1;
-    outcome.fails(4, &["/t/0300: node exists", &format!("; {written} nodes were written before")]);
-    assert!(written > 300);
 }

@@ -127,6 +127,24 @@ fn a_mirror_says_what_it_has_deleted_and_stays_within_a_limit() {
 }
 
 #[test]
+fn following_counts_all_its_deletions_against_the_limit() {
+    let (server, zk) = in_memory();
+    zk.run_with("multi", "create /a\ncreate /a/1\ncreate /a/2\ncreate /a/3\n").ok();
+    let mut following = zk.start("mirror /a /b --follow --max-deletes 2");
+    while !following.note().contains("following") {}
+
+    for node in [1, 2] {
+        zk.ok(&format!("rm /a/{node}"));
+        zk.ok(&format!("wait --gone /b/{node} --timeout 30s"));
+    }
+    zk.ok("rm /a/3");
+
+    let (status, said) = following.end();
+    assert!(status.code() == Some(4) && said.contains("after 2 others, and --max-deletes is 2"), "{said}");
+    assert!(server.get("/b/3").is_some());
+}
+
+#[test]
 fn at_a_terminal_a_mirror_asks_before_it_deletes_most_of_a_tree() {
     for (options, answer, is_asked, is_deleted) in [
         ("", "\n", true, false),

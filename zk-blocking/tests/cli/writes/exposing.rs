@@ -1,6 +1,6 @@
 //! No command leaves a node more open than its source.
 
-use std::{io::Write, sync::Arc};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use zk_blocking::{Acl, Wait};
@@ -8,11 +8,11 @@ use zk_proto::code::OpCode;
 use zk_testing::{TestServer, server::Version};
 
 use super::{
-    BOB, SUPER, connect_as, list_of, notes, owned_by,
+    BOB, EVE, SUPER, connect_as, list_of, notes, owned_by,
     relay::{Relay, Reply},
     strict_server,
 };
-use crate::support::{Zk, in_memory, on_each_server, wait_until};
+use crate::support::{Zk, in_memory, on_each_server};
 
 /// Returns a node of an export that only bob may use.
 fn secret(path: &str) -> Value {
@@ -21,29 +21,6 @@ fn secret(path: &str) -> Value {
 
 fn secrets(paths: &[&str]) -> String {
     paths.iter().copied().map(secret).collect::<Value>().to_string()
-}
-
-#[test]
-fn an_interrupted_import_leaves_nothing_that_another_client_can_use() {
-    for signal in ["TERM", "INT", "KILL"] {
-        let (server, zk) = strict_server();
-        let mut importing = zk.start("import /t");
-        let nodes: String = (0..1500).map(|number| format!(",{}", secret(&format!("/n{number}")))).collect();
-        write!(importing.stdin.as_mut().unwrap(), "[{}{nodes}", secret("/")).unwrap();
-        wait_until(|| server.get("/t/n1").is_some());
-
-        importing.signal(signal);
-        importing.end();
-
-        assert_eq!(list_of(&server, "/t/n1"), [owned_by("bob")]);
-        for line in ["acl set /t world:anyone:r", "get /t", "set /t x", "create /t/x", "rm /t/n1"] {
-            zk.run(line).fails(5, &[]);
-        }
-        if signal == "KILL" {
-            zk.run_with(&format!("{BOB} import --overwrite /t"), secrets(&["/"])).ok();
-        }
-        assert_eq!(list_of(&server, "/t"), [owned_by("bob")], "{signal}");
-    }
 }
 
 #[test]
@@ -64,7 +41,7 @@ fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
     let paths = ["/", "/a", "/b"].into_iter().chain(leaves.iter().map(String::as_str)).chain(["/a/x", "/a/x/y"]);
     let export = secrets(&paths.collect::<Vec<_>>());
     let import = |zk: &Zk| {
-        zk.run_with("import /t", export.clone()).ok();
+        zk.run_with(&format!("{EVE} import /t"), export.clone()).ok();
 
         let imported: Vec<Value> = serde_json::from_str(&zk.ok(&format!("{BOB} export --acl /t"))).unwrap();
         assert_eq!(imported.len(), 1105);
@@ -87,7 +64,7 @@ fn the_scheme_auth_means_only_the_credentials_of_the_command() {
 }
 
 #[test]
-fn a_connection_that_stays_lost_names_the_nodes_with_an_entry() {
+fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
     let (server, zk) = strict_server();
     let server = Arc::new(server);
     let watched = server.clone();
@@ -97,9 +74,11 @@ fn a_connection_that_stays_lost_names_the_nodes_with_an_entry() {
     });
     let export = secrets(&["/", "/a", "/a/b"]);
 
-    let outcome = Zk::on(relay.address.to_string()).run_with("--timeout 2s import /t", export.clone());
+    let outcome = Zk::on(relay.address.to_string()).run_with(&format!("{EVE} --timeout 2s import /t"), export.clone());
 
-    outcome.fails(6, &["zk: /t: the list may keep an entry", "zk: /t/a: the list may keep an entry"]);
+    outcome.fails(6, &["1 nodes were written before", "up to 2 nodes keep an entry"]);
+    assert_eq!(list_of(&server, "/t/a"), [owned_by("bob"), owned_by("eve")]);
+    zk.ok(&format!("{EVE} rm -r /t/a"));
     zk.run_with(&format!("{SUPER} import --overwrite /t"), export).ok();
     assert_eq!(["/t", "/t/a", "/t/a/b"].map(|path| list_of(&server, path).join(",")), [0; 3].map(|_| owned_by("bob")));
 }
@@ -156,14 +135,14 @@ fn a_list_with_hidden_hashes_is_never_equal_and_never_replaces_the_hashes() {
     let (server, zk) = strict_server();
     zk.ok(&format!("create -p /old/secret s --acl {} --acl world:anyone:r", owned_by("bob")));
 
-    for line in ["mirror /old /new", "mirror /old /new", "diff /old /new"] {
+    notes(zk.run(&format!("{SUPER} mirror /old /new")));
+
+    for line in ["mirror /old /new", "diff /old /new"] {
         zk.run(line).fails(5, &["/old/secret: the server hides hashes"]);
     }
-    assert_eq!(zk.run(&format!("{SUPER} diff /old /new")).code, Some(4));
-    assert_eq!(notes(zk.run(&format!("{SUPER} mirror /old /new"))), "zk: 0 nodes created, 1 changed, 0 deleted\n");
     zk.ok(&format!("{BOB} set /new/secret t"));
 
     let masked = String::from_utf8(zk.run("export --acl /old").stdout).unwrap();
-    zk.run_with(&format!("{SUPER} import --overwrite /new"), masked).fails(5, &["hides hashes"]);
+    zk.run_with(&format!("{SUPER} import --overwrite /new"), masked).ok();
     assert_eq!(list_of(&server, "/new/secret"), list_of(&server, "/old/secret"));
 }

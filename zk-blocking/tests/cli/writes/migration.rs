@@ -8,7 +8,7 @@ use zk_blocking::{
     path,
     recipes::{Lock, Put, Settled, WorkQueue},
 };
-use zk_testing::ensemble::Builder;
+use zk_testing::{TestServer, ensemble::Builder, server::Version};
 
 use super::{BOB, SUPER, connect_as, list_of, notes, owned_by, strict_server};
 use crate::support::{Zk, in_memory, on_each_server};
@@ -58,19 +58,19 @@ fn counters_that_are_behind_are_differences() {
 }
 
 #[test]
-fn a_counter_that_would_take_too_long_is_named_and_the_others_are_copied() {
+fn a_counter_that_would_take_too_long_is_refused() {
     let (server, zk) = in_memory();
     create_sequences(&zk);
     server.set_sequence("/old/ids", i32::MAX - 1);
 
     for (line, copy) in [("mirror /old /a", "/a"), ("cp -r /old /b", "/b")] {
         zk.run(line).fails(1, &[&format!("zk: {copy}/ids: "), "0 instead of 2147483646", "--max-counter-steps"]);
-        assert_eq!(zk.ok(&format!("create -s {copy}/log/e-")), format!("{copy}/log/e-0000000006\n"));
+        assert!(server.get(copy).is_none());
     }
 
     server.set_sequence("/old/ids", 2000);
-    zk.run("mirror /old /a --max-counter-steps 1999").fails(1, &["/a/ids"]);
-    notes(zk.run("mirror /old /a --max-counter-steps 2000"));
+    zk.run("mirror /old /a --max-counter-steps 2002").fails(1, &["/a/ids"]);
+    notes(zk.run("mirror /old /a --max-counter-steps 2003"));
     assert_eq!(zk.ok("create -s /a/ids/id-"), "/a/ids/id-0000002000\n");
 }
 
@@ -80,7 +80,31 @@ fn a_name_that_ends_with_a_time_does_not_fail_an_import() {
 
     let said = notes(zk.run_with("import /t", r#"[{"path":"/"},{"path":"/backup-1700000000"}]"#));
 
-    assert!(said.starts_with("zk: /t: the next sequential child"), "{said}");
+    assert!(said.starts_with("zk: /t: names with numbers from"), "{said}");
+}
+
+#[test]
+fn trees_move_between_keeper_and_zookeeper_with_their_lists_and_counters() {
+    for version in [Version::Keeper, Version::Keeper26] {
+        let (keeper, (zookeeper, zk)) = (TestServer::builder().version(version).start().unwrap(), in_memory());
+        let on_keeper = Zk::on(keeper.connect_string());
+        create_sequences(&on_keeper);
+        on_keeper.run_with("multi", "set /old/log/e-0000000005 x\n".repeat(10)).ok();
+
+        notes(on_keeper.run(&format!("mirror /old /new --other {}", zookeeper.connect_string())));
+        zk.run_with("import /imported", on_keeper.ok("export --acl /old")).ok();
+        zk.run_with("import /released", r#"[{"path":"/","acl":[]}]"#).ok();
+        on_keeper.ok("cp -r /old /copy");
+
+        for path in ["/new/log", "/imported/log", "/released"] {
+            assert_eq!(list_of(&zookeeper, path), ["world:anyone:cdrwa"]);
+        }
+        assert_eq!(on_keeper.ok("acl get /copy"), "world:anyone:cdrwa\n");
+        assert_eq!(zk.ok("create -s /new/log/e-"), "/new/log/e-0000000006\n");
+        zk.ok("rm /new/log/e-0000000006");
+        notes(zk.run(&format!("mirror /new /old --other {}", keeper.connect_string())));
+        assert_eq!(on_keeper.ok("create -s /old/log/e-"), "/old/log/e-0000000007\n");
+    }
 }
 
 #[test]
@@ -107,6 +131,7 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     // The root can have none.
     let (empty, _) = in_memory();
     zk.run(&format!("mirror /app/jobs / --other {}", empty.connect_string())).fails(2, &["--no-quotas"]);
+    assert!(empty.get("/x").is_none());
 }
 
 #[test]
@@ -151,7 +176,7 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
     zk.run("cp -r /big /q/copied").fails(1, &["143 nodes, and its hard quota is 142"]);
 
     assert_eq!(server.get("/q/mirrored/69").unwrap().0, server.get("/big/69").unwrap().0);
-    assert!(server.dump("/q").len() <= 142);
+    assert!(server.get("/q/copied").is_none());
 }
 
 #[test]

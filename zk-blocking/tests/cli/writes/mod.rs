@@ -1,8 +1,10 @@
 //! Commands that write destroy nothing, expose nothing, and leave a target on which programs work.
 
+mod checking;
 mod destroying;
 mod exposing;
 mod migration;
+mod moving;
 mod random;
 mod relay;
 
@@ -12,6 +14,7 @@ use zk_testing::TestServer;
 use crate::support::{Outcome, Zk};
 
 const SUPER: &str = "--auth digest:super:test";
+const EVE: &str = "--auth digest:eve:pw";
 const BOB: &str = "--auth digest:bob:pw";
 
 /// Returns a server in memory that has a super user and enforces quotas, and the program.

@@ -27,24 +27,24 @@ pub(crate) const RUN_HELP: &str = "\
 The command's environment:
   ZK_PATH           the path
   ZK_NODE           the node of this holder
-  ZK_FENCING_TOKEN  a number that grows with every holder. Send it with writes to other systems,
-                    which can then refuse lower numbers than they have seen
-  ZK_SERVERS        as --servers, so that \"zk\" in the command uses the same servers
+  ZK_FENCING_TOKEN  a number that grows with every holder. Send it with writes
+                    to other systems, which can then refuse lower numbers
+  ZK_SERVERS        as --servers, so that \"zk\" in the command uses them too
 
-Signals: SIGINT and SIGTERM are forwarded to the command. Unless standard input is a terminal, its
-children get them too. After such a signal, and when the lock is lost, zk kills the processes that
-the command has started and that outlast --grace. If zk itself is killed by SIGKILL, the command
+Signals: SIGINT and SIGTERM are forwarded to the command. Unless standard input is a terminal, its \
+children get them too. After such a signal, and when the lock is lost, zk kills the processes that \
+the command has started and that outlast --grace. If zk itself is killed by SIGKILL, the command \
 continues.
 
-When the connection is lost, the command continues until the session may have expired. That is a
-quarter of the session timeout before the server can give the lock to another client. So with a
+When the connection is lost, the command continues until the session may have expired. That is a \
+quarter of the session timeout before the server can give the lock to another client. So with a \
 --grace shorter than that, the command has ended by then. zk warns of a longer one.
 
 Exit codes: that of the command, or 128 plus the signal that ended it, except
     2  the command line is wrong
   121  the lock was lost, so the command was ended
   124  the lock was not free (--try), or not acquired in time (--wait)
-  125  zk itself failed, for instance without a server or permission: see the message
+  125  zk itself failed, as without a server or permission: see the message
   126  the command cannot be run
   127  the command does not exist";
 

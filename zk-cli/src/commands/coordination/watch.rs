@@ -24,14 +24,16 @@ use crate::{
 const EVENTS: &str = "\
 Each line contains an event and the path of its node:
   NodeCreated, NodeDeleted, NodeDataChanged
-  NodeChildrenChanged  a child was created or deleted (with -R: an event of the child itself)
-  Resync               the connection was lost for a time, or zk was too slow: events were missed
-  SessionExpired       the session has expired; the watch is set again in the next session, and
-                       events in between were missed
+  NodeChildrenChanged  a child was created or deleted (with -R: an event of the
+                       child itself)
+  Resync               the connection was lost for a time, or zk was too slow:
+                       events were missed
+  SessionExpired       the session has expired; the watch is set again in the
+                       next session, and events in between were missed
 With a command, zk runs it for each event instead, one after the other, with this environment:
   ZK_EVENT, ZK_PATH, ZK_ZXID   the event, its node and its transaction
   ZK_SERVERS                   as --servers
-If the command fails, zk prints a message and continues. With -n, zk returns
+If the command fails, zk prints a message and continues. With -n, zk returns \
 the exit code of the last run.";
 
 /// Print the changes of a node, or run a command for each, until interrupted

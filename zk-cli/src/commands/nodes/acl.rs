@@ -16,6 +16,7 @@ use crate::{
     runtime::Wait,
     session::{self, Session},
     tree::{
+        lists::effective,
         progress::Progress,
         reserved::Reserved,
         walk::{Position, skip_unreadable, walk_tree, walked_nodes},
@@ -24,11 +25,11 @@ use crate::{
 };
 
 const FORMAT: &str = "\
-An entry is SCHEME:ID:PERMISSIONS. Permissions are letters: c create, d delete, r read, w write,
+An entry is SCHEME:ID:PERMISSIONS. Permissions are letters: c create, d delete, r read, w write, \
 a set the ACL.
   world:anyone:r          all clients may read
-  auth::cdrwa             clients with the credentials of this command (--auth) have all permissions
-  digest:bob:HASH=:rw     bob may read and write; the Base64 of the SHA-1 of bob:password
+  auth::cdrwa             the credentials of this command (--auth) may do all
+  digest:bob:HASH=:rw     bob may read and write; see \"zk digest\"
   ip:10.0.0.0/8:r         clients at these addresses may read";
 
 /// Print or replace access control lists
@@ -59,7 +60,7 @@ impl Get {
     fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
             let (acl, stat) = session.read(session.client.get_acl(&self.path)).about(&self.path)?;
-            let entries: Vec<String> = acl.iter().map(ToString::to_string).collect();
+            let entries: Vec<String> = effective(acl).iter().map(ToString::to_string).collect();
             if session.output.is_json() {
                 let value = json!({ "path": &*self.path, "acl": entries, "aversion": stat.aversion });
                 return session.output.value(&value);
@@ -91,6 +92,9 @@ pub(crate) struct Set {
 
 impl Set {
     fn run(self, options: &Options) -> Result<(), Failure> {
+        if self.recursive {
+            self.path.confirm_tree()?;
+        }
         session::run(options, |session| {
             if self.recursive {
                 return self.all(session);

@@ -15,7 +15,7 @@ use zk_proto::{
 use super::hold;
 use crate::{
     failure::{About, Exit, Failure},
-    input::{data::Data, node_path::NodePath},
+    input::{data::Data, gzip::Gzip, node_limit, node_path::NodePath},
     options::Options,
     output::json,
     platform,
@@ -40,18 +40,22 @@ pub(crate) struct Set {
     /// command before the pipe may have failed
     #[arg(long)]
     allow_empty: bool,
+
+    #[command(flatten)]
+    gzip: Gzip,
 }
 
 impl Set {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         let is_input = self.data.is_standard_input();
-        let Some(data) = self.data.read()? else {
+        let Some(data) = self.data.read(self.gzip.limit(options))? else {
             return Err(Failure::usage("no data: give it as an argument, with -f FILE, or \"-\" for standard input"));
         };
         if is_input && data.is_empty() && !self.allow_empty {
             let message = "it was empty, so the node was not changed (--allow-empty empties it)";
             return Err(Failure::new(Exit::Other, message).about("standard input"));
         }
+        let data = self.gzip.pack(data)?;
         session::run(options, |session| {
             let request =
                 session.client.set_data(&self.path, data).version(self.version).timeout(session.request_timeout);
@@ -135,7 +139,7 @@ impl Create {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         // Checked first, because the parent process may close the pipe soon.
         let ends_with_input = !self.data.is_standard_input() && platform::is_input_pipe_open();
-        let data = self.data.read()?.unwrap_or_default();
+        let data = self.data.read(node_limit(options))?.unwrap_or_default();
         let mode = match (self.ephemeral, self.kind.sequential) {
             (false, _) => self.kind.mode(),
             (true, false) => CreateMode::Ephemeral,
@@ -171,7 +175,7 @@ fn attempt(session: &Session, create: &Create2<'_>) -> Result<Created, Error> {
 ///
 /// Searches from the bottom up for one that exists, because this session may not have access to
 /// nodes further up.
-pub(crate) fn create_parents(session: &Session, path: &str) -> Result<(), Failure> {
+fn create_parents(session: &Session, path: &str) -> Result<(), Failure> {
     let full = session.client.root().to_server(path);
     let mut missing = Vec::new();
     let mut next = path::parent(&full);

@@ -4,9 +4,9 @@ use std::{
     env,
     ffi::OsString,
     fs,
-    io::{ErrorKind, Write},
+    io::Write,
     path::{Path, PathBuf},
-    process::{self, Command},
+    process::Command,
 };
 
 use clap::Args;
@@ -16,11 +16,10 @@ use zk_proto::{client::Error, code::ErrorCode, path, record::Stat};
 use crate::{
     child,
     failure::{About, Exit, Failure},
-    input::{node_path::NodePath, words::words},
+    input::{file, gzip::Gzip, node_path::NodePath, words::words},
     note::note,
     options::Options,
     output::json,
-    platform,
     runtime::Wait,
     session::{self, Session},
 };
@@ -35,14 +34,18 @@ use crate::{
 pub(crate) struct Edit {
     /// The node
     path: NodePath,
+
+    #[command(flatten)]
+    gzip: Gzip,
 }
 
 impl Edit {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
             let (data, stat) = session.read(session.client.get_data(&self.path)).about(&self.path)?;
+            let data = self.gzip.unpack(data).about(&self.path)?;
             if std::str::from_utf8(&data).is_err() {
-                let message = "the data is not text, and an editor may damage it: use zk get and zk set -f FILE";
+                let message = "the data is not text, and an editor may damage it: use --gzip if it is compressed, or zk get and zk set -f FILE";
                 return Err(Failure::new(Exit::Other, message).about(&self.path));
             }
             let draft = Draft::new(&self.path, &data)?;
@@ -55,7 +58,12 @@ impl Edit {
                     format_args!("the editor failed ({status}); nothing was written"),
                 ));
             }
-            let mut edited = fs::read(&draft.0).about(draft.0.display())?;
+            let mut edited = match file::open_regular(&draft.0).and_then(|file| self.gzip.limit(options).read(file)) {
+                Ok(edited) => edited,
+                Err(error) => {
+                    return Err(Failure::from(error).with_note("the file stays").about(draft.keep().display()));
+                }
+            };
             if !data.ends_with(b"\n") && edited.ends_with(b"\n") {
                 edited.pop();
             }
@@ -63,7 +71,7 @@ impl Edit {
                 note(format_args!("zk: {}: not changed", self.path));
                 return Ok(());
             }
-            let stat = match self.write(session, &edited, &stat) {
+            let stat = match self.write(session, &self.gzip.pack(edited)?, &stat) {
                 Ok(stat) => stat,
                 Err(error) => {
                     let kept = draft.keep();
@@ -118,20 +126,10 @@ impl Draft {
         // The file has the node's name, from which the editor infers the type of the text.
         let is_plain = |character: &char| character.is_ascii_alphanumeric() || ".-_".contains(*character);
         let name: String = path::name(node).chars().filter(is_plain).take(100).collect();
-        let folder = env::temp_dir();
-        for attempt in 0..100 {
-            let file = folder.join(format!("zk-{}-{attempt}-{name}", process::id()));
-            match platform::private_file(&file) {
-                Ok(mut created) => {
-                    let draft = Self(file);
-                    created.write_all(data).about(draft.0.display())?;
-                    return Ok(draft);
-                }
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(error).about(file.display()),
-            }
-        }
-        Err(Failure::new(Exit::Other, "cannot create a file in this folder").about(folder.display()))
+        let (path, mut created) = file::temporary(&name).about(env::temp_dir().display())?;
+        let draft = Self(path);
+        created.write_all(data).about(draft.0.display())?;
+        Ok(draft)
     }
 
     /// Keeps the file.

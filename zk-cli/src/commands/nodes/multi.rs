@@ -21,17 +21,16 @@ use crate::{
 
 const FORMAT: &str = "\
 The format, with one operation per line:
-  check [--version N] PATH                       fail unless the node exists (with this version)
-  create [-s] [-c] [--ttl MS] PATH [DATA]        create a node
-  set [--version N] PATH DATA                    replace a node's data
-  delete [--version N] PATH                      delete a node that has no children
-Words are separated by blanks, and # begins a comment, except in data such as #ff0000. Text in
-'single quotes' is literal. Text in \"double quotes\" may contain escapes:
-\\\" \\\\ \\n \\t \\r, and \\xff for any byte.
+  check [--version N] PATH                 fail unless it exists (at version N)
+  create [-s] [-c] [--ttl MS] PATH [DATA]  create a node
+  set [--version N] PATH DATA              replace a node's data
+  delete [--version N] PATH                delete a node without children
+Words are separated by blanks, and # begins a comment, except in data such as #ff0000. Text in \
+'single quotes' is literal. Text in \"double quotes\" may contain escapes: \\\" \\\\ \\n \\t \\r, and \\xff for any byte. \
 Write data that begins with a dash after --: set /a -- -x
 
 Example:
-  printf 'check --version 3 /app\\nset /app \"new data\"\\ncreate /app/done\\n' | zk multi";
+  printf 'check --version 3 /app\\nset /app \"new\"\\ncreate /app/ok\\n' | zk multi";
 
 /// Run several operations as one transaction: all or none
 ///

@@ -6,7 +6,7 @@ use zk_proto::{code::ErrorCode, request::GetData};
 
 use crate::{
     failure::{About, Exit, Failure},
-    input::node_path::NodePath,
+    input::{gzip::Gzip, node_path::NodePath},
     options::Options,
     output::{Output, json},
     session,
@@ -20,18 +20,22 @@ use crate::{
 pub(crate) struct Get {
     /// The node
     path: NodePath,
+
+    #[command(flatten)]
+    gzip: Gzip,
 }
 
 impl Get {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
             let node = session.read(session.client.request(GetData::new(&self.path))).about(&self.path)?;
+            let data = node.data.map(|data| self.gzip.unpack(data)).transpose().about(&self.path)?;
             if !session.output.is_json() {
-                return session.output.data(node.data.as_deref().unwrap_or_default());
+                return session.output.data(data.as_deref().unwrap_or_default());
             }
             let mut object = Map::new();
             object.insert("path".into(), self.path.to_string().into());
-            json::put_data(&mut object, node.data.as_deref());
+            json::put_data(&mut object, data.as_deref());
             object.insert("stat".into(), json::stat(&node.stat));
             session.output.value(&Value::Object(object))
         })

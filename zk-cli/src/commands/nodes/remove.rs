@@ -23,7 +23,8 @@ use crate::{
 /// If some of several nodes cannot be deleted, they are reported, and the others are deleted.
 ///
 /// With -r, ephemeral nodes and nodes that other clients create meanwhile are deleted too. The
-/// deletion is not atomic: other clients may see a part of the tree.
+/// deletion is not atomic: other clients may see a part of the tree. A script must name the tree
+/// without a final slash, "." or "..".
 #[derive(Args, Debug)]
 pub(crate) struct Rm {
     /// The nodes; "-" reads them from standard input, one per line
@@ -91,12 +92,15 @@ impl Rm {
             if &**path == "-" {
                 let lines = Source::new(None).lines()?;
                 let named = lines.iter().filter(|(_, line)| !line.is_empty());
-                paths.extend(named.map(|(_, line)| NodePath::new(line).to_string()));
+                paths.extend(named.map(|(_, line)| NodePath::new(line)));
             } else {
-                paths.push(path.to_string());
+                paths.push(path.clone());
             }
         }
-        Ok(paths)
+        if self.recursive && !self.dry_run {
+            paths.iter().try_for_each(NodePath::confirm_tree)?;
+        }
+        Ok(paths.iter().map(NodePath::to_string).collect())
     }
 
     /// Deletes nodes without children, many at a time.

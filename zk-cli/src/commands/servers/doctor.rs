@@ -23,17 +23,17 @@ use crate::{
 };
 
 const AFTER_HELP: &str = "\
-It checks all servers of the connect string at once. \"session\" is the time until a new
+It checks all servers of the connect string at once. \"session\" is the time until a new \
 connection has answered its first request; a read takes as long as a heartbeat.
 
-To measure writes, it creates a node below the root of the connect string, zk-doctor-NUMBER, and
+To measure writes, it creates a node below the root of the connect string, zk-doctor-NUMBER, and \
 deletes it again. --no-write and --read-only turn this off.
 
-It reports servers that are down, slow, behind their leader, or of another ensemble; session
-timeouts that are not granted (set yours by --session-timeout); certificates that expire within 30
-days; nearly reached limits of connections and open files; different clocks, versions and
-configurations; long elections, pauses and disk writes; an even number of voters, and voters that
-the connect string lacks. Some of this requires four-letter words: allow srvr, conf, cons and mntr
+It reports servers that are down, slow, behind their leader, or of another ensemble; session \
+timeouts that are not granted (set yours by --session-timeout); certificates that expire within 30 \
+days; nearly reached limits of connections and open files; different clocks, versions and \
+configurations; long elections, pauses and disk writes; an even number of voters, and voters that \
+the connect string lacks. Some of this requires four-letter words: allow srvr, conf, cons and mntr \
 by 4lw.commands.whitelist. The report lists missing answers.
 
 Exit codes: 0 without problems and risks, 7 with some, 6 if no server serves a session.";

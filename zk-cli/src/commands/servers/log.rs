@@ -23,15 +23,15 @@ use crate::{
 
 const AFTER_HELP: &str = "\
 Each change is a line: the time, the transaction, the session, the operation, and the state before:
-  2026-11-22T10:00:00.123Z 0x1f 0x1000a3b2c4d0000 delete /config/db, was \"host=db1\"
-Some operations are part of another one: multi, closeSession (the session of an ephemeral node was
+  2026-11-22T10:00:00.123Z 0x1f 0x1000a3b2c4d0000 delete /db, was \"host=db1\"
+Some operations are part of another one: multi, closeSession (the session of an ephemeral node was \
 closed or has expired), deleteContainer (by the servers, session 0x0).
 
-The state before comes from earlier records and snapshots, so pass the whole folder. If neither
-contains it, the line says so. Missing or damaged records are reported on standard error, and the
+The state before comes from earlier records and snapshots, so pass the whole folder. If neither \
+contains it, the line says so. Missing or damaged records are reported on standard error, and the \
 exit code is 1 then.
 
-Transaction logs contain no addresses. Servers write these to their own log (since 3.6 only at the
+Transaction logs contain no addresses. Servers write these to their own log (since 3.6 only at the \
 level DEBUG), and to their audit log: --server-log reads both.
 
 These files contain all data, without regard to access control lists. Protect them accordingly.";

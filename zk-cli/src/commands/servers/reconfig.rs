@@ -16,7 +16,7 @@ A server is written as in the configuration file, server.ID=HOST:PORT:PORT:ROLE;
   zk reconfig --join 'server.4=zk4:2888:3888:participant;2181'
   zk reconfig --leave 1,2
 
-Servers allow this only with reconfigEnabled=true, and usually only to the super user. Remove a
+Servers allow this only with reconfigEnabled=true, and usually only to the super user. Remove a \
 server before you shut it down permanently, and add one when it runs.";
 
 /// Change the members of the ensemble, and print the new configuration

@@ -31,16 +31,16 @@ use crate::{
 };
 
 const AFTER_HELP: &str = "\
-A server writes a snapshot while it processes requests, so a single file may contain only some of
-the changes of that time. A message says so. With the whole folder, the logs are applied too: the
+A server writes a snapshot while it processes requests, so a single file may contain only some of \
+the changes of that time. A message says so. With the whole folder, the logs are applied too: the \
 result is the tree after the last transaction, or at the moment of --at.
 
-  zk snapshot /var/lib/zookeeper                              print a summary
-  zk snapshot /var/lib/zookeeper --list --below /config       list nodes
-  zk snapshot /var/lib/zookeeper --get /config/db             print the data of a node
-  zk snapshot snapshot.1f --export > tree.json                then: zk import /restored tree.json
+  zk snapshot /var/lib/zookeeper                          print a summary
+  zk snapshot /var/lib/zookeeper --list --below /config   list nodes
+  zk snapshot /var/lib/zookeeper --get /config/db         print a node's data
+  zk snapshot snapshot.1f --export > tree.json            for \"zk import\"
   zk snapshot /var/lib/zookeeper --at 2026-11-22T10:00 --export
-  zk snapshot --diff snapshot.1f snapshot.2a                  + created, - deleted, ~ changed
+  zk snapshot --diff snapshot.1f snapshot.2a              + new, - gone, ~ other
 
 Compressed snapshots (gzip, snappy) are decompressed automatically.
 

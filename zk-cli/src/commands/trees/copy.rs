@@ -13,14 +13,12 @@ use crate::{
     session::Session,
     tree::{
         acls::AclOptions,
-        counters::{CounterOptions, Lags, next_number},
-        creating::Node,
-        lists::{MASKED_ACL, hides_hashes},
+        counters::{CounterOptions, Lags},
         progress::Progress,
         rebase::{join_path, rebase, relative_path},
         reserved::Reserved,
         walk::{Position, skip_unreadable, walk_tree},
-        writer::{Tally, WriteOptions, Writer},
+        writer::{self, Plan, Tally, WriteOptions},
     },
 };
 
@@ -30,6 +28,7 @@ use crate::{
 /// copied too, and with -r the counters of sequential nodes. Ephemeral nodes are neither copied nor
 /// overwritten, because they belong to a session.
 #[derive(Args, Debug)]
+#[command(after_long_help = writer::HELP)]
 pub(crate) struct Cp {
     /// The node to copy
     from: NodePath,
@@ -56,6 +55,9 @@ impl Cp {
         let Self { from, to, recursive, .. } = &self;
         for path in [from, to] {
             path::validate(path).map_err(Failure::usage).about(path)?;
+            if self.write.overwrite {
+                path.confirm_tree()?;
+            }
         }
         if from == to || *recursive && relative_path(to, from).is_some() {
             return Err(Failure::usage(format_args!("cannot copy a node into itself, to {to}")).about(from));
@@ -64,11 +66,9 @@ impl Cp {
             return Err(Failure::new(Exit::Conflict, "node exists (--overwrite replaces it)").about(to));
         }
         with_two_sessions(options, None, ["source", "target"], |output, source, target| {
-            let mut writer = Writer::of_copy(target, self.write, to, Tally::default());
-            let (written, left_out) = match self.copy(source, &mut writer) {
-                Ok(left_out) => (writer.finish()?, left_out),
-                Err(failure) => return Err(writer.finish_after(source.locate(failure))),
-            };
+            let mut plan = Plan::new(target, options, to, self.write)?;
+            let left_out = self.read(source, &mut plan).map_err(|failure| source.locate(failure))?;
+            let written = plan.check(self.counters.max_counter_steps)?.write(&Tally::default())?;
             if left_out > 0 {
                 note(format_args!("zk: {left_out} ephemeral nodes were left out"));
             }
@@ -76,8 +76,8 @@ impl Cp {
         })
     }
 
-    /// Returns how many nodes were left out.
-    fn copy(&self, session: &Session, writer: &mut Writer<'_>) -> Result<u64, Failure> {
+    /// Adds the source to the plan. Returns how many nodes were left out.
+    fn read(&self, session: &Session, plan: &mut Plan<'_>) -> Result<u64, Failure> {
         let Self { from, to, recursive, .. } = self;
         // In a copy from /a/b to /a, this is /a/b/b, whose copy would be the source itself.
         let onto_source = relative_path(from, to).filter(|_| *recursive).map(|below| join_path(from, below));
@@ -90,11 +90,11 @@ impl Cp {
                 return Err(overlap(path));
             }
         }
-        let mut progress = Progress::of_walk("copying", session, from);
+        let mut progress = Progress::of_walk("reading", session, from);
         let walk = walk_tree(&session.client, session, from)?.filter(Reserved::in_tree(session, from)?.filter());
         let walk = walk.max_depth(if *recursive { usize::MAX } else { 0 });
         let mut left_out = 0;
-        let mut lags = Lags::default();
+        let mut lags = Lags::new(session, session)?;
         for found in skip_unreadable(self.acls.contents(session, walk, from, !self.write.no_acl), session) {
             let (Position { path, .. }, content) = found?;
             if onto_source.as_ref() == Some(&path) {
@@ -105,20 +105,12 @@ impl Cp {
                 continue;
             }
             progress.step();
-            if content.acl.as_deref().is_some_and(|acl| hides_hashes(session, acl)) {
-                session.failures.report(Failure::new(Exit::NoAuth, MASKED_ACL).about(&path));
-            }
-            let stat = &content.node.stat;
-            let may_have_children = *recursive && (stat.num_children > 0 || next_number(stat) > 0);
             let path = rebase(&path, from, to);
-            lags.visit(&path, stat, None);
-            writer.write(Node { path, data: content.node.data, acl: content.acl, may_have_children })?;
+            lags.visit(&path, &content.node.stat, None);
+            plan.add(content.into_copy(session, path))?;
         }
-        drop(progress);
-        if *recursive && !self.counters.no_counters {
-            let wanted = lags.finish().into_iter().map(|lag| (lag.path, lag.wanted)).collect();
-            let behind = writer.advance_counters(wanted, self.counters.max_counter_steps)?;
-            behind.into_iter().for_each(|failure| session.failures.report(failure));
+        if *recursive {
+            self.counters.lags(lags).into_iter().for_each(|lag| plan.advance_counter(&lag.path, lag.wanted));
         }
         Ok(left_out)
     }

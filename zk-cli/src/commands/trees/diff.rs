@@ -59,7 +59,7 @@ impl Diff {
             let second = TreeRoot { session: second, path: &self.second };
             let mut progress = Progress::of_printing_walk("comparing", first.session, first.path);
             let mut differs = false;
-            let mut lags = Lags::default();
+            let mut lags = Lags::new(first.session, second.session)?;
             compare(first, Some(second), !self.no_acl, |compared| {
                 progress.step();
                 lags.visit_compared(&compared);
@@ -118,7 +118,7 @@ pub(crate) fn difference(compared: &Compared) -> Option<(&str, Option<change::St
             Some((path, Some(state(first)), second.as_ref().map(state)))
         }
         Compared::OnlyInSecond { path, second } => Some((path, None, Some(state(second)))),
-        Compared::Equal { .. } | Compared::Ephemeral => None,
+        Compared::Equal { .. } | Compared::Ephemeral | Compared::Occupied => None,
     }
 }
 

@@ -9,6 +9,7 @@ use std::{
 
 use clap::Args;
 use serde_json::json;
+use zk_proto::acl::Perms;
 
 use super::upload::DATA_FILE;
 use crate::{
@@ -16,12 +17,14 @@ use crate::{
     input::node_path::NodePath,
     note::note,
     options::Options,
-    session,
+    platform, session,
     tree::{
+        acls::AclOptions,
+        lists::grants_anyone,
         progress::Progress,
         rebase::relative_path,
         reserved::Reserved,
-        walk::{Position, contents, skip_unreadable, walk_tree},
+        walk::{Position, skip_unreadable, walk_tree},
     },
 };
 
@@ -31,6 +34,9 @@ use crate::{
 /// tools. Ephemeral nodes, /zookeeper and access control lists are left out. No file is deleted,
 /// and no symbolic link in the directory is followed. A node that cannot be a file is reported, and
 /// the others are written. "zk upload" does the reverse.
+///
+/// A new file or directory is only for this user unless all clients may read its node. A replaced
+/// file keeps its owner, its group and its permissions.
 #[derive(Args, Debug)]
 pub(crate) struct Download {
     /// The root of the tree
@@ -43,6 +49,17 @@ pub(crate) struct Download {
     /// Replace existing files. Without this option, the directory must be empty
     #[arg(long)]
     overwrite: bool,
+
+    #[command(flatten)]
+    acls: AclOptions,
+}
+
+/// What a file gets of a node.
+#[derive(Clone, Copy)]
+struct Contents<'a> {
+    data: &'a [u8],
+    /// Whether some clients may not read the node.
+    is_private: bool,
 }
 
 impl Download {
@@ -58,10 +75,11 @@ impl Download {
             let mut progress = Progress::of_walk("downloading", session, &self.path);
             let walk = walk_tree(&session.client, session, &self.path)?;
             let walk = walk.filter(Reserved::in_tree(session, &self.path)?.filter());
-            let mut nodes = skip_unreadable(contents(walk, &self.path), session).peekable();
+            let reader = session.with_own_output(options);
+            let mut nodes = skip_unreadable(self.acls.contents(&reader, walk, &self.path, true), session).peekable();
             // The nodes above the current one, with their directories.
             let mut above: Vec<(String, PathBuf)> = Vec::new();
-            let (mut written, mut ephemeral) = (0_u64, 0_u64);
+            let (mut written, mut ephemeral, mut protected) = (0_u64, 0_u64, 0_u64);
             while let Some(found) = nodes.next() {
                 let (Position { path, depth, .. }, content) = found?;
                 progress.step();
@@ -74,7 +92,8 @@ impl Download {
                     ephemeral += 1;
                     continue;
                 }
-                let data = content.node.data.as_deref().unwrap_or_default();
+                let is_private = content.acl.as_deref().is_some_and(|acl| !grants_anyone(acl, Perms::READ));
+                let data = Contents { data: content.node.data.as_deref().unwrap_or_default(), is_private };
                 // A child may be newer than the stat.
                 let is_directory = content.node.stat.num_children > 0
                     || matches!(nodes.peek(), Some(Ok((next, _))) if next.depth > depth);
@@ -86,6 +105,7 @@ impl Download {
                 match outcome {
                     Ok(file) => {
                         written += 1;
+                        protected += u64::from(is_private);
                         above.push((path, file));
                     }
                     Err(failure) if is_directory => {
@@ -98,16 +118,25 @@ impl Download {
             if ephemeral > 0 {
                 note(format_args!("zk: {ephemeral} ephemeral nodes were left out"));
             }
+            if protected > 0 {
+                note(format_args!(
+                    "zk: {protected} nodes are protected: their new files are only for this user, replaced files keep \
+                     their permissions, and \"zk upload\" needs --acl to protect them again"
+                ));
+            }
             session.output.result_in_json(|| json!({ "path": &*self.path, "written": written }))
         })
     }
 
-    fn write_root(&self, data: &[u8]) -> Result<(), Failure> {
-        fs::create_dir_all(&self.directory).about(self.directory.display())?;
+    fn write_root(&self, data: Contents<'_>) -> Result<(), Failure> {
+        if !self.directory.is_dir() {
+            let created = self.directory.parent().map_or(Ok(()), fs::create_dir_all);
+            created.and_then(|()| create_directory(&self.directory, data)).about(self.directory.display())?;
+        }
         self.write_own_data(&self.directory, data)
     }
 
-    fn write_node(&self, file: &Path, data: &[u8], is_directory: bool) -> Result<(), Failure> {
+    fn write_node(&self, file: &Path, data: Contents<'_>, is_directory: bool) -> Result<(), Failure> {
         let is_existing_directory = fs::symlink_metadata(file).is_ok_and(|existing| existing.is_dir());
         // An empty directory was uploaded as a node without children.
         if is_existing_directory && self.overwrite {
@@ -116,29 +145,36 @@ impl Download {
         if !is_directory {
             return self.write_file(file, data);
         }
-        fs::create_dir(file).map_err(|error| file_failure(error, file))?;
+        create_directory(file, data).map_err(|error| file_failure(error, file))?;
         self.write_own_data(file, data)
     }
 
-    fn write_own_data(&self, directory: &Path, data: &[u8]) -> Result<(), Failure> {
+    fn write_own_data(&self, directory: &Path, data: Contents<'_>) -> Result<(), Failure> {
         let file = directory.join(DATA_FILE);
-        if data.is_empty() && fs::symlink_metadata(&file).is_err() { Ok(()) } else { self.write_file(&file, data) }
+        if data.data.is_empty() && fs::symlink_metadata(&file).is_err() { Ok(()) } else { self.write_file(&file, data) }
     }
 
     /// Writes a file without following a link. An existing file is replaced as a whole, and keeps
-    /// its permissions.
-    fn write_file(&self, file: &Path, data: &[u8]) -> Result<(), Failure> {
+    /// its owner and permissions.
+    fn write_file(&self, file: &Path, Contents { data, is_private }: Contents<'_>) -> Result<(), Failure> {
         let existing = fs::symlink_metadata(file).ok().filter(|existing| self.overwrite && existing.is_file());
         let write = || {
-            let Some(existing) = existing else { return File::create_new(file)?.write_all(data) };
+            let Some(existing) = existing else {
+                return if is_private { platform::private_file(file) } else { File::create_new(file) }?.write_all(data);
+            };
             let temporary = file.with_file_name(format!(".zk-download-{}", process::id()));
-            let mut new = File::create_new(&temporary)?;
-            let written = new.set_permissions(existing.permissions()).and_then(|()| new.write_all(data));
+            let mut new = platform::private_file(&temporary)?;
+            let written = new.write_all(data).and_then(|()| platform::copy_owner(&existing, &new));
+            let written = written.and_then(|()| new.set_permissions(existing.permissions()));
             drop(new);
             written.and_then(|()| fs::rename(&temporary, file)).inspect_err(|_| _ = fs::remove_file(&temporary))
         };
         write().map_err(|error| file_failure(error, file))
     }
+}
+
+fn create_directory(directory: &Path, contents: Contents<'_>) -> io::Result<()> {
+    if contents.is_private { platform::private_directory(directory) } else { fs::create_dir(directory) }
 }
 
 fn file_failure(error: io::Error, file: &Path) -> Failure {

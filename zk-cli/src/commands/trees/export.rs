@@ -22,7 +22,7 @@ use crate::{
 };
 
 const FORMAT: &str = "\
-The format is a JSON array with one node per line. Parents come before their children. Paths are
+The format is a JSON array with one node per line. Parents come before their children. Paths are \
 relative to the exported node, which is \"/\".
   {\"path\":\"/\",\"data\":\"text\"}       text; null if there is no data
   {\"path\":\"/a\",\"base64\":\"/w==\"}    binary data
@@ -109,7 +109,7 @@ fn warn_of_protected_nodes(session: &Session, first_paths: &[String]) {
         let request = |path: &String| session.client.get_acl(path).timeout(session.request_timeout).send();
         for (path, request) in paths.iter().zip(paths.iter().map(request).collect::<Vec<_>>()) {
             match request.wait() {
-                Ok((acl, _)) if grants_anyone(&acl, Perms::ALL) => {}
+                Ok((acl, _)) if acl.is_empty() || grants_anyone(&acl, Perms::ALL) => {}
                 Ok(_) => return note(format_args!("zk: {path} is protected, but {LOST}")),
                 Err(error) if error.code() == Some(ErrorCode::NoNode) => {}
                 Err(_) => return note(format_args!("zk: {path} may be protected, but {LOST}")),

@@ -24,6 +24,7 @@ use crate::{
     output::json,
     session, text,
     tree::{
+        lists::effective,
         progress::Progress,
         walk::{Walked, skip_unreadable, walk_tree, walked_nodes},
     },
@@ -32,9 +33,10 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   zk find /app --name '*.conf'
-  zk find / --data db1.example.com              nodes that still contain this host
+  zk find / --data db1.example.com              nodes that still name this host
   zk find / --acl world:anyone:w                nodes that all clients may write
   zk find /app --older 30d --no-children        nodes that may be forgotten
+  zk find / --min-children 10000 -l             nodes that are slow to list
   zk find / --larger 100k -l";
 
 /// List the nodes in a tree that match all conditions
@@ -77,6 +79,10 @@ pub(crate) struct Find {
     /// The node has no children
     #[arg(long)]
     no_children: bool,
+
+    /// The node has at least this many children
+    #[arg(long, value_name = "N", conflicts_with = "no_children")]
+    min_children: Option<u32>,
 
     /// The node is ephemeral
     #[arg(long)]
@@ -151,7 +157,7 @@ impl Find {
             map(walk.with_acl(), &self.path, |(node, acl)| NodeFields {
                 stat: node.stat,
                 data: node.data.unwrap_or_default(),
-                acl,
+                acl: effective(acl),
             })
         } else if self.searched_data().is_some() {
             map(walk, &self.path, of_data)
@@ -175,6 +181,7 @@ impl Find {
             && self.larger.is_none_or(|limit| len > limit)
             && self.smaller.is_none_or(|limit| len < limit)
             && !(self.no_children && stat.num_children > 0)
+            && self.min_children.is_none_or(|least| i64::from(stat.num_children) >= least.into())
             && !(self.ephemeral && stat.ephemeral_owner.0 == 0)
             && self.session.is_none_or(|session| stat.ephemeral_owner == session)
             && self.searched_data().is_none_or(|searched| contains(&found.data, searched))

@@ -1,39 +1,44 @@
 //! Creates a tree from a file: `import`.
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
-use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 use zk_proto::path;
 
 use crate::{
-    failure::{About, Exit, Failure},
-    input::{Source, node_path::NodePath},
+    failure::{About, Failure},
+    input::{Source, node_limit, node_path::NodePath},
+    note::note,
     options::Options,
     session,
     tree::{
-        creating::Node,
+        counters::CounterOptions,
         export_file::Entry,
         import_file::{self, Item},
-        lists::{MASKED_ACL, has_masked_users},
+        lists::has_masked_users,
         progress::Progress,
         rebase::join_path,
-        writer::{WriteOptions, Writer},
+        writer::{self, Node, Plan, Tally, WriteOptions},
     },
 };
+
+/// Ten digits from here on are a time in seconds (since 2001), and no sequential node's number.
+const FIRST_TIME: u32 = 1_000_000_000;
 
 /// Create the nodes of a file that "zk export" has printed
 ///
 /// The exported node gets the path PATH, and the parent of PATH must exist. Access control lists in
-/// the file are applied. A node that exists already is a conflict, unless --overwrite is given. An
-/// import that fails keeps the nodes that it has written before. The root, "/", always exists, and
-/// keeps its data without --overwrite.
+/// the file are applied; a new node without one gets that of the existing node above it in PATH, or
+/// is open to all clients. A node that exists already is a conflict, unless --overwrite is given.
+/// The root, "/", always exists, and keeps its data without --overwrite. Counters advance past the
+/// names of sequential nodes, which end with ten digits of which the first is 0.
 ///
 /// The file may be compressed by gzip, and may be an export of zk-shell (cp to json://) or of
 /// ZooNavigator. Their nodes are created below PATH, with the paths that they have in the file, and
-/// with empty parents where these are missing.
+/// with empty parents where these are missing. Such an export may have 256 MiB when unpacked.
 #[derive(Args, Debug)]
+#[command(after_long_help = writer::HELP)]
 pub(crate) struct Import {
     /// The new path of the exported node
     path: NodePath,
@@ -44,6 +49,9 @@ pub(crate) struct Import {
 
     #[command(flatten)]
     write: WriteOptions,
+
+    #[command(flatten)]
+    counters: CounterOptions,
 }
 
 impl Import {
@@ -60,37 +68,39 @@ impl Import {
         if !is_named && source.is_terminal() {
             return Err(Failure::usage(format_args!("no file; {USAGE}")));
         }
-        // Checks the whole file before writing anything, unless it is a pipe, which can be read
-        // only once.
-        if source.is_regular_file() {
-            import_file::read(source.open()?, |_| Ok(())).about(&source)?;
+        if self.write.overwrite {
+            self.path.confirm_tree()?;
         }
+        let input = source.open()?;
         session::run(options, |session| {
-            let mut progress = Progress::new("importing");
-            let mut writer = Writer::new(session, self.write).at(&self.path);
-            let write = |item| {
+            let mut progress = Progress::new("reading");
+            let mut plan = Plan::new(session, options, &self.path, self.write)?;
+            let mut counters = BTreeMap::new();
+            let add = |item| {
+                progress.step();
                 let Entry { path, data, acl } = match item {
                     Item::Node(entry) => entry,
-                    Item::Parent(path) => {
-                        let target = join_path(&self.path, &path);
-                        if session.read(session.client.exists(&target)).about(&target)?.is_some() {
-                            return Ok(());
-                        }
-                        Entry { path, data: Some(Bytes::new()), acl: None }
-                    }
+                    Item::Parent(path) => return plan.add_unless_reserved(Node::parent(join_path(&self.path, &path))),
                 };
-                progress.step();
-                if acl.as_deref().is_some_and(has_masked_users) && !self.write.no_acl {
-                    session.failures.report(Failure::new(Exit::NoAuth, MASKED_ACL).about(&path));
+                if let Some((parent, number)) = path::parent(&path).zip(path::sequence(&path)) {
+                    let least = counters.entry((join_path(&self.path, parent), number >= FIRST_TIME)).or_default();
+                    *least = (number + 1).max(*least);
                 }
-                writer.write(Node { path: join_path(&self.path, &path), data, acl, may_have_children: true })
+                let (path, hides_hashes) = (join_path(&self.path, &path), acl.as_deref().is_some_and(has_masked_users));
+                plan.add_unless_reserved(Node { path, data, acl, keeps_data: false, hides_hashes })
             };
-            let read = import_file::read(source.open()?, write);
-            let written = match read {
-                Ok(()) => writer.finish()?,
-                Err(failure) => return Err(writer.finish_after(failure.about(&source))),
-            };
+            import_file::read(input, node_limit(options).0, add).about(&source)?;
             drop(progress);
+            for ((parent, is_time), least) in counters.into_iter().filter(|_| !self.counters.no_counters) {
+                if is_time {
+                    note(format_args!(
+                        "zk: {parent}: names with numbers from {FIRST_TIME} on count as times, and advance no counter"
+                    ));
+                } else {
+                    plan.advance_counter(&parent, least);
+                }
+            }
+            let written = plan.check(self.counters.max_counter_steps)?.write(&Tally::default())?;
             session.output.result_in_json(|| json!({ "path": &*self.path, "written": written }))
         })
     }

@@ -10,5 +10,6 @@ pub(crate) mod import;
 pub(crate) mod list;
 pub(crate) mod mirror;
 pub(crate) mod quota;
+pub(crate) mod rename;
 pub(crate) mod upload;
 pub(crate) mod usage;

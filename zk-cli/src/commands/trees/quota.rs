@@ -16,7 +16,7 @@ use crate::{
 const LIMITS_HELP: &str = "\
 Without options, prints the current size and the limits.
 
-Servers log a warning when a soft limit is exceeded. A request that would exceed a hard limit fails,
+Servers log a warning when a soft limit is exceeded. A request that would exceed a hard limit fails, \
 on servers since 3.7 with enforceQuota=true.";
 
 /// Print or set the limits on the number of nodes and bytes in a tree

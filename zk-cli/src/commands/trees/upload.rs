@@ -5,24 +5,25 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 use zk_proto::{path, record::Acl};
 
 use crate::{
-    commands::nodes::create::create_parents,
     failure::{About, Exit, Failure},
-    input::node_path::NodePath,
+    input::{
+        file::{self, Limit},
+        node_limit,
+        node_path::NodePath,
+    },
     interrupt,
     note::note,
     options::Options,
-    session::{self, Session},
+    session,
     tree::{
-        creating::Node,
         progress::Progress,
         rebase::join_path,
-        writer::{WriteOptions, Writer},
+        writer::{self, Node, Plan, Tally, WriteOptions},
     },
 };
 
@@ -32,9 +33,9 @@ pub(super) const DATA_FILE: &str = "zknode.data";
 /// Copy a directory to a tree, with a node for each file and directory
 ///
 /// The directory gets the path PATH. A file named zknode.data holds the data of its directory's
-/// node, as in Solr's tools. All names and sizes are checked before the first write. No node is
-/// deleted. "zk download" does the reverse.
+/// node, as in Solr's tools. No node is deleted. "zk download" does the reverse.
 #[derive(Args, Debug)]
+#[command(after_long_help = writer::HELP)]
 pub(crate) struct Upload {
     /// The directory
     #[arg(value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
@@ -60,7 +61,8 @@ pub(crate) struct Upload {
     follow_links: bool,
 
     /// An entry of the access control list of the written nodes, such as auth::cdrwa; may be
-    /// repeated. Without it, new nodes are open to all clients
+    /// repeated. Without it, new nodes get the list of the existing node above them in PATH, and a
+    /// new PATH is open to all clients
     #[arg(long, value_name = "ACL")]
     acl: Vec<Acl>,
 }
@@ -70,13 +72,12 @@ struct PlannedNode {
     path: String,
     /// The file with its data. `None` for a directory without [`DATA_FILE`].
     file: Option<PathBuf>,
-    is_directory: bool,
 }
 
 /// Lists and checks the files of a directory.
 struct Listing<'a> {
     upload: &'a Upload,
-    max_bytes: usize,
+    limit: Limit,
     /// The directories above the current file, with links resolved, from the top down.
     above: Vec<PathBuf>,
     nodes: Vec<PlannedNode>,
@@ -90,53 +91,38 @@ impl Upload {
             let message = "this is not a directory; \"zk set -f\" and \"zk create -f\" copy a file";
             return Err(Failure::usage(message).about(self.directory.display()));
         }
-        let max_bytes = options.max_size().unwrap_or(1 << 20);
-        let mut listing = Listing { upload: &self, max_bytes, above: Vec::new(), nodes: Vec::new(), hidden: 0 };
+        if self.overwrite {
+            self.path.confirm_tree()?;
+        }
+        let limit = node_limit(options);
+        let mut listing = Listing { upload: &self, limit, above: Vec::new(), nodes: Vec::new(), hidden: 0 };
         listing.add(&self.directory, self.path.to_string())?;
         session::run(options, |session| {
+            let write = WriteOptions { overwrite: self.overwrite, ..WriteOptions::default() };
+            let mut plan = Plan::new(session, options, &self.path, write)?;
             if self.parents {
-                create_parents(session, &self.path)?;
+                plan.add_parents();
             }
-            let mut progress = Progress::new("uploading");
-            let mut write = WriteOptions::replacing(false);
-            write.overwrite = self.overwrite;
-            let mut writer = Writer::new(session, write).at(&self.path);
-            let outcome = listing.nodes.into_iter().try_for_each(|planned| {
+            let mut progress = Progress::with_total("reading", listing.nodes.len() as u64);
+            for PlannedNode { path, file } in listing.nodes {
                 interrupt::check()?;
                 progress.step();
-                self.node(session, planned)?.map_or(Ok(()), |node| writer.write(node))
-            });
-            let written = match outcome {
-                Ok(()) => writer.finish()?,
-                Err(failure) => return Err(writer.finish_after(failure)),
-            };
+                let read =
+                    |file: &PathBuf| file::open_regular(file).and_then(|file| limit.read(file)).about(file.display());
+                let data = Some(file.as_ref().map(read).transpose()?.unwrap_or_default().into());
+                // A directory has no data that could replace that of its node.
+                let keeps_data = file.is_none() && self.overwrite;
+                let acl = Some(self.acl.clone()).filter(|acl| !acl.is_empty());
+                plan.add_unless_reserved(Node { path, data, acl, keeps_data, hides_hashes: false })?;
+            }
             drop(progress);
+            // Files have no counters, whatever their names.
+            let written = plan.check(0)?.write(&Tally::default())?;
             if listing.hidden > 0 {
                 note(format_args!("zk: {} hidden names were left out (--hidden includes them)", listing.hidden));
             }
             session.output.result_in_json(|| json!({ "path": &*self.path, "written": written }))
         })
-    }
-
-    /// Reads the data of a node. Returns `None` if the node stays as it is.
-    fn node(
-        &self,
-        session: &Session,
-        PlannedNode { path, file, is_directory }: PlannedNode,
-    ) -> Result<Option<Node>, Failure> {
-        let acl = Some(self.acl.clone()).filter(|acl| !acl.is_empty());
-        let data = match file {
-            Some(file) => Some(fs::read(&file).about(file.display())?.into()),
-            // A directory has no data that could replace that of its node.
-            None if self.overwrite && session.read(session.client.exists(&path)).about(&path)?.is_some() => {
-                if acl.is_none() {
-                    return Ok(None);
-                }
-                Some(session.read(session.client.get_data(&path)).about(&path)?.0)
-            }
-            None => Some(Bytes::new()),
-        };
-        Ok(Some(Node { path, data, acl, may_have_children: is_directory }))
     }
 }
 
@@ -146,7 +132,7 @@ impl Listing<'_> {
         let resolved = self.resolve(file)?;
         if !resolved.is_dir() {
             self.check_file(file)?;
-            self.nodes.push(PlannedNode { path, file: Some(resolved), is_directory: false });
+            self.nodes.push(PlannedNode { path, file: Some(resolved) });
             return Ok(());
         }
         if self.above.contains(&resolved) {
@@ -158,7 +144,7 @@ impl Listing<'_> {
         names.sort();
         let data = names.iter().any(|name| name == DATA_FILE).then(|| file.join(DATA_FILE));
         let data = data.map(|data| self.check_file(&data).and_then(|()| self.resolve(&data))).transpose()?;
-        self.nodes.push(PlannedNode { path: path.clone(), file: data, is_directory: true });
+        self.nodes.push(PlannedNode { path: path.clone(), file: data });
         for name in names.into_iter().filter(|name| name != DATA_FILE) {
             if name.as_encoded_bytes().starts_with(b".") && !self.upload.hidden {
                 self.hidden += 1;
@@ -184,15 +170,9 @@ impl Listing<'_> {
     }
 
     fn check_file(&self, file: &Path) -> Result<(), Failure> {
-        let metadata = fs::metadata(file).about(file.display())?;
-        if !metadata.is_file() {
-            return Err(refused(file, "this is not a regular file"));
-        }
-        if metadata.len() >= self.max_bytes as u64 {
-            let (size, limit) = (metadata.len(), self.max_bytes);
-            return Err(refused(file, format_args!("{size} bytes do not fit into a request of {limit} (--max-size)")));
-        }
-        fs::File::open(file).map(drop).about(file.display())
+        let size = file::open_regular(file).and_then(|file| file.metadata()).map(|metadata| metadata.len());
+        let checked = size.and_then(|size| self.limit.check(usize::try_from(size).unwrap_or(usize::MAX)));
+        checked.map_err(|error| refused(file, error))
     }
 }
 

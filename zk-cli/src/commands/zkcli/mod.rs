@@ -11,6 +11,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Map, json};
 use zk_proto::{AuthInfo, code::AddWatchMode, record::Stat, request::GetData};
 
+pub(crate) use syntax::replacement;
 pub(super) use syntax::{Line, help, own_names};
 use watches::WatchKind;
 pub(super) use watches::Watches;

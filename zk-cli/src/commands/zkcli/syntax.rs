@@ -64,12 +64,32 @@ pub(crate) fn own_names() -> impl Iterator<Item = &'static str> {
     OWN.iter().map(|syntax| syntax.name)
 }
 
+/// Returns what does the work of one of zkCli's own commands on the command line.
+pub(crate) fn replacement(name: &str) -> Option<&'static str> {
+    let name = own_names().find(|own| own.eq_ignore_ascii_case(name))?;
+    Some(match name {
+        "addauth" => "zk --auth SCHEME:SECRET",
+        "addWatch" => "zk watch",
+        "delete" => "zk rm",
+        "deleteall" | "rmr" => "zk rm -r",
+        "delquota" => "zk quota --delete",
+        "getAcl" => "zk acl get",
+        "getAllChildrenNumber" => "zk du",
+        "getEphemerals" => "zk ephemerals",
+        "listquota" | "setquota" => "zk quota",
+        "ls2" => "zk ls -l",
+        "setAcl" => "zk acl set",
+        "version" => "zk --version",
+        _ => "zk shell",
+    })
+}
+
 /// Returns the help of all commands.
 pub(crate) fn help() -> String {
     let mut lines: Vec<_> = OWN.iter().chain(SHARED).map(|syntax| format!("  {}", syntax.usage())).collect();
     lines.sort_by_key(|line| line.to_lowercase());
     format!(
-        "These commands of zkCli work too, with the output of zk. Events of watches are printed after the\n\
+        "These commands of zkCli work too, with the output of zk. Events of watches are printed after the \
          next command.\n{}",
         lines.join("\n")
     )

@@ -1,155 +1,297 @@
-//! Finds out which lists lock a writer out, and lets it in with a [`Key`].
+//! Decides which access control list each node has while the command writes.
+//!
+//! At any moment, a node has its old list or the wanted one. Where neither lets the command finish,
+//! it also has an entry for the command's own credentials until the end. So whenever the command
+//! ends, those credentials reach every unfinished node, and no other client has gained anything.
 
-use std::{collections::HashMap, iter, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    rc::Rc,
+};
 
 use zk_proto::{
     acl::Perms,
-    client::{Client, Error},
+    client::Error,
     code::ErrorCode,
     path,
-    recipes::BulkWrites,
     record::Acl,
     request::{Create2, Op},
 };
 
-use super::key::Key;
+use super::{check::Parents, failure_at, plan::Plan, trial};
 use crate::{
-    failure::{About, Failure, ReadError},
-    runtime::Wait,
+    failure::{Exit, Failure, ReadError},
+    note::note,
     session::Session,
     tree::{
-        lists::{grants_anyone, has_scheme},
+        lists::{effective, grants_anyone, has_scheme, hides_hashes, is_open, reveals_more},
+        rebase::relative_path,
         window::pipelined,
     },
 };
 
-/// What a writer needs of a node.
-const NEEDED: Perms = Perms(Perms::CREATE.0 | Perms::DELETE.0 | Perms::WRITE.0);
+const LOCKED_OUT: &str = "the access control list would keep this command from finishing the node: run it with \
+                          any credentials (--auth), which get an entry until the end";
 
-/// A writer's way to the servers.
-pub(super) struct Access<'a> {
-    session: &'a Session,
-    pub(super) timeout: Duration,
-    /// The key, once it was needed. The inner `None` means that there can be none.
-    key: Option<Option<Key>>,
-    /// Whether each list that was tried grants what the writer needs.
-    tried: HashMap<Vec<String>, bool>,
+/// A list to set, if the present one has this version.
+pub(super) struct ListChange {
+    pub(super) path: Rc<str>,
+    pub(super) acl: Rc<[Acl]>,
+    pub(super) version: i32,
 }
 
-impl<'a> Access<'a> {
-    pub(super) fn new(session: &'a Session) -> Self {
-        Self { session, timeout: session.request_timeout, key: None, tried: HashMap::new() }
-    }
+/// The lists that are set before all other writes, and after them.
+#[derive(Default)]
+pub(super) struct ListChanges {
+    pub(super) before: Vec<ListChange>,
+    /// Children first.
+    pub(super) after: Vec<ListChange>,
+    /// How many nodes have an entry for the command in between.
+    pub(super) own_entries: usize,
+}
 
-    /// Returns the client for all requests.
-    pub(super) fn client(&self) -> &Client {
-        self.key().map_or(&self.session.client, Key::client)
-    }
+/// An existing node whose list has to change, for good or for a while.
+struct Relisted {
+    old: Vec<Acl>,
+    wanted: ListChange,
+}
 
-    /// Applies operations in their order, and returns the result of each.
-    pub(super) fn apply<'o>(&self, ops: impl IntoIterator<Item = Op<'o>>) -> Vec<Result<(), Error>> {
-        let mut writes = BulkWrites::new(self.client(), ops).request_timeout(self.timeout);
-        iter::from_fn(|| writes.next().wait()).map(|written| written.result.map(drop)).collect()
-    }
-
-    /// Asks the server what these lists grant to the writer. `free` is a path at which the writer
-    /// may create a node.
-    ///
-    /// Only the server knows: a client can tell neither its address nor how each scheme matches
-    /// ids. A transaction tries the operations, and then fails, so that it leaves nothing.
-    pub(super) fn try_lists<'l>(
-        &mut self,
-        free: &str,
-        lists: impl Iterator<Item = &'l Vec<Acl>>,
-    ) -> Result<(), Failure> {
-        let mut unknown = Vec::new();
-        for acl in lists {
-            if !grants_anyone(acl, NEEDED) && !self.tried.contains_key(&entries(acl)) {
-                self.tried.insert(entries(acl), false);
-                unknown.push(acl);
-            }
+impl Plan<'_> {
+    /// Gives new nodes without a list the default one of the settings, or else that of the existing
+    /// node above them in the target, so that a protected tree stays protected.
+    pub(super) fn inherit_lists(&mut self, parents: &Parents) -> Result<(), Failure> {
+        for step in self.steps.iter_mut().filter(|step| step.old.is_none() && step.acl.is_none()) {
+            step.acl.clone_from(&self.default_acl);
         }
-        let (client, timeout, child) = (self.client().clone(), self.timeout, path::join(free, "a"));
-        let send = |acl: &&Vec<Acl>| {
-            let create = Op::Create(Create2 { acl: Some(acl), ..Create2::new(free, b"") });
-            let needed = [Op::set_data(free, b"", None), Op::create(&*child, b""), Op::delete(&*child, None)];
-            // The node has version 1 by then.
-            client.multi().op(create).ops(needed).op(Op::check(free, 0)).timeout(timeout).send()
-        };
-        for (acl, result) in pipelined(unknown, send) {
-            match result {
-                Err(Error::Multi(failure)) if failure.index == 4 => _ = self.tried.insert(entries(acl), true),
-                Err(error @ (Error::TimedOut { .. } | Error::Ended { .. })) => {
-                    return Err(ReadError(error)).about(free);
+        if self.write.no_acl {
+            return Ok(());
+        }
+        let heirs = self.steps.iter().filter(|step| step.old.is_none() && step.acl.is_none());
+        let mut existing: BTreeSet<_> = heirs.filter_map(|step| path::parent(&step.path)).collect();
+        existing.retain(|path| self.step(path).is_none_or(|step| step.old.is_some() && step.acl.is_none()));
+        let mut inherited: HashMap<Rc<str>, Rc<[Acl]>> = HashMap::new();
+        let Session { without_chroot: client, request_timeout, .. } = self.session;
+        for (path, read) in pipelined(existing, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
+            match read {
+                Ok((acl, _)) if acl.is_empty() || grants_anyone(&acl, Perms::ALL) => {}
+                Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) if relative_path(path, &self.root).is_none() => {
+                    note(format_args!("zk: {path} is protected, but new nodes without a list are open to all clients"));
                 }
-                // In doubt, the key does no harm.
-                _ => {}
+                Ok((acl, _)) if !hides_hashes(self.session, &acl) => _ = inherited.insert(path.into(), acl.into()),
+                Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => {
+                    let message = "new nodes get the access control list of this node, and reading all of it needs \
+                                   the permission \"a\": give them a list (--acl of upload and export)";
+                    return Err(self.refusal(path, Exit::NoAuth, message));
+                }
+                Err(error) => return Err(failure_at(self.session, path, ReadError(error))),
+            }
+        }
+        for step in self.steps.iter_mut().filter(|step| step.old.is_none() && step.acl.is_none()) {
+            step.acl = path::parent(&step.path).and_then(|parent| inherited.get(parent)).cloned();
+            if parents.contains_key(&*step.path) {
+                inherited.extend(step.acl.clone().map(|acl| (step.path.clone(), acl)));
             }
         }
         Ok(())
     }
 
-    /// Returns whether a list that was [tried](Self::try_lists) locks the writer out.
-    pub(super) fn is_locked_out_by(&self, acl: &[Acl]) -> bool {
-        !grants_anyone(acl, NEEDED) && self.tried.get(&entries(acl)) != Some(&true)
+    /// Checks all lists, and decides when each is set. `denied` are the existing nodes whose lists
+    /// do not grant what the command needs.
+    pub(super) fn order_lists(&mut self, parents: &Parents, denied: &BTreeSet<String>) -> Result<ListChanges, Failure> {
+        let relisted = self.relisted(denied)?;
+        self.check_administration(&relisted)?;
+        let new = self.steps.iter().filter(|step| step.old.is_none());
+        let new = new.filter_map(|step| Some((&*step.path, step.acl.as_deref()?)));
+        let wanted = new.chain(relisted.iter().map(|node| (&*node.wanted.path, &*node.wanted.acl)));
+        let access = Access::learn(self, wanted.collect(), relisted.iter().map(|node| &*node.old))?;
+        let session = self.session;
+        let with_own_entry = |path: &str, acl: &[Acl]| {
+            access.with_own_entry(acl).ok_or_else(|| failure_at(session, path, Failure::new(Exit::NoAuth, LOCKED_OUT)))
+        };
+        let mut changes = ListChanges::default();
+        for step in self.steps.iter_mut().filter(|step| step.old.is_none()) {
+            let (Some(acl), Some(below)) = (step.acl.clone(), parents.get(&*step.path)) else { continue };
+            if !access.grants(&acl, below.needs()) {
+                step.acl = Some(with_own_entry(&step.path, &acl)?);
+                changes.own_entries += 1;
+                changes.after.push(ListChange { path: step.path.clone(), acl, version: 0 });
+            }
+        }
+        for Relisted { old, wanted } in relisted {
+            let (path, version) = (wanted.path.clone(), wanted.version);
+            let needs = self.needs(&path, parents);
+            // No reader of only the old list may see the new data, and the other way round.
+            let must_switch = needs.contains(Perms::WRITE) && reveals_more(&old, &wanted.acl);
+            let may_switch = !(needs.contains(Perms::WRITE) && reveals_more(&wanted.acl, &old));
+            if !must_switch && !denied.contains(&*path) {
+                changes.after.push(wanted);
+            } else if may_switch && access.grants(&wanted.acl, needs) {
+                changes.before.push(wanted);
+            } else {
+                let others: &[Acl] = match (may_switch, must_switch) {
+                    (true, _) => &wanted.acl,
+                    (false, false) => &old,
+                    (false, true) => &[],
+                };
+                changes.before.push(ListChange { acl: with_own_entry(&path, others)?, path, version });
+                changes.own_entries += 1;
+                changes.after.push(ListChange { version: version.wrapping_add(1), ..wanted });
+            }
+        }
+        changes.after.sort_by(|one, other| other.path.cmp(&one.path));
+        Ok(changes)
     }
 
-    /// Makes the key unless there is one. This changes the [client](Self::client), so no write may
-    /// be in flight.
-    pub(super) fn make_key(&mut self) -> Result<(), Failure> {
-        if self.key.is_none() {
-            self.key = Some(Key::new(self.session)?);
+    /// Returns the existing nodes that get another list, or whose list the command has to extend.
+    /// It extends only lists that it also replaces, so that a second run restores them.
+    fn relisted(&self, denied: &BTreeSet<String>) -> Result<Vec<Relisted>, Failure> {
+        let mut relisted = Vec::new();
+        for step in &self.steps {
+            let (Some(old), Some(acl)) = (&step.old, &step.acl) else { continue };
+            if **acl != *old.acl || denied.contains(&*step.path) {
+                let wanted = ListChange { path: step.path.clone(), acl: acl.clone(), version: old.stat.aversion };
+                relisted.push(Relisted { old: old.acl.clone(), wanted });
+            }
+        }
+        let others = Vec::from_iter(denied.iter().filter(|path| self.step(path).is_none_or(|step| step.acl.is_none())));
+        let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
+        let is_mirrored = |path: &String| {
+            let is_in_tree = relative_path(path, &self.root).is_some() && !deleted.contains(path);
+            self.write.is_mirror && !self.write.no_acl && is_in_tree
+        };
+        if let Some(path) = others.iter().find(|path| !is_mirrored(path)) {
+            return Err(failure_at(self.session, path, Error::Server(ErrorCode::NoAuth)));
+        }
+        let Session { without_chroot: client, request_timeout, .. } = self.session;
+        for (path, read) in pipelined(others, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
+            let (old, stat) = read.map_err(|error| failure_at(self.session, path, ReadError(error)))?;
+            let old = effective(old);
+            let wanted = ListChange { path: path.as_str().into(), acl: old.clone().into(), version: stat.aversion };
+            relisted.push(Relisted { old, wanted });
+        }
+        Ok(relisted)
+    }
+
+    /// Refuses a list that the command may not replace. Tries one node for each old list.
+    fn check_administration(&self, relisted: &[Relisted]) -> Result<(), Failure> {
+        let unknown = relisted.iter().rev().filter(|node| !grants_anyone(&node.old, Perms::ADMIN));
+        let by_list: BTreeMap<Vec<_>, _> =
+            unknown.map(|node| (node.old.iter().map(Acl::to_string).collect(), node)).collect();
+        let Session { without_chroot: client, request_timeout, .. } = self.session;
+        // No transaction can set a list, so a wrong version makes this request fail.
+        let set = |Relisted { old, wanted }: &&Relisted| {
+            client.set_acl(&wanted.path, old).version(wanted.version ^ (1 << 30)).timeout(*request_timeout).send()
+        };
+        for (node, result) in pipelined(by_list.into_values(), set) {
+            match result {
+                Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::InvalidAcl)) => {}
+                Err(error) => return Err(failure_at(self.session, &node.wanted.path, ReadError(error))),
+            }
         }
         Ok(())
     }
+}
 
-    /// Returns the list to write for a node.
-    pub(super) fn list(&self, path: &str, acl: &[Acl], with_key: bool) -> Vec<Acl> {
-        match self.key() {
-            // In the key's session, `auth` also means the key, whose entries must be removed later.
-            Some(key) if with_key || acl.iter().any(|entry| has_scheme(entry, "auth")) => key.add_to(path, acl),
-            _ => acl.to_vec(),
+/// What the server makes of an id in a list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Meaning {
+    Invalid,
+    ThisCommand,
+    OtherClients,
+    /// The command may create no node on which to try it.
+    Unknown,
+}
+
+/// What lists grant to the command.
+#[derive(Default)]
+struct Access(HashMap<String, Meaning>);
+
+impl Access {
+    /// Tries each id of the lists once, and refuses a wanted list that the server would refuse or
+    /// change.
+    fn learn<'l>(
+        plan: &Plan<'_>,
+        mut wanted: Vec<(&'l str, &'l [Acl])>,
+        old: impl Iterator<Item = &'l [Acl]>,
+    ) -> Result<Self, Failure> {
+        wanted.dedup_by_key(|(_, acl)| *acl);
+        wanted.retain(|(_, acl)| !is_open(acl));
+        let lists = wanted.iter().map(|(_, acl)| *acl).chain(old.filter(|acl| !is_open(acl)));
+        let mut ids: BTreeMap<_, _> = lists.flatten().map(|entry| (id_of(entry), entry.clone())).collect();
+        if ids.is_empty() {
+            return Ok(Self::default());
         }
+        ids.extend([own_entry(), no_client()].map(|entry| (id_of(&entry), entry)));
+        let places = trial::each(plan.session, path::ancestors(&plan.root), |parent| {
+            vec![trial::create(&trial::child_of(parent))]
+        })?;
+        let place = places.iter().find(|(_, refused)| refused.is_none()).map_or("/", |(parent, _)| parent);
+        let node = trial::child_of(place);
+        let tried = trial::each(plan.session, ids, |(_, entry)| {
+            let mut acl = vec![Acl { perms: Perms::ALL, id: entry.id.clone() }];
+            // Old releases of ClickHouse Keeper drop this entry, and an empty list is open.
+            acl.extend(has_scheme(entry, "world").then(no_client));
+            let create = Op::Create(Create2 { acl: Some(&acl), ..Create2::new(&node, b"") });
+            vec![create.into_owned(), Op::set_data(&*node, b"", None).into_owned()]
+        })?;
+        let meaning = |refused| match refused {
+            None => Meaning::ThisCommand,
+            Some((0, ErrorCode::InvalidAcl | ErrorCode::BadArguments)) => Meaning::Invalid,
+            Some((1, ErrorCode::NoAuth)) => Meaning::OtherClients,
+            Some(_) => Meaning::Unknown,
+        };
+        let access = Self(tried.into_iter().map(|((id, _), refused)| (id, meaning(refused))).collect());
+        for (path, entry) in wanted.iter().flat_map(|(path, acl)| acl.iter().map(move |entry| (path, entry))) {
+            let why = match access.meaning(entry) {
+                Meaning::Invalid if has_scheme(entry, "auth") => "this command has no credentials (--auth)",
+                Meaning::Invalid => "the server does not accept its scheme or its id",
+                Meaning::OtherClients if has_scheme(entry, "world") => "the server would drop it",
+                _ => continue,
+            };
+            // The id may be a password that was taken for a hash.
+            let scheme = entry.id.scheme.as_deref().unwrap_or_default();
+            let message = format!("invalid access control list: it has an entry of the scheme {scheme}, and {why}");
+            return Err(plan.refusal(path, Exit::Other, message));
+        }
+        Ok(access)
     }
 
-    pub(super) fn has_key_to(&self, path: &str) -> bool {
-        self.key().is_some_and(|key| key.was_added_to(path))
+    fn meaning(&self, entry: &Acl) -> Meaning {
+        self.0.get(&id_of(entry)).copied().unwrap_or(Meaning::Unknown)
     }
 
-    /// Adds the key to the list of an existing node. Returns the new version of the list, or `None`
-    /// if the credentials do not allow that, or the node has the key already.
-    pub(super) fn unlock(&mut self, path: &str) -> Result<Option<i32>, Failure> {
-        self.make_key()?;
-        if self.key().is_none() || self.has_key_to(path) {
-            return Ok(None);
-        }
-        let unlocked = self.client().get_acl(path).timeout(self.timeout).wait().and_then(|(acl, stat)| {
-            let acl = self.list(path, &acl, true);
-            self.client().set_acl(path, &acl).version(stat.aversion).timeout(self.timeout).wait()
-        });
-        match unlocked {
-            Ok(stat) => Ok(Some(stat.aversion)),
-            Err(Error::Server(ErrorCode::NoAuth)) => Ok(None),
-            Err(error) => Err(error).about(path),
-        }
+    fn includes_command(&self, entry: &Acl) -> bool {
+        has_scheme(entry, "world") || has_scheme(entry, "auth") || self.meaning(entry) == Meaning::ThisCommand
     }
 
-    /// Removes the key from all lists. Returns a failure for each node that may keep it.
-    pub(super) fn close(&mut self) -> Vec<Failure> {
-        let Some(Some(key)) = self.key.take() else { return Vec::new() };
-        let failures = key.close(self.timeout);
-        if failures.is_empty() {
-            // Later reads of the command's session should see what the other one has written.
-            _ = self.session.read(self.session.client.sync("/"));
-        }
-        failures
+    fn grants(&self, acl: &[Acl], needs: Perms) -> bool {
+        let own = acl.iter().filter(|entry| self.includes_command(entry));
+        // The super user passes every list.
+        own.fold(Perms::NONE, |perms, entry| perms | entry.perms).contains(needs) || self.includes_command(&no_client())
     }
 
-    fn key(&self) -> Option<&Key> {
-        self.key.as_ref()?.as_ref()
+    /// Returns the list with all permissions for the command. Without credentials, it extends an
+    /// entry whose clients may change the list anyway.
+    fn with_own_entry(&self, acl: &[Acl]) -> Option<Rc<[Acl]>> {
+        let own = if self.meaning(&own_entry()) == Meaning::Invalid {
+            let entry = acl.iter().find(|entry| entry.perms.contains(Perms::ADMIN) && self.includes_command(entry))?;
+            Acl { perms: entry.perms | Perms::CREATE | Perms::DELETE | Perms::WRITE, id: entry.id.clone() }
+        } else {
+            own_entry()
+        };
+        Some(acl.iter().cloned().chain([own]).collect())
     }
 }
 
-fn entries(acl: &[Acl]) -> Vec<String> {
-    acl.iter().map(ToString::to_string).collect()
+fn own_entry() -> Acl {
+    Acl::new(Perms::ALL, "auth", "")
+}
+
+/// Returns an entry that no password matches.
+fn no_client() -> Acl {
+    Acl::digest(Perms::ALL, "zk-trial:none")
+}
+
+fn id_of(entry: &Acl) -> String {
+    [&entry.id.scheme, &entry.id.id].map(|part| part.as_deref().unwrap_or_default()).join(":")
 }

@@ -3,132 +3,107 @@
 //! Each step creates and deletes a child in one transaction, so no client ever lists that child,
 //! and no interruption leaves it.
 
-use std::{cell::RefCell, collections::BTreeMap, ops::Range};
+use std::ops::Range;
 
 use zk_proto::{client::Error, code::ErrorCode, path, request::Op};
 
-use super::Writer;
+use super::{check::Parents, failure_at, plan::Plan, trial};
 use crate::{
-    failure::{About, Exit, Failure, ReadError},
+    failure::{Exit, Failure, ReadError},
     interrupt,
+    session::Session,
     tree::{
-        counters::next_number,
+        counters::{Counter, keeper_zxid},
         progress::Progress,
+        walk::{walk_tree, walked_nodes},
         window::{pipelined, pipelined_by_size},
     },
 };
 
 /// The size of a transaction in the servers' log, unless one step is larger.
 const TRANSACTION_BYTES: usize = 32 << 10;
-/// The size of a step without its two paths, with a margin.
-const STEP_BYTES: usize = 128;
 /// Makes a transaction count as larger, so that at most eight full ones are in flight.
 const WEIGHT: usize = 16;
 
 /// A node, and the numbers that it has to skip.
-type Gap = (String, Range<u32>);
+pub(super) type Gap = (String, Range<u32>);
 
-impl Writer<'_> {
-    /// Advances the counter of each node to at least this number, by at most `max_steps` in all.
-    /// Returns a failure for each counter that stays behind.
-    pub(crate) fn advance_counters(
-        &mut self,
-        wanted: Vec<(String, u32)>,
-        max_steps: u64,
-    ) -> Result<Vec<Failure>, Failure> {
-        self.flush()?;
-        let failures = self.advance(wanted, max_steps).map_err(|failure| self.session.locate(failure))?;
-        Ok(failures.into_iter().map(|failure| self.session.locate(failure)).collect())
-    }
-
-    fn advance(&mut self, mut wanted: Vec<(String, u32)>, max_steps: u64) -> Result<Vec<Failure>, Failure> {
-        let mut failures = Vec::new();
-        let mut steps_left = max_steps;
-        while !wanted.is_empty() {
-            let mut gaps = self.gaps(std::mem::take(&mut wanted), &mut failures)?;
-            gaps.sort_by_key(|(_, numbers)| numbers.len());
-            gaps.retain(|(path, numbers)| {
-                let Some(left) = steps_left.checked_sub(numbers.len() as u64) else {
-                    failures.push(self.too_far(numbers, max_steps).about(path));
-                    return false;
-                };
-                steps_left = left;
-                true
-            });
-            for (index, error) in self.skip_numbers(&gaps)? {
-                let (path, numbers) = &gaps[index];
-                if error.code() == Some(ErrorCode::NoAuth)
-                    && self.may_unlock(path)
-                    && self.access.unlock(path)?.is_some()
-                {
-                    steps_left += numbers.len() as u64;
-                    wanted.push((path.clone(), numbers.end));
-                } else {
-                    failures.push(stays_behind(error).about(path));
+impl Plan<'_> {
+    /// Returns the numbers that are left to skip once the plan's nodes exist. Refuses more than
+    /// `max_steps` in all.
+    pub(super) fn gaps(&self, parents: &mut Parents, max_steps: u64) -> Result<Vec<Gap>, Failure> {
+        let (new, existing): (Vec<_>, Vec<_>) = self.counters.iter().partition(|(path, _)| self.is_new(path));
+        let mut gaps: Vec<Gap> = new.into_iter().map(|(path, wanted)| (path.clone(), 0..*wanted)).collect();
+        let keeper_zxid = if existing.is_empty() { None } else { keeper_zxid(self.session)? };
+        let Session { without_chroot: client, request_timeout, .. } = self.session;
+        // Unlike `exists`, this also works with only the permission "a".
+        let read = |(path, _): &&(String, u32)| client.get_acl(path).resend().timeout(*request_timeout).send();
+        for ((path, wanted), read) in pipelined(existing, read) {
+            let mut counter = match read {
+                Ok((_, stat)) => Counter::new(&stat, keeper_zxid),
+                Err(Error::Server(ErrorCode::NoNode)) => continue,
+                Err(error) => return Err(failure_at(self.session, path, ReadError(error))),
+            };
+            if keeper_zxid.is_some() {
+                let children = walk_tree(client, self.session, path)?.stats_only().max_depth(1);
+                for child in walked_nodes(children, path).skip(1) {
+                    child?.1.iter().for_each(|stat| counter.add_child(stat));
                 }
             }
+            gaps.push((path.clone(), counter.next_number()..*wanted));
         }
-        Ok(failures)
-    }
-
-    fn too_far(&self, numbers: &Range<u32>, max_steps: u64) -> Failure {
-        let Range { start, end } = numbers;
-        let message = format!(
-            "the next sequential child gets the number {start} instead of {end}, because advancing the counters takes \
-             more than {max_steps} steps"
-        );
-        let failure = Failure::new(Exit::Other, message);
-        if self.is_copy { failure.with_note("raise --max-counter-steps, or add --no-counters") } else { failure }
-    }
-
-    fn gaps(&self, wanted: Vec<(String, u32)>, failures: &mut Vec<Failure>) -> Result<Vec<Gap>, Failure> {
-        let (client, timeout) = (self.access.client(), self.access.timeout);
-        let mut gaps = Vec::new();
-        // Unlike `exists`, this needs no permission to read if the node has the key.
-        let read = |(path, _): &(String, u32)| client.get_acl(path).timeout(timeout).send();
-        for ((path, wanted), read) in pipelined(wanted, read) {
-            match read.map(|(_, stat)| next_number(&stat)) {
-                Ok(next) if next < wanted => gaps.push((path, next..wanted)),
-                Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => {}
-                Err(error @ Error::Server(_)) => failures.push(stays_behind(error).about(path)),
-                Err(error) => return Err(ReadError(error)).about(path),
+        for (path, numbers) in &mut gaps {
+            numbers.start = numbers.start.saturating_add(parents.get(path).map_or(0, |below| below.created));
+        }
+        gaps.retain(|(_, numbers)| !numbers.is_empty());
+        for (path, _) in &gaps {
+            parents.entry(path.clone()).or_default().skips_numbers = true;
+        }
+        let steps = total(&gaps);
+        match gaps.iter().max_by_key(|(_, numbers)| numbers.len()) {
+            Some((path, Range { start, end })) if steps > max_steps => {
+                let message = format!(
+                    "the next sequential child would get the number {start} instead of {end}, and advancing all \
+                     counters takes {steps} steps: raise --max-counter-steps from {max_steps}, or add --no-counters"
+                );
+                Err(self.refusal(path, Exit::Other, message))
             }
+            _ => Ok(gaps),
         }
-        Ok(gaps)
-    }
-
-    /// Returns the index of each gap that the server has refused to close, with the error.
-    fn skip_numbers(&self, gaps: &[Gap]) -> Result<BTreeMap<usize, Error>, Failure> {
-        let (client, timeout) = (self.access.client(), self.access.timeout);
-        let refused = RefCell::new(BTreeMap::new());
-        let step_bytes = |path: &str| STEP_BYTES + 2 * client.root().to_server(path).len();
-        let transactions = gaps.iter().enumerate().flat_map(|(index, (path, numbers))| {
-            let steps = (TRANSACTION_BYTES / step_bytes(path)).max(1);
-            numbers.clone().step_by(steps).map(move |first| (index, first..numbers.end.min(first + steps as u32)))
-        });
-        let send = |(index, numbers): &(usize, Range<u32>)| {
-            let parent = &gaps[*index].0;
-            let children = numbers.clone().map(|number| path::join(parent, &format!("zk-skip-{number}")));
-            let ops = children.flat_map(|child| [Op::create(&*child, b""), Op::delete(child, None)]);
-            (numbers.len() * step_bytes(parent) * WEIGHT, client.multi().ops(ops).timeout(timeout).send())
-        };
-        let total = gaps.iter().map(|(_, numbers)| numbers.len() as u64).sum();
-        let mut progress = Progress::with_total("advancing counters", total);
-        let transactions = transactions.filter(|(index, _)| !refused.borrow().contains_key(index));
-        for ((index, numbers), result) in pipelined_by_size(transactions, send) {
-            interrupt::check()?;
-            match result {
-                Ok(_) => progress.advance(numbers.len() as u64),
-                Err(error) => match error.code() {
-                    Some(code) => _ = refused.borrow_mut().insert(index, Error::Server(code)),
-                    None => return Err(error).about(&gaps[index].0),
-                },
-            }
-        }
-        Ok(refused.into_inner())
     }
 }
 
-fn stays_behind(error: Error) -> Failure {
-    Failure::from(error).with_note("the counter of its sequential children was not advanced, so numbers may repeat")
+fn total(gaps: &[Gap]) -> u64 {
+    gaps.iter().map(|(_, numbers)| numbers.len() as u64).sum()
+}
+
+/// Returns the size of a step in the servers' log, with a margin.
+pub(super) fn step_bytes(parent: &str) -> usize {
+    128 + 2 * parent.len()
+}
+
+/// Returns the operations that skip these numbers.
+pub(super) fn steps(parent: &str, numbers: Range<u32>) -> impl Iterator<Item = Op<'_>> {
+    let children = numbers.map(move |number| path::join(parent, &format!("zk-skip-{number}")));
+    children.flat_map(|child| [trial::create(&child), Op::delete(child, None)])
+}
+
+pub(super) fn skip_numbers(session: &Session, gaps: &[Gap]) -> Result<(), Failure> {
+    let transactions = gaps.iter().flat_map(|(path, numbers)| {
+        let count = (TRANSACTION_BYTES / step_bytes(path)).max(1);
+        numbers.clone().step_by(count).map(move |first| (path, first..numbers.end.min(first + count as u32)))
+    });
+    let send = |(parent, numbers): &(&String, Range<u32>)| {
+        let multi = session.without_chroot.multi().ops(steps(parent, numbers.clone()));
+        (numbers.len() * step_bytes(parent) * WEIGHT, multi.timeout(session.request_timeout).send())
+    };
+    let mut progress = Progress::with_total("advancing counters", total(gaps));
+    for ((parent, numbers), result) in pipelined_by_size(transactions, send) {
+        interrupt::check()?;
+        result.map_err(|error| {
+            failure_at(session, parent, error).with_note("its counter stays behind, so sequential numbers may repeat")
+        })?;
+        progress.advance(numbers.len() as u64);
+    }
+    Ok(())
 }

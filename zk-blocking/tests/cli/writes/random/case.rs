@@ -1,6 +1,6 @@
 //! Makes trees and a command from a seed.
 
-use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, fmt, fs, net::SocketAddr, path::PathBuf, sync::Arc};
 
 use serde_json::{Value, json};
 use zk_blocking::{
@@ -11,9 +11,14 @@ use zk_blocking::{
 use zk_testing::{TestServer, server::NodeInfo};
 
 use crate::{
+    server_files::folder,
     support::file,
-    writes::{BOB, SUPER, connect_as, entry_text, strict_server},
+    writes::{BOB, EVE, SUPER, connect_as, entry_text, strict_server},
 };
+
+/// The limit of requests. The largest nodes are a few bytes above or below it, by their paths and
+/// lists.
+const MAX_SIZE: u64 = 2048;
 
 /// SplitMix64.
 pub(super) struct Random(pub(super) u64);
@@ -41,6 +46,23 @@ impl Random {
             _ => Acl::open(),
         }
     }
+
+    /// Returns a list as an operator gives it, which the server may refuse.
+    fn given_list(&mut self) -> Vec<Acl> {
+        match self.below(8) {
+            0 | 1 => Acl::creator_all(),
+            2 => Acl::creator_all_others_read(),
+            3 => vec![Acl::anyone(Perms::READ), Acl::new(Perms::ALL, "digest", "no-hash")],
+            _ => self.list(),
+        }
+    }
+
+    fn data(&mut self) -> String {
+        match self.below(30) {
+            0 => "x".repeat((MAX_SIZE - 40 - self.below(80)) as usize),
+            other => format!("data-{}", other % 6),
+        }
+    }
 }
 
 pub(super) type Nodes = BTreeMap<String, NodeInfo>;
@@ -59,11 +81,21 @@ pub(super) enum Command {
         is_recursive: bool,
         overwrites: bool,
     },
-    /// Of a file that has the source tree.
+    /// Of a file that has the source tree, with another list for one node.
     Import {
         file: String,
         overwrites: bool,
+        given: (String, Vec<Acl>),
     },
+    /// Of a directory that has the source tree.
+    Upload {
+        directory: PathBuf,
+        overwrites: bool,
+        acl: Vec<Acl>,
+    },
+    /// Of the source tree, into a directory with an older file.
+    Download(PathBuf),
+    Move,
     Remove,
     SetLists(Vec<Acl>),
     Set,
@@ -80,7 +112,7 @@ pub(super) struct Case {
     pub(super) source: String,
     pub(super) target: String,
     pub(super) command: Command,
-    credentials: &'static str,
+    pub(super) credentials: &'static str,
     /// The owners of the ephemeral nodes.
     _clients: Vec<Client>,
 }
@@ -96,13 +128,13 @@ impl Case {
             clients.push(client);
             server
         };
-        let kind = random.below(16);
+        let kind = random.below(25);
         let source_server = start(random);
         let target_server = if kind < 3 { start(random) } else { source_server.clone() };
         let (source_before, target_before) = (nodes_of(&source_server), nodes_of(&target_server));
         let source = near_the_root(random, &source_before);
         let mut target = near_the_root(random, &target_before);
-        if random.below(3) == 0 {
+        if random.below(3) == 0 || (16..19).contains(&kind) {
             target = path::join(&target, "new");
         }
         let overwrites = random.below(4) > 0;
@@ -110,13 +142,27 @@ impl Case {
             0..5 => Command::Mirror { chroots: Some([0; 2].map(|_| random.below(3) as usize)) },
             5..7 => Command::Mirror { chroots: None },
             7..10 => Command::Copy { is_recursive: random.below(5) > 0, overwrites },
-            10..13 => Command::Import { file: export(&source_before, &source), overwrites },
+            10..13 => {
+                let paths: Vec<_> = source_before.keys().filter(|path| is_within(path, &source)).collect();
+                let given = ((*random.pick(&paths)).clone(), random.given_list());
+                Command::Import { file: export(&source_before, &source, &given), overwrites, given }
+            }
+            16..19 => Command::Move,
+            19..23 => {
+                let acl = if random.below(3) == 0 { Vec::new() } else { random.given_list() };
+                Command::Upload { directory: directory(&source_before, &source), overwrites, acl }
+            }
+            23.. => {
+                let directory = folder("random-download");
+                fs::write(directory.join("older"), "kept").unwrap();
+                Command::Download(directory)
+            }
             13 => Command::Remove,
             14 => Command::SetLists(random.list()),
             _ if overwrites => Command::Create(random.list()),
             _ => Command::Set,
         };
-        let credentials = *random.pick(&["", BOB, BOB, SUPER]);
+        let credentials = *random.pick(&["", BOB, BOB, EVE, SUPER, SUPER]);
         Self {
             source_server,
             target_server,
@@ -132,10 +178,14 @@ impl Case {
 
     /// Returns whether the super user can run the command again to complete it.
     pub(super) fn is_repeatable(&self) -> bool {
-        matches!(
-            self.command,
-            Command::Mirror { .. } | Command::Copy { overwrites: true, .. } | Command::Import { overwrites: true, .. }
-        )
+        // With other credentials, `auth` would mean another list.
+        let is_fixed = |acl: &[Acl]| !acl.iter().any(|entry| entry_text(entry).starts_with("auth:"));
+        match &self.command {
+            Command::Import { overwrites, given: (_, acl), .. } | Command::Upload { overwrites, acl, .. } => {
+                *overwrites && is_fixed(acl)
+            }
+            command => matches!(command, Command::Mirror { .. } | Command::Copy { overwrites: true, .. }),
+        }
     }
 
     /// Returns the command line, for these addresses of the two servers.
@@ -144,6 +194,7 @@ impl Case {
         let flag = |is_set: &bool, flag| if *is_set { flag } else { "" };
         let entries = |acl: &[Acl], between| acl.iter().map(entry_text).collect::<Vec<_>>().join(between);
         let credentials = if as_super_user { SUPER } else { self.credentials };
+        let credentials = format!("--max-size {MAX_SIZE} {credentials}");
         let command = match &self.command {
             Command::Mirror { chroots: Some([one, other]) } => {
                 let [(one, source), (other, target)] = [split(source, *one), split(target, *other)];
@@ -153,9 +204,15 @@ impl Case {
             Command::Copy { is_recursive, overwrites } => {
                 format!("cp {} {} {source} {target}", flag(is_recursive, "-r"), flag(overwrites, "--overwrite"))
             }
-            Command::Import { file, overwrites } => {
+            Command::Import { file, overwrites, .. } => {
                 format!("import {} {target} {file}", flag(overwrites, "--overwrite"))
             }
+            Command::Upload { directory, overwrites, acl } => {
+                let acl: String = acl.iter().map(|entry| format!(" --acl {}", entry_text(entry))).collect();
+                format!("upload -p {} {} {target}{acl}", flag(overwrites, "--overwrite"), directory.display())
+            }
+            Command::Download(directory) => format!("download --overwrite {source} {}", directory.display()),
+            Command::Move => format!("mv {source} {target}"),
             Command::Remove => format!("rm -r {target}"),
             Command::SetLists(acl) => format!("acl set -R {target} {}", entries(acl, " ")),
             Command::Set => format!("set {target} given"),
@@ -172,6 +229,7 @@ impl fmt::Display for Case {
             writeln!(f, "{title}:")?;
             for NodeInfo { path, data, stat, acl, .. } in nodes.values() {
                 let acl: Vec<_> = acl.iter().map(entry_text).collect();
+                let data = data.as_ref().map(|data| (data.len(), data.slice(..data.len().min(6))));
                 writeln!(f, "  {path} {data:?} {acl:?} owner {} cversion {}", stat.ephemeral_owner, stat.cversion)?;
             }
         }
@@ -190,7 +248,7 @@ fn grow(client: &Client, random: &mut Random, parent: &str, levels: u32) {
             _ if parent != "/" && random.below(8) == 0 => CreateMode::Ephemeral,
             _ => CreateMode::Persistent,
         };
-        let (path, data, acl) = (path::join(parent, name), format!("data-{}", random.below(6)), random.list());
+        let (path, data, acl) = (path::join(parent, name), random.data(), random.list());
         let (path, _) = client.create(&path, data.as_bytes()).mode(mode).acl(&acl).wait().unwrap();
         if name == "n-" && random.below(2) == 0 {
             client.delete(&path).wait().unwrap();
@@ -222,10 +280,28 @@ pub(super) fn copied<'a>(nodes: &'a Nodes, root: &'a str) -> impl Iterator<Item 
     nodes.values().filter(is_copied).filter_map(move |node| Some((relative(&node.path, root)?, node)))
 }
 
-fn export(nodes: &Nodes, root: &str) -> String {
+/// Returns whether a node has children that are copied.
+fn is_directory(nodes: &Nodes, path: &str) -> bool {
+    copied(nodes, path).count() > 1
+}
+
+fn directory(nodes: &Nodes, root: &str) -> PathBuf {
+    let directory = folder("random-upload");
+    for (below, node) in copied(nodes, root) {
+        let mut file = directory.join(below.trim_start_matches('/'));
+        if below.is_empty() || is_directory(nodes, &node.path) {
+            fs::create_dir_all(&file).unwrap();
+            file.push("zknode.data");
+        }
+        fs::write(file, node.data.as_deref().unwrap()).unwrap();
+    }
+    directory
+}
+
+fn export(nodes: &Nodes, root: &str, (given_path, given): &(String, Vec<Acl>)) -> String {
     let entry = |(below, node): (&str, &NodeInfo)| {
         let data = node.data.as_deref().map(String::from_utf8_lossy);
-        let acl: Vec<_> = node.acl.iter().map(entry_text).collect();
+        let acl: Vec<_> = if node.path == *given_path { given } else { &node.acl }.iter().map(entry_text).collect();
         json!({ "path": if below.is_empty() { "/" } else { below }, "data": data, "acl": acl })
     };
     file("random", copied(nodes, root).map(entry).collect::<Value>().to_string().as_bytes())

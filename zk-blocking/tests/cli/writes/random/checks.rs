@@ -1,12 +1,19 @@
 //! What must hold during and after a command.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path, sync::Arc};
 
-use zk_blocking::{Acl, Bytes, acl::Perms, path};
+use zk_blocking::{
+    Acl, Bytes,
+    acl::{Perms, digest_id},
+    path,
+};
 use zk_testing::server::NodeInfo;
 
-use super::case::{Case, Command, copied, is_within, nodes_of, relative};
-use crate::{support::Outcome, writes::entry_text};
+use super::case::{Case, Command, Nodes, copied, is_within, nodes_of, relative};
+use crate::{
+    support::Outcome,
+    writes::{SUPER, entry_text},
+};
 
 /// A node as the command was asked to leave it.
 struct Wanted {
@@ -28,16 +35,15 @@ impl Case {
         }
         for (path, node) in &now {
             let old = self.target_before.get(path);
+            let grants_no_more = |acl: &[Acl], other: &[Acl], perms| self.grants_no_more(acl, other, perms);
             let Some(wanted) = wanted.get(path) else {
                 let is_parent = old.is_none() && is_within(&self.target, path);
                 ensure(is_parent || old.is_some_and(|old| node.data == old.data), path, "was written unasked")?;
-                ensure(
-                    is_parent || old.is_some_and(|old| grants_no_more(&node.acl, &old.acl, Perms::ALL)),
-                    path,
-                    "was opened",
-                )?;
+                ensure(is_parent || old.is_some_and(|old| node.acl == old.acl), path, "has another list")?;
                 continue;
             };
+            let is_settled = node.acl == wanted.acl || old.is_some_and(|old| old.acl == node.acl);
+            ensure(is_settled || self.is_granted(&node.acl, Perms::ADMIN), path, "has locked the command out")?;
             let is_as_before = |perms| old.is_some_and(|old| grants_no_more(&node.acl, &old.acl, perms));
             let is_as_wanted = |perms| grants_no_more(&node.acl, &wanted.acl, perms);
             ensure(is_as_wanted(Perms::ALL) || is_as_before(Perms::ALL), path, "is more open than either list")?;
@@ -50,17 +56,26 @@ impl Case {
         Ok(())
     }
 
-    /// `may_keep_entries` says that the command had no chance to remove its own entries from lists.
-    pub(super) fn check_at_end(&self, outcome: &Outcome, may_keep_entries: bool) -> Result<(), String> {
+    /// Checks a run that nothing has interrupted: it has done all that it could, or nothing.
+    pub(super) fn check_undisturbed(&self, outcome: &Outcome) -> Result<(), String> {
+        // These go on node by node, and the others only leave out what they cannot read.
+        let goes_on = matches!(self.command, Command::Remove | Command::SetLists(_) | Command::Create(_));
+        let is_skip = |line: &str| line.contains("permission missing (") || line.contains("these users (server");
+        let mut failures = outcome.stderr.lines().filter(|line| line.contains("(server "));
+        let may_skip = matches!(self.command, Command::Mirror { .. } | Command::Copy { .. });
+        let has_skipped = may_skip && outcome.code == Some(5) && failures.all(is_skip);
+        if outcome.code == Some(0) || goes_on || has_skipped {
+            return Ok(());
+        }
+        ensure(nodes_of(&self.target_server) == self.target_before, &self.target, "was changed by a refused command")
+    }
+
+    pub(super) fn check_at_end(&self, outcome: &Outcome) -> Result<(), String> {
         self.check_at_any_time()?;
         ensure(outcome.code != Some(101), "zk", "has panicked")?;
         let now = nodes_of(&self.target_server);
-        for (path, node) in now.iter().filter(|_| !may_keep_entries) {
-            let is_named = outcome.stderr.lines().filter_map(|line| line.split_once(": the list may keep")).any(
-                // Messages have paths below the chroot.
-                |(named, _)| path.ends_with(named.trim_start_matches("zk: ").trim_end_matches('/')),
-            );
-            ensure(is_named || !node.acl.iter().any(is_temporary), path, "keeps a temporary entry")?;
+        if let Command::Download(directory) = &self.command {
+            return self.check_files(directory, outcome.code == Some(0));
         }
         if outcome.code != Some(0) {
             return Ok(());
@@ -73,9 +88,69 @@ impl Case {
         }
         let mut rest = now.values().filter(|node| self.may_change(node) && !wanted.contains_key(&node.path));
         match (&self.command, rest.next()) {
-            (Command::Mirror { .. } | Command::Remove, Some(node)) => Err(format!("{} was not deleted", node.path)),
+            (Command::Mirror { .. } | Command::Remove | Command::Move, Some(node)) => {
+                Err(format!("{} was not deleted", node.path))
+            }
             _ => Ok(()),
         }
+    }
+
+    fn check_files(&self, directory: &Path, is_complete: bool) -> Result<(), String> {
+        ensure(fs::read(directory.join("older")).unwrap() == b"kept", "the older file", "has changed")?;
+        for (below, node) in copied(&self.source_before, &self.source) {
+            let mut file = directory.join(below.trim_start_matches('/'));
+            if file.is_dir() {
+                file.push("zknode.data");
+            }
+            let is_public = is_granted_to(&node.acl, Perms::READ, &["world:anyone".into()]);
+            let is_private = fs::metadata(&file).map_or(true, |file| file.mode() & 0o77 == 0);
+            ensure(is_public || is_private, &node.path, "is in a file that others can read")?;
+            let is_same = fs::read(&file).unwrap_or_default() == node.data.as_deref().unwrap();
+            ensure(is_same || !is_complete, &node.path, "is not in its file")?;
+        }
+        Ok(())
+    }
+
+    /// Returns the entry that `auth` stands for.
+    fn own_entry(&self, perms: Perms) -> Option<Acl> {
+        let (user, password) = self.credentials.strip_prefix("--auth digest:")?.split_once(':')?;
+        Some(Acl::digest(perms, &digest_id(user, password)))
+    }
+
+    fn is_granted(&self, acl: &[Acl], perms: Perms) -> bool {
+        let own = self.own_entry(Perms::NONE).map(|entry| entry_text(&entry));
+        let ids = Vec::from_iter(own.into_iter().chain(["world:anyone".into(), "ip:".into()]));
+        self.credentials == SUPER || is_granted_to(acl, perms, &ids)
+    }
+
+    /// Returns whether `other` grants all of `perms` that `acl` grants to any client but the
+    /// command's.
+    fn grants_no_more(&self, acl: &[Acl], other: &[Acl], perms: Perms) -> bool {
+        let own = self.own_entry(Perms::ALL).map(|entry| entry.id);
+        // The super user may have run the command again.
+        let is_own = |entry: &&Acl| Some(&entry.id) == own.as_ref() || entry_text(entry).starts_with("digest:super:");
+        acl.iter().filter(|entry| !is_own(entry)).all(|entry| {
+            let covers = |other: &&Acl| other.id == entry.id || other.id.scheme.as_deref() == Some("world");
+            let granted = other.iter().filter(covers).fold(Perms::NONE, |granted, other| granted | other.perms);
+            // A client that may change the list could grant itself the permissions to write.
+            let implied = if granted.contains(Perms::ADMIN) { Perms(!Perms::READ.0) } else { Perms::NONE };
+            (granted | implied).contains(Perms(entry.perms.0 & perms.0))
+        })
+    }
+
+    /// Returns a list as the server stores it.
+    fn stored(&self, acl: &[Acl]) -> Vec<Acl> {
+        let is_auth = |entry: &Acl| entry.id.scheme.as_deref() == Some("auth");
+        acl.iter()
+            .filter_map(|entry| if is_auth(entry) { self.own_entry(entry.perms) } else { Some(entry.clone()) })
+            .collect()
+    }
+
+    /// Returns the list of an uploaded node that is given none.
+    fn inherited(&self, before: &Nodes, path: &str) -> Vec<Acl> {
+        let nearest =
+            path::ancestors(path).take_while(|path| is_within(path, &self.target)).find_map(|path| before.get(path));
+        nearest.map_or_else(Acl::open, |node| node.acl.clone())
     }
 
     fn check_source(&self) -> Result<(), String> {
@@ -87,6 +162,14 @@ impl Case {
                 let is_same = now.values().filter(is_source).eq(self.source_before.values().filter(is_source));
                 ensure(is_same, &self.source, "is the source, and has changed")
             }
+            Command::Move => {
+                let is_whole = |node: &NodeInfo| {
+                    let copy = format!("{}{}", self.target, relative(&node.path, &self.source).unwrap());
+                    [&node.path, &copy].into_iter().any(|path| now.get(path).is_some_and(|now| now.data == node.data))
+                };
+                let lost = self.source_before.values().filter(is_source).find(|node| !is_whole(node));
+                lost.map_or(Ok(()), |node| Err(format!("{} is in neither place", node.path)))
+            }
             Command::Copy { .. } => {
                 ensure(is_untouched(&now[&self.source], &self.source_before[&self.source]), &self.source, "has changed")
             }
@@ -95,13 +178,18 @@ impl Case {
     }
 
     fn may_change(&self, node: &NodeInfo) -> bool {
-        let is_copy = matches!(self.command, Command::Mirror { .. } | Command::Copy { .. } | Command::Import { .. });
+        if self.command == Command::Move {
+            return is_within(&node.path, &self.source) && node.stat.ephemeral_owner.0 == 0;
+        }
+        let is_copy = !matches!(self.command, Command::Remove | Command::SetLists(_) | Command::Set);
         let is_foreign = is_copy && node.stat.ephemeral_owner.0 != 0;
-        let replaces = !matches!(
-            self.command,
-            Command::Copy { overwrites: false, .. } | Command::Import { overwrites: false, .. } | Command::Create(_)
-        );
+        let replaces = !self.keeps_nodes() && !matches!(self.command, Command::Create(_) | Command::Download(_));
         replaces && !is_foreign && is_within(&node.path, &self.target) && !is_within(&node.path, "/zookeeper")
+    }
+
+    fn keeps_nodes(&self) -> bool {
+        use Command::{Copy, Import, Upload};
+        matches!(self.command, Copy { overwrites, .. } | Import { overwrites, .. } | Upload { overwrites, .. } if !overwrites)
     }
 
     /// Returns the nodes that the command was asked to write.
@@ -112,27 +200,34 @@ impl Case {
         };
         let node = |data: &Option<Bytes>, acl: &[Acl], least_counter| Wanted {
             data: data.clone(),
-            acl: acl.to_vec(),
+            acl: self.stored(acl),
             least_counter,
         };
         let given = Some(Bytes::from("given"));
         let source = copied(&self.source_before, &self.source);
         let mut wanted: BTreeMap<_, _> = match &self.command {
-            Command::Mirror { .. } | Command::Copy { is_recursive: true, .. } => {
+            Command::Move if self.target_before.contains_key(&self.target) => BTreeMap::new(),
+            Command::Mirror { .. } | Command::Copy { is_recursive: true, .. } | Command::Move => {
                 source.map(|(path, old)| (below(path), node(&old.data, &old.acl, counter(old)))).collect()
             }
-            Command::Import { .. } => {
+            Command::Upload { acl, .. } => {
+                let list =
+                    |path: &str| if acl.is_empty() { self.inherited(&self.target_before, path) } else { acl.clone() };
+                source.map(|(path, old)| (below(path), node(&old.data, &list(&below(path)), 0))).collect()
+            }
+            Command::Import { given: (given_path, given), .. } => {
                 let least_counter = |parent: &NodeInfo| {
                     let children = self.source_before.keys().filter(|child| path::parent(child) == Some(&parent.path));
                     children.filter_map(|child| path::sequence(child)).max().map_or(0, |last| last as i32 + 1)
                 };
-                source.map(|(path, old)| (below(path), node(&old.data, &old.acl, least_counter(old)))).collect()
+                let list = |old: &NodeInfo| if old.path == *given_path { given.clone() } else { old.acl.clone() };
+                source.map(|(path, old)| (below(path), node(&old.data, &list(old), least_counter(old)))).collect()
             }
             Command::Copy { .. } => {
                 let old = &self.source_before[&self.source];
                 [(below(""), node(&old.data, &old.acl, 0))].into()
             }
-            Command::Remove => BTreeMap::new(),
+            Command::Remove | Command::Download(_) => BTreeMap::new(),
             Command::SetLists(acl) => {
                 let tree = self.target_before.values().filter(|old| relative(&old.path, &self.target).is_some());
                 tree.map(|old| (old.path.clone(), node(&old.data, acl, 0))).collect()
@@ -145,7 +240,7 @@ impl Case {
         };
         // The two exceptions that commands state: the servers' own nodes, and the root.
         wanted.retain(|path, _| !is_within(path, "/zookeeper"));
-        if matches!(self.command, Command::Copy { overwrites: false, .. } | Command::Import { overwrites: false, .. }) {
+        if self.keeps_nodes() {
             wanted.remove("/");
         }
         wanted
@@ -162,16 +257,7 @@ fn counter(node: &NodeInfo) -> i32 {
     (node.stat.cversion + node.stat.num_children) / 2
 }
 
-/// Returns whether `other` grants all of `perms` that `acl` grants to any client with a password.
-fn grants_no_more(acl: &[Acl], other: &[Acl], perms: Perms) -> bool {
-    let has_no_password = |entry: &Acl| is_temporary(entry) || entry.id.id.as_deref().unwrap().ends_with(":x");
-    acl.iter().filter(|entry| !has_no_password(entry)).all(|entry| {
-        let covers = |other: &&Acl| other.id == entry.id || other.id.scheme.as_deref() == Some("world");
-        let granted = other.iter().filter(covers).fold(Perms::NONE, |granted, other| granted | other.perms);
-        granted.contains(Perms(entry.perms.0 & perms.0))
-    })
-}
-
-fn is_temporary(entry: &Acl) -> bool {
-    entry_text(entry).starts_with("digest:zk-temporary:")
+/// Returns whether an entry that begins with one of these ids grants the permissions.
+fn is_granted_to(acl: &[Acl], perms: Perms, ids: &[String]) -> bool {
+    acl.iter().any(|entry| entry.perms.contains(perms) && ids.iter().any(|id| entry_text(entry).starts_with(id)))
 }

@@ -78,11 +78,14 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
     };
     let Seen { requests, violation } = std::mem::take(&mut *seen.lock().unwrap());
     expect(violation.map_or(Ok(()), Err), &outcome);
-    expect(case.check_at_end(&outcome, kind == Some(Interruption::Kill)), &outcome);
+    expect(case.check_at_end(&outcome), &outcome);
+    if interruption.is_none() {
+        expect(case.check_undisturbed(&outcome), &outcome);
+    }
     if interruption.is_some() && case.is_repeatable() {
         let addresses = [&case.source_server, &case.target_server].map(|server| server.address());
         let repaired = Zk::on("").run(&case.line(addresses, true));
-        expect(case.check_at_end(&repaired, repaired.code != Some(0)), &repaired);
+        expect(case.check_at_end(&repaired), &repaired);
     }
     (requests, outcome.code)
 }
@@ -95,7 +98,7 @@ fn random_commands_write_only_what_was_asked_for() {
         first.parse().unwrap()..end.parse().unwrap()
     });
     let mut codes = Vec::new();
-    for seed in chosen.clone().unwrap_or(0..100) {
+    for seed in chosen.clone().unwrap_or(0..130) {
         let (requests, code) = run(seed, None);
         codes.push(code);
         let mut random = Random(seed);

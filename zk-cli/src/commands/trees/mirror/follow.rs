@@ -24,12 +24,8 @@ use crate::{
     runtime::{Elapsed, Wait},
     session::why_lost,
     tree::{
-        counters::next_number,
-        lists::{MASKED_ACL, hides_hashes},
-        rebase::{rebase, relative_path},
-        reserved::Reserved,
-        walk::ContentRequest,
-        writer::Writer,
+        counters::Counter, lists::MASKED_ACL, rebase::rebase, reserved::Reserved, walk::ContentRequest,
+        window::pipelined,
     },
 };
 
@@ -139,12 +135,7 @@ impl MirroredTrees<'_> {
                     Err(Elapsed) => break,
                 };
             }
-            let mut writer = self.writer();
-            let copied = match self.copy(&changed, &mut writer) {
-                Ok(result) => writer.finish().map(|_| result),
-                Err(failure) => Err(writer.finish_after(self.source.session.locate(failure))),
-            };
-            match copied {
+            match self.copy(&changed).map_err(|failure| self.source.session.locate(failure)) {
                 Ok(BatchResult::Copied) => {}
                 Err(failure) if ![Exit::NoNode as u8, Exit::Conflict as u8].contains(&failure.code()) => {
                     return Err(failure);
@@ -155,44 +146,46 @@ impl MirroredTrees<'_> {
     }
 
     /// Copies changed nodes, and deletes those that no longer exist in the source.
-    fn copy(&self, changed: &BTreeSet<String>, writer: &mut Writer<'_>) -> Result<BatchResult, Failure> {
+    fn copy(&self, changed: &BTreeSet<String>) -> Result<BatchResult, Failure> {
         let (session, from) = (self.source.session, self.source.path);
         let request = |path| (path, ContentRequest::new(session, path, !self.mirror.no_acl));
-        let mut nodes = Vec::new();
+        let mut plan = self.new_plan()?;
         let mut deletions = Vec::new();
         for (path, request) in changed.iter().map(String::as_str).map(request).collect::<Vec<_>>() {
             match request.wait() {
                 Ok(content) if !content.is_ephemeral() => {
-                    if content.acl.as_deref().is_some_and(|acl| hides_hashes(session, acl)) {
+                    let node = content.into_copy(session, rebase(path, from, self.target.path));
+                    if node.hides_hashes {
                         session.failures.report(Failure::new(Exit::NoAuth, MASKED_ACL).about(path));
                     }
-                    nodes.push(self.node(relative_path(path, from).unwrap_or(path), content, None));
+                    plan.add(node)?;
                 }
                 Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => {
-                    deletions.push((rebase(path, from, self.target.path), None));
+                    deletions.push(rebase(path, from, self.target.path));
                 }
                 Err(error) => return Err(ReadError(error)).about(path),
             }
         }
-        // Children first, and before the writes, for which they may make room in a quota.
-        deletions.reverse();
-        let reserved = Reserved::in_target(self.target.session, self.target.path);
-        let reserved = reserved.map_err(|failure| self.target.session.locate(failure))?;
-        deletions.retain(|(path, _)| !reserved.contains(path));
-        if !writer.delete(&deletions)?.is_empty() {
+        deletions.retain(|path| !plan.is_reserved(path));
+        let target = self.target.session;
+        let read = |path: &String| target.client.exists(path).resend().timeout(target.request_timeout).send();
+        for (path, stat) in pipelined(deletions, read) {
+            let stat = stat.map_err(ReadError).about(&path).map_err(|failure| target.locate(failure))?;
+            stat.into_iter().filter(|stat| stat.ephemeral_owner.0 == 0).for_each(|stat| plan.delete(&path, stat));
+        }
+        // The comparison reports both.
+        if self.passed_limit(&plan).is_some() || plan.check_deletions().is_err() {
             return Ok(BatchResult::Conflict);
         }
-        nodes.into_iter().try_for_each(|node| writer.write(node))?;
         if !self.mirror.counters.no_counters {
-            // This only shortens the last step of a move, which reports counters that stay behind.
-            writer
-                .advance_counters(self.counters_above(changed, &reserved)?, self.mirror.counters.max_counter_steps)?;
+            self.counters_above(changed)?.into_iter().for_each(|(path, number)| plan.advance_counter(&path, number));
         }
+        plan.check(self.mirror.counters.max_counter_steps)?.write(&self.tally)?;
         Ok(BatchResult::Copied)
     }
 
     /// Returns the counters of the parents of these nodes, by their paths in the target.
-    fn counters_above(&self, changed: &BTreeSet<String>, reserved: &Reserved) -> Result<Vec<(String, u32)>, Failure> {
+    fn counters_above(&self, changed: &BTreeSet<String>) -> Result<Vec<(String, u32)>, Failure> {
         let (session, from) = (self.source.session, self.source.path);
         let parents: BTreeSet<_> =
             changed.iter().filter(|path| *path != from).filter_map(|p| path::parent(p)).collect();
@@ -200,12 +193,13 @@ impl MirroredTrees<'_> {
         let mut counters = Vec::new();
         for (parent, request) in parents.into_iter().map(request).collect::<Vec<_>>() {
             match request.wait() {
-                Ok(Some(stat)) => counters.push((rebase(parent, from, self.target.path), next_number(&stat))),
+                Ok(Some(stat)) => {
+                    counters.push((rebase(parent, from, self.target.path), Counter::new(&stat, None).next_number()))
+                }
                 Ok(None) | Err(Error::Server(_)) => {}
                 Err(error) => return Err(ReadError(error)).about(parent),
             }
         }
-        counters.retain(|(path, _)| !reserved.contains(path));
         Ok(counters)
     }
 }

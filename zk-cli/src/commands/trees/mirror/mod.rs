@@ -1,10 +1,10 @@
 //! Makes a tree equal to another one: `mirror`.
 //!
-//! [`plan`] compares the trees and refuses what must not be done, before the first write.
+//! [`whole`] compares the trees and refuses what must not be done, before the first write.
 //! [`follow`] copies later changes.
 
 mod follow;
-mod plan;
+mod whole;
 
 use std::cell::Cell;
 
@@ -21,26 +21,26 @@ use crate::{
     options::Options,
     tree::{
         compare::TreeRoot,
-        counters::{CounterOptions, next_number},
-        creating::Node,
+        counters::CounterOptions,
         overlap::overlap,
-        rebase::{join_path, relative_path},
+        rebase::relative_path,
         reserved::Reserved,
-        walk::Content,
-        writer::{Tally, WriteOptions, Writer},
+        writer::{self, Plan, Tally, WriteOptions},
     },
 };
 
-const AFTER_HELP: &str = "\
+const MOVING: &str = "\
 To move to another ensemble without losing data:
-  1. zk -s OLD mirror / / --other NEW --follow     copies the tree, then its changes
-  2. stop the programs that write to the old ensemble, then this command (Ctrl-C)
-  3. zk -s OLD mirror / / --other NEW              copies the last changes; exit code 0: complete
+  1. zk -s OLD mirror / / --other NEW --follow
+     copies the tree, then its changes
+  2. stop the programs that write to the old ensemble, then that command
+  3. zk -s OLD mirror / / --other NEW
+     copies the last changes; exit code 0: complete
   4. start the programs with the new servers
 
-Sequential nodes go on with their numbers, or with higher ones. Quotas are created in step 3. The
-copy has other versions and times of nodes. Containers and nodes with a TTL become persistent nodes,
-because servers do not tell clients their type. Ephemeral nodes belong to their sessions, and are
+Sequential nodes go on with their numbers, or with higher ones. Quotas are created in step 3. The \
+copy has other versions and times of nodes. Containers and nodes with a TTL become persistent nodes, \
+because servers do not tell clients their type. Ephemeral nodes belong to their sessions, and are \
 neither copied, changed nor deleted.";
 
 /// Make a tree equal to another one, including deletions
@@ -49,7 +49,7 @@ neither copied, changed nor deleted.";
 /// instead, as "zk diff TO FROM" does. At a terminal, the command asks before it deletes most of
 /// the second tree.
 #[derive(Args, Debug)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_help = MOVING, after_long_help = format!("{MOVING}\n\n{}", writer::HELP))]
 pub(crate) struct Mirror {
     /// The root of the tree to copy
     from: NodePath,
@@ -70,7 +70,8 @@ pub(crate) struct Mirror {
     #[arg(long, conflicts_with = "dry_run")]
     follow: bool,
 
-    /// Write nothing, and fail, if a comparison finds more than N nodes to delete. Does not ask
+    /// Fail, without writing, rather than delete more than N nodes. With --follow, all deletions
+    /// since the start count. Does not ask
     #[arg(long, value_name = "N")]
     max_deletes: Option<usize>,
 
@@ -89,6 +90,7 @@ pub(crate) struct Mirror {
 /// The source, and the target that is made equal to it.
 struct MirroredTrees<'a> {
     mirror: &'a Mirror,
+    options: &'a Options,
     source: TreeRoot<'a>,
     target: TreeRoot<'a>,
     tally: Tally,
@@ -101,6 +103,9 @@ impl Mirror {
         let Self { from, to, .. } = &self;
         for path in [from, to] {
             path::validate(path).map_err(Failure::usage).about(path)?;
+            if !self.dry_run {
+                path.confirm_tree()?;
+            }
         }
         if self.other.is_none() && (relative_path(from, to).is_some() || relative_path(to, from).is_some()) {
             return Err(Failure::usage(format_args!("{from} and {to} overlap: one contains the other")));
@@ -108,6 +113,7 @@ impl Mirror {
         with_two_sessions(options, self.other.as_deref(), ["source", "target"], |output, source, target| {
             let trees = MirroredTrees {
                 mirror: &self,
+                options,
                 source: TreeRoot { session: source, path: from },
                 target: TreeRoot { session: target, path: to },
                 tally: Tally::default(),
@@ -146,15 +152,13 @@ impl MirroredTrees<'_> {
         Ok(())
     }
 
-    fn writer(&self) -> Writer<'_> {
-        let TreeRoot { session, path } = self.target;
-        Writer::of_copy(session, WriteOptions::replacing(self.mirror.no_acl), path, self.tally.clone())
+    fn new_plan(&self) -> Result<Plan<'_>, Failure> {
+        let write = WriteOptions { overwrite: true, no_acl: self.mirror.no_acl, acl: false, is_mirror: true };
+        Plan::new(self.target.session, self.options, self.target.path, write)
     }
 
-    /// Returns the node to write, from its relative path and what both trees have there.
-    fn node(&self, path: &str, source: Content, target: Option<&Content>) -> Node {
-        let has_had_children = |content: &Content| next_number(&content.node.stat) > 0;
-        let may_have_children = has_had_children(&source) || target.is_some_and(has_had_children);
-        Node { path: join_path(self.target.path, path), data: source.node.data, acl: source.acl, may_have_children }
+    /// Returns the limit of deletions if this plan would pass it.
+    fn passed_limit(&self, plan: &Plan<'_>) -> Option<usize> {
+        self.mirror.max_deletes.filter(|limit| self.tally.counts().deleted + plan.deletions() as u64 > *limit as u64)
     }
 }

@@ -1,0 +1,219 @@
+//! Compares the whole trees, checks the result, and only then writes.
+
+use zk_proto::record::Acl;
+
+use super::MirroredTrees;
+use crate::{
+    commands::trees::diff::{difference, limits},
+    failure::{About, Exit, Failure},
+    input::question,
+    note::note,
+    output::{Output, change},
+    tree::{
+        compare::{Compared, QuotaDifference, TreeRoot, compare, compare_quotas},
+        counters::{Lag, Lags},
+        lists::{MASKED_ACL, effective, hides_hashes},
+        progress::Progress,
+        quotas::QuotaNodes,
+        rebase::join_path,
+        writer::{Checked, Plan},
+    },
+};
+
+/// What a comparison has found besides the plan's nodes.
+#[derive(Default)]
+struct Found {
+    /// The number of persistent nodes in the target, with its root.
+    target_nodes: usize,
+    deletions: usize,
+    ephemerals: u64,
+    /// Whether an ephemeral node is in the place of one to write.
+    is_occupied: bool,
+    lags: Vec<Lag>,
+    quotas: Vec<QuotaDifference>,
+}
+
+impl MirroredTrees<'_> {
+    /// Prints what [`copy_differences`](Self::copy_differences) would do, and fails where it would
+    /// refuse.
+    pub(super) fn print_differences(&self, output: &mut Output) -> Result<(), Failure> {
+        let progress = Progress::of_printing_walk("comparing", self.source.session, self.source.path);
+        let (plan, found) = self.plan(progress, |compared| match difference(compared) {
+            Some((path, source, target)) => change::print(output, path, target, source),
+            None => Ok(()),
+        })?;
+        for Lag { path, wanted, reached, .. } in &found.lags {
+            change::print_other(output, path, "counter", (*reached).into(), (*wanted).into())?;
+        }
+        for QuotaDifference { path, first, second } in &found.quotas {
+            change::print_other(output, path, "quota", limits(second.as_ref()), limits(Some(first)))?;
+        }
+        output.flush()?;
+        self.check(plan, &found).map(drop)
+    }
+
+    /// Compares all nodes, and writes or deletes those that differ.
+    pub(super) fn copy_differences(&self) -> Result<(), Failure> {
+        let progress = Progress::of_walk("comparing", self.source.session, self.source.path);
+        let (plan, found) = self.plan(progress, |_| Ok(()))?;
+        let checked = self.check(plan, &found)?;
+        self.confirm_deletions(&found)?;
+        // Old limits may be too low for the writes, and new ones too low for advancing counters.
+        let (changed, missing): (Vec<_>, Vec<_>) = found.quotas.iter().partition(|quota| quota.second.is_some());
+        changed.into_iter().try_for_each(|quota| self.copy_quota(quota))?;
+        checked.write(&self.tally)?;
+        if self.mirror.follow {
+            // A hard limit could refuse the steps of counters, which go on while the source is in
+            // use.
+            if !missing.is_empty() && !self.has_noted_quotas.replace(true) {
+                note(format_args!("zk: {} quotas are left to a run without --follow", missing.len()));
+            }
+            return Ok(());
+        }
+        if found.ephemerals > 0 {
+            note(format_args!("zk: {} ephemeral nodes were left out", found.ephemerals));
+        }
+        missing.into_iter().try_for_each(|quota| self.copy_quota(quota))
+    }
+
+    /// Passes all nodes to `on_node`. Includes everything that was written before the call.
+    fn compare(&self, on_node: impl FnMut(Compared) -> Result<(), Failure>) -> Result<(), Failure> {
+        let stat = |TreeRoot { session, path }| {
+            let read = session.read(session.client.sync(path)).and_then(|()| session.read(session.client.exists(path)));
+            read.about(path).map_err(|failure| session.locate(failure))
+        };
+        if stat(self.source)?.is_some_and(|stat| stat.ephemeral_owner.0 != 0) {
+            let failure = Failure::new(Exit::Conflict, "the node is ephemeral, so there is nothing to copy");
+            return Err(self.source.session.locate(failure.about(self.source.path)));
+        }
+        compare(self.source, stat(self.target)?.map(|_| self.target), !self.mirror.no_acl, on_node)
+    }
+
+    fn plan(
+        &self,
+        mut progress: Progress,
+        mut on_node: impl FnMut(&Compared) -> Result<(), Failure>,
+    ) -> Result<(Plan<'_>, Found), Failure> {
+        let (mut plan, mut found) = (self.new_plan()?, Found::default());
+        plan.add_parents();
+        if !self.mirror.no_quotas {
+            found.quotas = compare_quotas(self.source, self.target)?;
+        }
+        for quota in &mut plan.quotas {
+            let is_replaced = |new: &&QuotaDifference| {
+                new.second.as_ref().is_some_and(|second| second.server_path == quota.server_path)
+            };
+            if let Some(new) = found.quotas.iter().find(is_replaced) {
+                quota.limits = new.first.limits;
+            }
+        }
+        let in_target = |path: &str| join_path(self.target.path, path);
+        let mut lags = Lags::new(self.source.session, self.target.session)?;
+        self.compare(|compared| {
+            progress.step();
+            lags.visit_compared(&compared);
+            on_node(&compared)?;
+            match compared {
+                Compared::Equal { .. } => found.target_nodes += 1,
+                Compared::Ephemeral => found.ephemerals += 1,
+                Compared::Occupied => found.is_occupied = true,
+                Compared::OnlyInSecond { path, second } => {
+                    found.target_nodes += 1;
+                    found.deletions += 1;
+                    plan.delete(&in_target(&path), second.node.stat);
+                }
+                Compared::MissingOrChanged { path, first, second } => {
+                    found.target_nodes += usize::from(second.is_some());
+                    plan.add_compared(first.into_copy(self.source.session, in_target(&path)), second)?;
+                }
+            }
+            Ok(())
+        })?;
+        found.lags = self.mirror.counters.lags(lags);
+        found.lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.wanted));
+        Ok((plan, found))
+    }
+
+    fn check<'p>(&self, plan: Plan<'p>, found: &Found) -> Result<Checked<'p>, Failure> {
+        if let Some(limit) = self.passed_limit(&plan) {
+            let message = match self.tally.counts().deleted {
+                0 => format!("{}, and --max-deletes is {limit}", found.describe_deletions()),
+                before => format!("{} after {before} others, and --max-deletes is {limit}", found.describe_deletions()),
+            };
+            return Err(self.refusal(&message));
+        }
+        // Ephemeral nodes in the way may go while the command follows, and the last run needs that.
+        if !self.mirror.follow {
+            if found.is_occupied {
+                return Err(self.refusal("ephemeral nodes are in the way"));
+            }
+            plan.check_deletions()?;
+        }
+        for quota in found.quotas.iter().filter(|quota| quota.second.is_some() || !self.mirror.follow) {
+            self.with_quota(quota, |nodes| {
+                nodes.check_writable(quota.second.is_some())?;
+                if quota.second.is_none() { self.quota_acl(&quota.first.server_path).map(drop) } else { Ok(()) }
+            })
+            .map_err(|failure| failure.with_note("nothing was changed"))?;
+        }
+        plan.check(self.mirror.counters.max_counter_steps)
+    }
+
+    fn refusal(&self, why: &str) -> Failure {
+        let failure = Failure::new(Exit::Conflict, why).with_note("nothing was changed");
+        self.target.session.locate(failure.about(self.target.path))
+    }
+
+    /// Asks at a terminal before most of the target is deleted, as when the trees are swapped.
+    fn confirm_deletions(&self, found: &Found) -> Result<(), Failure> {
+        if found.deletions * 2 <= found.target_nodes.saturating_sub(1) || self.mirror.max_deletes.is_some() {
+            return Ok(());
+        }
+        let [source, target] = [self.source, self.target].map(|TreeRoot { session, path }| {
+            format!("{}{}", session.client.servers(), session.client.root().to_server(path))
+        });
+        let facts = format!("the source is {source}, the target {target}: {}", found.describe_deletions());
+        match question::go_on(&facts)? {
+            Some(false) => Err(self.refusal("the deletions were not confirmed")),
+            Some(true) | None => Ok(()),
+        }
+    }
+
+    fn copy_quota(&self, quota: &QuotaDifference) -> Result<(), Failure> {
+        self.with_quota(quota, |nodes| match &quota.second {
+            Some(old) => nodes.update(quota.first.limits, old.version),
+            None => nodes.create(quota.first.limits, self.quota_acl(&quota.first.server_path)?.as_deref()),
+        })
+    }
+
+    /// Calls `work` with the nodes of a quota in the target.
+    fn with_quota(
+        &self,
+        quota: &QuotaDifference,
+        work: impl FnOnce(QuotaNodes<'_>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (session, path) = (self.target.session, join_path(self.target.path, &quota.path));
+        QuotaNodes::new(session, &session.client.root().to_server(&path)).and_then(work).map_err(|failure| {
+            let note = format!("the quota of {} was not copied (--no-quotas leaves it out)", quota.first.server_path);
+            session.locate(failure.about(&path).with_note(note))
+        })
+    }
+
+    /// Returns the list that protects a quota of the source, if lists are copied.
+    fn quota_acl(&self, server_path: &str) -> Result<Option<Vec<Acl>>, Failure> {
+        let session = self.source.session;
+        if self.mirror.no_acl {
+            return Ok(None);
+        }
+        match QuotaNodes::new(session, server_path).and_then(|nodes| nodes.acl()) {
+            Ok(acl) if hides_hashes(session, &acl) => Err(session.locate(Failure::new(Exit::NoAuth, MASKED_ACL))),
+            read => read.map(effective).map(Some).map_err(|failure| session.locate(failure)),
+        }
+    }
+}
+
+impl Found {
+    fn describe_deletions(&self) -> String {
+        format!("{} of the {} nodes below it would be deleted", self.deletions, self.target_nodes.saturating_sub(1))
+    }
+}

@@ -1,0 +1,97 @@
+//! Opens and reads files within limits of size and time.
+
+use std::{
+    env,
+    fs::{self, File},
+    io::{self, ErrorKind, Read},
+    path::{Path, PathBuf},
+    process,
+    sync::mpsc,
+    thread,
+    time::Duration,
+};
+
+use crate::platform;
+
+/// How long a named pipe may be without a writer. Until it has one, opening it blocks.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Opens a file, which may also be a pipe or a device.
+pub(crate) fn open(path: &Path) -> io::Result<File> {
+    open_within(path, OPEN_TIMEOUT)
+}
+
+fn open_within(path: &Path, timeout: Duration) -> io::Result<File> {
+    if fs::metadata(path)?.is_file() {
+        return File::open(path);
+    }
+    let (sender, opened) = mpsc::channel();
+    let path = path.to_owned();
+    thread::Builder::new().spawn(move || sender.send(File::open(path)))?;
+    let timed_out = |_| io::Error::other(format!("no program has opened this pipe for writing within {timeout:?}"));
+    opened.recv_timeout(timeout).map_err(timed_out)?
+}
+
+/// Opens a file that must be a regular one.
+pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::other("this is not a regular file"));
+    }
+    File::open(path)
+}
+
+/// The most bytes to read, and what a message says about that number.
+#[derive(Clone, Copy)]
+pub(crate) struct Limit(pub(crate) usize, pub(crate) &'static str);
+
+impl Limit {
+    /// Reads to the end, and fails as soon as there is too much.
+    pub(crate) fn read(self, input: impl Read) -> io::Result<Vec<u8>> {
+        let mut data = Vec::new();
+        input.take(self.0 as u64 + 1).read_to_end(&mut data)?;
+        self.check(data.len()).map(|()| data)
+    }
+
+    pub(crate) fn check(self, len: usize) -> io::Result<()> {
+        let Self(limit, of_what) = self;
+        if len > limit {
+            Err(io::Error::other(format!("too large: the limit is {limit} bytes {of_what}")))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Creates a file in the folder for temporary files that only this user can open.
+pub(crate) fn temporary(name: &str) -> io::Result<(PathBuf, File)> {
+    for attempt in 0..100 {
+        let path = env::temp_dir().join(format!("zk-{}-{attempt}-{name}", process::id()));
+        match platform::private_file(&path) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            created => return created.map(|file| (path, file)),
+        }
+    }
+    Err(ErrorKind::AlreadyExists.into())
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_pipe_without_a_writer_nor_an_endless_device_blocks() {
+        let pipe = env::temp_dir().join(format!("zk-pipe-{}", process::id()));
+        assert!(process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+
+        let errors = [
+            open_within(&pipe, Duration::ZERO).unwrap_err(),
+            open_regular(&pipe).unwrap_err(),
+            Limit(9, "for this").read(open(Path::new("/dev/zero")).unwrap()).unwrap_err(),
+        ];
+
+        fs::remove_file(pipe).unwrap();
+        for (error, expected) in errors.iter().zip(["for writing", "not a regular file", "the limit is 9 bytes"]) {
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
+}

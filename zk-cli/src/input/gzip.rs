@@ -1,0 +1,56 @@
+//! Data of nodes that is compressed, as Curator's `compressed()` writes it: `--gzip`.
+
+use std::io::Read;
+
+use bytes::Bytes;
+use clap::Args;
+use flate2::{
+    Compression,
+    bufread::{GzEncoder, MultiGzDecoder},
+};
+
+use super::{file::Limit, node_limit};
+use crate::{
+    failure::{Exit, Failure},
+    options::Options,
+};
+
+/// A node of 1 MiB can unpack to 1 GiB.
+const UNPACKED: Limit = Limit(64 << 20, "for unpacked data");
+
+/// Whether a node's data is compressed.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct Gzip {
+    /// The node holds the data compressed by gzip, at most 64 MiB when unpacked
+    #[arg(long)]
+    gzip: bool,
+}
+
+impl Gzip {
+    /// Returns the limit of the data that the user gives.
+    pub(crate) fn limit(self, options: &Options) -> Limit {
+        if self.gzip { UNPACKED } else { node_limit(options) }
+    }
+
+    /// Returns what to store for the user's data.
+    pub(crate) fn pack(self, data: Vec<u8>) -> Result<Vec<u8>, Failure> {
+        if !self.gzip {
+            return Ok(data);
+        }
+        let mut packed = Vec::new();
+        GzEncoder::new(&data[..], Compression::default()).read_to_end(&mut packed)?;
+        Ok(packed)
+    }
+
+    /// Returns the user's data of a node. An empty node stays empty.
+    pub(crate) fn unpack(self, data: Bytes) -> Result<Bytes, Failure> {
+        if !self.gzip || data.is_empty() {
+            return Ok(data);
+        }
+        if !data.starts_with(&[0x1F, 0x8B]) {
+            return Err(Failure::new(Exit::Other, "the data is not gzip: leave out --gzip"));
+        }
+        let unpacked = UNPACKED.read(MultiGzDecoder::new(&data[..]));
+        Ok(unpacked.map_err(|error| Failure::new(Exit::Other, format_args!("cannot unpack the data: {error}")))?.into())
+    }
+}

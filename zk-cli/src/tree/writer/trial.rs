@@ -1,0 +1,69 @@
+//! Asks the server what it would do, by transactions that always fail.
+//!
+//! Only the server knows: a client can tell neither its own address nor how each scheme matches
+//! ids. A trial changes no node and fires no watch. It takes a transaction number, and a few bytes
+//! of the log for each operation.
+
+use zk_proto::{
+    client::{Error, ResponseFuture},
+    code::ErrorCode,
+    path,
+    record::Acl,
+    request::{Create2, Op, OpResult},
+};
+
+use super::failure_at;
+use crate::{
+    failure::{Failure, ReadError},
+    interrupt,
+    runtime::Wait,
+    session::Session,
+    tree::window::pipelined,
+};
+
+/// How often a trial is sent when the connection breaks or the server throttles it.
+const ATTEMPTS: usize = 4;
+
+/// The index of the first operation that the server would refuse, and why.
+pub(crate) type Refused = Option<(usize, ErrorCode)>;
+
+/// Returns the path of a child that exists only during a trial.
+pub(crate) fn child_of(parent: &str) -> String {
+    path::join(parent, "zk-trial")
+}
+
+/// Returns the create of a node that its transaction does not leave, whatever the default list is.
+pub(crate) fn create(path: &str) -> Op<'static> {
+    Op::Create(Create2 { acl: Some(&Acl::open()), ..Create2::new(path, b"") }).into_owned()
+}
+
+/// Tries the operations of each item, which have the servers' paths, and returns the results.
+pub(crate) fn each<I>(
+    session: &Session,
+    items: impl IntoIterator<Item = I>,
+    ops: impl Fn(&I) -> Vec<Op<'static>>,
+) -> Result<Vec<(I, Refused)>, Failure> {
+    let send = |item: &I| -> ResponseFuture<Vec<OpResult>> {
+        // No node has both versions.
+        let multi = session.without_chroot.multi().ops(ops(item)).ops([0, 1].map(|version| Op::check("/", version)));
+        multi.timeout(session.request_timeout).send()
+    };
+    let mut results = Vec::new();
+    for (item, mut result) in pipelined(items, send) {
+        interrupt::check()?;
+        for _ in 1..ATTEMPTS {
+            if matches!(result, Err(Error::Lost | Error::Server(ErrorCode::ThrottledOp))) {
+                result = send(&item).wait();
+            }
+        }
+        let ops = ops(&item);
+        let refused = match result {
+            Ok(_) => None,
+            Err(Error::Multi(failure)) => (failure.index < ops.len()).then_some((failure.index, failure.error)),
+            Err(Error::TooLarge { .. } | Error::Invalid(_)) => Some((0, ErrorCode::BadArguments)),
+            Err(error) => return Err(failure_at(session, ops.first().map_or("/", Op::path), ReadError(error))),
+        };
+        results.push((item, refused));
+    }
+    Ok(results)
+}

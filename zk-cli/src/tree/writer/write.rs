@@ -1,0 +1,228 @@
+//! Carries out a plan that has passed its checks.
+//!
+//! Each write names the version that the plan has read, so a change by another client stays.
+
+use std::iter;
+
+use bytes::Bytes;
+use zk_proto::{
+    Limits,
+    client::Error,
+    code::ErrorCode,
+    recipes::BulkWrites,
+    record::Stat,
+    request::{Create2, Op},
+};
+
+use super::{
+    Tally,
+    access::{ListChange, ListChanges},
+    advancing::{self, Gap},
+    check::request_bytes,
+    failure_at,
+    plan::{Data, Plan, Step, unchanged},
+};
+use crate::{
+    failure::{Exit, Failure, ReadError},
+    interrupt,
+    note::note,
+    runtime::Wait,
+    session::Session,
+    tree::{bulk, progress::Progress, window::pipelined},
+};
+
+const CHANGED: &str = "another client has changed the node meanwhile";
+/// What an operation may take in the servers' log beyond its size in the request.
+const LOG_BYTES: usize = 40;
+
+/// A plan that has passed its checks.
+pub(crate) struct Checked<'a> {
+    pub(super) plan: Plan<'a>,
+    pub(super) gaps: Vec<Gap>,
+    pub(super) lists: ListChanges,
+}
+
+impl Checked<'_> {
+    /// Writes and deletes the nodes, and counts them in `tally`. Returns its written nodes.
+    pub(crate) fn write(&self, tally: &Tally) -> Result<u64, Failure> {
+        self.write_with(tally, || Ok(())).map(|()| tally.counts().written())
+    }
+
+    /// As [`write`](Self::write), and calls `verify` once all nodes are written. If that fails, the
+    /// deletions that come last are left out.
+    pub(crate) fn write_with(
+        &self,
+        tally: &Tally,
+        verify: impl FnOnce() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let before = tally.counts().written();
+        let with_count = |failure: Failure| match tally.counts().written() - before {
+            0 => failure,
+            written => failure.with_note(format_args!("{written} nodes were written before")),
+        };
+        // A mirror may need its own entries to delete.
+        let is_mirror = self.plan.write.is_mirror;
+        self.with_working_lists(|| {
+            if self.plan.deletes_first() {
+                self.delete(tally)?;
+            }
+            self.write_nodes(tally)?;
+            advancing::skip_numbers(self.plan.session, &self.gaps)?;
+            if is_mirror && !self.plan.deletes_first() { self.delete(tally) } else { Ok(()) }
+        })
+        .and_then(|()| verify())
+        .and_then(|()| if is_mirror { Ok(()) } else { self.delete(tally) })
+        .map_err(with_count)
+    }
+
+    /// Writes and deletes all nodes in one transaction. Returns `false`, and changes nothing, if
+    /// they do not fit into one.
+    pub(crate) fn write_at_once(&self, tally: &Tally) -> Result<bool, Failure> {
+        let Plan { session, steps, deletions, max_request_bytes, .. } = &self.plan;
+        let bytes = (steps.iter().map(|step| request_bytes(step) + LOG_BYTES))
+            .chain(deletions.iter().map(|(path, _)| path.len() + LOG_BYTES))
+            .chain(self.gaps.iter().map(|(path, numbers)| numbers.len().saturating_mul(advancing::step_bytes(path))));
+        let limit = Limits::default().send_frame_bytes.min(*max_request_bytes);
+        // No transaction can set a list.
+        let sets_lists = !self.lists.before.is_empty() || !self.lists.after.is_empty();
+        if sets_lists || bytes.fold(0, usize::saturating_add) > limit {
+            return Ok(false);
+        }
+        let mut ops = steps.iter().filter_map(|step| self.op(step).transpose()).collect::<Result<Vec<_>, _>>()?;
+        ops.extend(self.gaps.iter().flat_map(|(path, numbers)| advancing::steps(path, numbers.clone())));
+        ops.extend(deletions.iter().rev().map(|(path, stat)| Op::delete(path.as_str(), stat.version)));
+        match session.without_chroot.multi().ops(ops.iter().cloned()).timeout(session.request_timeout).wait() {
+            Ok(_) => {}
+            Err(Error::Multi(failure)) if failure.index < ops.len() => {
+                return Err(unchanged(self.failure(ops[failure.index].path(), Error::Server(failure.error))));
+            }
+            Err(error) => return Err(failure_at(session, &self.plan.root, error)),
+        }
+        tally.update(|counts| counts.created += steps.len() as u64);
+        tally.update(|counts| counts.deleted += deletions.len() as u64);
+        Ok(true)
+    }
+
+    /// Runs `work` between the first and the last changes of lists. If it does not finish, the
+    /// command's own entries stay, so that its credentials can complete or delete the nodes.
+    fn with_working_lists(&self, work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+        let ListChanges { before, after, own_entries } = &self.lists;
+        let left = (*own_entries > 0).then(|| {
+            format!(
+                "up to {own_entries} nodes keep an entry that lets this command's credentials finish or delete them"
+            )
+        });
+        let _at_signal = left.clone().map(|left| interrupt::before_exit(move |_| note(format_args!("zk: {left}"))));
+        let outcome = self.set_lists(before).and_then(|()| work()).and_then(|()| self.set_lists(after));
+        interrupt::end_if_interrupted();
+        outcome.map_err(|failure| left.into_iter().fold(failure, Failure::with_note))
+    }
+
+    fn set_lists(&self, changes: &[ListChange]) -> Result<(), Failure> {
+        let Session { without_chroot: client, request_timeout, .. } = self.plan.session;
+        let set = |ListChange { path, acl, version }: &&ListChange| {
+            client.set_acl(path, acl).version(*version).timeout(*request_timeout).send()
+        };
+        pipelined(changes, set)
+            .try_for_each(|(change, set)| set.map(drop).map_err(|error| self.failure(&change.path, error)))
+    }
+
+    /// Writes batch after batch, and none after one that has failed.
+    fn write_nodes(&self, tally: &Tally) -> Result<(), Failure> {
+        let mut progress = Progress::with_total("writing", self.plan.steps.len() as u64);
+        let mut steps = self.plan.steps.iter().peekable();
+        while steps.peek().is_some() {
+            interrupt::check()?;
+            interrupt::end_if_interrupted();
+            let (mut batch, mut ops, mut bytes) = (Vec::new(), Vec::new(), 0);
+            while let Some(step) = steps.next_if(|_| ops.len() < bulk::OPERATIONS && bytes < bulk::BYTES) {
+                progress.step();
+                let Some(op) = self.op(step)? else {
+                    tally.update(|counts| counts.changed += 1);
+                    continue;
+                };
+                batch.push(step);
+                ops.push(op);
+                bytes += step.size();
+                // If another client has created the root meanwhile, no children may be written.
+                if *step.path == self.plan.root {
+                    break;
+                }
+            }
+            let mut outcome = Ok(());
+            for (step, result) in batch.into_iter().zip(self.apply(ops)) {
+                match result {
+                    Ok(()) if step.old.is_some() => tally.update(|counts| counts.changed += 1),
+                    // Parents of the root only have to exist.
+                    Ok(()) | Err(Error::Server(ErrorCode::NodeExists)) if step.path.len() < self.plan.root.len() => {}
+                    Ok(()) => tally.update(|counts| counts.created += 1),
+                    Err(error) => outcome = outcome.and_then(|()| Err(self.failure(&step.path, error))),
+                }
+            }
+            outcome?;
+        }
+        Ok(())
+    }
+
+    /// Returns the operation that gives a node its data, if it needs one.
+    fn op<'s>(&self, Step { path, data, acl, old }: &'s Step) -> Result<Option<Op<'s>>, Failure> {
+        let data = match *data {
+            Data::Kept if old.is_some() => return Ok(None),
+            Data::Kept => Some(Bytes::new()),
+            Data::Null => None,
+            Data::New(data) => Some(self.plan.spool.get(data)?),
+        };
+        Ok(Some(match old {
+            Some(old) => Op::set_data(&**path, data, old.stat.version),
+            None => Op::Create(Create2 { acl: acl.as_deref(), ..Create2::new(path, data) }),
+        }))
+    }
+
+    /// Deletes nodes, children first. Reports those that have changed, and goes on.
+    fn delete(&self, tally: &Tally) -> Result<(), Failure> {
+        let session @ Session { without_chroot: client, request_timeout, .. } = self.plan.session;
+        let mut progress = Progress::with_total("deleting", self.plan.deletions.len() as u64);
+        for nodes in self.plan.deletions.rchunks(bulk::OPERATIONS) {
+            interrupt::check()?;
+            let mut same = Vec::new();
+            // Versions begin again when a node is created again, so they do not identify it.
+            let read = |(path, _): &&(String, Stat)| client.exists(path).resend().timeout(*request_timeout).send();
+            for ((path, seen), now) in pipelined(nodes.iter().rev(), read) {
+                match now.map_err(|error| failure_at(session, path, ReadError(error)))? {
+                    Some(now) if now.mzxid == seen.mzxid => same.push((path, now.version)),
+                    Some(_) => session.failures.report(self.plan.refusal(path, Exit::Conflict, CHANGED)),
+                    None => {}
+                }
+            }
+            let results = self.apply(same.iter().map(|(path, version)| Op::delete(path.as_str(), *version)));
+            let mut outcome = Ok(());
+            for ((path, _), result) in same.iter().zip(results) {
+                match result {
+                    Ok(()) => tally.update(|counts| counts.deleted += 1),
+                    Err(Error::Server(ErrorCode::NoNode)) => {}
+                    Err(error @ Error::Server(_)) => session.failures.report(self.failure(path, error)),
+                    Err(error) => outcome = outcome.and_then(|()| Err(self.failure(path, error))),
+                }
+            }
+            outcome?;
+            progress.advance(nodes.len() as u64);
+        }
+        Ok(())
+    }
+
+    /// Applies operations in their order, and returns the result of each.
+    fn apply<'o>(&self, ops: impl IntoIterator<Item = Op<'o>>) -> Vec<Result<(), Error>> {
+        let Session { without_chroot: client, request_timeout, .. } = self.plan.session;
+        let mut writes = BulkWrites::new(client, ops).request_timeout(*request_timeout);
+        iter::from_fn(|| writes.next().wait()).map(|written| written.result.map(drop)).collect()
+    }
+
+    fn failure(&self, path: &str, error: Error) -> Failure {
+        match error.code() {
+            Some(ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists) => {
+                self.plan.refusal(path, Exit::Conflict, CHANGED)
+            }
+            _ => failure_at(self.plan.session, path, error),
+        }
+    }
+}
