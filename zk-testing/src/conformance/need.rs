@@ -40,6 +40,10 @@ pub(super) enum Need {
     LastingSessions,
     /// Null data, which ClickHouse Keeper returns as empty.
     NullData,
+    /// Access control lists that are stored as given. ClickHouse Keeper drops entries.
+    ListsAsGiven,
+    /// A `pzxid` that also changes when a child is deleted, which ClickHouse Keeper's does not.
+    ZxidOfDeletion,
     /// Several servers that elect a leader.
     Ensemble,
     /// A server in memory, which injects faults on request.
@@ -104,6 +108,8 @@ impl Need {
             }
             Self::LastingSessions => (is_keeper, "a session of ClickHouse Keeper ends with its connection"),
             Self::NullData => (is_keeper, "ClickHouse Keeper returns null data as empty"),
+            Self::ListsAsGiven => (is_keeper, "ClickHouse Keeper drops entries of access control lists"),
+            Self::ZxidOfDeletion => (is_keeper, "ClickHouse Keeper keeps the pzxid when a child is deleted"),
             Self::Linux => (cfg!(not(target_os = "linux")), "the scenario needs Linux"),
             Self::Ensemble
             | Self::ServerInMemory

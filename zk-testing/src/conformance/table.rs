@@ -26,7 +26,7 @@ define_scenarios! {
         paths_are_checked_for_every_operation,
         children_are_listed_and_all_descendants_are_counted needs [LaterReads],
         ephemeral_nodes_are_listed_by_path_prefix needs [LaterReads],
-        access_control_lists_are_read_and_replaced_under_their_own_version,
+        access_control_lists_are_read_and_replaced_under_their_own_version needs [ListsAsGiven],
         a_read_after_a_sync_sees_all_earlier_writes needs [StatOfCreate],
         the_identities_of_a_connection_are_listed needs [LaterReads],
         the_configuration_is_read_under_any_chroot_and_changed_only_with_permission needs [ConfigurationNode],
@@ -38,7 +38,7 @@ define_scenarios! {
         a_new_access_control_list_changes_only_its_version needs [StatOfCreate],
         a_failed_request_changes_no_field,
         all_changes_of_a_multi_name_one_transaction,
-        all_nodes_of_a_session_are_deleted_in_one_transaction,
+        all_nodes_of_a_session_are_deleted_in_one_transaction needs [ZxidOfDeletion],
         every_read_returns_the_same_stat,
     }
     errors: Core needs [DefaultSetting] {
@@ -275,8 +275,8 @@ define_scenarios! {
     }
     tree_walks: Recipe {
         nodes_come_before_their_children_and_by_name,
-        a_walk_can_go_children_first_skip_nodes_and_end_early,
-        a_node_that_cannot_be_read_does_not_end_the_walk,
+        a_walk_can_go_children_first_skip_nodes_and_end_early needs [ListsAsGiven],
+        a_node_that_cannot_be_read_does_not_end_the_walk needs [ListsAsGiven],
         a_walk_from_a_missing_node_is_an_error,
     }
     bulk_writes: Recipe {
@@ -360,7 +360,7 @@ define_scenarios! {
         an_election_begins_again_when_its_nodes_are_deleted,
         withdrawing_at_any_point_leaves_no_node,
         a_candidate_can_enter_and_withdraw_before_it_is_connected,
-        a_candidate_without_permission_is_refused_and_enters_when_it_has_it,
+        a_candidate_without_permission_is_refused_and_enters_when_it_has_it needs [ListsAsGiven],
         candidates_that_relinquish_lead_in_rotation,
         work_ends_with_its_term_and_the_term_with_its_work,
         writes_of_a_former_leader_are_refused,
@@ -392,7 +392,7 @@ define_scenarios! {
         a_process_that_resumes_a_session_adopts_its_kept_node needs [PersistentWatches],
         a_node_of_another_session_is_awaited_replaced_or_an_error,
         writes_of_other_clients_are_overwritten_or_accepted,
-        a_refused_creation_is_a_failure_until_a_retry_succeeds,
+        a_refused_creation_is_a_failure_until_a_retry_succeeds needs [ListsAsGiven],
         a_kept_node_does_not_delay_the_end_of_its_client,
         a_kept_node_with_a_ttl_is_refreshed_before_it_expires needs [PersistentWatches],
         whichever_reply_is_lost_a_kept_node_is_created_once_and_removed needs [LastingSessions],
@@ -412,8 +412,8 @@ define_scenarios! {
         contenders_with_the_same_prefix_never_take_each_others_node needs [LastingSessions],
         a_contender_does_not_mistake_a_later_node_of_the_same_name_for_its_own,
         whichever_reply_is_lost_a_lock_is_acquired_once_and_released needs [LastingSessions],
-        a_lock_that_may_not_be_read_keeps_no_node_of_a_refused_client,
-        nodes_of_a_lock_have_the_given_access_control_list,
+        a_lock_that_may_not_be_read_keeps_no_node_of_a_refused_client needs [ListsAsGiven],
+        nodes_of_a_lock_have_the_given_access_control_list needs [ListsAsGiven],
     }
     maps: Recipe {
         all_clients_see_entries_at_any_depth needs [KnownOperations],
@@ -422,7 +422,7 @@ define_scenarios! {
         an_entry_that_cannot_be_decoded_is_rejected_and_the_rest_is_shown,
         a_map_is_stale_while_disconnected_and_current_afterwards,
         a_map_is_followed_into_the_next_session needs [LastingSessions],
-        an_entry_that_may_not_be_read_is_reported,
+        an_entry_that_may_not_be_read_is_reported needs [ListsAsGiven],
         a_dropped_map_keeps_no_watch needs [WatchRemoval],
         a_map_ends_with_its_client,
         whichever_reply_is_lost_an_entry_is_set_once,
@@ -430,8 +430,8 @@ define_scenarios! {
     multi_locks: Recipe {
         several_locks_are_held_all_or_none,
         the_same_locks_named_in_any_order_do_not_deadlock,
-        when_one_lock_cannot_be_acquired_the_others_are_released,
-        when_one_lock_cannot_be_released_the_others_still_are,
+        when_one_lock_cannot_be_acquired_the_others_are_released needs [ListsAsGiven],
+        when_one_lock_cannot_be_released_the_others_still_are needs [ListsAsGiven],
         writes_under_several_locks_are_refused_when_one_is_lost,
         a_lock_that_is_lost_while_waiting_for_others_is_acquired_again,
         several_locks_are_held_in_one_session needs [LastingSessions],
@@ -462,7 +462,7 @@ define_scenarios! {
         a_failing_update_function_writes_nothing_and_returns_its_error,
         an_update_sees_concurrent_writes_and_ends_with_its_retry_policy,
         an_update_ends_at_its_deadline_without_a_connection,
-        an_update_that_the_server_refuses_was_not_applied,
+        an_update_that_the_server_refuses_was_not_applied needs [ListsAsGiven],
         each_id_is_given_out_once,
     }
     partitions: Recipe {
@@ -475,7 +475,7 @@ define_scenarios! {
         a_partition_is_lost_and_assigned_again_when_its_lock_is_deleted,
         members_with_different_sets_are_reported_and_no_partition_is_assigned_twice,
         a_second_member_with_the_same_id_gets_no_partitions,
-        a_refused_lock_is_reported_and_retried,
+        a_refused_lock_is_reported_and_retried needs [ListsAsGiven],
         closing_a_client_releases_its_partitions,
         whichever_reply_is_lost_partitions_are_assigned_once_and_released needs [LastingSessions],
     }
@@ -536,7 +536,7 @@ define_scenarios! {
         whichever_reply_is_lost_an_item_is_put_once_and_taken_once needs [KnownOperations, LastingSessions],
         whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown needs [KnownOperations],
         an_item_in_doubt_is_found_by_its_name_or_put_again_on_request needs [KnownOperations],
-        the_access_control_list_applies_to_entries_and_created_parents,
+        the_access_control_list_applies_to_entries_and_created_parents needs [ListsAsGiven],
     }
     services: Recipe {
         an_instance_has_curators_format_until_it_is_unregistered,
@@ -583,9 +583,9 @@ define_scenarios! {
     }
     trees: Recipe {
         an_ensured_path_stays_when_it_is_empty needs [ContainersAndTtls],
-        a_path_is_ensured_below_existing_nodes_without_create_permission,
-        a_node_is_created_with_its_missing_parents,
-        the_parents_of_a_read_only_node_take_other_children,
+        a_path_is_ensured_below_existing_nodes_without_create_permission needs [ListsAsGiven],
+        a_node_is_created_with_its_missing_parents needs [ListsAsGiven],
+        the_parents_of_a_read_only_node_take_other_children needs [ListsAsGiven],
         parents_admit_their_creator_and_no_stranger needs [DefaultSetting],
         a_missing_chroot_is_named_in_the_error_and_can_be_created,
         a_node_is_deleted_with_its_descendants_and_no_other,
