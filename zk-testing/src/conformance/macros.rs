@@ -163,6 +163,8 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [ConfigurationNode $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [LastingSessions $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [NullData $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [ListsAsGiven $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [ZxidOfDeletion $($rest:ident)*] $body:tt) => {};
 
     (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
     (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };

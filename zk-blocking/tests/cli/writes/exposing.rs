@@ -84,6 +84,23 @@ fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
 }
 
 #[test]
+fn a_reader_of_the_old_and_the_new_list_can_read_throughout() {
+    let (server, zk) = strict_server();
+    let export = |data, owner| json!([{ "path": "/", "data": data, "acl": [owned_by(owner), owned_by("app")] }]);
+    zk.run_with("import /t", export("old", "bob").to_string()).ok();
+    let (server, app) = (Arc::new(server), owned_by("app"));
+    let watched = server.clone();
+    let relay = Relay::start(server.address(), move |_| {
+        if list_of(&watched, "/t").contains(&app) { Reply::Pass } else { Reply::CutForGood }
+    });
+
+    let line = format!("{BOB} import --overwrite /t");
+    Zk::on(relay.address.to_string()).run_with(&line, export("new", "eve").to_string()).ok();
+
+    assert_eq!(list_of(&server, "/t"), [owned_by("eve"), owned_by("app")]);
+}
+
+#[test]
 fn an_export_without_lists_warns_of_protected_nodes() {
     on_each_server("export-warns", |zk| {
         zk.ok("create -p /app/open");

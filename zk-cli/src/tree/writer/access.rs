@@ -1,12 +1,14 @@
 //! Decides which access control list each node has while the command writes.
 //!
-//! At any moment, a node has its old list or the wanted one. Where neither lets the command finish,
-//! it also has an entry for the command's own credentials until the end. So whenever the command
-//! ends, those credentials reach every unfinished node, and no other client has gained anything.
+//! At any moment, a node has its old list, the wanted one, or what both share. Where that does not
+//! let the command finish, it also has an entry for the command's own credentials until the end. So
+//! whenever the command ends, they reach every unfinished node, and no other client has gained
+//! anything.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     rc::Rc,
+    slice,
 };
 
 use zk_proto::{
@@ -80,7 +82,7 @@ impl Plan<'_> {
                 Ok((acl, _)) if !hides_hashes(self.session, &acl) => _ = inherited.insert(path.into(), acl.into()),
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => {
                     let message = "new nodes get the access control list of this node, and reading all of it needs \
-                                   the permission \"a\": give them a list (--acl of upload and export)";
+                                   the permission \"a\": see --acl of upload, and --no-acl of import";
                     return Err(self.refusal(path, Exit::NoAuth, message));
                 }
                 Err(error) => return Err(failure_at(self.session, path, ReadError(error))),
@@ -128,12 +130,10 @@ impl Plan<'_> {
             } else if may_switch && access.grants(&wanted.acl, needs) {
                 changes.before.push(wanted);
             } else {
-                let others: &[Acl] = match (may_switch, must_switch) {
-                    (true, _) => &wanted.acl,
-                    (false, false) => &old,
-                    (false, true) => &[],
-                };
-                changes.before.push(ListChange { acl: with_own_entry(&path, others)?, path, version });
+                let mut others = if may_switch || must_switch { wanted.acl.to_vec() } else { old.clone() };
+                // Readers of both lists go on reading.
+                others.retain(|entry| may_switch || !reveals_more(slice::from_ref(entry), &old));
+                changes.before.push(ListChange { acl: with_own_entry(&path, &others)?, path, version });
                 changes.own_entries += 1;
                 changes.after.push(ListChange { version: version.wrapping_add(1), ..wanted });
             }
