@@ -132,9 +132,9 @@ impl Case {
         let source_server = start(random);
         let target_server = if kind < 3 { start(random) } else { source_server.clone() };
         let (source_before, target_before) = (nodes_of(&source_server), nodes_of(&target_server));
-        let source = near_the_root(random, &source_before);
+        let mut source = near_the_root(random, &source_before);
         let mut target = near_the_root(random, &target_before);
-        if random.below(3) == 0 || (16..19).contains(&kind) {
+        if random.below(3) == 0 {
             target = path::join(&target, "new");
         }
         let overwrites = random.below(4) > 0;
@@ -147,7 +147,14 @@ impl Case {
                 let given = ((*random.pick(&paths)).clone(), random.given_list());
                 Command::Import { file: export(&source_before, &source, &given), overwrites, given }
             }
-            16..19 => Command::Move,
+            16..19 => {
+                // Few trees near the root have no ephemeral node.
+                source = random.pick(&Vec::from_iter(copied(&source_before, "/"))).1.path.clone();
+                if overwrites {
+                    target = "/new".into();
+                }
+                Command::Move
+            }
             19..23 => {
                 let acl = if random.below(3) == 0 { Vec::new() } else { random.given_list() };
                 Command::Upload { directory: directory(&source_before, &source), overwrites, acl }

@@ -36,8 +36,8 @@ struct Seen {
     violation: Option<String>,
 }
 
-/// Runs a case and checks it. Returns the number of requests, and the exit code.
-fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32>) {
+/// Runs a case and checks it. Returns the number of requests, the exit code, and the command line.
+fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32>, String) {
     let case = Arc::new(Case::new(seed));
     let seen = Arc::new(Mutex::new(Seen::default()));
     let process = Arc::new(OnceLock::<Pid>::new());
@@ -87,7 +87,7 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
         let repaired = Zk::on("").run(&case.line(addresses, true));
         expect(case.check_at_end(&repaired), &repaired);
     }
-    (requests, outcome.code)
+    (requests, outcome.code, line)
 }
 
 #[test]
@@ -98,9 +98,11 @@ fn random_commands_write_only_what_was_asked_for() {
         first.parse().unwrap()..end.parse().unwrap()
     });
     let mut codes = Vec::new();
+    let mut succeeded = Vec::new();
     for seed in chosen.clone().unwrap_or(0..130) {
-        let (requests, code) = run(seed, None);
+        let (requests, code, line) = run(seed, None);
         codes.push(code);
+        succeeded.extend((code == Some(0)).then_some(line));
         let mut random = Random(seed);
         let sample = 1 + random.below(requests.max(1));
         for at in (1..=requests).filter(|at| chosen.is_some() || *at == sample) {
@@ -111,5 +113,8 @@ fn random_commands_write_only_what_was_asked_for() {
     if chosen.is_none() {
         let count = |code| codes.iter().filter(|other| **other == Some(code)).count();
         assert!(count(0) >= 30 && [2, 4, 5].map(count).iter().all(|count| *count >= 3), "too uniform: {codes:?}");
+        for command in [" mirror ", " cp ", " mv ", " import ", " upload ", " download "] {
+            assert!(succeeded.iter().filter(|line| line.contains(command)).count() >= 3, "{command} hardly succeeds");
+        }
     }
 }
