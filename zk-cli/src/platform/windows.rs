@@ -121,7 +121,6 @@ pub(crate) fn private_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Does nothing: the standard library cannot set owners here.
-#[expect(clippy::unnecessary_wraps, reason = "it can fail on Unix")]
 pub(crate) fn copy_owner(_old: &Metadata, _new: &File) -> io::Result<()> {
     Ok(())
 }

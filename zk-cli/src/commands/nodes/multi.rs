@@ -26,7 +26,7 @@ The format, with one operation per line:
   set [--version N] PATH DATA              replace a node's data
   delete [--version N] PATH                delete a node without children
 Words are separated by blanks, and # begins a comment, except in data such as #ff0000. Text in \
-'single quotes' is literal. Text in \"double quotes\" may contain escapes: \\\" \\\\ \\n \\t \\r, and \\xff for any byte. \
+'single quotes' is literal. Text in \"double quotes\" may contain escapes: \\\" \\\\ \\n \\t \\r, and \\xff for any byte.
 Write data that begins with a dash after --: set /a -- -x
 
 Example:
