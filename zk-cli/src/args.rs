@@ -173,8 +173,7 @@ pub(crate) fn name_replacement(error: clap::Error) -> clap::Error {
     let Some(own) = zkcli::replacement(&name).filter(|_| error.kind() == ErrorKind::InvalidSubcommand) else {
         return error;
     };
-    let message =
-        format!("'{name}' is a command of zkCli: use '{own}'\n\n'zk shell' runs zkCli's lines as they are.\n");
+    let message = format!("'{name}' is a command of zkCli: use '{own}'\n\n'zk shell' runs zkCli's scripts.\n");
     clap::Error::raw(ErrorKind::InvalidSubcommand, message)
 }
 

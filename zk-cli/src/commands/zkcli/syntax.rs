@@ -66,10 +66,11 @@ pub(crate) fn own_names() -> impl Iterator<Item = &'static str> {
 
 /// Returns what does the work of one of zkCli's own commands on the command line.
 pub(crate) fn replacement(name: &str) -> Option<&'static str> {
-    let name = own_names().find(|own| own.eq_ignore_ascii_case(name))?;
+    let name = own_names().chain(["connect", "history", "redo", "quit"]).find(|own| own.eq_ignore_ascii_case(name))?;
     Some(match name {
         "addauth" => "zk --auth SCHEME:SECRET",
         "addWatch" => "zk watch",
+        "connect" => "zk -s SERVERS",
         "delete" => "zk rm",
         "deleteall" | "rmr" => "zk rm -r",
         "delquota" => "zk quota --delete",
