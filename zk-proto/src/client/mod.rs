@@ -69,6 +69,8 @@ mod background;
 mod batch_limit;
 mod connect;
 mod driver;
+#[cfg(feature = "recipes")]
+mod end_hook;
 mod error;
 mod exports;
 #[cfg(feature = "recipes")]
@@ -104,6 +106,8 @@ pub use connect::Builder;
 #[doc(hidden)]
 pub use driver::{ConnectorIo, StreamIo};
 pub use driver::{DedicatedThread, DialError, Driver, OffersThread, OwnThread, ask_inet_diag, dial, drive};
+#[cfg(feature = "recipes")]
+pub(crate) use end_hook::EndHook;
 pub use error::{ConnectFailure, Error};
 pub use handle::Client;
 #[doc(hidden)]
@@ -113,7 +117,7 @@ pub use inspect::Inspection;
 #[cfg(feature = "recipes")]
 pub(crate) use node_claim::NodeClaim;
 #[cfg(feature = "recipes")]
-pub(crate) use node_ledger::{NodeLedger, Ownership, Place, Tag};
+pub(crate) use node_ledger::{NodeLedger, Ownership, Place};
 #[cfg(feature = "recipes")]
 pub(crate) use refusals::UndeletedNode;
 pub use sleep::Sleep;

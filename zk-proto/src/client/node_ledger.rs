@@ -3,6 +3,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
+    ops::RangeInclusive,
     sync::{Arc, Weak},
 };
 
@@ -10,13 +12,10 @@ use super::{
     Background, Client,
     state::{shared::Shared, task_queue::BoxedTask},
 };
-use crate::Zxid;
+use crate::{Zxid, hash::HashKey};
 
 /// How many places the ledger remembers. It forgets the one that was used longest ago.
 const MAX_PLACES: usize = 1024;
-
-/// The bytes with which all unique names of a client's owned nodes end.
-pub(crate) type Tag = [u8; 6];
 
 /// Where a recipe has had nodes whose names do not show the tag. Paths are the server's.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,25 +28,32 @@ pub(crate) enum Place {
     Claims(String),
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct NodeLedger {
-    pub(crate) tag: Option<Tag>,
+    /// The secret from which the tags of names follow.
+    pub(crate) tag_key: Option<HashKey>,
     /// The tagged names that have an [`Ownership`], without what follows the tag.
     pub(crate) owned: BTreeSet<String>,
-    /// With the last transaction that can have created a recipe's node there.
-    pub(crate) places: BTreeMap<Place, Zxid>,
+    /// With the transactions that can have created a recipe's node there.
+    pub(crate) places: BTreeMap<Place, RangeInclusive<Zxid>>,
     /// The task to start after each reconnect, once a recipe has used the session.
     pub(crate) after_reconnect: Option<fn(Background) -> BoxedTask>,
     /// Whether the servers cannot list the nodes of a session.
     pub(crate) is_unsupported: bool,
 }
 
+impl fmt::Debug for NodeLedger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeLedger").field("owned", &self.owned.len()).finish_non_exhaustive()
+    }
+}
+
 impl NodeLedger {
-    pub(crate) fn add_place(&mut self, place: Place, until: Zxid) {
-        let known = self.places.entry(place).or_insert(until);
-        *known = until.max(*known);
+    pub(crate) fn add_place(&mut self, place: Place, created: RangeInclusive<Zxid>) {
+        let known = self.places.entry(place).or_insert(created.clone());
+        *known = *created.start().min(known.start())..=*created.end().max(known.end());
         if self.places.len() > MAX_PLACES {
-            let oldest = self.places.iter().min_by_key(|(_, until)| **until).map(|(place, _)| place.clone());
+            let oldest = self.places.iter().min_by_key(|(_, created)| created.end()).map(|(place, _)| place.clone());
             oldest.and_then(|place| self.places.remove(&place));
         }
     }

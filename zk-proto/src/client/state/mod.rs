@@ -69,9 +69,12 @@ pub(crate) struct ClientState {
     pub(crate) task_queue: TaskQueue,
     pub(crate) challenge: Option<Box<Challenge>>,
     pub(crate) challenge_waker: Option<Waker>,
-    /// The transactions that created the nodes with a [`NodeClaim`](super::NodeClaim).
+    /// The nodes with a [`NodeClaim`](super::NodeClaim).
     #[cfg(feature = "recipes")]
-    pub(super) claimed_nodes: std::collections::BTreeSet<crate::Zxid>,
+    pub(super) claimed_nodes: std::collections::BTreeSet<(crate::SessionId, crate::Zxid)>,
+    /// The wakers of [`EndHook`](super::EndHook)s.
+    #[cfg(feature = "recipes")]
+    pub(super) end_hooks: Option<Box<slots::Slots<Option<Waker>>>>,
     /// Boxed, because most clients have none.
     #[cfg(feature = "recipes")]
     pub(super) ledger: Option<Box<super::NodeLedger>>,
@@ -131,6 +134,8 @@ impl ClientState {
             challenge_waker: None,
             #[cfg(feature = "recipes")]
             claimed_nodes: Default::default(),
+            #[cfg(feature = "recipes")]
+            end_hooks: None,
             #[cfg(feature = "recipes")]
             ledger: None,
             #[cfg(feature = "recipes")]

@@ -71,6 +71,8 @@ impl ClientState {
             return;
         }
         self.phase = Phase::Over(end);
+        #[cfg(feature = "recipes")]
+        self.end_hooks.iter_mut().flat_map(|hooks| hooks.values_mut()).for_each(|hook| wakes.wake(hook.take()));
         self.timers.stop(wakes);
         self.challenge = None;
         wakes.wake(self.challenge_waker.take());

@@ -172,7 +172,7 @@ impl NodeCache {
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         path::validate(path)?;
         let view = NodeView { node: NodeState::Unknown, is_stale: true, trouble: None };
-        let (publisher, published) = publish(view);
+        let (publisher, published) = publish(client, view);
         client.for_recipe().spawn(|client| follow(client, path.to_string(), publisher));
         Ok(Self(Arc::new(Handle { published, client: client.for_recipe(), path: path.to_string() })))
     }

@@ -238,7 +238,8 @@ impl TreeCacheBuilder {
 impl Handle {
     pub(super) fn start(client: &Client, scope: Scope, watching: Watching, window: usize) -> Arc<Self> {
         let root = scope.root.clone();
-        let (publisher, shared) = publish(CacheState::new(Mirror::new(scope, watching, window, client.hash_key())));
+        let (publisher, shared) =
+            publish(client, CacheState::new(Mirror::new(scope, watching, window, client.hash_key())));
         client.for_recipe().spawn(|client| follow(client, publisher));
         Arc::new(Self { shared, client: client.for_recipe(), root })
     }

@@ -60,11 +60,13 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Returns whether a list of the queue admits the node called `own`.
-    pub(crate) fn admits(&self, own: &str, names: &Children) -> bool {
-        let matters = |other: &Contender<'_>| other.name == own || (self.is_awaited)(other.name);
-        let ahead = order::count_ahead(own, names.iter().filter_map(self.contender).filter(matters));
-        ahead.is_some_and(|ahead| ahead < self.holders)
+    /// Returns how many blocking nodes have a lower number than the one called `own`, and those
+    /// with the same number: for them, the [order] of creation decides. `None` if it is missing.
+    pub(crate) fn rivals<'a>(&self, own: &str, names: &'a Children) -> Option<(usize, Vec<&'a str>)> {
+        let number = names.iter().find(|name| *name == own).and_then(self.contender)?.number;
+        let others = names.iter().filter(|name| *name != own && (self.is_awaited)(name)).filter_map(self.contender);
+        let ahead = others.clone().filter(|other| other.number.behind(number) < 0).count();
+        Some((ahead, others.filter(|other| other.number.behind(number) == 0).map(|other| other.name).collect()))
     }
 }
 
@@ -255,7 +257,7 @@ impl ContenderQueue {
     async fn contend_once(&self, session: SessionId, when_busy: WhenBusy) -> Result<Attempt, Error> {
         let prefix = match &self.prefix {
             Some(prefix) => prefix.to_string(),
-            None => (self.names.prefix)(tagged_name(&self.client, session)),
+            None => (self.names.prefix)(tagged_name(&self.client, session, &self.path)),
         };
         let plan = self.plan(&prefix);
         // Both requests go out together, so an uncontended lock costs one round trip.

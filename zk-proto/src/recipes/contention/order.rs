@@ -103,12 +103,6 @@ pub(crate) fn place<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a
     }
 }
 
-/// Counts the contenders with a lower number than the one called `own`. `None` if it is missing.
-pub(crate) fn count_ahead<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a>> + Clone) -> Option<usize> {
-    let own = contenders.clone().find(|contender| contender.name == own)?;
-    Some(contenders.filter(|other| other.number.behind(own.number) < 0).count())
-}
-
 /// The nearest nodes ahead of a waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ahead<'a> {

@@ -242,7 +242,7 @@ impl DoubleBarrier {
         end: &mut Option<Sleep>,
         is_late: &mut bool,
     ) -> Result<Entered, Error> {
-        let name = (self.name)(tagged_name(&self.client, session));
+        let name = (self.name)(tagged_name(&self.client, session, &self.path));
         let (acl, mode) = (self.acl.as_deref(), CreateMode::Ephemeral);
         let plan = Plan { parent: &self.path, prefix: &name, is_unique: true, data: &self.data, acl, mode };
         let own = protected::create(&self.client, session, &plan).await?;

@@ -45,7 +45,7 @@ pub enum LeadOutcome<T> {
 
 impl Candidate {
     pub(super) fn begin(latch: LeaderLatch) -> Self {
-        let (publisher, status) = publish(Status::STANDING);
+        let (publisher, status) = publish(&latch.contenders.client, Status::STANDING);
         let (contenders, on_suspend) = (latch.contenders.clone(), latch.on_suspend);
         latch.contenders.client.spawn(|client| campaign(client, contenders, on_suspend, publisher));
         Self { status, latch }

@@ -149,7 +149,7 @@ impl LeaderObserver {
 
     /// Begins to watch the leader, in the background.
     pub fn observe(&self) -> Observation {
-        let (publisher, view) = publish(Observed::Unknown);
+        let (publisher, view) = publish(&self.0.client, Observed::Unknown);
         self.0.client.spawn(|client| watch(client, self.0.clone(), publisher));
         Observation { view, _client: self.0.client.clone() }
     }

@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn a_slow_listener_sees_the_end_of_a_term_between_two_terms() {
-        let (status, _handle) = observable::publish(Status::STANDING);
+        let (status, _handle) = observable::promise(Status::STANDING);
         status.gain(&term(1));
         let known = status.leadership();
         assert_eq!(now(status.changed(&known)), None);
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn a_term_that_was_given_up_does_not_come_back() {
-        let (status, _handle) = observable::publish(Status::STANDING);
+        let (status, _handle) = observable::promise(Status::STANDING);
         status.gain(&term(1));
         status.give_up(&term(1));
         let given_up = Leadership::Lost(FencingToken(1), LeadershipLoss::GivenUp);
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn only_the_current_term_can_be_given_up() {
-        let (status, _handle) = observable::publish(Status::STANDING);
+        let (status, _handle) = observable::promise(Status::STANDING);
         status.give_up(&term(1));
         status.gain(&term(2));
         status.give_up(&term(1));

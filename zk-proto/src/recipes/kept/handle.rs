@@ -57,7 +57,7 @@ impl Observer {
 
 impl Kept {
     pub(super) fn new(client: Client, plan: Plan, data: Bytes) -> Self {
-        let ((publisher, status), plan) = (publish(SharedStatus::new(data)), Arc::new(plan));
+        let ((publisher, status), plan) = (publish(&client, SharedStatus::new(data)), Arc::new(plan));
         client.for_recipe().spawn(|client| reconciler::keep(client, plan.clone(), publisher));
         Self { status, plan, client }
     }

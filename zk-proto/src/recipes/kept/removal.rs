@@ -29,7 +29,7 @@ impl Drop for Unkept {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
         if self.is_numbered {
-            note_place(client, *session, Place::Node, path, self.until);
+            note_place(client, *session, Place::Node, path, Zxid(0)..=self.until);
         }
     }
 }

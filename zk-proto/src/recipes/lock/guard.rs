@@ -14,6 +14,7 @@ use crate::{
     client::{Call, Client, Error},
     record::Stat,
     request::{Multi, Op, OpResult, Version},
+    session::State,
 };
 
 /// Returns the check for a guard whose node is gone. It fails as the check of that node would,
@@ -68,10 +69,17 @@ impl LockGuard {
         lock_status: LockStatus,
         after_presumed_loss: AfterPresumedLoss,
     ) -> Self {
+        // The caller may have polled its future long after the reply.
+        let lock_status = match own.client().state() {
+            _ if own.client().session() != Some(own.session()) => LockStatus::Lost(Loss::SessionOver),
+            State::Connected { read_only: false, .. } => lock_status,
+            State::Suspended { valid_until, .. } => LockStatus::InDoubt { valid_until },
+            _ => LockStatus::InDoubt { valid_until: own.client().driver_time() },
+        };
         let watch = watch.map(|watch| *watch);
         let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE);
         let (publisher, published) =
-            publish(Published { lock_status, after_presumed_loss, is_revoked, is_releasing: false });
+            publish(own.client(), Published { lock_status, after_presumed_loss, is_revoked, is_releasing: false });
         own.client().spawn(|client| Tracker::new(client, &own, admission, publisher).run(watch));
         let held = Self { published, own, number: None };
         // An election reports its terms itself.

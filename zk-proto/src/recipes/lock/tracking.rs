@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::super::{
-    cleanup::{self, Leftover},
+    cleanup::{self, Leftover, child},
     contention::{Admission, OwnWatch},
     futures::{Either, join, select},
     observable::{Publisher, Status},
@@ -113,9 +113,9 @@ pub(super) enum AfterPresumedLoss {
 pub(super) struct Node {
     session: SessionId,
     path: String,
-    /// The transaction that created the node, if the session could own another node of the same
-    /// path.
-    created: Option<Zxid>,
+    created: Zxid,
+    /// Whether the session could own another node of the same path.
+    has_shared_name: bool,
 }
 
 /// What a read shows of the guarded node.
@@ -131,31 +131,41 @@ enum NodeState {
 
 impl Node {
     pub(super) fn of(own: &OwnNode) -> Self {
-        let created = own.has_shared_name().then(|| own.created());
-        Self { session: own.session(), path: own.path().to_string(), created }
+        Self {
+            session: own.session(),
+            path: own.path().to_string(),
+            created: own.created(),
+            has_shared_name: own.has_shared_name(),
+        }
     }
 
     pub(super) fn is_shown_by(&self, stat: &Stat) -> bool {
-        stat.ephemeral_owner == self.session && self.created.is_none_or(|created| created == stat.czxid)
+        stat.ephemeral_owner == self.session && (!self.has_shared_name || self.created == stat.czxid)
     }
 
     /// As [`read`](Self::read), and deletes the node unless the queue still admits it. That makes
     /// the holder's transactions fail.
     async fn read_in_queue(&self, client: &Background, admission: Admission) -> Result<NodeState, Error> {
-        let list = client.get_children(path::parent(&self.path).unwrap_or("/")).in_session(self.session).resend();
+        let (parent, created) = (path::parent(&self.path).unwrap_or("/"), self.created);
+        let list = client.get_children(parent).in_session(self.session).resend();
         let (state, list) = join(self.read(client), list.into_future()).await;
-        match (state?, list) {
-            (NodeState::Removed, _) | (_, Err(Error::Server(ErrorCode::NoNode))) => Ok(NodeState::Removed),
-            (_, Err(error)) => Err(error),
-            (state, Ok((names, _))) if admission.admits(path::name(&self.path), &names) => Ok(state),
-            (_, Ok((names, _))) => {
-                if names.iter().any(|name| name == path::name(&self.path)) {
-                    // After an error, the client goes on in the background.
-                    _ = cleanup::remove(client, self.session, Leftover::Node { path: self.path.clone() }).await;
-                }
-                Ok(NodeState::Removed)
-            }
+        let (state, names) = match (state?, list) {
+            (NodeState::Removed, _) | (_, Err(Error::Server(ErrorCode::NoNode))) => return Ok(NodeState::Removed),
+            (state, list) => (state, list?.0),
+        };
+        let Some((mut ahead, equals)) = admission.rivals(path::name(&self.path), &names) else {
+            return Ok(NodeState::Removed);
+        };
+        for name in equals {
+            let stat = client.exists(&child(parent, name)).in_session(self.session).resend().await?;
+            ahead += usize::from(stat.is_some_and(|stat| stat.czxid < created));
         }
+        if ahead < admission.holders {
+            return Ok(state);
+        }
+        // After an error, the client goes on in the background.
+        _ = cleanup::remove(client, self.session, Leftover::Node { path: self.path.clone() }).await;
+        Ok(NodeState::Removed)
     }
 
     /// Reads and watches the node.
@@ -173,7 +183,7 @@ impl Node {
         let (parent, name) = (path::parent(&self.path).unwrap_or("/"), path::name(&self.path));
         match search_for(client, self.session, parent, name, str::is_empty).await? {
             None => Ok(NodeState::Removed),
-            Some(_) if self.created.is_none() => Ok(NodeState::Listed),
+            Some(_) if !self.has_shared_name => Ok(NodeState::Listed),
             // It may be a later node of the same path.
             Some(_) => Err(error),
         }
@@ -233,6 +243,8 @@ pub(super) struct Tracker {
     read_at: u64,
     after_presumed_loss: AfterPresumedLoss,
     published: Publisher<Published>,
+    /// Whether a loss was reported, or needs no report.
+    is_reported: bool,
     pause: DoublingPause,
     /// While the server refuses to show the node: until when the session was valid at the first
     /// refusal.
@@ -255,6 +267,7 @@ impl Tracker {
             read_at: own.connections(),
             after_presumed_loss,
             published,
+            is_reported: after_presumed_loss == AfterPresumedLoss::Continue,
             pause: PAUSE,
             refused_until: None,
         }
@@ -349,7 +362,7 @@ impl Tracker {
         }
     }
 
-    fn doubt(&self, valid_until: Instant) {
+    fn doubt(&mut self, valid_until: Instant) {
         // A leader may go on while it is in doubt, but not for longer than without a connection.
         // For other holders a loss is final, and the session is alive.
         let is_overdue = self.refused_until.is_some_and(|until| until <= self.client.driver_time());
@@ -363,12 +376,12 @@ impl Tracker {
         self.publish(LockStatus::Held);
     }
 
-    fn lose(&self, loss: Loss) -> Option<Awaited> {
+    fn lose(&mut self, loss: Loss) -> Option<Awaited> {
         self.publish(LockStatus::Lost(loss));
         None
     }
 
-    fn publish(&self, lock_status: LockStatus) {
+    fn publish(&mut self, lock_status: LockStatus) {
         // Before the holder is woken, which may drop the guard.
         if let LockStatus::Lost(loss) = lock_status {
             self.report(loss);
@@ -377,10 +390,9 @@ impl Tracker {
     }
 
     /// Reports a loss once, unless the program has caused it. An election reports its terms itself.
-    fn report(&self, loss: Loss) {
-        let known = self.published.get();
-        let is_news = self.after_presumed_loss == AfterPresumedLoss::Stop && !known.is_final();
-        if is_news && self.published.is_wanted() && !known.is_releasing && !self.client.was_closed() {
+    fn report(&mut self, loss: Loss) {
+        let is_news = !std::mem::replace(&mut self.is_reported, true);
+        if is_news && self.published.is_wanted() && !self.published.get().is_releasing && !self.client.was_closed() {
             Report::LockLost(loss).emit(&self.client, &self.node.path);
         }
     }

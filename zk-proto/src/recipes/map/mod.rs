@@ -139,7 +139,7 @@ impl<C: ValueCodec> SharedMap<C> {
     pub fn new(client: &Client, root: &str, codec: C) -> Result<Self, Error> {
         let cache = TreeCache::new(client, root)?;
         let codec = Arc::new(codec);
-        let (publisher, handle) = publish(Published::default());
+        let (publisher, handle) = publish(client, Published::default());
         let follower = follow::follow(cache, codec.clone(), publisher);
         client.spawn(|_| follower);
         Ok(Self {

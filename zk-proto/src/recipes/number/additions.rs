@@ -25,7 +25,7 @@ use std::{
 use super::{
     super::{
         futures::{Either, select},
-        observable::{Publisher, Status, publish},
+        observable::{Publisher, Status, promise},
         update::{Change, Found, Outcome, Reason},
     },
     AtomicNumber, Counted,
@@ -82,7 +82,7 @@ impl Lines {
 /// Adds `delta` together with the client's other additions. Returns `None` without a change if the
 /// caller has to add alone.
 pub(super) async fn add(number: &AtomicNumber, delta: i64, deadline: Option<Instant>) -> Verdict {
-    let (publisher, verdict) = publish(None);
+    let (publisher, verdict) = promise(None);
     let _place = Place::take(number, Addition { delta, deadline, verdict: publisher })?;
     verdict.find(Clone::clone).await
 }

@@ -176,7 +176,7 @@ impl Partitioner {
     pub fn join(&self, id: &str) -> Result<Share, Error> {
         let fingerprint = fingerprint(&self.partitions);
         let membership = self.group.join(id, &fingerprint)?;
-        let (publisher, status) = SharedStatus::new();
+        let (publisher, status) = SharedStatus::new(&self.client);
         let updater = ShareUpdater {
             group: self.group.path().to_string(),
             id: id.to_string(),

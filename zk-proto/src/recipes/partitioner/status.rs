@@ -9,7 +9,7 @@ use super::super::{
     lock::{LockGuard, LockStatus},
     observable::{Observable, Publisher, Status, publish},
 };
-use crate::client::Error;
+use crate::client::{Client, Error};
 
 /// The state of one member. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -46,8 +46,8 @@ pub(super) struct Acquired {
 }
 
 impl SharedStatus {
-    pub(super) fn new() -> (Publisher<Published>, Self) {
-        let (publisher, published) = publish(Published::new());
+    pub(super) fn new(client: &Client) -> (Publisher<Published>, Self) {
+        let (publisher, published) = publish(client, Published::new());
         (publisher, Self { published: Observable::clone(&published), ready: Arc::default() })
     }
 

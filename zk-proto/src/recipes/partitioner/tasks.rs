@@ -10,7 +10,7 @@ use super::{
         cache::ChildrenView,
         futures::{Either, select},
         kept::{KeptState, Observer},
-        observable::{Publisher, publish},
+        observable::{Publisher, promise},
         pause::DoublingPause,
         session::wait_for_close,
     },
@@ -102,7 +102,7 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
             }
         };
         pause.reset();
-        let (return_signal, returned) = publish(());
+        let (return_signal, returned) = promise(());
         status.offer(partition.clone(), Acquired { held, return_signal });
         // A lost lock does not end this wait: the caller may still be working on the partition.
         let unwanted = select(pin!(returned.ended()), pin!(status.unwanted(partition))).await;

@@ -272,7 +272,7 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
     pub fn follow(&self) -> Result<FollowedRelease<C::Value>, Error> {
         let Store { client, paths, .. } = &self.store;
         let cache = NodeCache::new(client, &paths.current)?;
-        let (publisher, published) = observable::publish(Published::default());
+        let (publisher, published) = observable::publish(client, Published::default());
         let (paths, codec) = (paths.clone(), self.codec.clone());
         client.spawn(|client| Follower { client, cache, paths, codec, publisher }.run());
         Ok(FollowedRelease(Arc::new(Handle { published, client: client.for_recipe() })))

@@ -48,7 +48,7 @@ impl WriteGuard {
         let Self { held, readers } = self;
         let number = held.number();
         let write = held.into_own();
-        let prefix = (readers.names.prefix)(tagged_name(&readers.client, write.session()));
+        let prefix = (readers.names.prefix)(tagged_name(&readers.client, write.session(), &readers.path));
         let name = number.map(|number| format!("{prefix}{}", number.for_successor()));
         let read = write.replaced_by(child(&readers.path, &name.expect("it stands in line, so it has a number")));
         loop {

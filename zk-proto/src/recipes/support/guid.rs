@@ -8,7 +8,8 @@ use std::{
 use super::session::session;
 use crate::{
     SessionId,
-    client::{Client, Error, Tag},
+    client::{Client, Error},
+    hash::HashKey,
 };
 
 /// A random name by which a client finds its own node after the reply to the create was lost.
@@ -47,14 +48,14 @@ impl Guid {
         }
     }
 
-    /// Returns the last group of the UUID.
-    pub(super) fn tag(self) -> Tag {
-        let [.., a, b, c, d, e, f] = self.0;
-        [a, b, c, d, e, f]
+    /// Returns the name as the key of a hash function.
+    pub(super) fn into_key(self) -> HashKey {
+        let bits = u128::from_le_bytes(self.0);
+        HashKey::new([bits as u64, (bits >> 64) as u64])
     }
 
     /// Replaces the last group. 74 random bits remain.
-    pub(super) fn with_tag(mut self, tag: Tag) -> Self {
+    pub(super) fn with_tag(mut self, tag: [u8; 6]) -> Self {
         self.0[10..].copy_from_slice(&tag);
         self
     }

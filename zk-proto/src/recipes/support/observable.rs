@@ -1,15 +1,17 @@
 //! The status that a background task publishes, and its handles read.
 //!
 //! The driver drops its tasks when the client ends, at any point of their work, and a panic ends a
-//! task too. So no task announces its own end. [`publish`] is the only way to make a status, and
-//! dropping its [`Publisher`] [ends](Status::end) it.
+//! task too. So no task announces its own end. Every status has a [`Publisher`], and
+//! [ends](Status::end) when that is dropped, or when the client ends if that comes first.
 
 use std::{
     future::poll_fn,
     ops::Deref,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Wake, Waker},
 };
+
+use crate::client::{Client, EndHook};
 
 /// What a background task knows about the server.
 pub(crate) trait Status {
@@ -23,20 +25,37 @@ impl Status for () {
 }
 
 /// Returns the task's and the handle's side of a new status.
-pub(crate) fn publish<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
-    let slot = Slot { value, is_over: false, is_wanted: true, readers: Vec::new(), publisher: None };
-    let observable = Observable(Arc::new(Mutex::new(slot)));
-    (Publisher(observable.clone()), Subscription(observable))
+pub(crate) fn publish<T: Status + Send + 'static>(client: &Client, value: T) -> (Publisher<T>, Subscription<T>) {
+    let (mut publisher, subscription) = promise(value);
+    publisher.1 = Some(EndHook::new(client, Waker::from(publisher.0.0.clone())));
+    (publisher, subscription)
+}
+
+/// As [`publish`], for a status that only the end of its publisher ends.
+pub(crate) fn promise<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
+    let slot = Slot { value, end: T::end, is_over: false, is_wanted: true, readers: Vec::new(), publisher: None };
+    let observable = Observable(Arc::new(Shared(Mutex::new(slot))));
+    (Publisher(observable.clone(), None), Subscription(observable))
 }
 
 /// Access to a status that keeps neither side alive. Readers see the newest value, and may miss
 /// earlier ones.
 #[derive(Debug)]
-pub(crate) struct Observable<T>(Arc<Mutex<Slot<T>>>);
+pub(crate) struct Observable<T>(Arc<Shared<T>>);
+
+#[derive(Debug)]
+struct Shared<T>(Mutex<Slot<T>>);
+
+/// The client wakes it when it ends.
+impl<T> Wake for Shared<T> {
+    fn wake(self: Arc<Self>) {
+        Observable(self).end();
+    }
+}
 
 /// The task's side. Dropping it ends the status.
 #[derive(Debug)]
-pub(crate) struct Publisher<T: Status>(Observable<T>);
+pub(crate) struct Publisher<T>(Observable<T>, Option<EndHook>);
 
 /// The handle's side. Dropping it tells the task that the status is
 /// [unwanted](Publisher::unwanted).
@@ -46,7 +65,8 @@ pub(crate) struct Subscription<T>(Observable<T>);
 #[derive(Debug)]
 struct Slot<T> {
     value: T,
-    /// Whether the publisher is gone.
+    end: fn(&mut T),
+    /// Whether the status has ended.
     is_over: bool,
     /// Whether the subscription exists.
     is_wanted: bool,
@@ -62,7 +82,7 @@ impl<T> Clone for Observable<T> {
 
 impl<T> Observable<T> {
     fn slot(&self) -> MutexGuard<'_, Slot<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn get(&self) -> T
@@ -79,7 +99,21 @@ impl<T> Observable<T> {
 
     /// Changes the value. If `change` returns true, wakes all waiting readers.
     pub(crate) fn update(&self, change: impl FnOnce(&mut T) -> bool) {
-        self.update_slot(|slot| change(&mut slot.value));
+        self.update_slot(|slot| {
+            let has_changed = change(&mut slot.value);
+            // A task may still run when its client has ended.
+            if slot.is_over {
+                (slot.end)(&mut slot.value);
+            }
+            has_changed
+        });
+    }
+
+    fn end(&self) {
+        self.update_slot(|slot| {
+            (slot.end)(&mut slot.value);
+            !std::mem::replace(&mut slot.is_over, true)
+        });
     }
 
     fn update_slot(&self, change: impl FnOnce(&mut Slot<T>) -> bool) {
@@ -99,7 +133,7 @@ impl<T> Observable<T> {
         poll_fn(|cx| self.poll_slot(cx, |slot| look(&slot.value))).await
     }
 
-    /// As [`find`](Self::find), but returns `None` when the publisher is gone.
+    /// As [`find`](Self::find), but returns `None` when the status has ended.
     pub(crate) async fn find_or_end<U>(&self, mut look: impl FnMut(&mut T) -> Option<U>) -> Option<U> {
         poll_fn(|cx| self.poll_find_or_end(cx, &mut look)).await
     }
@@ -113,7 +147,7 @@ impl<T> Observable<T> {
         self.poll_slot(cx, |slot| Some(look(&mut slot.value)).filter(|found| found.is_some() || slot.is_over))
     }
 
-    /// Waits until the publisher is gone.
+    /// Waits until the status has ended.
     pub(crate) async fn ended(&self) {
         self.find_or_end(|_| None::<()>).await;
     }
@@ -130,7 +164,7 @@ impl<T> Observable<T> {
     }
 }
 
-impl<T: Status> Publisher<T> {
+impl<T> Publisher<T> {
     /// Returns whether the subscription still exists.
     pub(crate) fn is_wanted(&self) -> bool {
         self.slot().is_wanted
@@ -154,14 +188,10 @@ impl<T: Status> Publisher<T> {
     }
 }
 
-impl<T: Status> Drop for Publisher<T> {
+impl<T> Drop for Publisher<T> {
     fn drop(&mut self) {
-        self.update_slot(|slot| {
-            slot.value.end();
-            slot.is_over = true;
-            slot.publisher = None;
-            true
-        });
+        self.slot().publisher = None;
+        self.end();
     }
 }
 
@@ -176,7 +206,7 @@ impl<T> Drop for Subscription<T> {
     }
 }
 
-impl<T: Status> Deref for Publisher<T> {
+impl<T> Deref for Publisher<T> {
     type Target = Observable<T>;
 
     fn deref(&self) -> &Observable<T> {

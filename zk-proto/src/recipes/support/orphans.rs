@@ -8,11 +8,15 @@
 //! A node is deleted only if it is certainly a recipe's. The program's own nodes stay, and so do
 //! those of a process whose session this one has resumed.
 //!
-//! * Locks, elections, semaphores, barriers and markers have unique names. These end with a tag of
-//!   the client, so it recognizes them however many it has released.
-//! * For other names the client remembers the [`Place`].
+//! * Locks, elections, semaphores, barriers and markers have unique names. These end with a tag, a
+//!   keyed hash of the parent's path. So the client recognizes them however many it has released,
+//!   and a copy of such a name below another parent does not count.
+//! * For other names the client remembers the [`Place`], and when it has created nodes there.
 
-use std::pin::{Pin, pin};
+use std::{
+    ops::RangeInclusive,
+    pin::{Pin, pin},
+};
 
 use super::{
     cleanup::{Leftover, clean_up},
@@ -24,44 +28,69 @@ use crate::{
     SessionId, Zxid,
     client::{Background, Client, Error, NodeClaim, NodeLedger, Ownership, Place},
     code::ErrorCode,
+    hash::HashKey,
     path,
+    recipes::contention::Number,
 };
 
-/// Returns a unique name for the node of an [`OwnNode`](super::protected::OwnNode), or for its
-/// data. The client deletes any other node with such a name.
-pub(crate) fn tagged_name(client: &Client, session: SessionId) -> Guid {
-    let guid = Guid::new(client, session);
-    guid.with_tag(client.with_ledger(|ledger| *ledger.tag.get_or_insert(guid.tag())))
+/// Returns a unique name for an [`OwnNode`](super::protected::OwnNode) below `parent`, or for its
+/// data. The client deletes any other node of its session there that has such a name.
+pub(crate) fn tagged_name(client: &Client, session: SessionId, parent: &str) -> Guid {
+    let known = client.with_ledger(|ledger| ledger.tag_key);
+    let key = known.unwrap_or_else(|| {
+        let new = Guid::new(client, session).into_key();
+        client.with_ledger(|ledger| *ledger.tag_key.get_or_insert(new))
+    });
+    Guid::new(client, session).with_tag(tag(key, &client.root().to_server(parent)))
 }
 
-/// Notes that a node with this name or data has an owner, if it is tagged.
-pub(super) fn own(client: &Client, name: &str) -> Option<Ownership> {
+fn tag(key: HashKey, parent: &str) -> [u8; 6] {
+    let [tag @ .., _, _] = key.hash(parent.as_bytes()).to_le_bytes();
+    tag
+}
+
+/// Notes that the node at `path` has an owner, if this name or data of it is tagged.
+pub(super) fn own(client: &Client, path: &str, name: &str) -> Option<Ownership> {
+    let path = client.root().to_server(path);
     let name = client.with_ledger(|ledger| {
         ledger.after_reconnect = Some(start);
-        up_to_tag(ledger, name)
+        up_to_tag(ledger, &path, name)
     })?;
     Some(Ownership::new(client, name))
 }
 
-/// Notes that a recipe has had nodes at a place, which transactions up to `until` have created.
-pub(crate) fn note_place(client: &Client, session: SessionId, place: fn(String) -> Place, path: &str, until: Zxid) {
+/// Notes that a recipe has had nodes at a place, which some of these transactions have created.
+pub(crate) fn note_place(
+    client: &Client,
+    session: SessionId,
+    place: fn(String) -> Place,
+    path: &str,
+    created: RangeInclusive<Zxid>,
+) {
     if client.session() == Some(session) {
         let place = place(client.root().to_server(path).into());
         client.with_ledger(|ledger| {
             ledger.after_reconnect = Some(start);
-            ledger.add_place(place, until);
+            ledger.add_place(place, created);
         });
     }
 }
 
-/// Returns the name up to the end of the client's tag. `None` if it has no such tag.
-fn up_to_tag<'a>(ledger: &NodeLedger, name: &'a str) -> Option<&'a str> {
-    let tag = hex(&ledger.tag?);
+/// Notes that a node is wanted again at a path where one was removed.
+pub(crate) fn forget_place(client: &Client, path: &str) {
+    let place = Place::Node(client.root().to_server(path).into());
+    client.with_ledger(|ledger| ledger.places.remove(&place));
+}
+
+/// Returns the name up to the end of the tag for a node at this path of the server. `None` if it
+/// has no such tag.
+fn up_to_tag<'a>(ledger: &NodeLedger, path: &str, name: &'a str) -> Option<&'a str> {
+    let tag = hex(&tag(ledger.tag_key?, path::parent(path)?));
     name.rfind(&tag).map(|at| &name[..at + tag.len()])
 }
 
-fn is_unowned(ledger: &NodeLedger, name: &str) -> bool {
-    up_to_tag(ledger, name).is_some_and(|name| !ledger.owned.contains(name))
+fn is_unowned(client: &Client, path: &str, name: &str) -> bool {
+    client.with_ledger(|ledger| up_to_tag(ledger, path, name).is_some_and(|name| !ledger.owned.contains(name)))
 }
 
 fn start(client: Background) -> Pin<Box<dyn Future<Output = ()> + Send>> {
@@ -92,22 +121,22 @@ async fn sweep(client: &Client) -> Result<(), Error> {
 
 /// Returns what to delete if a node of the session is a recipe's, and has no owner.
 async fn orphan(client: &Client, session: SessionId, path: String) -> Result<Option<Leftover>, Error> {
-    if client.with_ledger(|ledger| is_unowned(ledger, path::name(&path))) {
+    if is_unowned(client, &path, path::name(&path)) {
         return Ok(Some(Leftover::Node { path }));
     }
-    let until = |place| client.with_ledger(|ledger| ledger.places.get(&place).copied());
-    if until(Place::Claims(path::parent(&path).unwrap_or("/").to_string())).is_some() {
+    let known = |place| client.with_ledger(|ledger| ledger.places.get(&place).cloned());
+    if known(Place::Claims(path::parent(&path).unwrap_or("/").to_string())).is_some() {
         let (data, _) = client.get_data(&path).in_session(session).retry_throttled().await?;
         let token = String::from_utf8_lossy(&data).into_owned();
-        let is_orphan = client.with_ledger(|ledger| is_unowned(ledger, &token));
-        return Ok(is_orphan.then_some(Leftover::Shared { path, token }));
+        return Ok(is_unowned(client, &path, &token).then_some(Leftover::Shared { path, token }));
     }
     let beginning = without_number(&path);
-    let numbered = (beginning != path).then(|| until(Place::Numbered(beginning.to_string()))).flatten();
-    let Some(until) = until(Place::Node(path.clone())).max(numbered) else { return Ok(None) };
+    let numbered = || Number::parse(&path[beginning.len()..]).and_then(|_| known(Place::Numbered(beginning.into())));
+    let Some(created) = known(Place::Node(path.clone())).or_else(numbered) else { return Ok(None) };
     let stat = client.exists(&path).in_session(session).retry_throttled().await?;
-    let stat = stat.filter(|stat| stat.ephemeral_owner == session && stat.czxid <= until);
-    Ok(stat.and_then(|stat| NodeClaim::new(client, stat.czxid)).map(|claim| Leftover::Claimed { path, claim }))
+    let stat = stat.filter(|stat| stat.ephemeral_owner == session && created.contains(&stat.czxid));
+    let claim = stat.and_then(|stat| NodeClaim::new(client, session, stat.czxid));
+    Ok(claim.map(|claim| Leftover::Claimed { path, claim }))
 }
 
 /// Returns the path of a sequential node without its number.

@@ -86,9 +86,9 @@ impl OwnNode {
     /// what to delete if it is dropped.
     pub(crate) fn expected(client: &Client, session: SessionId, path: String, remains: Leftover) -> Self {
         if let (Leftover::Shared { .. }, Some(parent)) = (&remains, path::parent(&path)) {
-            orphans::note_place(client, session, Place::Claims, parent, client.last_zxid());
+            orphans::note_place(client, session, Place::Claims, parent, Zxid(0)..=client.last_zxid());
         }
-        let (ownership, connections) = (orphans::own(client, remains.name()), client.connections());
+        let (ownership, connections) = (orphans::own(client, &remains.path(), remains.name()), client.connections());
         Self { client: client.clone(), session, remains: Some(remains), ownership, path, created: Zxid(0), connections }
     }
 
@@ -128,7 +128,7 @@ impl OwnNode {
     /// that transaction, because other clients can change its data.
     pub(crate) fn was_created(&mut self, created: Zxid) {
         self.created = created;
-        if let Some(claim) = NodeClaim::new(&self.client, created) {
+        if let Some(claim) = NodeClaim::new(&self.client, self.session, created) {
             self.remains = Some(Leftover::Claimed { path: self.path.clone(), claim });
         }
     }
@@ -189,7 +189,8 @@ impl OwnNode {
 
     fn is_claimed(&mut self, path: String, claim: NodeClaim) {
         self.created = claim.created();
-        orphans::note_place(&self.client, self.session, Place::Numbered, orphans::without_number(&path), self.created);
+        let beginning = orphans::without_number(&path);
+        orphans::note_place(&self.client, self.session, Place::Numbered, beginning, self.created..=self.created);
         self.remains = Some(Leftover::Claimed { path: path.clone(), claim });
         self.path = path;
     }
@@ -226,7 +227,7 @@ pub(crate) async fn create(client: &Client, session: SessionId, plan: &Plan<'_>)
         own.is_here(path, stat.czxid);
     } else {
         // After a lost reply, another caller may have claimed this new node, and left its own.
-        let claim = |(path, stat): (String, Stat)| Some((path, NodeClaim::new(client, stat.czxid)?));
+        let claim = |(path, stat): (String, Stat)| Some((path, NodeClaim::new(client, session, stat.czxid)?));
         let find = || search::find_unclaimed(client, session, plan.parent, plan.prefix);
         let (path, claim) = own.create(|| async { create().await.map(claim) }, find).await?;
         own.is_claimed(path, claim);

@@ -124,7 +124,9 @@ pub(crate) async fn find_unclaimed(
 /// Claims a node that exists. `None` if another caller has claimed it, or if it is gone.
 async fn claim_existing(client: &Client, session: SessionId, path: &str) -> Result<Option<NodeClaim>, Error> {
     let exists = async || client.exists(path).in_session(session).resend().await;
-    let Some(claim) = exists().await?.and_then(|stat| NodeClaim::new(client, stat.czxid)) else { return Ok(None) };
+    let Some(claim) = exists().await?.and_then(|stat| NodeClaim::new(client, session, stat.czxid)) else {
+        return Ok(None);
+    };
     // Another caller may have deleted the node, and dropped its claim, since the first answer.
     let is_there = exists().await?.is_some_and(|stat| stat.czxid == claim.created());
     Ok(is_there.then_some(claim))

@@ -19,7 +19,7 @@ use crate::{
 /// background.
 pub(super) fn marker(client: &Client, session: SessionId, target: &str) -> OwnNode {
     let parent = parent(target);
-    let name = tagged_name(client, session).plain();
+    let name = tagged_name(client, session, &parent).plain();
     let path = child(&parent, &name);
     OwnNode::expected(client, session, path, Leftover::Perhaps { parent, prefix: name })
 }

@@ -118,7 +118,7 @@ impl<C: ValueCodec> SharedValue<C> {
         let update = Update::new(client, path)?;
         let cache = NodeCache::new(client, path)?;
         let codec = Arc::new(codec);
-        let (publisher, handle) = publish(Published::default());
+        let (publisher, handle) = publish(client, Published::default());
         let follower = follow::follow(cache, codec.clone(), publisher);
         client.spawn(|_| follower);
         Ok(Self { update, codec, handle: Arc::new(handle) })

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use smol::future::poll_once;
 use zk_proto::{
     AuthInfo,
     client::{Builder, OnExpiry},
@@ -12,9 +13,9 @@ use zk_proto::{
 
 use super::{
     Cell,
-    kinds::{Recipe, Shown},
+    kinds::{Exclusive, Recipe, Shown},
 };
-use crate::refusals::world::{Scene, run_with};
+use crate::refusals::world::{Scene, run, run_with};
 
 #[derive(Clone, Copy, Debug)]
 enum Way {
@@ -61,7 +62,6 @@ async fn end(scene: &Scene, way: Way) {
     let mut states = client.states();
     while states.next().await.is_some() {}
     assert!(matches!(client.state(), State::Ended(_)));
-    scene.sleep(1).await;
 }
 
 /// Makes a handle, and ends the client at this moment.
@@ -83,11 +83,32 @@ async fn end_with<T>(scene: &Scene, way: Way, moment: Moment, make: impl FnOnce(
 }
 
 pub(super) fn check(recipe: &Recipe) {
+    if let Recipe::Exclusive(recipe) = recipe {
+        (1..8).for_each(|polls| run(async |scene| with_a_slow_caller(&scene, recipe, polls).await));
+    }
     for way in [Way::Close, Way::Detach, Way::DropDriver, Way::Expire, Way::FailAuth, Way::GiveUp] {
         for moment in [Moment::Connected, Moment::Disconnected, Moment::AtOnce, Moment::Before] {
             let _cell = Cell(format!("{way:?}, {moment:?}"));
             run_with(configure, async |scene| script(&scene, recipe, way, moment).await);
         }
+    }
+}
+
+/// The session expires while the caller does not poll its future, which may have all its replies.
+async fn with_a_slow_caller(scene: &Scene, recipe: &Exclusive, polls: usize) {
+    (recipe.supply)(&scene.other).await.unwrap();
+    let mut taking = (recipe.take)(&scene.client);
+    for _ in 0..polls {
+        if poll_once(&mut taking).await.is_some() {
+            return;
+        }
+        scene.sleep(1).await;
+    }
+    scene.expire(&scene.client);
+    scene.settle().await;
+
+    if let Some(Ok(holder)) = poll_once(&mut taking).await {
+        assert!(!holder.says_held() || scene.ephemerals().contains(&holder.node()), "after {polls} polls");
     }
 }
 
@@ -109,8 +130,8 @@ async fn script(scene: &Scene, recipe: &Recipe, way: Way, moment: Moment) {
                 (scene.spawn((view.told)()), view)
             };
             let (told, view) = end_with(scene, way, moment, follow).await;
-            assert_eq!((view.shown)(), Shown::Doubt);
             scene.soon(told).await;
+            assert_eq!((view.shown)(), Shown::Doubt);
             scene.soon((view.told)()).await;
         }
         Recipe::Kept(keep) => {

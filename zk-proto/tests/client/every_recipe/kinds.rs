@@ -52,9 +52,11 @@ pub(super) struct Exclusive {
     pub(super) rival: Action<Box<dyn Holder>>,
 }
 
+pub(super) type Write = Box<dyn Fn(&Client, &'static str) -> Work<'static>>;
+
 /// A text that one client writes, and another one follows.
 pub(super) struct Followed {
-    pub(super) write: Box<dyn Fn(&Client, &'static str) -> Work<'static>>,
+    pub(super) write: Write,
     pub(super) follow: fn(&Client) -> View,
 }
 

@@ -113,8 +113,8 @@ macro_rules! plain_queue {
                 while $queue.try_take().await?.is_some() {}
                 Ok(())
             },
-            async |$client| Ok(drop($queue.take().await?)),
-            async |$client| Ok(_ = $queue.put($($argument,)? b"item").await?),
+            async |$client| done($queue.take().await),
+            async |$client| done($queue.put($($argument,)? b"item").await),
         )
     };
 }
@@ -148,14 +148,20 @@ recipes! {
     work_queue: supplied(
         async |client| {
             let queue = WorkQueue::new(&client, "/a")?;
-            Ok(if queue.is_empty().await? { _ = queue.put(b"item").await? })
+            if queue.is_empty().await? {
+                _ = queue.put(b"item").await?;
+            }
+            Ok(())
         },
         async |client| Ok(WorkQueue::new(&client, "/a")?.take().await?),
     );
     id_queue: supplied(
         async |client| {
             let queue = IdQueue::new(&client, "/a")?;
-            Ok(if queue.is_empty().await? { _ = queue.put("id", b"item").await? })
+            if queue.is_empty().await? {
+                _ = queue.put("id", b"item").await?;
+            }
+            Ok(())
         },
         async |client| Ok(IdQueue::new(&client, "/a")?.take().await?),
     );
@@ -227,21 +233,24 @@ recipes! {
     barrier: waiting(
         async |client| Ok(Barrier::new(&client, "/a")?.set().await?),
         async |client| Ok(Barrier::new(&client, "/a")?.wait().await?),
-        async |client| Ok(_ = Barrier::new(&client, "/a")?.remove().await?),
+        async |client| done(Barrier::new(&client, "/a")?.remove().await),
     );
     entering_a_double_barrier: waiting(
-        async |client| Ok(_ = delete_recursive(&client, "/a").await?),
-        async |client| Ok(drop(DoubleBarrier::new(&client, "/a", 2)?.enter().await?)),
+        async |client| done(delete_recursive(&client, "/a").await),
+        async |client| done(DoubleBarrier::new(&client, "/a", 2)?.enter().await),
         async |client| {
             // As a member of Curator does.
             client.create("/a/other", b"").parents().await?;
-            Ok(if client.get_children("/a").await?.0.len() == 2 { _ = client.create("/a/ready", b"").await? })
+            if client.get_children("/a").await?.0.len() == 2 {
+                client.create("/a/ready", b"").await?;
+            }
+            Ok(())
         },
     );
     leaving_a_double_barrier: waiting(
         async |client| Ok(ensure_path(&client, "/a/other", None).await?),
         async |client| Ok(DoubleBarrier::new(&client, "/a", 2)?.enter().await?.leave().await?),
-        async |client| Ok(_ = delete_recursive(&client, "/a/other").await?),
+        async |client| done(delete_recursive(&client, "/a/other").await),
     );
     queue: plain_queue!(|client| Queue::new(&client, "/a")?);
     exact_queue: plain_queue!(|client| Queue::new(&client, "/a")?.exact());
@@ -249,9 +258,9 @@ recipes! {
     priority_queue: plain_queue!(|client| PriorityQueue::new(&client, "/a")?, 1);
     delay_queue: plain_queue!(|client| DelayQueue::new(&client, "/a", clock)?, clock());
     full_queue: waiting(
-        async |client| Ok(_ = Queue::new(&client, "/a")?.put(b"first").await?),
-        async |client| Ok(_ = Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await?),
-        async |client| Ok(drop(Queue::new(&client, "/a")?.try_take().await?)),
+        async |client| done(Queue::new(&client, "/a")?.put(b"first").await),
+        async |client| done(Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await),
+        async |client| done(Queue::new(&client, "/a")?.try_take().await),
     );
 
     atomic_number: Recipe::Calls(|client| {
@@ -261,7 +270,8 @@ recipes! {
     id_allocator: Recipe::Calls(|client| {
         let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), NonZeroU32::MIN);
         calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
-            Ok(id) => Ok(assert!(id > last.replace(id), "{id} was given before")),
+            Ok(id) if id > last.replace(id) => Ok(()),
+            Ok(id) => panic!("{id} was given before"),
             Err(NumberError::WentBack { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         })
@@ -278,20 +288,20 @@ recipes! {
         calls(releases, async |releases| applied(releases.publish(&settings("text")).await?))
     });
     time_lease: Recipe::Calls(|client| calls(TimeLease::new(client, "/a", "us", clock).unwrap(), async |lease| {
-        Ok(_ = lease.try_obtain(Duration::from_secs(1)).await?)
+        done(lease.try_obtain(Duration::from_secs(1)).await)
     }));
     multi_time_lease: Recipe::Calls(|client| {
         let leases = MultiTimeLease::new(client, "/a", 1, "us", clock).unwrap();
-        calls(leases, async |leases| Ok(_ = leases.try_obtain(Duration::from_secs(1)).await?))
+        calls(leases, async |leases| done(leases.try_obtain(Duration::from_secs(1)).await))
     });
     queue_with_a_kept_list: Recipe::Calls(|client| {
         calls(Queue::new(client, "/a").unwrap().keep_list_above(0), async |queue| {
             _ = (queue.put(b"one").await?, queue.put(b"two").await?);
-            Ok(drop(queue.take().await?))
+            done(queue.take().await)
         })
     });
     write_batcher: Recipe::Calls(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
-        Ok(drop(batcher.write(Op::create(&format!("/a{}", count.replace(count.get() + 1)), b"")).await?))
+        done(batcher.write(Op::create(format!("/a{}", count.replace(count.get() + 1)), b"")).await)
     }));
     trees: Recipe::Calls(|client| calls(client.clone(), async |client| {
         delete_recursive(client, "/a").await?;
@@ -301,7 +311,8 @@ recipes! {
         while let Some(walked) = walk.next().await {
             count += walked?.node.map(|_| 1)?;
         }
-        Ok(assert_eq!(count, 2))
+        assert_eq!(count, 2);
+        Ok(())
     }));
 }
 
@@ -394,6 +405,10 @@ fn calls<H: 'static>(handle: H, call: impl AsyncFn(&H) -> Fallible + Copy + 'sta
         let handle = handle.clone();
         Box::pin(async move { call(&handle).await })
     })
+}
+
+fn done<T>(result: Result<T, Error>) -> Fallible {
+    Ok(result.map(drop)?)
 }
 
 /// Counts any other outcome as a failure.

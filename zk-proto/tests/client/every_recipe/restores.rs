@@ -1,12 +1,17 @@
 //! When the servers go back in time, handles follow them.
 
-use zk_proto::{client::Client, recipes::delete_recursive};
+use std::time::Duration;
+
+use zk_proto::{
+    client::Client,
+    recipes::{Lock, LockStatus, Loss, delete_recursive},
+};
 
 use super::{
     Cell,
     kinds::{Calls, Exclusive, Followed, Keeper, Recipe, Shown, Waiting},
 };
-use crate::refusals::world::{Backup, Scene, run};
+use crate::refusals::world::{Backup, Scene, run, run_with};
 
 #[derive(Clone, Copy, Debug)]
 struct Restore {
@@ -61,12 +66,13 @@ pub(super) fn check(recipe: &Recipe) {
 
 fn exclusive(recipe: &Exclusive) {
     table("the holder is in the backup", async |scene, restore| {
-        // Such a node has no handle, but is the program's.
-        scene.client.create("/own", b"").ephemeral().await.unwrap();
         let holder = scene.hold(recipe, &scene.client).await;
+        // This node has no handle either, but is the program's.
+        let own = format!("/own{}", holder.node().replace('/', "_"));
+        scene.client.create(&own, b"").ephemeral().await.unwrap();
         let rival = scene.blocked(scene.contend(&recipe.rival, &scene.other)).await;
         restore.to(scene, scene.backup()).await;
-        assert_eq!([holder.says_held(), scene.data("/own").is_some()], [restore.keeps_sessions; 2]);
+        assert_eq!([holder.says_held(), scene.data(&own).is_some()], [restore.keeps_sessions; 2]);
         assert!(!holder.says_held() || !rival.is_finished());
         drop(holder);
         scene.soon(rival).await.unwrap();
@@ -159,6 +165,18 @@ fn kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         restore.to(scene, backup).await;
         scene.expect_present(&*keeper).await;
     });
+    table("a node is kept again", async |scene, restore| {
+        let first = keep(&scene.client);
+        let (path, backup) = (scene.expect_present(&*first).await, scene.backup());
+        let created = scene.created(&path);
+        drop(first);
+        scene.settle().await;
+        let second = keep(&scene.client);
+        let has_same_path = scene.expect_present(&*second).await == path;
+        restore.to(scene, backup).await;
+        scene.expect_present(&*second).await;
+        assert!(!has_same_path || !restore.keeps_sessions || scene.created(&path) == created, "it was replaced");
+    });
     table("a removed node comes back", async |scene, restore| {
         let keeper = keep(&scene.client);
         scene.expect_present(&*keeper).await;
@@ -205,4 +223,84 @@ fn calls(new: fn(&Client) -> Calls) {
             scene.soon(call()).await.unwrap();
         });
     }
+}
+
+#[test]
+fn a_lock_below_a_chroot_is_released_again() {
+    table("", async |scene, restore| {
+        let client = scene.client.chroot("/root").unwrap();
+        let locks = [Lock::new(&client, "/").unwrap(), Lock::new(&client, "/a").unwrap().node_prefix("n_").unwrap()];
+        let guards = [locks[0].acquire().await.unwrap(), locks[1].acquire().await.unwrap()];
+        let backup = scene.backup();
+        drop(guards);
+        scene.settle().await;
+
+        restore.to(scene, backup).await;
+
+        assert_eq!(scene.ephemerals(), [""; 0]);
+    });
+}
+
+#[test]
+fn at_the_end_of_the_counter_the_earlier_holder_keeps_the_lock() {
+    table("", async |scene, restore| {
+        scene.other.create("/a", b"").await.unwrap();
+        scene.set_sequence("/a", i32::MAX);
+        let first = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+        let lock = Lock::new(&scene.other, "/a").unwrap();
+        let second = scene.blocked(scene.spawn(async move { lock.acquire().await.unwrap() })).await;
+        let backup = scene.backup();
+        scene.set_cut_off(true);
+        scene.sleep(1).await;
+        scene.other.delete(first.path()).await.unwrap();
+        let second = second.await;
+
+        restore.to(scene, backup).await;
+
+        assert_eq!(first.status() == LockStatus::Held, restore.keeps_sessions);
+        assert!(matches!(second.status(), LockStatus::Lost(_)));
+    });
+}
+
+#[test]
+fn a_lost_guard_does_not_stand_for_a_new_node_with_its_zxid() {
+    run_with(
+        |builder| builder.give_up_after(Duration::from_secs(5)),
+        async |scene| {
+            scene.other.create("/a", b"").await.unwrap();
+            let (lock, backup) = (Lock::new(&scene.client, "/a").unwrap().node_prefix("n_").unwrap(), scene.backup());
+            for _ in 0..5 {
+                scene.other.set_data("/", b"").await.unwrap();
+            }
+            let lost = lock.acquire().await.unwrap();
+            scene.restore(backup, false);
+            scene.admit_all();
+            assert_ne!(lost.lost().await, Loss::Removed);
+            scene.client.connected().await.unwrap();
+            while scene.zxid().0 + 1 < lost.fencing_token().0.try_into().unwrap() {
+                scene.client.set_data("/", b"").await.unwrap();
+            }
+
+            let guard = lock.acquire_timeout(Duration::from_secs(1)).await.unwrap();
+
+            assert_eq!(guard.unwrap().fencing_token(), lost.fencing_token());
+        },
+    );
+}
+
+#[test]
+fn a_resumed_session_keeps_the_lock_that_it_has_inherited() {
+    run(async |scene| {
+        let lock = |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap();
+        let guard = lock(&scene.client).acquire().await.unwrap();
+        let heir = scene.resume(&scene.client);
+        assert!(lock(&heir).acquire_timeout(Duration::from_secs(1)).await.unwrap().is_none());
+        scene.settle().await;
+
+        scene.restore(scene.backup(), true);
+        scene.admit_all();
+        scene.settle().await;
+
+        assert_eq!(scene.ephemerals(), [guard.path()]);
+    });
 }

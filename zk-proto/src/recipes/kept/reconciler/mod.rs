@@ -11,6 +11,7 @@ use super::{
     super::{
         futures::{Either, select},
         observable::Publisher,
+        orphans::forget_place,
         recheck::CheckedWatcher,
     },
     KeptMode, OnChange, Plan,
@@ -36,6 +37,9 @@ const MAX_FORMER_SESSIONS: usize = 16;
 /// Keeps the node until the caller removes or leaves it, or the client ends.
 pub(super) async fn keep(client: Background, plan: Arc<Plan>, status: Publisher<SharedStatus>) {
     let path = (plan.mode != KeptMode::EphemeralSequential).then(|| Arc::from(&*plan.path));
+    if let Some(path) = &path {
+        forget_place(&client, path);
+    }
     let former = plan.former.clone();
     let mut reconciler = Reconciler {
         client,

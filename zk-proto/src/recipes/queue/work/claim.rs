@@ -73,7 +73,7 @@ pub(super) struct ClaimTarget<'a> {
 
 impl<'a> ClaimTarget<'a> {
     pub(super) fn new(store: &'a Store, session: SessionId, claims: &'a str, name: &str) -> Self {
-        let token = tagged_name(&store.client, session).plain();
+        let token = tagged_name(&store.client, session, claims).plain();
         Self { store, session, claims, token, counted: None, entry: store.child(name), claim: child(claims, name) }
     }
 

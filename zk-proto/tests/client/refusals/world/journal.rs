@@ -6,9 +6,11 @@ use bytes::BytesMut;
 use zk_proto::Instant;
 use zk_testing::server::{ConnectionId, Options, Server};
 
+type Input = Box<dyn Fn(&mut Server)>;
+
 pub(super) struct JournaledServer {
     server: Server,
-    journal: Vec<Box<dyn Fn(&mut Server)>>,
+    journal: Vec<Input>,
     /// How often it was restored. The ids of earlier connections mean nothing afterwards.
     pub(super) restores: usize,
 }
@@ -22,7 +24,7 @@ impl JournaledServer {
         Self { server: Server::new(options, 1), journal: Vec::new(), restores: 0 }
     }
 
-    fn apply<T>(&mut self, input: impl Fn(&mut Server) -> T + 'static) -> T {
+    pub(super) fn apply<T>(&mut self, input: impl Fn(&mut Server) -> T + 'static) -> T {
         let output = input(&mut self.server);
         self.journal.push(Box::new(move |server| drop(input(server))));
         output

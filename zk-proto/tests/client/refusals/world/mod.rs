@@ -140,6 +140,11 @@ impl Scene {
         self.shared.add_process(|builder| builder)
     }
 
+    /// Passes a client's session to a new one.
+    pub(crate) fn resume(&self, client: &Client) -> Client {
+        self.shared.add_process(|builder| builder.resume(client.detach().unwrap()))
+    }
+
     /// Drops the first client's driver.
     pub(crate) fn drop_driver(&self) {
         let driver = self.shared.processes.borrow_mut()[0].driver.take();
@@ -167,6 +172,11 @@ impl Scene {
     pub(crate) fn admit_all(&self) {
         self.shared.excluded.set(0);
         self.shared.is_cut_off.set(false);
+    }
+
+    /// Sets the number of a node's next sequential child.
+    pub(crate) fn set_sequence(&self, path: &'static str, next: i32) {
+        assert!(self.shared.server.borrow_mut().apply(move |server| server.set_sequence(path, next)));
     }
 
     pub(crate) fn zxid(&self) -> Zxid {
