@@ -2,7 +2,7 @@
 
 use der::{Reader, SliceReader, asn1::AnyRef, oid::ObjectIdentifier};
 
-const BOOLEAN: u8 = 0x01;
+pub(super) const BOOLEAN: u8 = 0x01;
 pub(super) const INTEGER: u8 = 0x02;
 pub(super) const BIT_STRING: u8 = 0x03;
 pub(super) const OCTET_STRING: u8 = 0x04;

@@ -1,12 +1,13 @@
 //! The fields of an X.509 certificate (RFC 5280) that rustls does not expose.
 #![cfg_attr(not(feature = "tls-stores"), allow(dead_code, reason = "only stores look for issuers"))]
 
-use rustls::crypto::CryptoProvider;
+use rustls::{CertificateError, Error, crypto::CryptoProvider};
 
-use super::asn1::{BIT_STRING, Der, EXPLICIT_0, INTEGER, Malformed, SEQUENCE, SET};
+use super::asn1::{BIT_STRING, BOOLEAN, Der, EXPLICIT_0, INTEGER, Malformed, SEQUENCE, SET};
 
 const COMMON_NAME: &str = "2.5.4.3";
 const SUBJECT_ALT_NAME: &str = "2.5.29.17";
+const BASIC_CONSTRAINTS: &str = "2.5.29.19";
 const NAME_CONSTRAINTS: &str = "2.5.29.30";
 
 const DNS_NAME: u8 = 0x82;
@@ -15,12 +16,14 @@ const EXTENSIONS: u8 = 0xA3;
 
 /// A certificate, which is not verified.
 pub(super) struct Certificate<'a> {
+    pub(super) serial_number: &'a [u8],
     pub(super) issuer: &'a [u8],
     pub(super) subject: &'a [u8],
     /// The subject's key with its algorithm, as DER.
     pub(super) key_info: &'a [u8],
     /// The contents of the bit string that is the subject's key.
     pub(super) public_key: &'a [u8],
+    is_version_1: bool,
     extensions: Der<'a>,
     der: Der<'a>,
     validity: Der<'a>,
@@ -29,8 +32,8 @@ pub(super) struct Certificate<'a> {
 impl<'a> Certificate<'a> {
     pub(super) fn parse(der: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Der(der).nested(SEQUENCE)?.nested(SEQUENCE)?;
-        let _version = fields.optional(EXPLICIT_0)?;
-        let _serial_number = fields.value(INTEGER)?;
+        let is_version_1 = fields.optional(EXPLICIT_0)?.is_none();
+        let serial_number = fields.value(INTEGER)?;
         let _algorithm = fields.value(SEQUENCE)?;
         let issuer = fields.value(SEQUENCE)?;
         let validity = fields.nested(SEQUENCE)?;
@@ -40,7 +43,17 @@ impl<'a> Certificate<'a> {
         let _key_algorithm = key.value(SEQUENCE)?;
         let public_key = key.value(BIT_STRING)?;
         let extensions = fields.extensions(EXTENSIONS)?;
-        Ok(Self { issuer, subject, key_info, public_key, extensions, der: Der(der), validity })
+        Ok(Self {
+            serial_number,
+            issuer,
+            subject,
+            key_info,
+            public_key,
+            is_version_1,
+            extensions,
+            der: Der(der),
+            validity,
+        })
     }
 
     /// Returns the end of the validity, as [`Der::time`] does.
@@ -50,14 +63,25 @@ impl<'a> Certificate<'a> {
         times.time()
     }
 
+    /// Returns whether this may sign others: it has CA:TRUE, or is of version 1, which cannot say.
+    pub(super) fn is_authority(&self) -> Result<bool, Malformed> {
+        let Some(mut extension) = self.extensions.extension(BASIC_CONSTRAINTS)? else { return Ok(self.is_version_1) };
+        Ok(extension.nested(SEQUENCE)?.optional(BOOLEAN)?.is_some_and(|is_ca| is_ca != [0]))
+    }
+
     /// Returns whether the key of `issuer` has signed this, by any algorithm of the provider.
     pub(super) fn is_signed_by(&self, issuer: &Certificate<'_>, provider: &CryptoProvider) -> bool {
-        let parts = |mut der: Der<'a>| {
+        issuer.has_signed(self.der.0, provider)
+    }
+
+    /// Returns whether this key has signed a certificate or a revocation list.
+    pub(super) fn has_signed<'b>(&self, der: &'b [u8], provider: &CryptoProvider) -> bool {
+        let parts = |mut der: Der<'b>| {
             let mut parts = der.nested(SEQUENCE)?;
             Ok::<_, Malformed>((parts.encoded()?, parts.value(SEQUENCE)?, parts.value(BIT_STRING)?))
         };
         // A bit string begins with its number of unused bits.
-        let (Ok((signed, id, [0, signature @ ..])), [0, key @ ..]) = (parts(self.der), issuer.public_key) else {
+        let (Ok((signed, id, [0, signature @ ..])), [0, key @ ..]) = (parts(Der(der)), self.public_key) else {
             return false;
         };
         let mut algorithms = provider.signature_verification_algorithms.all.iter();
@@ -97,4 +121,8 @@ impl<'a> Certificate<'a> {
     pub(super) fn has_name_constraints(&self) -> Result<bool, Malformed> {
         Ok(self.extensions.extension(NAME_CONSTRAINTS)?.is_some())
     }
+}
+
+pub(super) fn bad_encoding(_: Malformed) -> Error {
+    CertificateError::BadEncoding.into()
 }

@@ -8,7 +8,10 @@ use rustls::{
     pki_types::{CertificateDer, ServerName},
 };
 
-use super::{asn1::Malformed, certificate::Certificate};
+use super::{
+    asn1::Malformed,
+    certificate::{Certificate, bad_encoding},
+};
 
 /// The length of the longest DNS name. A message shows no more of a common name.
 const LONGEST_NAME: usize = 253;
@@ -79,8 +82,4 @@ fn is_name_of(server: &ServerName<'_>, common_name: &str) -> bool {
     let Some((prefix, suffix)) = pattern.split_once('*') else { return host == pattern };
     let wild = host.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
     wild.is_some_and(|wild| !wild.contains('.'))
-}
-
-fn bad_encoding(_: Malformed) -> Error {
-    CertificateError::BadEncoding.into()
 }

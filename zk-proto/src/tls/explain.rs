@@ -26,8 +26,8 @@ fn advice(error: &Error) -> Option<&'static str> {
                 name as subject alternative name, or the client must accept common names (`accept_common_name`)",
             ),
             CertificateError::UnknownIssuer => Some(
-                "no trusted root has signed the server's certificate: trust the root of its authority, or, without \
-                revocation lists, the certificate itself",
+                "no trusted root has signed the server's certificate: trust the root of its authority, with \
+                CA:TRUE, or, without revocation lists, the certificate itself",
             ),
             CertificateError::UnknownRevocationStatus => {
                 Some("the revocation lists have none of an authority in the server's chain: add its list")

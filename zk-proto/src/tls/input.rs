@@ -107,10 +107,17 @@ impl Snapshot {
         let timeout = self.timeout.ok_or_else(|| io::Error::other("it is no longer a regular file"))?;
         self.pipes.insert(path.into());
         // Even opening a pipe blocks until it has a writer, and nothing can interrupt that.
-        let (path, (sender, receiver)) = (path.to_owned(), mpsc::channel());
-        thread::Builder::new().spawn(move || _ = sender.send(read(&path, limit)))?;
+        let (owned, (sender, receiver)) = (path.to_owned(), mpsc::channel());
+        thread::Builder::new().spawn(move || _ = sender.send(read(&owned, limit)))?;
         let timed_out = |_| io::Error::new(ErrorKind::TimedOut, format!("it did not end within {timeout:?}"));
-        receiver.recv_timeout(timeout).map_err(timed_out)?
+        let contents = receiver.recv_timeout(timeout).map_err(timed_out)??;
+        // It would pass for an empty password, which is what `/dev/null` is given for.
+        if contents.is_empty() && path != Path::new("/dev/null") {
+            return Err(io::Error::other(
+                "the pipe is empty: its writer has failed, or it was read before; use a file",
+            ));
+        }
+        Ok(contents)
     }
 }
 

@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use rustls::{
     ClientConfig, RootCertStore,
-    client::{WebPkiServerVerifier, danger::ServerCertVerifier},
+    client::danger::ServerCertVerifier,
     crypto::CryptoProvider,
     pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -15,13 +15,14 @@ use rustls::{
 use super::store::{self, KeyStore, Password};
 use super::{
     Tls, TlsError,
+    certificate::{Certificate, bad_encoding},
     common_name::CommonNames,
     default_provider,
     identity::{self, Mismatch},
     input::{Input, MAX_FILE_BYTES, Snapshot},
-    pem::Kind,
+    pem::{self, Kind},
     reload::Reloading,
-    revocation,
+    revocation::{self, Revocations},
     verify::Verifier,
 };
 
@@ -41,8 +42,8 @@ const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 /// good configuration stays in effect. [`Tls::reload_failures`] counts that, and `tracing` gets a
 /// warning with the target `zk::tls`.
 ///
-/// A file may have 4 MiB, one of revocation lists 64 MiB. A pipe or a device is read only once, and
-/// must end within 10 s.
+/// A file may have 4 MiB, one of revocation lists 64 MiB. A pipe or a device is read once for each
+/// [`build`](Self::build), and must end within 10 s. An empty pipe is an error.
 #[derive(Clone, Default)]
 #[must_use = "a builder does nothing until `build`"]
 pub struct TlsBuilder {
@@ -80,6 +81,9 @@ enum Credentials {
 impl TlsBuilder {
     /// Trusts the authorities in a file, and servers that present one of its certificates
     /// themselves, whether it is self-signed or not.
+    ///
+    /// An authority has CA:TRUE, or is of version 1. Any other certificate matches only itself.
+    /// Revocation lists in the file count as those of [`revocations_file`](Self::revocations_file).
     pub fn roots_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.roots.push(Roots::Pem(Input::File(path.into())));
         self
@@ -156,8 +160,9 @@ impl TlsBuilder {
     /// certificate from an authority without a published list is refused too, even if it is among
     /// the roots itself.
     ///
-    /// Of several lists under the name of one authority, the newest counts. An expired list stays
-    /// in effect: it refuses what it lists, and nothing else. Replace the file to renew it.
+    /// The newest list of each authority's key and scope (issuing distribution point) counts, and
+    /// no certificate that the server sends may be on any of those. An expired list stays in
+    /// effect: it refuses what it lists, and nothing else. Replace the file to renew it.
     pub fn revocations_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.crls.push(Input::File(path.into()));
         self
@@ -300,26 +305,43 @@ impl TlsBuilder {
             return self.platform_verifier(provider);
         }
         let mut store = RootCertStore::empty();
+        let mut authorities = Vec::new();
         let mut trusted = Vec::new();
         for roots in &self.roots {
             for root in roots.certificates(files)? {
-                store.add(root.clone()).map_err(|error| roots.bad(&error))?;
+                let is_authority = Certificate::parse(&root).and_then(|root| root.is_authority());
+                // webpki would let every root sign others.
+                if is_authority.map_err(|error| roots.bad(&bad_encoding(error)))? {
+                    store.add(root.clone()).map_err(|error| roots.bad(&error))?;
+                    authorities.push(root.clone());
+                }
                 trusted.push(root);
             }
         }
+        let bundles = self.roots.iter().map(Roots::input);
+        let bundles = bundles.filter(|input| pem::contains(input.contents(files), Kind::RevocationList));
         let mut lists = Vec::new();
-        for list in &self.crls {
+        for list in self.crls.iter().chain(bundles) {
             lists.extend(list.pem::<CertificateRevocationListDer<'static>>(files, Kind::RevocationList)?);
         }
-        revocation::sort(&mut lists);
         if !lists.is_empty() {
             // A list can be verified only by the certificate's authority.
             trusted.clear();
         }
-        let common_names = self.takes_common_name.then(|| CommonNames::new(&store));
-        let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider.clone());
-        let webpki = builder.with_crls(lists).build().map_err(|error| TlsError::Other(error.into()))?;
-        Ok(Arc::new(Verifier { webpki, trusted, takes_any_name: self.takes_any_name, common_names }))
+        let mut verifier = Verifier {
+            provider: provider.clone(),
+            common_names: self.takes_common_name.then(|| CommonNames::new(&store)),
+            authorities: Arc::new(store),
+            revocations: Revocations::new(lists, authorities),
+            webpki: None,
+            trusted,
+            takes_any_name: self.takes_any_name,
+        };
+        if !verifier.authorities.is_empty() {
+            let webpki = verifier.with_lists(&verifier.revocations.lists);
+            verifier.webpki = Some(webpki.map_err(|error| TlsError::Other(error.into()))?);
+        }
+        Ok(Arc::new(verifier))
     }
 
     #[cfg(feature = "tls-platform")]
@@ -346,6 +368,14 @@ impl TlsBuilder {
 }
 
 impl Roots {
+    fn input(&self) -> &Input {
+        match self {
+            Self::Pem(input) => input,
+            #[cfg(feature = "tls-stores")]
+            Self::Store(store) => &store.input,
+        }
+    }
+
     fn certificates(&self, files: &Snapshot) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         match self {
             Self::Pem(input) => input.pem(files, Kind::Certificate),

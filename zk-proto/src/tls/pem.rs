@@ -86,6 +86,12 @@ pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, Stri
     if found.is_empty() { Err(missing(kind, &text, &objects)) } else { Ok(found) }
 }
 
+/// Returns whether a text has an object of a kind.
+pub(super) fn contains(text: &[u8], kind: Kind) -> bool {
+    let is_wanted = |object: &Object<'_>| object.label.is_some_and(|label| kind.is_labelled(label));
+    split(&narrow(text)).is_ok_and(|objects| objects.iter().any(is_wanted))
+}
+
 /// Returns the label of each encrypted private key, and its body without white space.
 #[cfg(feature = "tls-stores")]
 pub(super) fn encrypted_keys(text: &[u8]) -> Result<Vec<(&'static str, Vec<u8>)>, String> {
@@ -110,7 +116,7 @@ pub(super) fn decode<T: PemObject>(label: &str, base64: &[u8]) -> Option<T> {
 /// Describes what the text contains instead of the wanted object.
 fn missing(kind: Kind, text: &[u8], objects: &[Object<'_>]) -> String {
     if objects.is_empty() {
-        return no_pem(text).into();
+        return no_pem(kind, text).into();
     }
     if kind == Kind::PrivateKey {
         for object in objects {
@@ -142,11 +148,14 @@ pub(super) fn is_text(name: &[u8]) -> bool {
 }
 
 /// Describes a text without any marker.
-fn no_pem(text: &[u8]) -> &'static str {
+fn no_pem(kind: Kind, text: &[u8]) -> &'static str {
     match text.trim_ascii_start() {
         [] => "it is empty",
         [0xFE, 0xED, 0xFE, 0xED, ..] | [0xCE, 0xCE, 0xCE, 0xCE, ..] => {
             "it is a Java key store instead of PEM: give it as a key store (`KeyStore`, feature `tls-stores`)"
+        }
+        [0x30, 0x80..=0x84, ..] if kind == Kind::RevocationList => {
+            "it is binary instead of PEM: convert it by `openssl crl -inform DER`"
         }
         [0x30, 0x80..=0x84, ..] => {
             "it is binary instead of PEM: convert it by `openssl x509 -inform DER` for a certificate or \

@@ -5,20 +5,25 @@ use std::sync::Arc;
 use rustls::{
     CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
-        WebPkiServerVerifier,
+        VerifierBuilderError, WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    crypto::{self, CryptoProvider},
+    pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
 
-use super::{common_name::CommonNames, explain::is_authority_as_server};
+use super::{common_name::CommonNames, explain::is_authority_as_server, revocation::Revocations};
 
 /// Verifies as webpki does, except as the fields say.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    pub(super) webpki: Arc<WebPkiServerVerifier>,
+    pub(super) provider: Arc<CryptoProvider>,
+    pub(super) authorities: Arc<RootCertStore>,
+    pub(super) revocations: Revocations,
+    /// Has all authorities and all lists. `None` without authorities.
+    pub(super) webpki: Option<Arc<WebPkiServerVerifier>>,
     /// Certificates that a server may present itself, whoever has signed them.
     pub(super) trusted: Vec<CertificateDer<'static>>,
     /// Whether to accept any name.
@@ -27,19 +32,52 @@ pub(super) struct Verifier {
     pub(super) common_names: Option<CommonNames>,
 }
 
+impl Verifier {
+    /// Makes a verifier of webpki with these lists.
+    pub(super) fn with_lists<'a>(
+        &self,
+        lists: impl IntoIterator<Item = &'a CertificateRevocationListDer<'static>>,
+    ) -> Result<Arc<WebPkiServerVerifier>, VerifierBuilderError> {
+        let builder = WebPkiServerVerifier::builder_with_provider(self.authorities.clone(), self.provider.clone());
+        builder.with_crls(lists.into_iter().cloned()).build()
+    }
+
+    /// Verifies a certificate that needs an issuer.
+    fn verify_issued(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let webpki = self.webpki.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        let counting = self.revocations.check(end_entity, intermediates, &self.provider)?;
+        let verify =
+            |webpki: &WebPkiServerVerifier| webpki.verify_server_cert(end_entity, intermediates, name, &[], now);
+        match verify(webpki) {
+            // webpki may have taken the list of another key under the same name. Without any list,
+            // it would not require one.
+            Err(_) if (1..self.revocations.lists.len()).contains(&counting.len()) => {
+                verify(&*self.with_lists(counting).map_err(|error| Error::General(error.to_string()))?)
+            }
+            outcome => outcome,
+        }
+    }
+}
+
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verified = if self.trusted.contains(end_entity) {
             verify_trusted(end_entity, server_name, now)
         } else {
-            self.webpki.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+            self.verify_issued(end_entity, intermediates, server_name, now)
         };
         // The name is checked last, so everything else is valid if the error is about the name.
         let Err(
@@ -63,7 +101,7 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls12_signature(message, cert, dss)
+        crypto::verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -72,11 +110,11 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls13_signature(message, cert, dss)
+        crypto::verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.webpki.supported_verify_schemes()
+        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -32,15 +32,65 @@ fn with_version_1() -> TlsBuilder {
     trusting().identity_files(path("version-1.pem"), path("client.key"))
 }
 
+/// Returns the objects of a file, each as PEM.
+fn objects(name: &str) -> Vec<String> {
+    let text = String::from_utf8(read(name)).unwrap();
+    text.split("-----BEGIN").skip(1).map(|rest| format!("-----BEGIN{rest}")).collect()
+}
+
+fn server_of_signer() -> ServerProtocol {
+    showing_pem(&read("server-of-signer.pem"), &read("server.key"), None)
+}
+
+#[test]
+fn only_an_authority_or_a_root_of_version_1_may_sign() {
+    let [version_1, no_authority, unmarked] = objects("signers.pem").try_into().unwrap();
+
+    assert_eq!(connect("zk1", Tls::builder().roots(version_1), server_of_signer()), Ok(()));
+    for pinned in [no_authority, unmarked] {
+        for options in [Tls::builder(), trusting()] {
+            assert_fails(connect("zk1", options.roots(&pinned), server_of_signer()), "UnknownIssuer");
+        }
+    }
+}
+
+#[test]
+fn the_newest_list_of_each_scope_counts() {
+    let (root, lists) = (&objects("signers.pem")[0], objects("scoped-lists.pem"));
+
+    for (chosen, is_revoked) in [([0, 1], true), ([3, 0], true), ([1, 2], true), ([2, 3], false), ([1, 3], false)] {
+        let options = Tls::builder().roots(root).revocations(chosen.map(|index| &*lists[index]).concat());
+        let outcome = connect("zk1", options, server_of_signer()).map_err(|error| error.contains("Revoked"));
+        assert_eq!(outcome, if is_revoked { Err(true) } else { Ok(()) }, "{chosen:?}");
+    }
+}
+
+#[test]
+fn each_key_of_an_authority_has_its_own_list() {
+    let keys = [Authority::new("one name"), Authority::new("one name")];
+    let roots = || Tls::builder().roots(keys[0].pem()).roots(keys[1].pem());
+
+    for (own, other) in [(&keys[0], &keys[1]), (&keys[1], &keys[0])] {
+        let [good, revoked, stranger] = [own, own, other].map(|key| key.issue(["zk1"]));
+        // The longest list is the first that webpki sees.
+        let others = || roots().revocations(other.revoke([&stranger, &good]));
+        let both = || others().revocations(own.revoke([&revoked]));
+
+        assert_eq!(connect("zk1", both(), showing(&good, None)), Ok(()));
+        assert_fails(connect("zk2", both(), showing(&good, None)), "not valid for name");
+        assert_fails(connect("zk1", both(), showing(&revoked, None)), "Revoked");
+        assert_fails(connect("zk1", others(), showing(&good, None)), "BadSignature");
+    }
+}
+
 #[test]
 fn the_newest_list_of_an_authority_counts_also_after_it_has_expired() {
-    let text = String::from_utf8(read("lists.pem")).unwrap();
-    let lists: Vec<_> = text.split_inclusive("-----END X509 CRL-----\n").collect();
+    let lists = objects("lists.pem");
     let revokes = [false, true, false, true];
 
     for (first, second) in (0..4).flat_map(|first| (0..4).map(move |second| (first, second))) {
-        let one_text = trusting().revocations([lists[first], lists[second]].concat());
-        for options in [one_text, trusting().revocations(lists[first]).revocations(lists[second])] {
+        let one_text = trusting().revocations([&*lists[first], &*lists[second]].concat());
+        for options in [one_text, trusting().revocations(&lists[first]).revocations(&lists[second])] {
             let outcome = connect("zk1", options, server(None)).map_err(|error| error.contains("Revoked"));
             assert_eq!(outcome, if revokes[first.max(second)] { Err(true) } else { Ok(()) }, "{first}, {second}");
         }
@@ -61,6 +111,8 @@ fn a_trusted_certificate_needs_no_issuer_but_its_dates_and_its_name() {
         ("zk1", pinned(), &expired, "expired"),
         ("zk1", pinned().revocations(authority.revoke([&own])), &own, "without revocation lists"),
         ("zk1", pinned().roots(authority.pem()).revocations(authority.revoke([&own])), &own, "Revoked"),
+        ("zk1", Tls::builder().roots(authority.pem() + &authority.revoke([&own])), &own, "Revoked"),
+        ("zk1", trusting().revocations([0x30, 0x82, 1, 0x0B, 0x30]), &own, "`openssl crl -inform DER`"),
     ] {
         assert_fails(connect(host, options, showing(shown, None)), expected);
     }

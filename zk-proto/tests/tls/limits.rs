@@ -60,6 +60,19 @@ fn a_pipe_without_a_writer_times_out() {
 }
 
 #[test]
+fn an_empty_pipe_is_no_empty_password_or_file() {
+    for (number, (option, ..)) in every_file_option().enumerate() {
+        let pipe = TempFile::new(&format!("empty-{number}"), "");
+        replace_by_pipe(&pipe);
+
+        thread::scope(|scope| {
+            scope.spawn(|| pipe.write(""));
+            assert_fails(build(option(&pipe.0).pipe_timeout(Duration::from_secs(600))), "the pipe is empty");
+        });
+    }
+}
+
+#[test]
 fn a_pipe_is_read_once_and_no_connection_waits_for_one() {
     for (option, contents, _) in file_options() {
         let file = TempFile::new("pipe", &contents);

@@ -67,7 +67,7 @@ use super::{
 #[derive(Clone, Debug)]
 #[must_use = "a store does nothing until a `TlsBuilder` gets it"]
 pub struct KeyStore {
-    input: Input,
+    pub(super) input: Input,
     password: Option<Password>,
     alias: Option<String>,
 }
