@@ -13,6 +13,9 @@ use crate::{
     value,
 };
 
+/// Several lines would become one identity that no server knows.
+const SEVERAL_LINES: &str = "expected one identity, but there are several lines";
+
 /// The password of a key or a store. In a file of settings: `"secret"`, or
 /// `{ file = "/run/secrets/zookeeper" }`.
 #[derive(Clone, PartialEq, Eq)]
@@ -53,6 +56,9 @@ impl Sasl {
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         const EXPECTED: &str = "expected digest-md5:USER:PASSWORD or kerberos";
         let text = value::secret(text);
+        if text.contains(['\r', '\n']) {
+            return Err(SEVERAL_LINES);
+        }
         match text.split_once(':').unwrap_or((text, "")) {
             ("digest-md5", rest) => {
                 let (user, password) = rest.split_once(':').filter(|(user, _)| !user.is_empty()).ok_or(EXPECTED)?;
@@ -96,10 +102,13 @@ impl fmt::Debug for Sasl {
 ///
 /// # Errors
 ///
-/// When there is no scheme before the first colon.
+/// When there is no scheme before the first colon, or there are several lines.
 pub fn parse_auth(mut text: &[u8]) -> Result<AuthInfo, SettingsError> {
     while let [rest @ .., b'\r' | b'\n'] = text {
         text = rest;
+    }
+    if text.contains(&b'\n') || text.contains(&b'\r') {
+        return Err(SettingsError::new("auth", SEVERAL_LINES));
     }
     let is_visible = |character: char| !character.is_whitespace() && !character.is_control();
     let mut parts = text.splitn(2, |byte| *byte == b':');

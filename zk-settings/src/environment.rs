@@ -12,18 +12,26 @@ use crate::{
     value,
 };
 
-/// A variable that begins like this is, or was meant to be, a security setting.
-const SECURITY_PREFIXES: [&str; 9] = [
-    "ZK_ACL",
-    "ZK_AUTH",
-    "ZK_CLIENT_CONFIG",
-    "ZK_DEFAULT_ACL",
-    "ZK_JAAS",
-    "ZK_KERBEROS",
-    "ZK_SASL",
-    "ZK_SSL",
-    "ZK_TLS",
+/// A variable `ZK_…` with a word that begins like this is, or was meant to be, a security setting.
+const SECURITY_WORDS: [&str; 14] = [
+    "_ACL",
+    "_AUTH",
+    "_CLIENT_CONFIG",
+    "_JAAS",
+    "_KERBEROS",
+    "_KEYSTORE",
+    "_KEY_STORE",
+    "_MTLS",
+    "_SASL",
+    "_SECUR",
+    "_SSL",
+    "_TLS",
+    "_TRUSTSTORE",
+    "_TRUST_STORE",
 ];
+
+/// With one of these, `false` asks for protection, as in `ZK_TLS_DISABLED=false`.
+const NEGATIONS: [&str; 4] = ["_DISABLE", "_NO_", "_SKIP", "_WITHOUT"];
 
 impl Settings {
     /// Reads the environment. Final line breaks are no part of a value, and an empty variable
@@ -41,10 +49,14 @@ impl Settings {
     /// # Errors
     ///
     /// With the names of unknown variables that look like security settings, separated by commas: a
-    /// misspelled name could leave TLS off. These begin with `ZK_` and `TLS`, `SSL`, `AUTH`,
-    /// `SASL`, `JAAS`, `KERBEROS`, `ACL`, `DEFAULT_ACL` or `CLIENT_CONFIG`. The addresses that
-    /// Kubernetes sets for a service are allowed, such as `ZK_TLS_SERVICE_HOST`, and so are parts
-    /// of `ZK_AUTH` or `ZK_SASL` beside that variable, such as `ZK_SASL_PASSWORD`.
+    /// misspelled name could leave TLS off. These begin with `ZK_`, and have a word that begins
+    /// with `TLS`, `MTLS`, `SSL`, `SECUR`, `KEYSTORE`, `KEY_STORE`, `TRUSTSTORE`, `TRUST_STORE`,
+    /// `AUTH`, `SASL`, `JAAS`, `KERBEROS`, `ACL` or `CLIENT_CONFIG`. Allowed are:
+    ///
+    /// * the value `false`, unless the name has `DISABLE`, `NO`, `SKIP` or `WITHOUT`;
+    /// * what Kubernetes and Docker set for a service, such as `ZK_TLS_SERVICE_HOST`,
+    ///   `ZK_TLS_PORT` and `ZK_TLS_ENV_LANG`;
+    /// * parts of `ZK_AUTH` or `ZK_SASL` beside that variable, such as `ZK_SASL_PASSWORD`.
     ///
     /// Otherwise with the name of a variable whose value is invalid.
     pub fn from_env() -> Result<Self, SettingsError> {
@@ -60,7 +72,7 @@ impl Settings {
         let unknown = set.iter().filter(|name| !known.contains(name) && is_for_security(name, &set));
         let unknown: Vec<_> = unknown.map(|name| shown(name)).collect();
         if !unknown.is_empty() {
-            let reason = format!("unknown variable, expected one of {}", known.join(", "));
+            let reason = format!("unknown variable: unset it, or use one of {}", known.join(", "));
             return Err(SettingsError::new(unknown.join(", "), reason));
         }
         Self::from_variables(|name| env::var_os(name))
@@ -103,14 +115,18 @@ impl Settings {
     }
 }
 
-/// Returns whether an unknown variable was meant as a security setting. `set` has all variables.
+/// Returns whether an unknown variable asks for protection. `set` has all variables.
 fn is_for_security(name: &str, set: &[String]) -> bool {
-    let Some(prefix) = SECURITY_PREFIXES.into_iter().find(|prefix| name.starts_with(prefix)) else { return false };
+    let has_any = |words: &[&str]| words.iter().any(|word| name.contains(word));
+    if !name.starts_with("ZK_") || !has_any(&SECURITY_WORDS) {
+        return false;
+    }
+    let is_off = env::var(name).is_ok_and(|text| value::boolean(&text) == Ok(false)) && !has_any(&NEGATIONS);
     // For a service `zk-tls`: `ZK_TLS_SERVICE_HOST`, `ZK_TLS_PORT_2281_TCP_ADDR` and the like.
-    let is_address = name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| word == "PORT");
-    let is_composed = matches!(prefix, "ZK_AUTH" | "ZK_SASL") && set.iter().any(|whole| whole == prefix);
-    let is_part = is_composed && !name.ends_with("_FILE");
-    !is_address && !is_part
+    let is_of_service = name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| matches!(word, "PORT" | "ENV"));
+    let is_composed = |whole: &String| matches!(&**whole, "ZK_AUTH" | "ZK_SASL") && name.starts_with(whole);
+    let is_part = set.iter().any(is_composed) && !name.ends_with("_FILE");
+    !is_off && !is_of_service && !is_part
 }
 
 struct Variables<'a>(&'a dyn Fn(&str) -> Option<OsString>);

@@ -3,7 +3,7 @@
 use std::{fmt, path::PathBuf, time::Duration};
 
 use serde::Deserialize;
-use zk_proto::{AuthInfo, ConnectString, client::Builder, record::Acl};
+use zk_proto::{AuthInfo, ConnectString, Security, client::Builder, record::Acl};
 
 use crate::{
     credentials::Sasl, error::SettingsError, field, file, java, kerberos::KerberosSettings, limits::LimitSettings,
@@ -93,6 +93,9 @@ pub struct Settings {
     /// TLS.
     #[serde(deserialize_with = "field::table")]
     pub tls: TlsSettings,
+    /// Whether TLS was turned on by a higher layer than servers that are all marked `tcp://`.
+    #[serde(skip)]
+    pub(crate) is_tls_over_plain: bool,
 }
 
 impl Settings {
@@ -110,7 +113,8 @@ impl Settings {
     /// | `jaas`, `jaas_section`, `kerberos` | `jaas_enabled = false` |
     ///
     /// `auth` is replaced as a whole. `kerberos.service` replaces a lower `server_principal`, and
-    /// `server_realm` the realm in it.
+    /// `server_realm` the realm in it. TLS over lower `servers` that are all marked `tcp://` makes
+    /// [`builder`](Self::builder) fail.
     #[must_use]
     pub fn or(self, mut lower: Self) -> Self {
         if self.sasl.is_some() || self.jaas.is_some() {
@@ -122,7 +126,9 @@ impl Settings {
         if self.jaas.is_some() || self.asking_for_login().is_some() {
             lower.jaas_enabled = None;
         }
+        let is_lost = lower.is_tls_over_plain || (self.tls.is_enabled() && lower.has_only_plain_servers());
         Self {
+            is_tls_over_plain: self.is_tls_over_plain || (self.servers.is_none() && is_lost),
             servers: self.servers.or(lower.servers),
             session_timeout: self.session_timeout.or(lower.session_timeout),
             connect_timeout: self.connect_timeout.or(lower.connect_timeout),
@@ -142,6 +148,10 @@ impl Settings {
             limits: self.limits.or(lower.limits),
             tls: self.tls.or(lower.tls),
         }
+    }
+
+    fn has_only_plain_servers(&self) -> bool {
+        self.servers.as_ref().is_some_and(|all| all.servers.iter().all(|server| server.security == Security::Plain))
     }
 
     /// Returns the name of a setting that has no effect without a SASL login.
@@ -169,7 +179,7 @@ impl Settings {
         if let Some(path) = self.client_config.take() {
             let (name, bytes) = file::read(&path, self.connect_timeout)?;
             let from_java = java::client_config::parse(&name, &bytes, self.tls.decision().is_some())?;
-            self = self.or(from_java);
+            self = self.or(from_java.ok_or_else(|| file::without_settings(&name))?);
         }
         let asking = self.asking_for_login();
         let section = self.jaas_section.take();
@@ -199,6 +209,11 @@ impl Settings {
     /// a feature that this build does not have.
     pub fn builder(&self) -> Result<Builder, SettingsError> {
         let settings = self.clone().resolve()?;
+        if settings.is_tls_over_plain && settings.tls.is_enabled() && settings.has_only_plain_servers() {
+            let reason = "it applies to no server, because servers, ZK_SERVERS or zookeeper.connect of a lower \
+                          layer marks all as tcp://: delete that, or set the servers in the layer that turns TLS on";
+            return Err(SettingsError::new("TLS", reason));
+        }
         let servers = settings.servers.ok_or_else(|| {
             SettingsError::new("servers", "none are set: set ZK_SERVERS, or `servers` in the file of settings")
         })?;
@@ -256,6 +271,6 @@ impl fmt::Debug for Settings {
             .field("kerberos", &self.kerberos)
             .field("limits", &self.limits)
             .field("tls", &self.tls)
-            .finish()
+            .finish_non_exhaustive()
     }
 }

@@ -13,18 +13,19 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// When the file cannot be read or is too large, or with the line of a syntax error, an unknown
-    /// key or an invalid value.
+    /// When the file cannot be read, is too large or sets nothing, or with the line of a syntax
+    /// error, an unknown key or an invalid value.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SettingsError> {
         let (name, bytes) = file::read(path.as_ref(), None)?;
-        parse(&name, &bytes)
+        let settings = parse(&name, &bytes)?;
+        if settings == Self::default() { Err(file::without_settings(&name)) } else { Ok(settings) }
     }
 
     /// Parses the contents of a file in TOML.
     ///
     /// # Errors
     ///
-    /// As [`from_file`](Self::from_file).
+    /// As [`from_file`](Self::from_file), except that the contents may be empty.
     pub fn from_toml(contents: &[u8]) -> Result<Self, SettingsError> {
         parse("the settings", contents)
     }

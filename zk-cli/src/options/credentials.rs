@@ -34,9 +34,10 @@ pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
 /// line, because it may or may not belong to the password.
 fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let file = Source::new(Some(path.to_path_buf()));
+    let name = path.as_os_str().as_encoded_bytes();
     let text = match read(&file, Some(timeout).filter(|_| !path.is_file() && !file.is_terminal())) {
         // The name may be a secret that was passed by mistake, so the message must not contain it.
-        Err(_) if parse_auth(path.as_os_str().as_encoded_bytes()).is_ok() => {
+        Err(_) if name.split(|byte| b"\r\n".contains(byte)).any(|line| parse_auth(line).is_ok()) => {
             let advice = "expected the name of a file; use the variable ZK_AUTH to pass credentials directly";
             return Err(Failure::usage(advice).about("--auth-file"));
         }

@@ -77,8 +77,8 @@ pub(crate) struct Options {
     #[arg(skip)]
     given: Settings,
 
-    /// The settings in effect, if they come from the Java client's files. These are read once,
-    /// because they may be pipes.
+    /// The settings in effect, if they come from the Java client's files. They may be pipes, so
+    /// only a line of the shell with its own settings reads them again.
     #[arg(skip)]
     loaded: Option<Settings>,
 }
@@ -87,6 +87,8 @@ impl Options {
     /// Reads the file of credentials, and the Java client's files if options or variables name any.
     pub(crate) fn load(mut self) -> Result<Self, Failure> {
         let mut own = Settings::default();
+        // Only for the rule about TLS over `tcp://`. A command reports invalid servers itself.
+        own.servers = self.servers.as_ref().and_then(|servers| servers.parse().ok());
         own.auth = credentials::of_options(&self)?;
         own.sasl = self.sasl.as_deref().map(credentials::sasl).transpose()?;
         own.jaas.clone_from(&self.jaas);
@@ -112,10 +114,15 @@ impl Options {
                 || (name.starts_with("ZK_SASL") && has_sasl)
                 || (name.starts_with("ZK_AUTH") && !self.given.auth.is_empty())
         };
-        let variables = match Settings::from_env() {
+        let mut variables = match Settings::from_env() {
             Err(error) if !error.place().split(", ").all(is_replaced) => return Err(error.into()),
             _ => Settings::from_variables(|name| variable(name).filter(|_| !is_replaced(name)))?,
         };
+        variables.servers = variable("ZK_SERVERS").and_then(|servers| servers.to_str()?.parse().ok());
+        if self.has_own_session && self.client_config.is_some() {
+            // A line of the shell is above the variables, so its properties may turn TLS on.
+            variables.tls.enabled.take_if(|is_enabled| !*is_enabled);
+        }
         Ok(self.given.clone().or(variables).resolve()?)
     }
 
@@ -188,7 +195,6 @@ impl Options {
             has_own_session: has_own_settings || self.servers.is_some(),
             given,
             loaded: shell.loaded.clone().filter(|_| !has_own_settings),
-            servers: self.servers.or_else(|| shell.servers.clone()),
             json: self.json || shell.json,
             timeout: self.timeout.or(shell.timeout),
             session_timeout: shell.session_timeout,
@@ -196,7 +202,9 @@ impl Options {
             read_only: self.read_only || shell.read_only,
             ..self
         };
-        options.load()
+        let mut options = options.load()?;
+        options.servers = options.servers.or_else(|| shell.servers.clone());
+        Ok(options)
     }
 
     /// Returns whether a command needs its own session instead of the shell's.

@@ -26,7 +26,7 @@ impl Settings {
     /// | property | setting |
     /// |---|---|
     /// | `zookeeper.client.secure` | `tls.enabled` |
-    /// | `zookeeper.ssl.keyStore.` and `trustStore.` with `location`, `password`, `passwordPath`, `type` | the stores: JKS, PKCS12 or PEM. A trust store sets `tls.accept_common_name`, because Java accepts such certificates |
+    /// | `zookeeper.ssl.keyStore.` and `trustStore.` with `location`, `password`, `passwordPath`, `type` | the stores: JKS, PKCS12 or PEM. A trust store sets `tls.accept_common_name`, because Java accepts such certificates, until a higher layer replaces that store |
     /// | `zookeeper.ssl.hostnameVerification`, `endpoint.identification.algorithm` | whether names are checked |
     /// | `zookeeper.ssl.protocol`, `enabledProtocols`, `ciphersuites` | `tls.versions`, `tls.cipher_suites` |
     /// | `zookeeper.sasl.client`, `zookeeper.sasl.clientconfig`, `java.security.auth.login.config` | `jaas_enabled`, `jaas_section`, `jaas` |
@@ -46,24 +46,28 @@ impl Settings {
     ///   `zookeeper.ssl.crl=true`, `zookeeper.fips-mode=true` or a store of the type BCFKS;
     /// * a boolean other than `true` and `false`, which Java would read as false;
     /// * two spellings of one key with different values;
-    /// * a backslash at the end of a line that makes the next property part of a value.
+    /// * a property in the value of another, by a backslash at the end of a line or on one line.
     ///
     /// Also when TLS is configured but neither turned on nor off, where Java would silently use
     /// plain text; and when there are keys but none of ZooKeeper.
     pub fn from_properties(contents: &[u8]) -> Result<Self, SettingsError> {
-        parse("the properties", contents, false)
+        Ok(parse("the properties", contents, false)?.unwrap_or_default())
     }
 }
 
-/// Parses properties. `is_tls_decided` says that other settings turn TLS on or off.
-pub(crate) fn parse(name: &str, bytes: &[u8], is_tls_decided: bool) -> Result<Settings, SettingsError> {
+/// Parses properties, or returns `None` if there are none. `is_tls_decided` says that other
+/// settings turn TLS on or off.
+pub(crate) fn parse(name: &str, bytes: &[u8], is_tls_decided: bool) -> Result<Option<Settings>, SettingsError> {
     let text = file::decode(name, bytes, Unmarked::Latin1)?;
     let mut keys = Keys::new(name, properties::parse(name, &text)?)?;
     let count = keys.len();
+    if count == 0 {
+        return Ok(None);
+    }
     let settings = settings(&mut keys)?;
     refuse_missing_capabilities(&mut keys)?;
     keys.refuse_unsupported()?;
-    if count > 0 && keys.len() == count && !keys.mention_zookeeper() {
+    if keys.len() == count && !keys.mention_zookeeper() {
         return Err(SettingsError::new(
             name,
             "it has no property of a ZooKeeper client, such as zookeeper.client.secure",
@@ -73,7 +77,7 @@ pub(crate) fn parse(name: &str, bytes: &[u8], is_tls_decided: bool) -> Result<Se
         let reason = "zookeeper.ssl.* has no effect without zookeeper.client.secure: set that to true, or to false";
         return Err(SettingsError::new(name, reason));
     }
-    Ok(settings)
+    Ok(Some(settings))
 }
 
 fn settings(keys: &mut Keys<'_>) -> Result<Settings, SettingsError> {
@@ -114,6 +118,7 @@ fn tls(keys: &mut Keys<'_>) -> Result<TlsSettings, SettingsError> {
     Ok(TlsSettings {
         enabled: keys.take("zookeeper.client.secure", value::boolean)?,
         accept_common_name: trust_store.is_some().then_some(true),
+        is_common_name_implied: trust_store.is_some(),
         trust_store,
         trust_store_password,
         key_store,

@@ -49,6 +49,12 @@ const SECURITY_WORDS: [&str; 13] = [
 const SECURITY_PREFIXES: [&str; 5] =
     ["javax.net.ssl.", "java.security.", "ssl.keyStore.", "ssl.trustStore.", "client.secure"];
 
+/// A key with so many wrong letters still counts as the one that was meant.
+const MAX_TYPOS: u8 = 2;
+
+/// What stands before a property that was commented out, or copied from a script.
+const DECORATION: [char; 6] = ['#', '!', '"', '\'', ' ', '\t'];
+
 /// The properties of a file that have not been taken yet.
 pub(super) struct Keys<'a> {
     file: &'a str,
@@ -60,6 +66,11 @@ impl<'a> Keys<'a> {
     pub(super) fn new(file: &'a str, properties: Vec<Property>) -> Result<Self, SettingsError> {
         if let Some(property) = properties.iter().find(|property| swallows_another(property)) {
             let reason = "a backslash at the end of a line joins the next property to this one: delete it";
+            return Err(SettingsError::at_line(file, property.line, reason));
+        }
+        if let Some(property) = properties.iter().find(|property| contains_another(property)) {
+            let reason =
+                "the value contains another property: give that a line of its own, and end none by a backslash";
             return Err(SettingsError::at_line(file, property.line, reason));
         }
         let trim = |text: &str| text.trim_matches(|character| character <= ' ').to_owned();
@@ -122,15 +133,42 @@ impl<'a> Keys<'a> {
 /// that were copied from the flags of a JVM. That loses a security setting, or puts a password into
 /// a value that messages show. Properties of other programs may continue with their own options.
 fn swallows_another(property: &Property) -> bool {
-    let is_ours = ["zookeeper.", "java.", "jute."].iter().any(|prefix| property.key.starts_with(prefix));
     property.continuations.iter().any(|line| {
+        let line = line.trim_start_matches(DECORATION);
         let (key, value) = properties::split(line);
         let is_name = key.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
             && (key.contains('.') || key.to_ascii_lowercase().contains("password"));
         let is_server = line[key.len()..].starts_with(':') && value.starts_with(|first: char| first.is_ascii_digit());
         let is_in_list = is_server && !key.to_ascii_lowercase().contains("password");
-        is_name && !value.is_empty() && !is_in_list && (is_ours || is_for_security(key))
+        is_name && !value.is_empty() && !is_in_list && (is_ours(&property.key) || is_for_security(key))
     })
+}
+
+/// Returns whether a value has a security setting in it, or what may be a secret that messages
+/// about the value would show.
+fn contains_another(property: &Property) -> bool {
+    let is_shown = is_ours(&property.key) && !property.key.to_ascii_lowercase().ends_with("password");
+    let lower_case = property.value.to_ascii_lowercase();
+    let has_password = lower_case.split("password").skip(1).any(|rest| rest.trim_start().starts_with(['=', ':']));
+    let mut keys =
+        property.written.split_whitespace().filter_map(|word| word.trim_start_matches(DECORATION).split_once('='));
+    (is_shown && (has_password || lower_case.contains(".password ")))
+        || keys.any(|(key, _)| (is_shown && key.starts_with("-D")) || (key.contains('.') && is_for_security(key)))
+}
+
+fn is_ours(key: &str) -> bool {
+    ["zookeeper.", "java.", "jute."].iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// Returns whether a text becomes `wanted` by inserting, deleting or replacing so many bytes.
+fn is_near(text: &[u8], wanted: &[u8], edits: u8) -> bool {
+    let same = text.iter().zip(wanted).take_while(|(one, other)| one == other).count();
+    let is_near_after = |(one, other): (usize, usize)| {
+        text.get(same + one..)
+            .zip(wanted.get(same + other..))
+            .is_some_and(|(text, wanted)| is_near(text, wanted, edits - 1))
+    };
+    text == wanted || (edits > 0 && [(0, 1), (1, 0), (1, 1)].into_iter().any(is_near_after))
 }
 
 /// Returns whether a key is, or was meant to be, a security setting of a ZooKeeper client.
@@ -141,7 +179,14 @@ fn is_for_security(key: &str) -> bool {
     if SECURITY_PREFIXES.iter().any(|prefix| key.trim_start_matches("-D").starts_with(prefix)) {
         return true;
     }
-    match key.to_ascii_lowercase().split_once("zookeeper") {
+    let key = key.trim_start_matches("-D").to_ascii_lowercase();
+    let resembles = |text: &str, wanted: &str| is_near(text.as_bytes(), wanted.as_bytes(), MAX_TYPOS);
+    if resembles(&key, "zookeeper.client.secure") || resembles(&key, "zookeeper.set.acl") {
+        return true;
+    }
+    let misspelled =
+        || key.split_once('.').filter(|(first, _)| resembles(first, "zookeeper")).map(|(_, rest)| ("", rest));
+    match key.split_once("zookeeper").or_else(misspelled) {
         // `authorizer.zookeeper.ssl.protocol` configures another client. Anything else before the
         // word, such as `-D`, a quote or an invisible character, is a mistake.
         Some((before, rest)) => !before.ends_with('.') && SECURITY_WORDS.iter().any(|word| rest.contains(word)),

@@ -11,6 +11,8 @@ pub(super) struct Property {
     pub(super) line: usize,
     pub(super) key: String,
     pub(super) value: String,
+    /// The value with its escapes.
+    pub(super) written: String,
     /// The further lines that backslashes have joined to the first.
     pub(super) continuations: Vec<String>,
 }
@@ -19,9 +21,11 @@ pub(super) struct Property {
 pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsError> {
     let property = |(line, mut parts): (usize, Vec<String>)| {
         let text = parts.concat();
-        let (key, value) = split(&text);
-        match (unescape(key), unescape(value)) {
-            (Some(key), Some(value)) => Ok(Property { line, key, value, continuations: parts.split_off(1) }),
+        let (key, written) = split(&text);
+        match (unescape(key), unescape(written)) {
+            (Some(key), Some(value)) => {
+                Ok(Property { line, key, value, written: written.into(), continuations: parts.split_off(1) })
+            }
             _ => Err(SettingsError::at_line(name, line, r"\u needs four hexadecimal digits; write a backslash as \\")),
         }
     };

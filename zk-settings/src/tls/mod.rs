@@ -5,7 +5,7 @@ mod build;
 #[cfg(feature = "tls")]
 mod suites;
 
-use std::{fmt, path::PathBuf};
+use std::{fmt, mem, path::PathBuf};
 
 use serde::Deserialize;
 
@@ -51,8 +51,8 @@ pub struct TlsSettings {
     /// Which key of `key_store` to use, if it has several.
     #[serde(deserialize_with = "field::text")]
     pub key_alias: Option<String>,
-    /// Lists of revoked certificates, in PEM. The newest of each authority counts, also after it
-    /// has expired.
+    /// Lists of revoked certificates, in PEM. The newest of each authority's key and scope counts,
+    /// also after it has expired.
     #[serde(deserialize_with = "field::path")]
     pub crl: Option<PathBuf>,
     /// The name to expect in the certificates of all servers, instead of their host names.
@@ -72,6 +72,9 @@ pub struct TlsSettings {
     /// uses those that it has, and needs at least one.
     #[serde(deserialize_with = "field::names")]
     pub cipher_suites: Option<Vec<String>>,
+    /// Whether `accept_common_name` comes with a trust store of Java's properties.
+    #[serde(skip)]
+    pub(crate) is_common_name_implied: bool,
 }
 
 impl TlsSettings {
@@ -98,6 +101,12 @@ impl TlsSettings {
         if self.ca.is_some() || self.trust_store.is_some() {
             lower.ca = None;
             lower.trust_store = None;
+            if mem::take(&mut lower.is_common_name_implied) {
+                lower.accept_common_name = None;
+            }
+        }
+        if self.accept_common_name.is_some() {
+            lower.is_common_name_implied = false;
         }
         if self.key_store.is_some() && lower.key.is_some() {
             lower.key_password = None;
@@ -134,6 +143,7 @@ impl TlsSettings {
             dangerous_without_name_check: self.dangerous_without_name_check.or(lower.dangerous_without_name_check),
             versions: self.versions.or(lower.versions),
             cipher_suites: self.cipher_suites.or(lower.cipher_suites),
+            is_common_name_implied: self.is_common_name_implied || lower.is_common_name_implied,
         }
     }
 }

@@ -45,6 +45,9 @@ fn an_invalid_variable_is_named() {
     for name in ["ZK_SERVERS", "ZK_AUTH", "ZK_SASL", "ZK_DEFAULT_ACL", "ZK_TLS"] {
         assert_eq!(from(&[(name, "a b")]).unwrap_err().place(), name);
     }
+    for (name, value) in [("ZK_AUTH", "digest:a:b\ndigest:c:d"), ("ZK_SASL", "digest-md5:a:b\rkerberos")] {
+        assert_refused(from(&[(name, value)]), &[name, "several lines"]);
+    }
     assert_refused(from(&[("ZK_TLS_KEY_PASSWORD", "a"), ("ZK_TLS_KEY_PASSWORD_FILE", "b")]), &["not both"]);
 }
 
@@ -54,17 +57,37 @@ fn each_adapter_reads_the_environment() {
     let mut process = own_process("environment::connects_by_each_adapter");
     process.env("ZK_SERVERS", server.connect_string()).env("ZK_SASL", "digest-md5:bob:secret");
 
-    let of_others =
-        ["ZK_NODE", "ZK_SASL_PASSWORD", "ZK_TLS_SERVICE_HOST", "ZK_TLS_SERVICE_PORT_A", "ZK_TLS_PORT_1_TCP"];
-    let unknown =
-        ["ZK_ACL", "ZK_AUTH_FILE", "ZK_JAAS_SECTION", "ZK_SASL_FILE", "ZK_SSL_CA", "ZK_TLSCA", "ZK_TLS_KEYSTORE"];
+    let of_others = [
+        "ZK_NODE",
+        "ZK_ORACLE",
+        "ZK_TLS_ENV_LANG",
+        "ZK_SASL_PASSWORD",
+        "ZK_TLS_SERVICE_HOST",
+        "ZK_TLS_SERVICE_PORT_A",
+        "ZK_TLS_PORT_1_TCP",
+    ];
+    let unknown = [
+        "ZK_ACL",
+        "ZK_AUTH_FILE",
+        "ZK_CLIENT_SECURE",
+        "ZK_ENABLE_TLS",
+        "ZK_JAAS_SECTION",
+        "ZK_KEY_STORE",
+        "ZK_SASL_FILE",
+        "ZK_SSL_CA",
+        "ZK_TLSCA",
+        "ZK_TLS_KEYSTORE",
+        "ZK_TRUST_STORE",
+        "ZK_USE_TLS",
+    ];
 
+    process.env("ZK_SASL_CLIENT", "false").env("ZK_SSL_ENABLED", "False");
     run(process.envs(of_others.map(|name| (name, "a"))));
     let refused = process.envs(unknown.map(|name| (name, "a"))).output().unwrap();
 
     assert_eq!(server.children("/").unwrap(), ["async-std", "blocking", "tokio", "zookeeper"]);
     let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(said.contains(&format!(": {}: unknown variable", unknown.join(", "))), "{said}");
+    assert!(said.contains(&format!(": {}: unknown variable: unset it", unknown.join(", "))), "{said}");
 }
 
 #[tokio::test]

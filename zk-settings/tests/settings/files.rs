@@ -114,9 +114,11 @@ fn a_file_is_read_however_it_was_saved() {
 #[test]
 fn a_file_has_a_limit() {
     let directory = Directory::new("limit");
-    let (largest, larger) = ("#".repeat(MAX_FILE_BYTES), "#".repeat(MAX_FILE_BYTES + 1));
+    let setting = "servers = 'a'";
+    let largest = format!("{setting}{}", "#".repeat(MAX_FILE_BYTES - setting.len()));
+    let larger = format!("{largest}#");
 
-    assert_eq!(Settings::from_file(directory.write("a.toml", largest)), Ok(Settings::default()));
+    assert_eq!(Settings::from_file(directory.write("a.toml", largest)), Ok(toml(setting)));
     assert_refused(Settings::from_file(directory.write("b.toml", larger)), &["b.toml: ", "1048576 bytes"]);
     assert_refused(Settings::from_file(directory.0.join("c.toml")), &["c.toml: cannot read it"]);
     assert_refused(Settings::from_toml(format!("auth = {}", "[".repeat(100_000)).as_bytes()), &["line 1"]);

@@ -27,6 +27,7 @@ const TRUST_STORE: Setting = [
     "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=@",
 ];
 const ONLY_TRUST_STORE: Setting = ["tls.trust_store = '@'", "ZK_TLS_TRUST_STORE=@", ""];
+const JAVA_TRUST_STORE: Setting = ["", "", TRUST_STORE[2]];
 const CERT: Setting = ["tls = { cert = '@', key = '@' }", "ZK_TLS_CERT=@\nZK_TLS_KEY=@", ""];
 const KEY_STORE: Setting =
     ["tls.key_store = '@'", "ZK_TLS_KEY_STORE=@", "zookeeper.client.secure=true\nzookeeper.ssl.keyStore.location=@"];
@@ -118,7 +119,14 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
     ];
     let both_ways = rivals.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]);
     let over_off = TURN_TLS_ON.map(|setting| (setting, TLS_OFF));
-    let others = [(JAAS, SASL_OFF), (SASL_OFF, SASL_ON), (COMMON_NAME, ANY_NAME), (NO_COMMON_NAME, ANY_NAME)];
+    let others = [
+        (CA, JAVA_TRUST_STORE),
+        (ONLY_TRUST_STORE, JAVA_TRUST_STORE),
+        (JAAS, SASL_OFF),
+        (SASL_OFF, SASL_ON),
+        (COMMON_NAME, ANY_NAME),
+        (NO_COMMON_NAME, ANY_NAME),
+    ];
 
     for (higher, lower) in same.chain(both_ways).chain(over_off).chain(others) {
         in_each_pair(&directory, higher, lower, |both, alone| both == alone && both != Settings::default());
@@ -175,9 +183,36 @@ fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
         ("kerberos.server_realm = 'A'", "kerberos.server_principal = 'b/c@D'", "kerberos.server_principal = 'b/c'"),
         ("jaas_section = 'a'", "sasl = 'kerberos'", ""),
         ("tls.key_store = 'a'", "tls = { cert = 'b', key = 'b', key_password = 'p' }", ""),
+        ("tls.ca = 'a'", "tls = { trust_store = 'b', accept_common_name = true }", "tls.accept_common_name = true"),
         ("tls.key_store = 'a'", "tls.key_password = 'p'", "tls.key_password = 'p'"),
     ] {
         let expected = toml(&format!("{higher}\n{left}")).or(Settings::default());
         assert_eq!(toml(higher).or(toml(lower)), expected, "{higher} over {lower}");
+    }
+}
+
+#[test]
+fn tls_fails_if_a_lower_layer_leaves_it_no_server() {
+    let directory = Directory::new("plain");
+    let servers = ["servers = 'tcp://@'", "ZK_SERVERS=tcp://@", "zookeeper.connect=tcp://@"];
+    let mixed = ["servers = 'tcp://@,b'", "ZK_SERVERS=tcp://@,b", "zookeeper.connect=tcp://@,b"];
+    let is_lost = |settings: Settings| settings.builder().is_err_and(|error| error.reason().contains("to no server"));
+
+    for tls in [TLS_ON, CA] {
+        in_each_pair(&directory, tls, servers, |both, _| is_lost(both));
+        in_each_pair(&directory, tls, mixed, |both, _| !is_lost(both));
+        in_each_pair(&directory, servers, tls, |both, _| !is_lost(both));
+    }
+}
+
+#[test]
+fn a_file_without_settings_is_refused() {
+    let directory = Directory::new("empty");
+
+    for text in ["", "# nothing\n"] {
+        let mut settings = Settings::default();
+        settings.client_config = Some(directory.write("empty", text));
+        assert_refused(settings.resolve(), &["it has no settings"]);
+        assert_refused(Settings::from_file(directory.0.join("empty")), &["it has no settings"]);
     }
 }

@@ -57,7 +57,11 @@ fn read(text: &str) -> Result<Settings, SettingsError> {
 #[test]
 fn both_spellings_mean_the_same_however_they_were_saved() {
     for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(as_saved) {
-        assert_eq!(Settings::from_properties(&contents), Ok(toml(MEANING)), "{contents:?}");
+        let read = Settings::from_properties(&contents).unwrap();
+        assert_eq!([read.tls.accept_common_name, read.tls.dangerous_without_name_check], [Some(true); 2]);
+        // An implied setting is not equal to an explicit one.
+        let explicit = toml("tls = { accept_common_name = true, dangerous_without_name_check = true }");
+        assert_eq!(explicit.or(read), toml(MEANING), "{contents:?}");
     }
 }
 
@@ -132,6 +136,10 @@ fn a_security_setting_is_never_ignored() {
         ("zookeeper.sasl.client", "true # comment"),
         ("zookeeper.ssl.keyStore.locaton", "a"),
         ("zookeeper.sasl.mechanism", "PLAIN"),
+        ("zookeper.client.secure", "true"),
+        ("zookeeper.client.scure", "true"),
+        ("zookeeper.set.alc", "true"),
+        ("zokeeper.ssl.protocol", "TLSv1.3"),
         ("ZooKeeper.Client.Secure", "true"),
         ("-Dzookeeper.client.secure", "true"),
         ("ssl.trustStore.location", "a"),
@@ -151,6 +159,9 @@ fn a_stray_backslash_swallows_no_property() {
         ("zookeeper.ssl.trustStore.location=a ", "zookeeper.ssl.trustStore.password=secret"),
         ("zookeeper.ssl.trustStore.location=a", "  -Dzookeeper.ssl.trustStore.password : secret"),
         ("zookeeper.ssl.trustStore.location=a", "zookeeper.ssl.trustStore.password:1secret"),
+        ("zookeeper.connect=a:1 ", "#zookeeper.ssl.keyStore.password=secret"),
+        ("zookeeper.connect=a:1 ", "\"-Dzookeeper.ssl.keyStore.password=secret\""),
+        ("zookeeper.ssl.trustStore.location=a", "# zookeeper.ssl.trustStore.password: secret"),
         ("zookeeper.sasl.clientconfig=a", "db.token=secret"),
         ("java.security.auth.login.config=a", "password secret"),
         ("zookeeper.clientCnxnSocket=a", "zookeeper.client.secure=true"),
@@ -159,7 +170,20 @@ fn a_stray_backslash_swallows_no_property() {
         let error = read(&format!("\n{first}\\\n{next}\n")).unwrap_err().to_string();
         assert!(error.contains("line 2: a backslash") && !error.contains("secret"), "{next}: {error}");
     }
+    for line in [
+        "zookeeper.connect=a:1 -Dzookeeper.ssl.keyStore.password=secret",
+        "zookeeper.connect=a:1 '-Ddb.token=secret'",
+        "zookeeper.ssl.trustStore.location=a#zookeeper.ssl.trustStore.password : secret",
+        "zookeeper.ssl.trustStore.location=a zookeeper.ssl.trustStore.password secret",
+        "zookeeper.ssl.trustStore.password=secret zookeeper.client.secure=true",
+        "zookeeper.clientCnxnSocket=a -Dzookeeper.client.secure=true",
+        "-Da=b -Dzookeeper.client.secure=true",
+    ] {
+        let error = read(line).unwrap_err().to_string();
+        assert!(error.contains("line 1: the value contains another") && !error.contains("secret"), "{line}: {error}");
+    }
     for text in [
+        "zookeeper.ssl.keyStore.password=my password: -Da=b",
         "zookeeper.connect=a:1,\\\n zookeeper.tls.example.com:2281,\\\n 10.0.0.1:2281",
         "zookeeper.client.secure=true\nzookeeper.ssl.enabledProtocols=\\\n TLSv1.2, TLSv1.3",
         "zookeeper.ssl.keyStore.password=\\\n c2VjcmV0cw==",

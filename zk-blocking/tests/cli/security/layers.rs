@@ -25,7 +25,7 @@ fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<O
         }
         let [line, options, variables, properties] = layers;
         let variables: Vec<_> = variables.split(' ').filter_map(|pair| pair.split_once('=')).collect();
-        let config = file(&format!("{name}.properties"), properties.as_bytes());
+        let config = file(&format!("{name}.properties"), format!("zookeeper.sync.time.ms=1\n{properties}").as_bytes());
         let script = file(&format!("{name}.script"), format!("whoami {line}").as_bytes());
         let words = format!("{options} --client-config {config} {}", if high == 0 { "shell" } else { "whoami" });
         let mut command = zk.command(&words.split_whitespace().collect::<Vec<_>>());
@@ -100,6 +100,16 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
             outcome.fails(2, &["TLS: "]);
         }
     }
+    let marked = format!("tcp://{}", plain.servers());
+    run(&plain, &format!("--tls-ca {ca} whoami"), &[("ZK_SERVERS", &marked)]).fails(2, &["to no server"]);
+    run(&plain, &format!("--tls-ca {ca} -s {marked} whoami"), &[]).ok();
+    let script = format!("whoami --tls-ca {ca}\n");
+    assert!(plain.run_with(&format!("-s {marked} shell"), script).to_string().contains("to no server"));
+    let config = file("secure.properties", trusting.replace('@', "/no/such").as_bytes());
+    let script = file("secure.script", format!("whoami --client-config {config}").as_bytes());
+    let mut shell = plain.command(&["shell"]);
+    let output = shell.env("ZK_TLS", "false").stdin(std::fs::File::open(script).unwrap()).output().unwrap();
+    Outcome::of(output).fails(2, &["TLS: ", "/no/such"]);
     let same = [("ZK_TLS", "false"), ("ZK_TLS_CA", "/no/such")];
     run(&plain, "--tls-ca /no/such whoami", &same).fails(2, &["/no/such"]);
     let shell = secure.run_with(&format!("{} shell", working[0]), "whoami --tls-name 127.0.0.1\n");
@@ -122,6 +132,10 @@ fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
     for name in ["ZK_TLS_TRUSTSTORE", "ZK_SSL", "ZK_AUTH_FILE", "ZK_SASL_PASSWORD"] {
         run(&zk, "ls", &[(name, "a")]).fails(2, &[&format!("zk: {name}: unknown variable")]);
     }
+    run(&zk, "ls", &[("ZK_TLS_DISABLED", "false")]).fails(2, &["ZK_TLS_DISABLED: unknown variable"]);
+    let misplaced = zk.command(&["--auth-file", "digest:a:b\ndigest:c:d", "ls"]).output().unwrap();
+    Outcome::of(misplaced).fails(2, &["--auth-file: expected the name of a file"]);
+    zk.run("--client-config /dev/null ls").fails(2, &["it has no settings"]);
     run(&zk, "--auth a:b ls", &[("ZK_AUTH_FILE", "a"), ("ZK_TLSCA", "a")]).fails(2, &["ZK_TLSCA"]);
     zk.run(&format!("--client-config {config} ls")).fails(2, &["zookeeper.sasl.client is set, but no jaas.conf"]);
     zk.run(&format!("--auth-file {} ls", file("no-auth", b"# none\n"))).fails(2, &["no credentials in "]);
