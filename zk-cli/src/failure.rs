@@ -143,6 +143,14 @@ impl Failure {
         self
     }
 
+    /// Removes a note that does not hold for the whole command.
+    pub(crate) fn without_note(mut self, note: &str) -> Self {
+        if let Self::Details(details) = &mut self {
+            details.message = details.message.replace(&format!("; {note}"), "");
+        }
+        self
+    }
+
     /// Returns the exit code.
     pub(crate) fn code(&self) -> u8 {
         match self {

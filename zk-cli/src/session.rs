@@ -109,11 +109,12 @@ pub(crate) struct NonFatalFailures {
     side: Option<&'static str>,
     json: bool,
     code: Rc<Cell<u8>>,
+    count: Rc<Cell<usize>>,
 }
 
 impl NonFatalFailures {
     fn new(client: Client, json: bool) -> Self {
-        Self { client, side: None, json, code: Rc::default() }
+        Self { client, side: None, json, code: Rc::default(), count: Rc::default() }
     }
 
     /// Prints a failure, and remembers its exit code for the end of the command.
@@ -121,7 +122,19 @@ impl NonFatalFailures {
         if self.code.get() == 0 {
             self.code.set(failure.code());
         }
+        self.count.set(self.count.get() + 1);
         self.print(failure);
+    }
+
+    /// Returns how many failures were reported.
+    pub(crate) fn count(&self) -> usize {
+        self.count.get()
+    }
+
+    /// Ends a command that has reported nodes which it cannot read, before it replaces any.
+    pub(crate) fn refuse_incomplete(&self) -> Result<(), Failure> {
+        let exit = if self.code.get() == Exit::NoAuth as u8 { Exit::NoAuth } else { Exit::Other };
+        Err(Failure::new(exit, "not all nodes and lists can be read; nothing was changed"))
     }
 
     /// Prints a failure that does not affect the exit code, because the work is repeated.

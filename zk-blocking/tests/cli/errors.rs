@@ -73,7 +73,7 @@ fn a_conflict_is_4() {
 #[test]
 fn a_missing_permission_is_5() {
     on_each_server("permission", |zk| {
-        zk.ok("create /a secret --acl digest:bob:x:cdrwa");
+        zk.ok("create /a secret --acl digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
         for line in ["get /a", "set /a x", "create /a/b", "ls /a", "export /a"] {
             zk.run(line).fails(5, &["zk: /a", "permission missing"]);
         }

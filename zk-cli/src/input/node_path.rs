@@ -13,7 +13,7 @@ use std::{
 use clap::builder::{StringValueParser, TypedValueParser, ValueParserFactory};
 
 use super::question;
-use crate::failure::Failure;
+use crate::{failure::Failure, options::Options, session};
 
 /// A path from the command line. It is validated when it is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,9 +44,8 @@ impl NodePath {
     /// In the shell, a terminal means that the user has typed the path. On the command line, a
     /// script may run at a terminal too, so this asks.
     pub(crate) fn confirm_tree(&self) -> Result<(), Failure> {
-        let is_typed = CURRENT.with_borrow(Option::is_some) && io::stdin().is_terminal();
         // An invalid path has its own error. Outside the shell, dots make one.
-        if is_typed || !(self.has_slash || self.has_dots) || zk_proto::path::validate(self).is_err() {
+        if is_typed() || !(self.has_slash || self.has_dots) || zk_proto::path::validate(self).is_err() {
             return Ok(());
         }
         if question::go_on(&format!("the path ends with a slash, and means all of {self}"))? == Some(true) {
@@ -55,6 +54,25 @@ impl NodePath {
         let message = "a script must name a tree to delete or replace without a final slash, \".\" or \"..\", \
                        which an empty variable may leave; nothing was changed";
         Err(Failure::usage(message).about(self.with_slash()))
+    }
+
+    /// As [`confirm_tree`](Self::confirm_tree), and also refuses `/` for a chroot: `/$APP` may have
+    /// left it, and the chroot can be named as a path.
+    pub(crate) fn confirm_target(&self, options: &Options) -> Result<(), Failure> {
+        self.confirm_tree()?;
+        match session::parse(&options.servers())?.root.to_server("/").as_ref() {
+            "/" => Ok(()),
+            chroot => self.confirm_root(&format!("take {chroot} off the servers' addresses, and give it as the path")),
+        }
+    }
+
+    /// Refuses `/` as the root of a tree to replace, and says what to write `instead`.
+    pub(crate) fn confirm_root(&self, instead: &str) -> Result<(), Failure> {
+        if self.path != "/" || is_typed() || question::go_on("the path / means the whole tree")? == Some(true) {
+            return Ok(());
+        }
+        let message = format!("an empty variable may have left this path; if the whole tree is meant, {instead}");
+        Err(Failure::usage(message).with_note("nothing was changed").about(self))
     }
 
     /// Returns the path with its slash, for sequential nodes: the name then consists only of the
@@ -89,6 +107,11 @@ impl ValueParserFactory for NodePath {
 thread_local! {
     /// In the shell: the current node, to which relative paths refer.
     static CURRENT: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// Returns whether a user types the commands, in the shell.
+fn is_typed() -> bool {
+    CURRENT.with_borrow(Option::is_some) && io::stdin().is_terminal()
 }
 
 /// Changes the current node of the shell.

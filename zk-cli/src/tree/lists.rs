@@ -1,12 +1,31 @@
 //! What access control lists grant, and the hashes that servers hide in them.
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use zk_proto::{acl::Perms, record::Acl};
 
-use crate::session::Session;
+use crate::{failure::Failure, session::Session};
 
 /// The message about access control lists with hidden hashes.
 pub(crate) const MASKED_ACL: &str = "the server hides hashes of passwords in the access control list without the \
                                      permission \"a\": a copy would grant nothing to these users";
+
+/// Refuses an entry of the scheme `digest` that no password can match. Servers accept it.
+pub(crate) fn check_hashes(acl: &[Acl]) -> Result<(), Failure> {
+    /// The sizes of MD5, SHA-1, SHA-2 and SHA-3, of which `digestAlg` of a server names one.
+    const SIZES: [usize; 6] = [16, 20, 28, 32, 48, 64];
+    let has_hash = |entry: &Acl| {
+        let hash = entry.id.id.as_deref().and_then(|id| BASE64_STANDARD.decode(id.split_once(':')?.1).ok());
+        hash.is_some_and(|hash| SIZES.contains(&hash.len()))
+    };
+    if acl.iter().all(|entry| !has_scheme(entry, "digest") || has_hash(entry)) {
+        return Ok(());
+    }
+    // The id may be a password.
+    Err(Failure::usage(
+        "an entry of the scheme digest needs USER:HASH, not a password, or it grants nothing: \
+         \"zk digest USER:PASSWORD\" prints that id",
+    ))
+}
 
 /// Returns a list as other servers need it. ClickHouse Keeper has an empty one for an open node.
 pub(crate) fn effective(acl: Vec<Acl>) -> Vec<Acl> {

@@ -81,7 +81,7 @@ fn unreadable_nodes_are_not_deleted_in_the_copy() {
     on_each_server("mirror-closed", |zk| {
         create_nodes(zk);
         mirror(zk, "/a /b");
-        zk.ok("acl set /a/new digest:bob:x:cdrwa");
+        zk.ok("acl set /a/new digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 
         let outcome = zk.run("mirror /a /b");
 

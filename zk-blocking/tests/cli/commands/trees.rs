@@ -182,8 +182,10 @@ fn nodes_are_copied_below_one_that_was_closed_until_its_list_was_replaced() {
         zk.ok("create /u/a --acl world:anyone:ra");
         zk.run("create /u/a/x").fails(5, &["permission missing"]);
 
-        assert_eq!(zk.json("cp -r --overwrite /t /u")[0]["written"], 7);
+        let outcome = zk.run("--json cp -r --overwrite /t /u");
 
+        assert!(outcome.code == Some(0) && outcome.stderr.contains("/u/a is protected"), "{outcome}");
+        assert_eq!(values(outcome.text())[0]["written"], 7);
         assert_eq!(zk.ok("ls -R /u"), "/u\n/u/a\n/u/a/x\n/u/a/x/deep\n/u/a/y\n/u/b\n/u/b/z\n");
         assert_eq!(zk.ok("acl get /u/a"), "world:anyone:cdrwa\n");
     });

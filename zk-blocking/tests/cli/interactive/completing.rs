@@ -83,7 +83,7 @@ fn the_shell_of_zk_completes_and_keeps_its_history() {
         "set config\tone",
         "set tw\ttwo",
         "set ../app/ot\tthree",
-        "acl s\tother digest:bob:x:r world:anyone:ca",
+        "acl s\tother digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:r world:anyone:ca",
         "zk digest bob:secret",
         "rm --recu\tconfirm",
         "exit",

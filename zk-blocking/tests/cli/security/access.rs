@@ -74,11 +74,14 @@ fn lists_are_read_and_replaced() {
         zk.ok("create /a");
         assert_eq!(zk.ok("acl get /a"), "world:anyone:cdrwa\n");
 
-        zk.ok("acl set --version 0 /a world:anyone:ra digest:bob:aGFzaA==:cdrwa");
+        zk.ok("acl set --version 0 /a world:anyone:ra digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 
-        assert_eq!(zk.ok("acl get /a"), "world:anyone:ra\ndigest:bob:aGFzaA==:cdrwa\n");
+        assert_eq!(zk.ok("acl get /a"), "world:anyone:ra\ndigest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa\n");
         let json = &zk.json("acl get /a")[0];
-        assert_eq!(json["acl"], serde_json::json!(["world:anyone:ra", "digest:bob:aGFzaA==:cdrwa"]));
+        assert_eq!(
+            json["acl"],
+            serde_json::json!(["world:anyone:ra", "digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa"])
+        );
         assert_eq!(json["aversion"], 1);
         zk.run("acl set /a world:anyone").fails(2, &["SCHEME:ID:PERMISSIONS"]);
         zk.run("acl set /a").fails(2, &[]);

@@ -9,7 +9,7 @@ fn create_nodes(zk: &Zk) {
     for line in ["create /t top", "create /t/a 1", "create /t/b 2", "create /t/b/x", "create /t/c 3", "create /t/c/y"] {
         zk.ok(line);
     }
-    zk.ok("acl set /t/b digest:bob:x:cdrwa");
+    zk.ok("acl set /t/b digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn a_walk_goes_on_behind_a_node_that_cannot_be_read() {
 fn a_closed_leaf_is_deleted_with_the_right_to_delete() {
     on_each_server("closed-leaf", |zk| {
         create_nodes(zk);
-        zk.ok("create /t/c/leaf --acl digest:bob:x:cdrwa");
+        zk.ok("create /t/c/leaf --acl digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 
         assert_eq!(zk.json("rm -r /t/c/leaf")[0]["deleted"], 1);
         assert_eq!(zk.json("rm -r /t/c")[0]["deleted"], 2);

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 use zk_testing::{TestServer, server::Version};
 
-use super::{BOB, owned_by};
+use super::{BOB, notes, owned_by, strict_server};
 use crate::{
     server_files::folder,
     support::{Zk, file, in_memory, on_each_server},
@@ -99,4 +99,31 @@ fn the_default_list_of_the_settings_is_checked_and_applied() {
 
     zk.run_with(&format!("{BOB} {line}"), export).ok();
     zk.run("set /t/a x").fails(5, &[]);
+}
+
+#[test]
+fn a_password_in_the_place_of_its_hash_is_refused_and_not_shown() {
+    for line in ["create /a --acl", "acl set /a", "acl set -R /a", "upload . /a --acl"] {
+        for id in ["bob:hunter2", "bob:hunter22", "hunter2", "hunter:x"] {
+            let outcome = Zk::without_server().run(&format!("{line} digest:{id}:cdrwa"));
+
+            assert!(!outcome.stderr.contains("hunter"), "{outcome}");
+            outcome.fails(2, &["zk digest USER:PASSWORD"]);
+        }
+    }
+}
+
+#[test]
+fn nodes_that_shrink_make_room_in_a_quota_for_those_that_grow() {
+    for line in ["mirror /new /t", "cp -r --overwrite /new /t"] {
+        let (_server, zk) = strict_server();
+        zk.run_with("multi", "create /new\ncreate /new/a 1234567890\ncreate /new/b 1\n").ok();
+        zk.run_with("multi", "create /t\ncreate /t/a 1\ncreate /t/b 1234567890\n").ok();
+        zk.ok("quota /t --hard-bytes 12");
+
+        notes(zk.run(line));
+
+        zk.ok("diff /new /t");
+        zk.run("mv /t/a /t/c").fails(1, &["hard quota is 12", "both the source and its copy count"]);
+    }
 }

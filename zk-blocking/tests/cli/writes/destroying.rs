@@ -5,7 +5,7 @@ use zk_proto::code::OpCode;
 use zk_testing::{TestServer, server::Version};
 
 use super::{
-    SUPER, notes,
+    SUPER, notes, owned_by,
     relay::{Relay, Reply},
     strict_server,
 };
@@ -84,10 +84,10 @@ fn no_command_for_trees_writes_the_servers_own_nodes() {
 
     let owned = ["/zookeeper: not written, because the servers own"];
     on_new.run(&format!("{SUPER} cp -r --overwrite /app /")).fails(4, &owned);
-    zk.run(&format!("{SUPER} mirror /app / --other {}", new.connect_string())).fails(4, &owned);
+    zk.run(&format!("{SUPER} -s {}/app mirror / / --other {}", zk.servers(), new.connect_string())).fails(4, &owned);
     assert!(notes(on_new.run_with(&format!("{SUPER} import --overwrite /"), export.clone())).contains(owned[0]));
     on_new.run_with(&format!("{SUPER} import --overwrite /zookeeper"), export).fails(2, &["own nodes"]);
-    zk.run(&format!("{SUPER} mirror /app / --other {}/zookeeper/quota", new.connect_string())).fails(2, &["own nodes"]);
+    zk.run(&format!("{SUPER} mirror /app /quota --other {}/zookeeper", new.connect_string())).fails(2, &["own nodes"]);
     on_new.run("rm -r /zookeeper/quota").fails(2, &["own nodes"]);
 
     assert_eq!(new.dump("/zookeeper"), before);
@@ -141,7 +141,47 @@ fn following_counts_all_its_deletions_against_the_limit() {
 
     let (status, said) = following.end();
     assert!(status.code() == Some(4) && said.contains("after 2 others, and --max-deletes is 2"), "{said}");
-    assert!(server.get("/b/3").is_some());
+    assert!(server.get("/b/3").is_some() && !said.contains("nothing was changed"), "{said}");
+}
+
+#[test]
+fn a_script_replaces_no_root_that_an_empty_variable_may_have_left() {
+    let [(_old, zk), (new, on_new)] = [in_memory(), in_memory()];
+    zk.ok("create /template");
+    on_new.ok("create -p /all/app");
+    let (before, all) = (new.dump("/"), format!("{}/all", new.connect_string()));
+
+    for line in [
+        format!("mirror /template / --other {all}"),
+        format!("mirror /template / --other {}", new.connect_string()),
+        format!("-s {all} cp -r --overwrite /app /"),
+        format!("-s {all} import --overwrite / -"),
+        format!("-s {all} upload --overwrite . /"),
+        format!("-s {all} acl set -R / world:anyone:r"),
+    ] {
+        zk.run(&line).fails(2, &["empty variable", "as the path"]);
+    }
+
+    assert_eq!(new.dump("/"), before);
+}
+
+#[test]
+fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
+    for (closed, line) in [
+        ("/a/vault", "mirror /a /b"),
+        ("/b/vault", "mirror /a /b"),
+        ("/a/vault", "mirror /a /b --follow"),
+        ("/a/vault", "cp -r --overwrite /a /b"),
+    ] {
+        let (server, zk) = in_memory();
+        zk.run_with("multi", "create /a new\ncreate /a/vault\ncreate /b\ncreate /b/vault\ncreate /b/key\n").ok();
+        zk.ok(&format!("acl set {closed} {}", owned_by("bob")));
+        let before = server.dump("/");
+
+        zk.run(line).fails(5, &[closed, "nothing was changed"]);
+
+        assert_eq!(server.dump("/"), before, "{line}");
+    }
 }
 
 #[test]

@@ -163,3 +163,34 @@ fn a_list_with_hidden_hashes_is_never_equal_and_never_replaces_the_hashes() {
     zk.run_with(&format!("{SUPER} import --overwrite /new"), masked).ok();
     assert_eq!(list_of(&server, "/new/secret"), list_of(&server, "/old/secret"));
 }
+
+#[test]
+fn an_import_that_ended_among_its_last_lists_can_be_run_again() {
+    let (server, zk) = strict_server();
+    let list = [owned_by("eve"), "world:anyone:r".into()];
+    let paths = ["/", "/a", "/a/b"];
+    let export = paths.map(|path| json!({ "path": path, "acl": list })).into_iter().collect::<Value>().to_string();
+    let relay = Relay::start(server.address(), |op| if op == OpCode::SetAcl { Reply::CutForGood } else { Reply::Pass });
+    let line = format!("{BOB} --timeout 2s import /t");
+    Zk::on(relay.address.to_string()).run_with(&line, export.clone()).fails(6, &["keep an entry"]);
+
+    let said = notes(zk.run_with(&format!("{BOB} import --overwrite /t"), export));
+
+    assert!(said.contains("2 nodes keep their lists"), "{said}");
+    for path in ["/t", "/t/a", "/t/a/b"] {
+        assert_eq!(list_of(&server, path), list);
+    }
+}
+
+#[test]
+fn a_command_that_opens_a_protected_node_says_so() {
+    for line in ["cp --overwrite /stage /prod", "mirror /stage /prod", "import --overwrite /prod"] {
+        let (_server, zk) = in_memory();
+        zk.ok("create /stage new");
+        zk.ok(&format!("create /prod old --acl {}", owned_by("bob")));
+
+        let said = notes(zk.run_with(&format!("{BOB} {line}"), zk.ok("export --acl /stage")));
+
+        assert!(said.contains("/prod is protected, but its new list grants more to all clients"), "{said}");
+    }
+}

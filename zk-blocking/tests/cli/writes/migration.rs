@@ -130,7 +130,8 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
     // The root can have none.
     let (empty, _) = in_memory();
-    zk.run(&format!("mirror /app/jobs / --other {}", empty.connect_string())).fails(2, &["--no-quotas"]);
+    zk.run(&format!("-s {}/app/jobs mirror / / --other {}", zk.servers(), empty.connect_string()))
+        .fails(2, &["--no-quotas"]);
     assert!(empty.get("/x").is_none());
 }
 

@@ -16,7 +16,7 @@ use crate::{
     runtime::Wait,
     session::{self, Session},
     tree::{
-        lists::effective,
+        lists::{check_hashes, effective},
         progress::Progress,
         reserved::Reserved,
         walk::{Position, skip_unreadable, walk_tree, walked_nodes},
@@ -92,8 +92,9 @@ pub(crate) struct Set {
 
 impl Set {
     fn run(self, options: &Options) -> Result<(), Failure> {
+        check_hashes(&self.acl)?;
         if self.recursive {
-            self.path.confirm_tree()?;
+            self.path.confirm_target(options)?;
         }
         session::run(options, |session| {
             if self.recursive {

@@ -21,6 +21,7 @@ use crate::{
     platform,
     runtime::Wait,
     session::{self, Session},
+    tree::lists::check_hashes,
 };
 
 /// Replace a node's data
@@ -87,7 +88,8 @@ pub(crate) struct Create {
     #[arg(short, long, conflicts_with_all = ["container", "ttl"])]
     ephemeral: bool,
 
-    /// Create missing parents, without data and open to all clients
+    /// Create missing parents, without data and with the default list, which is open unless one is
+    /// configured
     #[arg(short, long)]
     parents: bool,
 
@@ -137,6 +139,7 @@ impl Kind {
 
 impl Create {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
+        check_hashes(&self.acl)?;
         // Checked first, because the parent process may close the pipe soon.
         let ends_with_input = !self.data.is_standard_input() && platform::is_input_pipe_open();
         let data = self.data.read(node_limit(options))?.unwrap_or_default();

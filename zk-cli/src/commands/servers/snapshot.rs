@@ -76,8 +76,8 @@ pub(crate) struct Snapshot {
     #[arg(long)]
     ignore_digest: bool,
 
-    /// With --export: leave out the access control lists, so that an import creates nodes that are
-    /// open to all clients
+    /// With --export: leave out the access control lists, so that an import into a new tree
+    /// creates open nodes, unless a default list is configured
     #[arg(long, requires = "export")]
     no_acl: bool,
 }

@@ -25,8 +25,9 @@ use crate::{
 /// Copy a node, or a node and all nodes below it
 ///
 /// The copy has the path TO itself, and the parent of TO must exist. Access control lists are
-/// copied too, and with -r the counters of sequential nodes. Ephemeral nodes are neither copied nor
-/// overwritten, because they belong to a session.
+/// copied too, also open ones when a default list is configured, and with -r the counters of
+/// sequential nodes. Ephemeral nodes are neither copied nor overwritten, because they belong to a
+/// session. A node that cannot be read is left out; with --overwrite, nothing is copied then.
 #[derive(Args, Debug)]
 #[command(after_long_help = writer::HELP)]
 pub(crate) struct Cp {
@@ -55,9 +56,10 @@ impl Cp {
         let Self { from, to, recursive, .. } = &self;
         for path in [from, to] {
             path::validate(path).map_err(Failure::usage).about(path)?;
-            if self.write.overwrite {
-                path.confirm_tree()?;
-            }
+        }
+        if self.write.overwrite {
+            from.confirm_tree()?;
+            to.confirm_target(options)?;
         }
         if from == to || *recursive && relative_path(to, from).is_some() {
             return Err(Failure::usage(format_args!("cannot copy a node into itself, to {to}")).about(from));
@@ -68,6 +70,9 @@ impl Cp {
         with_two_sessions(options, None, ["source", "target"], |output, source, target| {
             let mut plan = Plan::new(target, options, to, self.write)?;
             let left_out = self.read(source, &mut plan).map_err(|failure| source.locate(failure))?;
+            if self.write.overwrite && source.failures.count() > 0 {
+                return source.failures.refuse_incomplete();
+            }
             let written = plan.check(self.counters.max_counter_steps)?.write(&Tally::default())?;
             if left_out > 0 {
                 note(format_args!("zk: {left_out} ephemeral nodes were left out"));

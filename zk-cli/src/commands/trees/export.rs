@@ -46,8 +46,8 @@ pub(crate) struct Export {
     #[arg(default_value = ".", hide_default_value = true, value_parser = node_path::root_path)]
     path: NodePath,
 
-    /// Include the access control lists. Without them, an import creates nodes that are open to all
-    /// clients
+    /// Include the access control lists. Without them, an import into a new tree creates open
+    /// nodes, unless a default list is configured
     #[arg(long)]
     acl: bool,
 

@@ -29,10 +29,11 @@ const FIRST_TIME: u32 = 1_000_000_000;
 /// Create the nodes of a file that "zk export" has printed
 ///
 /// The exported node gets the path PATH, and the parent of PATH must exist. Access control lists in
-/// the file are applied; a new node without one gets that of the existing node above it in PATH, or
-/// is open to all clients. A node that exists already is a conflict, unless --overwrite is given.
-/// The root, "/", always exists, and keeps its data without --overwrite. Counters advance past the
-/// names of sequential nodes, which end with ten digits of which the first is 0.
+/// the file are applied. A new node without one gets the default list if one is configured, or else
+/// the list of its nearest existing ancestor from PATH down; a new PATH is open. A node that exists
+/// already is a conflict, unless --overwrite is given. The root, "/", always exists, and keeps its
+/// data without --overwrite. Counters advance past the names of sequential nodes, which end with
+/// ten digits of which the first is 0.
 ///
 /// The file may be compressed by gzip, and may be an export of zk-shell (cp to json://) or of
 /// ZooNavigator. Their nodes are created below PATH, with the paths that they have in the file, and
@@ -69,7 +70,7 @@ impl Import {
             return Err(Failure::usage(format_args!("no file; {USAGE}")));
         }
         if self.write.overwrite {
-            self.path.confirm_tree()?;
+            self.path.confirm_target(options)?;
         }
         let input = source.open()?;
         session::run(options, |session| {

@@ -4,11 +4,14 @@ use clap::Args;
 use serde_json::json;
 use zk_proto::path;
 
-use super::diff::{difference, with_two_sessions};
+use super::diff::difference;
 use crate::{
     failure::{About, Exit, Failure},
     input::node_path::NodePath,
+    interrupt,
+    note::note,
     options::Options,
+    session,
     tree::{
         acls::AclOptions,
         compare::{TreeRoot, compare},
@@ -17,7 +20,7 @@ use crate::{
         rebase::{join_path, rebase, relative_path},
         reserved::Reserved,
         walk::{Position, walk_tree},
-        writer::{self, Plan, Tally, WriteOptions},
+        writer::{self, Move, Plan, Tally, WriteOptions},
     },
 };
 
@@ -27,9 +30,21 @@ use crate::{
 /// the counters of sequential nodes move too. Versions and times begin again, and containers and
 /// nodes with a TTL become normal nodes. A tree with an ephemeral or an unreadable node is refused.
 ///
-/// A tree that fits into a request of 1 MiB moves in one transaction. Any other is copied,
-/// compared and then deleted, so other clients see both trees for a while. If they change the
-/// source meanwhile, the changed nodes stay there, and the exit code is 4.
+/// A tree moves in one transaction if it fits into a request of 1 MiB and its lists let the command
+/// create the children. Any other is copied, compared and then deleted, so other clients see both
+/// trees for a while. If they change the source during the copy, both whole trees stay; later, the
+/// rest of the source stays. The exit code is then 4.
+///
+/// Directly before it deletes nodes, the command checks that they are as it has copied them. In the
+/// milliseconds between the two, servers protect only changes of data and existing children. If
+/// another client replaces a node, changes its list or takes a sequential number just then, the
+/// copy lacks that change. The command then names the node and exits with 4, unless it may not
+/// write the node. To find out, it empties each node in the transaction that deletes it, so watches
+/// report a change first.
+///
+/// After an interruption, some nodes may exist only in the target: do not delete it. To finish,
+/// stop the programs that write to the trees, and run "zk cp -r --overwrite SOURCE TARGET", then
+/// "zk rm -r SOURCE".
 #[derive(Args, Debug)]
 #[command(after_long_help = writer::HELP)]
 pub(crate) struct Mv {
@@ -53,18 +68,43 @@ impl Mv {
         if relative_path(from, to).is_some() || relative_path(to, from).is_some() {
             return Err(Failure::usage(format_args!("{from} and {to} overlap: one contains the other")));
         }
-        with_two_sessions(options, None, ["source", "target"], |output, source, target| {
-            let [source, target] = [(source, from), (target, to)].map(|(session, path)| TreeRoot { session, path });
-            let plan = self.plan(options, source, target).map_err(|failure| source.session.locate(failure))?;
+        session::run(options, |session| {
+            let [source, target] = [from, to].map(|path| TreeRoot { session, path });
+            let plan = self.plan(options, source, target)?;
             plan.check_deletions()?;
             let checked = plan.check(self.counters.max_counter_steps)?;
+            let mut moving = Move::new(&checked)?;
             let tally = Tally::default();
-            let is_atomic = checked.write_at_once(&tally)?;
-            if !is_atomic {
-                checked.write_with(&tally, || refuse_differences(source, target))?;
+            let is_atomic = moving.fits_at_once();
+            if is_atomic {
+                moving.at_once(&tally)?;
+            } else {
+                self.with_advice(&tally, || moving.in_steps(&tally, || refuse_differences(source, target)))?;
             }
-            output.result_in_json(|| json!({ "path": &**to, "moved": tally.counts().created, "atomic": is_atomic }))
+            let moved = tally.counts().created;
+            session.output.result_in_json(|| json!({ "path": &**to, "moved": moved, "atomic": is_atomic }))
         })
+    }
+
+    /// Runs `work`, and says how to finish the move if it ends after its first write.
+    fn with_advice(&self, tally: &Tally, work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+        let Self { source, target, .. } = self;
+        let advice = format!(
+            "the move is unfinished, and some nodes may exist only in {target}: to finish it, run \
+             \"zk cp -r --overwrite {source} {target}\", then \"zk rm -r {source}\""
+        );
+        let printed = format!("zk: {advice}");
+        let _at_signal = interrupt::before_exit(move |_| note(printed));
+        let outcome = work();
+        interrupt::end_if_interrupted();
+        match outcome {
+            Err(failure @ Failure::Details(_)) if tally.counts().created > 0 => Err(failure.with_note(advice)),
+            Err(failure) if tally.counts().created > 0 => {
+                note(format_args!("zk: {advice}"));
+                Err(failure)
+            }
+            outcome => outcome,
+        }
     }
 
     fn plan<'a>(&self, options: &Options, source: TreeRoot<'_>, target: TreeRoot<'a>) -> Result<Plan<'a>, Failure> {
@@ -73,7 +113,7 @@ impl Mv {
             return Err(Failure::usage("the servers' own nodes cannot be moved").about(from));
         }
         if session.read(session.client.exists(target.path)).about(target.path)?.is_some() {
-            return Err(target.session.locate(Failure::new(Exit::Conflict, "node exists").about(target.path)));
+            return Err(Failure::new(Exit::Conflict, "node exists").about(target.path));
         }
         let mut plan = Plan::new(target.session, options, target.path, WriteOptions::default())?;
         let mut progress = Progress::of_walk("reading", session, from);
@@ -101,7 +141,7 @@ fn refuse_differences(source: TreeRoot<'_>, target: TreeRoot<'_>) -> Result<(), 
     compare(source, Some(target), true, |compared| match difference(&compared) {
         Some((path, ..)) => {
             let message = "another client has changed the node or its copy meanwhile, so both trees stay";
-            Err(source.session.locate(Failure::new(Exit::Conflict, message).about(join_path(source.path, path))))
+            Err(Failure::new(Exit::Conflict, message).about(join_path(source.path, path)))
         }
         None => Ok(()),
     })?;

@@ -21,6 +21,7 @@ use crate::{
     options::Options,
     session,
     tree::{
+        lists::check_hashes,
         progress::Progress,
         rebase::join_path,
         writer::{self, Node, Plan, Tally, WriteOptions},
@@ -61,8 +62,8 @@ pub(crate) struct Upload {
     follow_links: bool,
 
     /// An entry of the access control list of the written nodes, such as auth::cdrwa; may be
-    /// repeated. Without it, new nodes get the list of the existing node above them in PATH, and a
-    /// new PATH is open to all clients
+    /// repeated. Without it, new nodes get the default list if one is configured. Otherwise they
+    /// get the list of their nearest existing ancestor from PATH down, and a new PATH is open
     #[arg(long, value_name = "ACL")]
     acl: Vec<Acl>,
 }
@@ -87,12 +88,13 @@ struct Listing<'a> {
 impl Upload {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         path::validate(&self.path).map_err(|error| Failure::usage(error).about(&self.path))?;
+        check_hashes(&self.acl)?;
         if !fs::metadata(&self.directory).about(self.directory.display())?.is_dir() {
             let message = "this is not a directory; \"zk set -f\" and \"zk create -f\" copy a file";
             return Err(Failure::usage(message).about(self.directory.display()));
         }
         if self.overwrite {
-            self.path.confirm_tree()?;
+            self.path.confirm_target(options)?;
         }
         let limit = node_limit(options);
         let mut listing = Listing { upload: &self, limit, above: Vec::new(), nodes: Vec::new(), hidden: 0 };

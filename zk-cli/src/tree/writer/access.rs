@@ -26,7 +26,9 @@ use crate::{
     note::note,
     session::Session,
     tree::{
-        lists::{effective, grants_anyone, has_scheme, hides_hashes, is_open, reveals_more},
+        lists::{
+            effective, grants_anyone, has_masked_users, has_scheme, hides_hashes, is_open, reveals_more, unmasked,
+        },
         rebase::relative_path,
         window::pipelined,
     },
@@ -100,12 +102,14 @@ impl Plan<'_> {
     /// Checks all lists, and decides when each is set. `denied` are the existing nodes whose lists
     /// do not grant what the command needs.
     pub(super) fn order_lists(&mut self, parents: &Parents, denied: &BTreeSet<String>) -> Result<ListChanges, Failure> {
-        let relisted = self.relisted(denied)?;
-        self.check_administration(&relisted)?;
+        let mut relisted = self.relisted(denied)?;
         let new = self.steps.iter().filter(|step| step.old.is_none());
         let new = new.filter_map(|step| Some((&*step.path, step.acl.as_deref()?)));
         let wanted = new.chain(relisted.iter().map(|node| (&*node.wanted.path, &*node.wanted.acl)));
         let access = Access::learn(self, wanted.collect(), relisted.iter().map(|node| &*node.old))?;
+        self.keep_hidden_lists(&mut relisted, &access, parents);
+        self.check_administration(&relisted)?;
+        self.note_opened(&relisted);
         let session = self.session;
         let with_own_entry = |path: &str, acl: &[Acl]| {
             access.with_own_entry(acl).ok_or_else(|| failure_at(session, path, Failure::new(Exit::NoAuth, LOCKED_OUT)))
@@ -170,6 +174,39 @@ impl Plan<'_> {
             relisted.push(Relisted { old, wanted });
         }
         Ok(relisted)
+    }
+
+    /// Leaves out the nodes that an interrupted run may have finished: they need no write, and have
+    /// the wanted list as far as that list lets the command see it.
+    fn keep_hidden_lists(&self, relisted: &mut Vec<Relisted>, access: &Access, parents: &Parents) {
+        let before = relisted.len();
+        relisted.retain(|Relisted { old, wanted }| {
+            let looks_finished = has_masked_users(old) && unmasked(old, &wanted.acl) == *wanted.acl;
+            !looks_finished
+                || access.grants(&wanted.acl, Perms::ADMIN)
+                || self.needs(&wanted.path, parents) != Perms::NONE
+        });
+        let kept = before - relisted.len();
+        if kept > 0 {
+            note(format_args!(
+                "zk: {kept} nodes keep their lists, which have the wanted users and permissions; the server hides the \
+                 hashes of their passwords, so these were not compared"
+            ));
+        }
+    }
+
+    /// Says so if new lists grant all clients more than the old ones.
+    fn note_opened(&self, relisted: &[Relisted]) {
+        let mut opened = relisted.iter().filter(|Relisted { old, wanted }| {
+            wanted.acl.iter().any(|entry| has_scheme(entry, "world") && !grants_anyone(old, entry.perms))
+        });
+        let Some(Relisted { wanted: ListChange { path, .. }, .. }) = opened.next() else { return };
+        let path = self.session.client.root().to_client(path).unwrap_or(path);
+        let others = match opened.count() {
+            0 => String::new(),
+            count => format!("; the same holds for {count} other nodes"),
+        };
+        note(format_args!("zk: {path} is protected, but its new list grants more to all clients{others}"));
     }
 
     /// Refuses a list that the command may not replace. Tries one node for each old list.

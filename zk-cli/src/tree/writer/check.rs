@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The permissions of this many nodes are tried in one transaction.
-const NODES_A_TRIAL: usize = 250;
+pub(super) const NODES_A_TRIAL: usize = 250;
 
 /// What a plan does below a node.
 #[derive(Default)]
@@ -98,7 +98,9 @@ impl<'a> Plan<'a> {
         for (path, stat) in self.deletions.iter().filter(|_| self.deletes_first()) {
             growth.add(path, Some(size(stat.data_length)), None);
         }
-        growth.check().map_err(|failure| self.session.locate(failure))?;
+        let is_move = !self.write.is_mirror && !self.deletions.is_empty();
+        let why = is_move.then_some("during a move, both the source and its copy count for a moment");
+        growth.check().map_err(|failure| self.session.locate(why.into_iter().fold(failure, Failure::with_note)))?;
         let Some((path, _)) = parents.iter().find(|(path, below)| below.skips_numbers && growth.is_full(path)) else {
             return Ok(());
         };

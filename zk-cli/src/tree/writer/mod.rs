@@ -11,6 +11,7 @@
 mod access;
 mod advancing;
 mod check;
+mod moving;
 mod plan;
 mod spool;
 pub(crate) mod trial;
@@ -25,7 +26,7 @@ use bytes::Bytes;
 use clap::Args;
 use zk_proto::record::Acl;
 
-pub(crate) use self::{plan::Plan, write::Checked};
+pub(crate) use self::{moving::Move, plan::Plan, write::Checked};
 use crate::{failure::Failure, session::Session};
 
 /// What all commands that use the writer say in their help.
@@ -36,6 +37,9 @@ temporary file (TMPDIR). After a later failure, such as a lost connection, writt
 
 A node whose list would keep the command from finishing has an entry for the command's credentials \
 until the end. Without credentials, such a list is refused unless it grants the permission \"a\".";
+
+/// The note on a failure that comes before the first write.
+pub(crate) const UNCHANGED: &str = "nothing was changed";
 
 /// A node to write.
 #[derive(Default)]
@@ -60,11 +64,13 @@ impl Node {
 /// Options for writing a tree.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct WriteOptions {
-    /// Replace the data of existing nodes. Without this option, an existing node is a conflict
+    /// Replace the data of existing nodes, and their access control lists if the source has lists:
+    /// an open source opens a protected node. Without this option, an existing node is a conflict
     #[arg(long)]
     pub(crate) overwrite: bool,
 
-    /// Do not copy access control lists: new nodes are open to all clients
+    /// Do not copy access control lists: existing nodes keep theirs, and new ones get the default
+    /// list, which is open unless one is configured
     #[arg(long, conflicts_with = "acl")]
     pub(crate) no_acl: bool,
 

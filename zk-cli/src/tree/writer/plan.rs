@@ -12,7 +12,7 @@ use zk_proto::{
 };
 
 use super::{
-    Node, WriteOptions, failure_at,
+    Node, UNCHANGED, WriteOptions, failure_at,
     spool::{Spool, Spooled},
 };
 use crate::{
@@ -85,6 +85,11 @@ pub(super) struct Old {
 impl Step {
     pub(super) fn size(&self) -> usize {
         if let Data::New(data) = self.data { data.len } else { 0 }
+    }
+
+    pub(super) fn shrinks(&self) -> bool {
+        let old_size = self.old.as_ref().and_then(|old| usize::try_from(old.stat.data_length).ok());
+        self.replaces_data() && old_size.is_some_and(|old_size| self.size() < old_size)
     }
 
     pub(super) fn replaces_data(&self) -> bool {
@@ -299,5 +304,5 @@ impl<'a> Plan<'a> {
 
 /// Marks a failure that comes before the first write.
 pub(super) fn unchanged(failure: Failure) -> Failure {
-    failure.with_note("nothing was changed")
+    failure.with_note(UNCHANGED)
 }

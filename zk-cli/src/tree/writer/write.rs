@@ -6,7 +6,6 @@ use std::iter;
 
 use bytes::Bytes;
 use zk_proto::{
-    Limits,
     client::Error,
     code::ErrorCode,
     recipes::BulkWrites,
@@ -18,9 +17,8 @@ use super::{
     Tally,
     access::{ListChange, ListChanges},
     advancing::{self, Gap},
-    check::request_bytes,
     failure_at,
-    plan::{Data, Plan, Step, unchanged},
+    plan::{Data, Plan, Step},
 };
 use crate::{
     failure::{Exit, Failure, ReadError},
@@ -31,9 +29,7 @@ use crate::{
     tree::{bulk, progress::Progress, window::pipelined},
 };
 
-const CHANGED: &str = "another client has changed the node meanwhile";
-/// What an operation may take in the servers' log beyond its size in the request.
-const LOG_BYTES: usize = 40;
+pub(super) const CHANGED: &str = "another client has changed the node meanwhile";
 
 /// A plan that has passed its checks.
 pub(crate) struct Checked<'a> {
@@ -45,62 +41,23 @@ pub(crate) struct Checked<'a> {
 impl Checked<'_> {
     /// Writes and deletes the nodes, and counts them in `tally`. Returns its written nodes.
     pub(crate) fn write(&self, tally: &Tally) -> Result<u64, Failure> {
-        self.write_with(tally, || Ok(())).map(|()| tally.counts().written())
-    }
-
-    /// As [`write`](Self::write), and calls `verify` once all nodes are written. If that fails, the
-    /// deletions that come last are left out.
-    pub(crate) fn write_with(
-        &self,
-        tally: &Tally,
-        verify: impl FnOnce() -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
         let before = tally.counts().written();
         let with_count = |failure: Failure| match tally.counts().written() - before {
             0 => failure,
             written => failure.with_note(format_args!("{written} nodes were written before")),
         };
-        // A mirror may need its own entries to delete.
-        let is_mirror = self.plan.write.is_mirror;
+        // A mirror may need its own entries to delete. A move deletes its source later.
+        let deletes_last = self.plan.write.is_mirror && !self.plan.deletes_first();
         self.with_working_lists(|| {
             if self.plan.deletes_first() {
                 self.delete(tally)?;
             }
             self.write_nodes(tally)?;
             advancing::skip_numbers(self.plan.session, &self.gaps)?;
-            if is_mirror && !self.plan.deletes_first() { self.delete(tally) } else { Ok(()) }
+            if deletes_last { self.delete(tally) } else { Ok(()) }
         })
-        .and_then(|()| verify())
-        .and_then(|()| if is_mirror { Ok(()) } else { self.delete(tally) })
+        .map(|()| tally.counts().written())
         .map_err(with_count)
-    }
-
-    /// Writes and deletes all nodes in one transaction. Returns `false`, and changes nothing, if
-    /// they do not fit into one.
-    pub(crate) fn write_at_once(&self, tally: &Tally) -> Result<bool, Failure> {
-        let Plan { session, steps, deletions, max_request_bytes, .. } = &self.plan;
-        let bytes = (steps.iter().map(|step| request_bytes(step) + LOG_BYTES))
-            .chain(deletions.iter().map(|(path, _)| path.len() + LOG_BYTES))
-            .chain(self.gaps.iter().map(|(path, numbers)| numbers.len().saturating_mul(advancing::step_bytes(path))));
-        let limit = Limits::default().send_frame_bytes.min(*max_request_bytes);
-        // No transaction can set a list.
-        let sets_lists = !self.lists.before.is_empty() || !self.lists.after.is_empty();
-        if sets_lists || bytes.fold(0, usize::saturating_add) > limit {
-            return Ok(false);
-        }
-        let mut ops = steps.iter().filter_map(|step| self.op(step).transpose()).collect::<Result<Vec<_>, _>>()?;
-        ops.extend(self.gaps.iter().flat_map(|(path, numbers)| advancing::steps(path, numbers.clone())));
-        ops.extend(deletions.iter().rev().map(|(path, stat)| Op::delete(path.as_str(), stat.version)));
-        match session.without_chroot.multi().ops(ops.iter().cloned()).timeout(session.request_timeout).wait() {
-            Ok(_) => {}
-            Err(Error::Multi(failure)) if failure.index < ops.len() => {
-                return Err(unchanged(self.failure(ops[failure.index].path(), Error::Server(failure.error))));
-            }
-            Err(error) => return Err(failure_at(session, &self.plan.root, error)),
-        }
-        tally.update(|counts| counts.created += steps.len() as u64);
-        tally.update(|counts| counts.deleted += deletions.len() as u64);
-        Ok(true)
     }
 
     /// Runs `work` between the first and the last changes of lists. If it does not finish, the
@@ -108,9 +65,7 @@ impl Checked<'_> {
     fn with_working_lists(&self, work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         let ListChanges { before, after, own_entries } = &self.lists;
         let left = (*own_entries > 0).then(|| {
-            format!(
-                "up to {own_entries} nodes keep an entry that lets this command's credentials finish or delete them"
-            )
+            format!("up to {own_entries} nodes keep an entry that lets this command's credentials finish them")
         });
         let _at_signal = left.clone().map(|left| interrupt::before_exit(move |_| note(format_args!("zk: {left}"))));
         let outcome = self.set_lists(before).and_then(|()| work()).and_then(|()| self.set_lists(after));
@@ -127,10 +82,23 @@ impl Checked<'_> {
             .try_for_each(|(change, set)| set.map(drop).map_err(|error| self.failure(&change.path, error)))
     }
 
-    /// Writes batch after batch, and none after one that has failed.
+    /// Writes the nodes that make room in a quota, and then the others. Servers check a quota by
+    /// the size before a transaction, so the two kinds share none.
     fn write_nodes(&self, tally: &Tally) -> Result<(), Failure> {
         let mut progress = Progress::with_total("writing", self.plan.steps.len() as u64);
-        let mut steps = self.plan.steps.iter().peekable();
+        let makes_room = |step: &&Step| !self.plan.quotas.is_empty() && step.shrinks();
+        self.write_steps(self.plan.steps.iter().filter(makes_room), tally, &mut progress)?;
+        self.write_steps(self.plan.steps.iter().filter(|step| !makes_room(step)), tally, &mut progress)
+    }
+
+    /// Writes batch after batch, and none after one that has failed.
+    fn write_steps<'s>(
+        &self,
+        steps: impl Iterator<Item = &'s Step>,
+        tally: &Tally,
+        progress: &mut Progress,
+    ) -> Result<(), Failure> {
+        let mut steps = steps.peekable();
         while steps.peek().is_some() {
             interrupt::check()?;
             interrupt::end_if_interrupted();
@@ -165,7 +133,7 @@ impl Checked<'_> {
     }
 
     /// Returns the operation that gives a node its data, if it needs one.
-    fn op<'s>(&self, Step { path, data, acl, old }: &'s Step) -> Result<Option<Op<'s>>, Failure> {
+    pub(super) fn op<'s>(&self, Step { path, data, acl, old }: &'s Step) -> Result<Option<Op<'s>>, Failure> {
         let data = match *data {
             Data::Kept if old.is_some() => return Ok(None),
             Data::Kept => Some(Bytes::new()),
@@ -217,7 +185,7 @@ impl Checked<'_> {
         iter::from_fn(|| writes.next().wait()).map(|written| written.result.map(drop)).collect()
     }
 
-    fn failure(&self, path: &str, error: Error) -> Failure {
+    pub(super) fn failure(&self, path: &str, error: Error) -> Failure {
         match error.code() {
             Some(ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists) => {
                 self.plan.refusal(path, Exit::Conflict, CHANGED)

@@ -58,11 +58,11 @@ impl Case {
 
     /// Checks a run that nothing has interrupted: it has done all that it could, or nothing.
     pub(super) fn check_undisturbed(&self, outcome: &Outcome) -> Result<(), String> {
-        // These go on node by node, and the others only leave out what they cannot read.
+        // These go on node by node, and a plain copy only leaves out what it cannot read.
         let goes_on = matches!(self.command, Command::Remove | Command::SetLists(_) | Command::Create(_));
         let is_skip = |line: &str| line.contains("permission missing (") || line.contains("these users (server");
         let mut failures = outcome.stderr.lines().filter(|line| line.contains("(server "));
-        let may_skip = matches!(self.command, Command::Mirror { .. } | Command::Copy { .. });
+        let may_skip = matches!(self.command, Command::Copy { overwrites: false, .. });
         let has_skipped = may_skip && outcome.code == Some(5) && failures.all(is_skip);
         if outcome.code == Some(0) || goes_on || has_skipped {
             return Ok(());

@@ -47,7 +47,10 @@ neither copied, changed nor deleted.";
 ///
 /// Only differences are written, and their numbers go to standard error. --dry-run prints them
 /// instead, as "zk diff TO FROM" does. At a terminal, the command asks before it deletes most of
-/// the second tree.
+/// the second tree. It changes nothing if it cannot read a node of either tree. A script may give
+/// "/" as TO only if FROM is "/" too.
+///
+/// Access control lists are copied, also open ones when a default list is configured.
 #[derive(Args, Debug)]
 #[command(after_help = MOVING, after_long_help = format!("{MOVING}\n\n{}", writer::HELP))]
 pub(crate) struct Mirror {
@@ -75,7 +78,8 @@ pub(crate) struct Mirror {
     #[arg(long, value_name = "N")]
     max_deletes: Option<usize>,
 
-    /// Do not copy access control lists: new nodes are open to all clients
+    /// Do not copy access control lists: existing nodes keep theirs, and new ones get the default
+    /// list, which is open unless one is configured
     #[arg(long)]
     no_acl: bool,
 
@@ -110,6 +114,12 @@ impl Mirror {
         if self.other.is_none() && (relative_path(from, to).is_some() || relative_path(to, from).is_some()) {
             return Err(Failure::usage(format_args!("{from} and {to} overlap: one contains the other")));
         }
+        if !self.dry_run && **from != *"/" {
+            to.confirm_root(
+                "give the target's chroot as the path, or the source's path as a chroot: \
+                 zk -s SERVERS/PATH mirror / / --other SERVERS",
+            )?;
+        }
         with_two_sessions(options, self.other.as_deref(), ["source", "target"], |output, source, target| {
             let trees = MirroredTrees {
                 mirror: &self,
@@ -131,8 +141,10 @@ impl Mirror {
             interrupt::end_if_interrupted();
             drop(before_exit);
             print_counts();
-            outcome?;
             let counts = trees.tally.counts();
+            // With --follow, earlier plans may have been carried out.
+            let has_changed = counts.written() + counts.deleted > 0;
+            outcome.map_err(|failure| if has_changed { failure.without_note(writer::UNCHANGED) } else { failure })?;
             output.result_in_json(|| json!({ "path": &**to, "written": counts.written(), "deleted": counts.deleted }))
         })
     }

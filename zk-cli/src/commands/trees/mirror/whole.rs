@@ -16,7 +16,7 @@ use crate::{
         progress::Progress,
         quotas::QuotaNodes,
         rebase::join_path,
-        writer::{Checked, Plan},
+        writer::{Checked, Plan, UNCHANGED},
     },
 };
 
@@ -27,8 +27,10 @@ struct Found {
     target_nodes: usize,
     deletions: usize,
     ephemerals: u64,
-    /// Whether an ephemeral node is in the place of one to write.
-    is_occupied: bool,
+    /// How many ephemeral nodes are in the places of nodes to write.
+    occupied: usize,
+    /// Whether a node or its list could not be read.
+    is_incomplete: bool,
     lags: Vec<Lag>,
     quotas: Vec<QuotaDifference>,
 }
@@ -109,6 +111,7 @@ impl MirroredTrees<'_> {
         }
         let in_target = |path: &str| join_path(self.target.path, path);
         let mut lags = Lags::new(self.source.session, self.target.session)?;
+        let reported = self.source.session.failures.count();
         self.compare(|compared| {
             progress.step();
             lags.visit_compared(&compared);
@@ -116,7 +119,7 @@ impl MirroredTrees<'_> {
             match compared {
                 Compared::Equal { .. } => found.target_nodes += 1,
                 Compared::Ephemeral => found.ephemerals += 1,
-                Compared::Occupied => found.is_occupied = true,
+                Compared::Occupied => found.occupied += 1,
                 Compared::OnlyInSecond { path, second } => {
                     found.target_nodes += 1;
                     found.deletions += 1;
@@ -129,12 +132,17 @@ impl MirroredTrees<'_> {
             }
             Ok(())
         })?;
+        found.is_incomplete = self.source.session.failures.count() > reported + found.occupied;
         found.lags = self.mirror.counters.lags(lags);
         found.lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.wanted));
         Ok((plan, found))
     }
 
     fn check<'p>(&self, plan: Plan<'p>, found: &Found) -> Result<Checked<'p>, Failure> {
+        // A node that seems deleted may have moved into one that cannot be read.
+        if found.is_incomplete {
+            self.source.session.failures.refuse_incomplete()?;
+        }
         if let Some(limit) = self.passed_limit(&plan) {
             let message = match self.tally.counts().deleted {
                 0 => format!("{}, and --max-deletes is {limit}", found.describe_deletions()),
@@ -144,7 +152,7 @@ impl MirroredTrees<'_> {
         }
         // Ephemeral nodes in the way may go while the command follows, and the last run needs that.
         if !self.mirror.follow {
-            if found.is_occupied {
+            if found.occupied > 0 {
                 return Err(self.refusal("ephemeral nodes are in the way"));
             }
             plan.check_deletions()?;
@@ -154,13 +162,13 @@ impl MirroredTrees<'_> {
                 nodes.check_writable(quota.second.is_some())?;
                 if quota.second.is_none() { self.quota_acl(&quota.first.server_path).map(drop) } else { Ok(()) }
             })
-            .map_err(|failure| failure.with_note("nothing was changed"))?;
+            .map_err(|failure| failure.with_note(UNCHANGED))?;
         }
         plan.check(self.mirror.counters.max_counter_steps)
     }
 
     fn refusal(&self, why: &str) -> Failure {
-        let failure = Failure::new(Exit::Conflict, why).with_note("nothing was changed");
+        let failure = Failure::new(Exit::Conflict, why).with_note(UNCHANGED);
         self.target.session.locate(failure.about(self.target.path))
     }
 
