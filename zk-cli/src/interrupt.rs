@@ -109,7 +109,8 @@ pub(crate) fn begin_shell_command() {
     state.is_command_interrupted = false;
 }
 
-/// Waits for the next line of a script. Meanwhile, Ctrl-C has no command to end, and ends the shell.
+/// Waits for the next line of a script. Meanwhile, Ctrl-C has no command to end, and ends the
+/// shell.
 pub(crate) fn between_commands<T>(wait: impl FnOnce() -> T) -> T {
     state().is_shell = false;
     let waited = wait();

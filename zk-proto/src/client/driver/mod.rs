@@ -88,8 +88,8 @@ impl Driver {
 
     /// Returns a function by which a [`Runtime`](super::Runtime) reports that it cannot run this
     /// driver, as when the system has no thread or file descriptor left.
-    /// [`connect`](super::Builder::connect) and [`Client::connected`](super::Client::connected) then
-    /// fail with that error.
+    /// [`connect`](super::Builder::connect) and [`Client::connected`](super::Client::connected)
+    /// then fail with that error.
     ///
     /// Call it before [`start`](super::Runtime::start) returns, or before the driver is dropped.
     pub fn failure_reporter(&self) -> impl FnOnce(std::io::Error) + Send + use<> {

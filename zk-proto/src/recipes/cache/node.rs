@@ -45,9 +45,10 @@ use crate::{
 /// # What it guarantees
 ///
 /// Each view is a state that the server had. No view is older than the one before, unless the
-/// session has changed or the servers were restored. When the node stops changing and there is a connection, the cache shows its current
-/// state. It keeps only the newest state, so callers may miss intermediate ones. A node that was
-/// deleted and created again is a new node, even if its version is the same.
+/// session has changed or the servers were restored. When the node stops changing and there is a
+/// connection, the cache shows its current state. It keeps only the newest state, so callers may
+/// miss intermediate ones. A node that was deleted and created again is a new node, even if its
+/// version is the same.
 ///
 /// What the cache shows in each case:
 ///

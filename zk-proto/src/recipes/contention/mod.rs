@@ -2,7 +2,8 @@
 //!
 //! Each contender creates an ephemeral sequential node below the queue's path. It waits for the
 //! nearest contender ahead that blocks it, so a contender that leaves does not wake the whole
-//! queue. Its turn has come when one list shows its node, and none that blocks it. A recipe chooses the names of the nodes and which names block which, in [`Names`].
+//! queue. Its turn has come when one list shows its node, and none that blocks it. A recipe chooses
+//! the names of the nodes and which names block which, in [`Names`].
 //!
 //! Begin reading at [`ContenderQueue`]. [`order`] compares the numbers of nodes, and says what the
 //! server's counter does at its end. [`handover`] has a faster way to pass the turn on.

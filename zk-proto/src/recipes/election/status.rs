@@ -60,7 +60,8 @@ pub enum LeadershipLoss {
     Presumed,
     /// The session is over, or the client has ended.
     SessionOver,
-    /// Another client has deleted the node, or the servers were [restored](super::super::Loss::Removed).
+    /// Another client has deleted the node, or the servers were
+    /// [restored](super::super::Loss::Removed).
     Removed,
     /// The candidate has [given up](super::Candidate::relinquish) the term.
     GivenUp,

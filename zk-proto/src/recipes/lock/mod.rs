@@ -171,10 +171,10 @@ impl Lock {
     /// the lock, and relies on a watch for its own node.
     ///
     /// **The waiter may then get a guard that is already lost:** when one transaction deletes the
-    /// holder's node and its own, as [`delete_recursive`](super::delete_recursive) does, or when the
-    /// server [withholds](crate::recipes#when-events-are-withheld) the event of its deletion. Such
-    /// a guard says [`Held`](LockStatus::Held) until the event arrives or a check finds the loss.
-    /// Its transactions fail, and its fencing token is lower than the next holder's.
+    /// holder's node and its own, as [`delete_recursive`](super::delete_recursive) does, or when
+    /// the server [withholds](crate::recipes#when-events-are-withheld) the event of its deletion.
+    /// Such a guard says [`Held`](LockStatus::Held) until the event arrives or a check finds the
+    /// loss. Its transactions fail, and its fencing token is lower than the next holder's.
     ///
     /// A release wakes two waiters, and a turn costs seven requests. After the lock was held for a
     /// second or for twenty round trips, the next holder reads its node again, in a second round

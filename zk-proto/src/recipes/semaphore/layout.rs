@@ -29,7 +29,8 @@ pub enum SemaphoreLayout {
 
 impl SemaphoreLayout {
     /// Returns the rule by which a lease stays valid that was given under this maximum. A backup
-    /// may have more leases than that only in Curator's layout, where a waiter has its node already.
+    /// may have more leases than that only in Curator's layout, where a waiter has its node
+    /// already.
     pub(super) fn admission(self, max: u32) -> Option<Admission> {
         fn contender(name: &str) -> Option<Contender<'_>> {
             Some(Contender { name, number: Number::parse(name.rsplit_once("lease-")?.1)? })
