@@ -193,6 +193,12 @@ impl Candidate {
     }
 }
 
+impl Drop for Candidate {
+    fn drop(&mut self) {
+        self.status.cancel();
+    }
+}
+
 /// Gives up the term when the work has ended, even by a panic.
 struct Turn<'a> {
     status: &'a SharedStatus,

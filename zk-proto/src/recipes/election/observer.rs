@@ -173,6 +173,12 @@ impl Observation {
     }
 }
 
+impl Drop for Observation {
+    fn drop(&mut self) {
+        self.view.cancel();
+    }
+}
+
 impl Publisher<Observed> {
     fn publish(&self, observed: Observed) {
         self.update(|known| std::mem::replace(known, observed) != *known);

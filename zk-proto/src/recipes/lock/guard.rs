@@ -31,9 +31,9 @@ pub(crate) fn failing_check() -> Op<'static> {
 #[derive(Debug)]
 #[must_use = "dropping it releases the lock"]
 pub struct LockGuard {
-    /// Dropped first, so that the deletion of the node is not reported as a loss.
     published: Subscription<Published>,
-    own: OwnNode,
+    /// `None` only during the release.
+    own: Option<OwnNode>,
     /// The number of the node, if it has one.
     number: Option<Number>,
 }
@@ -81,7 +81,7 @@ impl LockGuard {
         let (publisher, published) =
             publish(own.client(), Published { lock_status, after_presumed_loss, is_revoked, is_releasing: false });
         own.client().spawn(|client| Tracker::new(client, &own, admission, publisher).run(watch));
-        let held = Self { published, own, number: None };
+        let held = Self { published, own: Some(own), number: None };
         // An election reports its terms itself.
         if after_presumed_loss == AfterPresumedLoss::Stop {
             Report::LockAcquired(held.fencing_token()).emit(held.client(), held.path());
@@ -95,12 +95,20 @@ impl LockGuard {
     }
 
     pub(crate) fn client(&self) -> &Client {
-        self.own.client()
+        self.own().client()
     }
 
     /// Ends the background task, and returns the node.
-    pub(crate) fn into_own(self) -> OwnNode {
-        self.own
+    pub(crate) fn into_own(mut self) -> OwnNode {
+        self.take_own()
+    }
+
+    fn own(&self) -> &OwnNode {
+        self.own.as_ref().expect("only calls that consume the guard take it")
+    }
+
+    fn take_own(&mut self) -> OwnNode {
+        self.own.take().expect("only calls that consume the guard take it")
     }
 
     /// Returns the number of the node, if it has one.
@@ -110,17 +118,17 @@ impl LockGuard {
 
     /// Returns whether `stat` is that of the guard's node.
     pub(crate) fn is_shown_by(&self, stat: &Stat) -> bool {
-        Node::of(&self.own).is_shown_by(stat)
+        Node::of(self.own()).is_shown_by(stat)
     }
 
     /// Returns the fencing token, which is higher than that of every earlier holder.
     pub fn fencing_token(&self) -> FencingToken {
-        FencingToken(u64::try_from(self.own.created().0).unwrap_or(0))
+        FencingToken(u64::try_from(self.own().created().0).unwrap_or(0))
     }
 
     /// Returns the transaction that created the node.
     pub(crate) fn created(&self) -> Zxid {
-        self.own.created()
+        self.own().created()
     }
 
     /// Returns how many nodes can be created below the lock's path after this one before the
@@ -138,20 +146,20 @@ impl LockGuard {
 
     /// Returns the path of the holder's node.
     pub fn path(&self) -> &str {
-        self.own.path()
+        self.own().path()
     }
 
     /// Returns the session that holds the lock. Calls that rely on the lock can be
     /// [bound](crate::client::Call::in_session) to it.
     pub fn session(&self) -> SessionId {
-        self.own.session()
+        self.own().session()
     }
 
     /// Returns until when the lock is certainly held, unless another client deletes its node: see
     /// [`Client::valid_until`]. `None` when it is lost.
     /// [`Client::to_clock`] converts it.
     pub fn valid_until(&self) -> Option<Instant> {
-        let client = self.own.client();
+        let client = self.own().client();
         let is_lost = matches!(self.status(), LockStatus::Lost(_)) || client.session() != Some(self.session());
         if is_lost { None } else { client.valid_until() }
     }
@@ -161,7 +169,7 @@ impl LockGuard {
     pub fn check(&self) -> Op<'_> {
         match self.status() {
             LockStatus::Lost(Loss::Removed) => failing_check(),
-            LockStatus::Lost(Loss::SessionOver) if self.own.has_shared_name() => failing_check(),
+            LockStatus::Lost(Loss::SessionOver) if self.own().has_shared_name() => failing_check(),
             _ => Op::Check { path: self.path(), version: Version::Any },
         }
     }
@@ -177,7 +185,7 @@ impl LockGuard {
 
     /// As [`transaction`](Self::transaction), without the client's request timeout.
     pub(crate) fn fenced(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
-        self.own.client().multi().op(self.check()).in_session(self.session())
+        self.own().client().multi().op(self.check()).in_session(self.session())
     }
 
     /// Returns the current status.
@@ -221,9 +229,16 @@ impl LockGuard {
     }
 
     /// As [`release`](Self::release), without the client's request timeout.
-    pub(crate) async fn release_unlimited(self) -> Result<(), Error> {
+    pub(crate) async fn release_unlimited(mut self) -> Result<(), Error> {
         self.begin_release();
-        self.own.delete().await
+        self.take_own().delete().await
+    }
+}
+
+/// Ends the task before the node is deleted, so that this is not reported as a loss.
+impl Drop for LockGuard {
+    fn drop(&mut self) {
+        self.published.cancel();
     }
 }
 

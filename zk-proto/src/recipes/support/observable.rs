@@ -195,14 +195,21 @@ impl<T> Drop for Publisher<T> {
     }
 }
 
-impl<T> Drop for Subscription<T> {
-    fn drop(&mut self) {
+impl<T> Subscription<T> {
+    /// Tells the task that the status is unwanted.
+    pub(crate) fn cancel(&self) {
         let publisher = {
             let mut slot = self.slot();
             slot.is_wanted = false;
             slot.publisher.take()
         };
         publisher.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl<T> Drop for Subscription<T> {
+    fn drop(&mut self) {
+        self.cancel();
     }
 }
 
