@@ -55,14 +55,14 @@ fn the_service_and_the_java_client_use_the_same_files() {
     let server = start_server(&directory);
     let servers = format!("localhost:{}", server.secure_address().unwrap().port());
 
-    let mut first = Service::start(&directory, &servers);
+    let mut first = Service::start("first", &directory, &servers);
     first.wait_for("connected");
     first.wait_for("swept the orders");
-    let mut second = Service::start(&directory, &servers);
+    let mut second = Service::start("second", &directory, &servers);
     let java = java_client(&directory, &servers, "get /orders\ngetAcl /orders\nls /orders/leader\nquit\n");
     assert!(java.contains("swept") && java.contains("'sasl,'orders") && java.contains("latch-"), "{java}");
     assert!(!java.contains("'world,'anyone"), "{java}");
-    let metrics = fs::read_to_string(directory.0.join("service.prom")).unwrap();
+    let metrics = fs::read_to_string(first.directory.0.join("service.prom")).unwrap();
     assert!(metrics.contains("# TYPE "), "{metrics}");
 
     first.stop();
@@ -72,7 +72,7 @@ fn the_service_and_the_java_client_use_the_same_files() {
     server.pause().unwrap();
     second.stop();
     server.kill().unwrap();
-    let mut third = Service::start(&directory, &servers);
+    let mut third = Service::start("third", &directory, &servers);
     third.wait_for("could not connect");
     third.stop();
 }
@@ -110,11 +110,17 @@ fn java_client(directory: &Directory, servers: &str, commands: &str) -> String {
 struct Service {
     child: Child,
     output: Lines<BufReader<ChildStdout>>,
+    directory: Directory,
     _watchdog: Sender<()>,
 }
 
 impl Service {
-    fn start(directory: &Directory, servers: &str) -> Self {
+    /// Starts a service in its own copy of `files`, because it writes its metrics there.
+    fn start(name: &str, files: &Directory, servers: &str) -> Self {
+        let directory = Directory::new(&format!("service-{name}"));
+        for file in ["service.toml", "client.properties", "jaas.conf", "client.p12", "trust.jks"] {
+            fs::copy(files.0.join(file), directory.0.join(file)).unwrap();
+        }
         let mut command = own_process("service::process");
         let mut child =
             command.current_dir(&directory.0).env("ZK_SERVERS", servers).stdout(Stdio::piped()).spawn().unwrap();
@@ -125,7 +131,7 @@ impl Service {
                 signal(id, "-KILL");
             }
         });
-        Self { child, output, _watchdog: watchdog }
+        Self { child, output, directory, _watchdog: watchdog }
     }
 
     #[track_caller]
