@@ -16,58 +16,59 @@ const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/vectors")
 
 #[test]
 fn every_vector_decodes_and_encodes_as_described() {
+    let transcripts = fs::read_dir(Path::new(VECTORS).join("transcripts")).unwrap().count();
     let report = check_folder(Path::new(VECTORS));
 
     assert_eq!(report.failed, []);
     assert_eq!(report.others, [] as [PathBuf; 0]);
-    assert_eq!(report.passed, frames().len() + json_files("transcripts").len());
+    assert_eq!(report.passed, frames().len() + transcripts);
     assert!(frames().len() > 250, "{} frames", frames().len());
-    assert!(json_files("transcripts").len() > 5);
+    assert!(transcripts > 5);
 }
 
 #[test]
 fn every_flipped_byte_of_every_vector_is_found() {
-    for (path, vector) in frames() {
+    for vector in frames() {
         let digits = text(&vector["hex"]);
         for at in (0..digits.len()).step_by(2) {
             let byte = u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
             let mut flipped = vector.clone();
             flipped["hex"] = format!("{}{:02x}{}", &digits[..at], !byte, &digits[at + 2..]).into();
-            assert!(failure(&flipped).is_some(), "{}: byte {} may be {:02x}", path.display(), at / 2, !byte);
+            assert!(failure(&flipped).is_some(), "{}: byte {} may be {:02x}", vector["name"], at / 2, !byte);
         }
     }
 }
 
 #[test]
 fn every_wrong_field_of_every_vector_is_named() {
-    for (path, vector) in frames() {
+    for vector in frames() {
         for field in leaves(&vector) {
             let mut wrong = vector.clone();
             let value = wrong.pointer_mut(&field).unwrap();
             *value = another(value);
-            assert_named(&path, &wrong, &field);
+            assert_named(&wrong, &field);
         }
     }
 }
 
 #[test]
 fn every_missing_field_of_every_vector_is_named() {
-    for (path, vector) in frames() {
+    for vector in frames() {
         for (object, key) in members(&vector) {
             let mut shorter = vector.clone();
             shorter.pointer_mut(&object).unwrap().as_object_mut().unwrap().remove(&key);
-            assert_named(&path, &shorter, &format!("{object}/{key}"));
+            assert_named(&shorter, &format!("{object}/{key}"));
         }
     }
 }
 
 #[test]
 fn every_extra_field_of_every_vector_is_named() {
-    for (path, vector) in frames() {
+    for vector in frames() {
         for object in objects(&vector) {
             let mut longer = vector.clone();
             longer.pointer_mut(&object).unwrap()["unheardOf"] = 1.into();
-            assert_named(&path, &longer, &format!("{object}/unheardOf"));
+            assert_named(&longer, &format!("{object}/unheardOf"));
         }
     }
 }
@@ -138,14 +139,14 @@ fn null_and_empty_are_not_the_same() {
     ] {
         let mut vector = frame(name);
         *vector.pointer_mut(pointer).unwrap() = other;
-        assert_named(Path::new(name), &vector, pointer);
+        assert_named(&vector, pointer);
     }
 }
 
 #[test]
 fn a_malformed_vector_is_a_failure() {
-    let failure = |text: &[u8]| match check_text(text) {
-        Outcome::Failed(failure) => failure,
+    let failure = |text: &[u8]| match &check_text(text)[..] {
+        [Outcome::Failed(failure)] => failure.clone(),
         outcome => panic!("{outcome:?} for {}", text.escape_ascii()),
     };
     let vector = |change: &dyn Fn(&mut Json)| {
@@ -176,9 +177,23 @@ fn a_malformed_vector_is_a_failure() {
 }
 
 #[test]
+fn each_vector_of_a_list_is_checked_and_failures_name_it() {
+    let mut wrong = frame("ping_request");
+    wrong["fields"]["header"]["xid"] = 7.into();
+    let list = json!({"vectors": [wrong, frame("ping_response"), 5]});
+
+    let expected = [
+        Outcome::Failed(r#""ping_request": header.xid: expected 7, found -2"#.into()),
+        Outcome::Passed,
+        Outcome::Failed("vectors: expected a vector, found 5".into()),
+    ];
+    assert_eq!(check_text(list.to_string().as_bytes()), expected);
+}
+
+#[test]
 fn other_files_than_vectors_are_ignored() {
     for text in ["{}", "[]", "null", r#"{"records": {}, "opcodes": {}}"#, r#"[{"hex": "00"}]"#] {
-        assert_eq!(check_text(text.as_bytes()), Outcome::Other, "{text}");
+        assert_eq!(check_text(text.as_bytes()), [Outcome::Other], "{text}");
     }
 }
 
@@ -192,7 +207,7 @@ fn strings_may_be_of_any_bytes_and_in_any_notation() {
             len + 4,
             len + 4
         );
-        check_text(vector.as_bytes()) == Outcome::Passed
+        check_text(vector.as_bytes()) == [Outcome::Passed]
     };
 
     assert!(holds("2f", r#""\/""#) && holds("2F", r#""\u002f""#) && !holds("2f", r#""\\/""#));
@@ -211,8 +226,7 @@ fn strings_may_be_of_any_bytes_and_in_any_notation() {
 
 #[test]
 fn a_transcript_must_be_a_conversation() {
-    let transcript = |name: &str| read(&Path::new(VECTORS).join("transcripts").join(name)).1;
-    let pipelined = transcript("pipelined_requests.json");
+    let pipelined = read("transcripts/pipelined_requests.json");
     let changed = |change: &dyn Fn(&mut Vec<Json>)| {
         let mut transcript = pipelined.clone();
         change(transcript["frames"].as_array_mut().unwrap());
@@ -288,10 +302,10 @@ fn a_folder_is_searched_to_its_ends_and_failures_name_the_file() {
 }
 
 /// Asserts that the vector fails, and that the message names the position.
-fn assert_named(path: &Path, vector: &Json, pointer: &str) {
-    let failure = failure(vector).unwrap_or_else(|| panic!("{}: {pointer} may be anything", path.display()));
+fn assert_named(vector: &Json, pointer: &str) {
+    let failure = failure(vector).unwrap_or_else(|| panic!("{}: {pointer} may be anything", vector["name"]));
     let place = place(pointer);
-    assert!(failure.contains(&format!("{place}: ")), "{}: no {place} in {failure}", path.display());
+    assert!(failure.contains(&format!("{place}: ")), "{}: no {place} in {failure}", vector["name"]);
 }
 
 /// Converts `/fields/body/acl/0` to `body.acl[0]`.
@@ -348,30 +362,24 @@ fn objects(vector: &Json) -> Vec<String> {
 }
 
 fn failure(vector: &Json) -> Option<String> {
-    match check_text(vector.to_string().as_bytes()) {
-        Outcome::Failed(failure) => Some(failure),
-        Outcome::Passed => None,
-        Outcome::Other => panic!("no vector: {vector}"),
+    match &check_text(vector.to_string().as_bytes())[..] {
+        [Outcome::Failed(failure)] => Some(failure.clone()),
+        [Outcome::Passed] => None,
+        _ => panic!("no vector: {vector}"),
     }
 }
 
-fn frames() -> Vec<(PathBuf, Json)> {
-    json_files("").iter().map(|path| read(path)).collect()
+fn frames() -> Vec<Json> {
+    read("frames.json")["vectors"].as_array().expect("a list of vectors").clone()
 }
 
 fn frame(name: &str) -> Json {
-    read(&Path::new(VECTORS).join(name).with_extension("json")).1
+    frames().into_iter().find(|vector| vector["name"] == name).unwrap_or_else(|| panic!("no vector {name}"))
 }
 
-fn read(path: &Path) -> (PathBuf, Json) {
-    let text = fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    (path.to_path_buf(), serde_json::from_slice(&text).expect("a vector is JSON"))
-}
-
-fn json_files(folder: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(Path::new(VECTORS).join(folder)).expect("the folder of vectors is there");
-    let paths = entries.map(|entry| entry.expect("the folder can be listed").path());
-    paths.filter(|path| path.extension().is_some_and(|extension| extension == "json")).collect()
+fn read(file: &str) -> Json {
+    let text = fs::read(Path::new(VECTORS).join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
+    serde_json::from_slice(&text).expect("vectors are JSON")
 }
 
 fn text(json: &Json) -> &str {

@@ -8,8 +8,8 @@
 //! The program checks every `*.json` below the folder. The keys show the kind of vector; the
 //! folder's `README.md` describes them. A vector names the type of its record and the expected
 //! fields. The bytes must decode to these fields, and both the decoded record and the described one
-//! must encode to the same bytes. The program prints a line for each file that fails, then the
-//! totals. The exit status is 0 when at least one vector was checked and none failed.
+//! must encode to the same bytes. The program prints a line for each vector that fails, then
+//! the totals. The exit status is 0 when at least one vector was checked and none failed.
 
 use std::{env, path::Path, process::ExitCode};
 

@@ -1,6 +1,6 @@
 //! The records in the vectors.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 use serde_json::Value as Json;
@@ -9,7 +9,7 @@ use zk_proto::{
     wire::{Decoder, Encoder, split_frame},
 };
 
-const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/vectors");
+const FRAMES: &str = include_str!("../data/vectors/frames.json");
 
 /// A captured record.
 #[derive(Clone, Debug)]
@@ -24,8 +24,8 @@ pub(crate) struct Sample {
     pub(crate) value: Value,
 }
 
-/// Returns every different record of the vectors, sorted by the vectors' names, and then some that
-/// are part of others.
+/// Returns every different record of the vectors, in the vectors' order, and then some that are
+/// part of others.
 pub(crate) fn samples() -> Vec<Sample> {
     let mut samples = Vec::new();
     for (vector, frame, records) in frames() {
@@ -57,19 +57,15 @@ pub(crate) fn samples() -> Vec<Sample> {
 
 /// Returns the name of every vector, its frame without the length, and the types of its records.
 pub(crate) fn frames() -> Vec<(String, Bytes, Vec<&'static RecordType>)> {
-    let entries = fs::read_dir(Path::new(VECTORS)).expect("the folder of vectors is there");
-    let mut paths: Vec<_> = entries.map(|entry| entry.expect("the folder can be listed").path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
-    paths.sort();
-    let frame = |path: &std::path::PathBuf| {
-        let json: Json = serde_json::from_slice(&fs::read(path).expect("a readable file")).expect("a vector is JSON");
-        let text = |key: &str| json[key].as_str().unwrap_or_else(|| panic!("{}: no {key}", path.display()));
+    let file: Json = serde_json::from_str(FRAMES).expect("vectors are JSON");
+    let frame = |json: &Json| {
+        let text = |key: &str| json[key].as_str().unwrap_or_else(|| panic!("{}: no {key}", json["name"]));
         let mut bytes = BytesMut::from(&unhex(text("hex"))[..]);
         let frame = split_frame(&mut bytes, usize::MAX).expect("a good length").expect("a whole frame");
         let records = text("record").split('+').map(|name| record_type(name).expect("a known record")).collect();
         (text("name").to_owned(), frame, records)
     };
-    paths.iter().map(frame).collect()
+    file["vectors"].as_array().expect("a list of vectors").iter().map(frame).collect()
 }
 
 /// Encodes a value that fits its record.

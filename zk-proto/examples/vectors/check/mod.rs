@@ -17,13 +17,13 @@ use self::json::Json;
 pub(crate) struct Report {
     /// The number of correct vectors.
     pub(crate) passed: usize,
-    /// Files that are wrong, unreadable or malformed, with their errors.
+    /// The file and the errors of each vector that is wrong, unreadable or malformed.
     pub(crate) failed: Vec<(PathBuf, String)>,
     /// JSON files that are not vectors.
     pub(crate) others: Vec<PathBuf>,
 }
 
-/// The result of checking a file.
+/// The result of checking a vector.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// A correct vector.
@@ -42,25 +42,37 @@ pub(crate) fn check_folder(folder: &Path) -> Report {
         report.failed.push((path, error.to_string()));
     }
     for path in files {
-        let outcome = match fs::read(&path) {
+        let outcomes = match fs::read(&path) {
             Ok(text) => check_text(&text),
-            Err(error) => Outcome::Failed(error.to_string()),
+            Err(error) => vec![Outcome::Failed(error.to_string())],
         };
-        match outcome {
-            Outcome::Passed => report.passed += 1,
-            Outcome::Failed(failure) => report.failed.push((path, failure)),
-            Outcome::Other => report.others.push(path),
+        for outcome in outcomes {
+            match outcome {
+                Outcome::Passed => report.passed += 1,
+                Outcome::Failed(failure) => report.failed.push((path.clone(), failure)),
+                Outcome::Other => report.others.push(path.clone()),
+            }
         }
     }
     report
 }
 
-/// Checks the text of one file.
-pub(crate) fn check_text(text: &[u8]) -> Outcome {
+/// Checks the text of one file: a vector, or a list of them under the key `vectors`.
+pub(crate) fn check_text(text: &[u8]) -> Vec<Outcome> {
     let json = match json::parse(text) {
         Ok(json) => json,
-        Err(error) => return Outcome::Failed(error),
+        Err(error) => return vec![Outcome::Failed(error)],
     };
+    let Some(vectors) = json["vectors"].as_array() else { return vec![check_vector(&json)] };
+    let check_listed = |vector: &Json| match check_vector(vector) {
+        Outcome::Passed => Outcome::Passed,
+        Outcome::Failed(failure) => Outcome::Failed(format!("{}: {failure}", vector["name"])),
+        Outcome::Other => Outcome::Failed(format!("vectors: expected a vector, found {}", json::excerpt(vector))),
+    };
+    vectors.iter().map(check_listed).collect()
+}
+
+fn check_vector(json: &Json) -> Outcome {
     let Some(vector) = json.as_object() else { return Outcome::Other };
     let has = |key| vector.contains_key(key);
     // One key of a vector is enough. Otherwise an incomplete vector would not be checked at all.
@@ -74,7 +86,7 @@ pub(crate) fn check_text(text: &[u8]) -> Outcome {
     if failures.is_empty() { Outcome::Passed } else { Outcome::Failed(one_line(&failures)) }
 }
 
-/// Joins the errors of a file, and shortens the list if it is long.
+/// Joins the errors of a vector, and shortens the list if it is long.
 fn one_line(failures: &[String]) -> String {
     const SHOWN: usize = 8;
     let mut line = failures[..failures.len().min(SHOWN)].join("; ");
