@@ -1,11 +1,12 @@
-//! The fuzz targets' committed corpora, replayed without a fuzzer.
+//! The fuzz targets' corpora, replayed without a fuzzer.
 //!
-//! Most seeds are made from the vectors, by `seeds.rs`. When that changes, or a record is added,
-//! `WRITE_SEEDS=1 cargo test -p zk-proto --test fuzz_seeds` writes them again. An input that once
-//! caused a crash is kept among them as `regression-….seed`.
+//! `seeds.rs` generates most seeds, and `WRITE_SEEDS=1 cargo test -p zk-proto --test fuzz_seeds`
+//! writes them into the corpora. Only the others are committed, such as `regression-….seed` for an
+//! input that once caused a crash.
 #![allow(clippy::duplicate_mod, reason = "both crates of fuzz targets have the worlds of sessions")]
 
 use std::{
+    collections::BTreeMap,
     env, fs, panic,
     path::{Path, PathBuf},
 };
@@ -63,11 +64,15 @@ const CHANGED: usize = 300;
 
 #[test]
 fn every_seed_passes_its_target() {
+    let writes = env::var_os("WRITE_SEEDS").is_some();
     for (target, check) in TARGETS {
-        let paths = corpus(target);
-        assert!(paths.len() >= 5, "{} seeds for {target}", paths.len());
-        for path in paths {
-            let data = fs::read(&path).unwrap();
+        let seeds = corpus(target);
+        assert!(seeds.len() >= 5, "{} seeds for {target}", seeds.len());
+        for (path, data) in seeds {
+            if writes && !fs::read(&path).is_ok_and(|found| found == data) {
+                fs::create_dir_all(corpus_folder(target)).unwrap();
+                fs::write(&path, &data).unwrap();
+            }
             assert!(panic::catch_unwind(|| check(&data)).is_ok(), "{target} fails on {}", path.display());
         }
     }
@@ -78,7 +83,7 @@ fn changed_seeds_pass_their_target() {
     let rotation = changed::rotation();
     println!("the changes are those of ZK_TEST_ROTATION={rotation}");
     for (target, check) in TARGETS {
-        let seeds: Vec<_> = corpus(target).iter().map(|path| fs::read(path).unwrap()).collect();
+        let seeds: Vec<_> = corpus(target).into_values().collect();
         let mut changes = Changes(rotation);
         for seed in seeds.iter().cycle().take(CHANGED) {
             let mut data = seed.clone();
@@ -108,20 +113,6 @@ fn every_target_is_replayed() {
 }
 
 #[test]
-fn the_seeds_are_those_of_the_vectors() {
-    let writes = env::var_os("WRITE_SEEDS").is_some();
-    for (path, data) in seeds() {
-        if writes {
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(&path, data).unwrap();
-        } else {
-            let found = fs::read(&path).unwrap_or_default();
-            assert!(found == data, "{} is out of date; see the top of this file", path.display());
-        }
-    }
-}
-
-#[test]
 fn every_record_is_fuzzed() {
     for record in RECORDS {
         assert!(CLIENT.contains(&record.name) || SERVER.contains(&record.name), "{} is not decoded", record.name);
@@ -137,10 +128,16 @@ fn corpus_folder(target: &str) -> PathBuf {
     Path::new(FUZZ).join(folder).join(target)
 }
 
-/// Returns all seed files of the target.
-fn corpus(target: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(corpus_folder(target)).unwrap_or_else(|error| panic!("{target}: {error}"));
-    let mut paths: Vec<_> = entries.map(|entry| entry.expect("the folder can be listed").path()).collect();
-    paths.sort();
-    paths
+/// Returns the seeds of a target by their paths: the generated ones, and the files in its folder.
+fn corpus(target: &str) -> BTreeMap<PathBuf, Vec<u8>> {
+    let folder = corpus_folder(target);
+    let mut seeds = seeds();
+    seeds.retain(|path, _| path.starts_with(&folder));
+    if folder.exists() {
+        for entry in fs::read_dir(folder).expect("the folder can be listed") {
+            let path = entry.expect("the folder can be listed").path();
+            seeds.entry(path).or_insert_with_key(|path| fs::read(path).expect("a readable file"));
+        }
+    }
+    seeds
 }

@@ -1,4 +1,4 @@
-//! The seeds of the fuzz targets.
+//! The generated seeds of the fuzz targets.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -30,7 +30,7 @@ const KEY_STORES: [&str; 9] = [
 pub(crate) fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
     let mut seeds = BTreeMap::new();
     let mut add = |target: &str, name: &str, data: Vec<u8>| {
-        seeds.insert(corpus_folder(target).join(name).with_extension("seed"), data);
+        seeds.insert(corpus_folder(target).join(name).with_extension("generated"), data);
     };
     for (target, records) in [("decode_request", CLIENT), ("decode_reply", SERVER)] {
         for (name, data) in decode_seeds(records) {
