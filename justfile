@@ -31,7 +31,7 @@ chaos minutes="2":
 
 # Fuzz targets, for some seconds each
 fuzz seconds="60":
-    .ci/fuzz {{seconds}}
+    .ci/nightly fuzz -- {{seconds}}
 
 # A server in memory to play with
 serve:

@@ -44,7 +44,7 @@ jobs:
       - uses: actions/checkout@v4
       # As `rust-version` in Cargo.toml.
       - run: rustup toolchain install 1.85 --profile minimal && rustup default 1.85
-      - run: .ci/install-kerberos
+      - run: .ci/install kerberos
       - run: cargo check --all-features -p zk-proto -p zk-tokio -p zk-async-std -p zk-blocking
 
   features:
@@ -54,7 +54,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: rustup toolchain install nightly --profile minimal
-      - run: .ci/features each
+      - run: .ci/nightly features -- each
 
   fuzz:
     runs-on: ubuntu-latest
@@ -62,4 +62,4 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install nightly --profile minimal
-      - run: .ci/fuzz 20
+      - run: FUZZ_TIMEOUT=10 .ci/nightly fuzz -- 20

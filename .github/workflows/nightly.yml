@@ -13,7 +13,7 @@ jobs:
       fail-fast: false
       matrix:
         stages:
-          - rotation scenarios newer-server old-servers kerberos comparison
+          - rotation scenarios newer-server old-servers kerberos aws-lc-rs comparison
           - sessions commands simulator server-memory
           - mistakes interleavings chaos-mistakes
           - blocked-runtime losses soak chaos

@@ -64,7 +64,7 @@ fn the_example() {
 /// Runs the example under strace, and counts the system calls of all its threads between its marks.
 fn trace_ping_pong() -> Calls {
     let has_strace = Command::new("strace").arg("--version").output().is_ok_and(|output| output.status.success());
-    assert!(has_strace, "there is no strace; .ci/install-commands installs it");
+    assert!(has_strace, "there is no strace; `.ci/install strace` installs it");
     let server = TestServer::start().unwrap();
     let trace = env::temp_dir().join(format!("zk-blocking-system-calls-{}", process::id()));
 

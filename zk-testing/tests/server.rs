@@ -156,7 +156,7 @@ fn an_error_names_the_script_that_installs_zookeeper() -> io::Result<()> {
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
 
     assert!(!output.status.success());
-    assert!(text.contains("run .ci/install-zookeeper"), "{text}");
+    assert!(text.contains("run .ci/install zookeeper"), "{text}");
     Ok(())
 }
 

@@ -1,9 +1,9 @@
 //! Runs parts of zk-proto for counting their instructions: `bench-instructions CASE ITERATIONS`.
 //! Without arguments, it prints the names of the cases.
 //!
-//! `.ci/instructions` runs each case under valgrind with two numbers of iterations. The difference
-//! is the cost of an iteration, to the instruction, on a machine with any load. The rest of `bench`
-//! measures time.
+//! `.ci/nightly instructions` runs each case under valgrind with two numbers of iterations. The
+//! difference is the cost of an iteration, to the instruction, on a machine with any load. The rest
+//! of `bench` measures time.
 
 mod cache;
 mod codec;

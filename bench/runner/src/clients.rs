@@ -218,6 +218,6 @@ fn kazoo() -> Result<Vec<String>, String> {
     let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/foreign/bin/python");
     let python = if python.exists() { python } else { PathBuf::from("python3") };
     make(Command::new(&python).args(["-c", "import kazoo"]))
-        .map_err(|_| "there is no kazoo; .ci/install-foreign gets it".to_owned())?;
+        .map_err(|_| "there is no kazoo; .ci/install foreign gets it".to_owned())?;
     Ok(vec![python.display().to_string(), sources().join("kazoo/client.py").display().to_string()])
 }

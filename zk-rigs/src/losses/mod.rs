@@ -7,7 +7,7 @@
 //!
 //! does so three times for each cause and each pair of causes, and prints a table of what was
 //! named. Fails if fewer than 95 of 100 clients name a cause that was there, or one names a wrong
-//! cause with certainty. Needs Java, `unshare`, `ip` and `tc`: `.ci/install-zookeeper`. A second
+//! cause with certainty. Needs Java, `unshare`, `ip` and `tc`: `.ci/install zookeeper`. A second
 //! number sets how many ensembles are used at the same time; the default is 3.
 
 mod clients;

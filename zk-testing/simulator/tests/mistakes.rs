@@ -1,5 +1,5 @@
 //! The simulator finds each of the deliberate mistakes in `zk-testing/mistakes`, in the same worlds
-//! that check the client in CI. `.ci/mistakes` builds and runs this.
+//! that check the client in CI. `.ci/nightly mistakes` builds and runs this.
 #![cfg(zk_broken)]
 
 use std::env;
@@ -18,7 +18,7 @@ fn runs_in_ci(workload: &dyn Workload) -> u64 {
 }
 
 /// The mistakes that only an unlucky order of threads brings out, so no simulator finds them.
-/// `.ci/interleavings` does.
+/// `.ci/nightly interleavings` does.
 const HANDOVERS: &str = "handovers";
 
 /// Mistakes that an application rarely sees: the client distributes everything that one read has

@@ -24,7 +24,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// A key server (KDC) for the realm `EXAMPLE.COM`, in a child process. Dropping it ends the process
 /// and removes its directory.
 ///
-/// It needs MIT Kerberos, which `.ci/install-kerberos` of this repository installs on Debian and
+/// It needs MIT Kerberos, which `.ci/install kerberos` of this repository installs on Debian and
 /// Ubuntu. Programs find the realm by the variables in [`environment`](Self::environment), which
 /// must be set before they start.
 pub struct Kdc {
@@ -175,7 +175,7 @@ fn program(name: &str) -> io::Result<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let directories = env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);
     directories.map(|directory| directory.join(name)).find(|program| program.is_file()).ok_or_else(|| {
-        let text = format!("there is no {name}; run .ci/install-kerberos, or install MIT Kerberos with its key server");
+        let text = format!("there is no {name}; run .ci/install kerberos, or install MIT Kerberos with its key server");
         io::Error::new(io::ErrorKind::NotFound, text)
     })
 }

@@ -22,7 +22,7 @@
 //!
 //! # What must be installed
 //!
-//! Java and ZooKeeper's jars, which `.ci/install-zookeeper` of this repository installs on Debian
+//! Java and ZooKeeper's jars, which `.ci/install zookeeper` of this repository installs on Debian
 //! and Ubuntu. Without them a start fails with an error that says so; nothing is skipped. The
 //! environment can point elsewhere:
 //!

@@ -2,7 +2,7 @@
 //! client, kazoo.
 //!
 //! Each runs a script that makes its own assertions, prints `ok: STEP` for each step, and asks for
-//! faults by a line that begins with `?`. `.ci/install-foreign` installs the clients; without them
+//! faults by a line that begins with `?`. `.ci/install foreign` installs the clients; without them
 //! these tests fail and say so.
 
 #![cfg(unix)]

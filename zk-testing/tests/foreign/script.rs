@@ -28,7 +28,7 @@ impl Process {
     pub(crate) fn start(mut command: Command) -> Self {
         let description = format!("{command:?}");
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
-        let mut child = child.unwrap_or_else(|error| panic!("{description}: {error}; run .ci/install-foreign"));
+        let mut child = child.unwrap_or_else(|error| panic!("{description}: {error}; run .ci/install foreign"));
         let output = BufReader::new(child.stdout.take().expect("the output is piped"));
         let (line, lines) = mpsc::channel();
         thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|text| line.send(text)));
@@ -95,7 +95,7 @@ pub(crate) fn run(mut command: Command, steps: &[&str]) {
     assert_eq!(done, steps);
 }
 
-/// Panics if a file is missing that `.ci/install-foreign` installs.
+/// Panics if a file is missing that `.ci/install foreign` installs.
 pub(crate) fn require(path: &Path) {
-    assert!(path.exists(), "there is no {}: run .ci/install-foreign", path.display());
+    assert!(path.exists(), "there is no {}: run .ci/install foreign", path.display());
 }

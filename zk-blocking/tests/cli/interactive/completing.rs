@@ -63,7 +63,7 @@ fn fish_completes_nodes_options_and_commands() {
     ] {
         let mut command = shell(&zk, "fish");
         let script = format!("zk completion fish | source; complete -C '{line}'");
-        let output = command.args(["--no-config", "-c", &script]).output().expect("fish, from .ci/install-commands");
+        let output = command.args(["--no-config", "-c", &script]).output().expect("fish, from .ci/install shells");
 
         let found = String::from_utf8(output.stdout).unwrap();
         assert!(found.starts_with(expected), "{line}: {found:?}");

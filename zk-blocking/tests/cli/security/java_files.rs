@@ -86,7 +86,7 @@ fn passwords_of_stores_and_keys_come_from_variables_and_files() {
 
 #[test]
 #[cfg(feature = "cli-kerberos")]
-#[ignore = "it starts a key server and a real server; .ci/kerberos runs it"]
+#[ignore = "it starts a key server and a real server; .ci/nightly kerberos runs it"]
 fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
     use std::time::Duration;
 

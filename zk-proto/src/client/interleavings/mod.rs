@@ -2,7 +2,7 @@
 //!
 //! Built with `--cfg zk_shuttle`, the client's lock is shuttle's, which chooses the next thread at
 //! each step. Time stands still in these tests, so a task that is not woken sleeps for ever, and
-//! shuttle reports a deadlock. `.ci/interleavings` runs them.
+//! shuttle reports a deadlock. `.ci/nightly interleavings` runs them.
 
 mod net;
 mod server;

@@ -106,7 +106,7 @@ fn missing(what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::NotFound,
         format!(
-            "cannot start ZooKeeper: {what}; run .ci/install-zookeeper, or set JAVA_HOME and ZOOKEEPER_CLASSPATH to \
+            "cannot start ZooKeeper: {what}; run .ci/install zookeeper, or set JAVA_HOME and ZOOKEEPER_CLASSPATH to \
              where they are"
         ),
     )

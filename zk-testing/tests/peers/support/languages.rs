@@ -102,9 +102,9 @@ fn compile(sources: &[PathBuf], classes: &Path) {
     let own = classes.with_extension(id().to_string());
     let mut compiler = Command::new("javac");
     compiler.args(["-nowarn", "-proc:none", "-cp", &class_path(), "-d"]).arg(&own).args(sources);
-    let compiled = compiler.output().expect("javac is there: run .ci/install-foreign");
+    let compiled = compiler.output().expect("javac is there: run .ci/install foreign");
     let reported = String::from_utf8_lossy(&compiled.stderr);
-    assert!(compiled.status.success(), "the peer does not compile: run .ci/install-foreign?\n{reported}");
+    assert!(compiled.status.success(), "the peer does not compile: run .ci/install foreign?\n{reported}");
     match fs::rename(&own, classes) {
         Ok(()) => {}
         // Another process was faster.
@@ -113,7 +113,7 @@ fn compile(sources: &[PathBuf], classes: &Path) {
     }
 }
 
-/// Panics if a file is missing that `.ci/install-foreign` installs.
+/// Panics if a file is missing that `.ci/install foreign` installs.
 fn require(path: &Path) {
-    assert!(path.exists(), "there is no {}: run .ci/install-foreign", path.display());
+    assert!(path.exists(), "there is no {}: run .ci/install foreign", path.display());
 }

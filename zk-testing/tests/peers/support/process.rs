@@ -46,7 +46,7 @@ impl Process {
     pub(crate) fn start(name: &'static str, mut command: Command) -> Self {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|error| {
-            panic!("{name} cannot be started as {command:?}: {error}; run .ci/install-foreign");
+            panic!("{name} cannot be started as {command:?}: {error}; run .ci/install foreign");
         });
         let output = Arc::new(ProcessOutput::default());
         let input = child.stdin.take().expect("the input is piped");
