@@ -1,9 +1,9 @@
-//! `zk`: the commands of `zk-cli` on this adapter.
+//! `zk`: the commands of `zk-commands` on this adapter.
 
 use std::process::ExitCode;
 
 use zk_blocking::{Blocking, Wait};
 
 fn main() -> ExitCode {
-    zk_cli::main(&Blocking, |future, timeout| _ = future.wait_timeout(timeout))
+    zk_commands::main(&Blocking, |future, timeout| _ = future.wait_timeout(timeout))
 }

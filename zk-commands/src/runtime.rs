@@ -48,7 +48,7 @@ impl Runtime for Adapter {
 }
 
 pub(crate) fn install(runtime: &'static (dyn Runtime + Sync), block_on: BlockOn) {
-    assert!(ADAPTER.set(Adapter { runtime, block_on }).is_ok(), "`zk_cli::main` was called before");
+    assert!(ADAPTER.set(Adapter { runtime, block_on }).is_ok(), "`zk_commands::main` was called before");
 }
 
 /// Returns the program's adapter, for `Builder::with_runtime`.

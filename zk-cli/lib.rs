@@ -1,0 +1,3 @@
+//! The former name of [`zk_commands`].
+
+pub use zk_commands::*;
