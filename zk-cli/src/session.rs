@@ -23,6 +23,7 @@ use crate::{
     options::Options,
     output::Output,
     runtime::{self, Builder, CLOSE_TIMEOUT, Wait},
+    tree::small_nodes,
 };
 
 /// How long to wait for a session before a message is printed.
@@ -88,6 +89,7 @@ impl Session {
         let servers = parse(servers)?;
         let connected = connect(options, &servers, OnExpiry::Renew);
         let (without_chroot, builder) = connected.map_err(|failure| failure.at_server(&servers.servers))?;
+        let without_chroot = small_nodes::promise(without_chroot, options);
         let client = without_chroot.chroot(servers.root.as_str())?;
         let failures = NonFatalFailures { client: client.clone(), ..self.failures.clone() };
         Ok(Self {
@@ -198,6 +200,7 @@ fn run_in(
     chroot: &Chroot,
     work: impl FnOnce(&mut Session) -> Result<(), Failure>,
 ) -> (Client, Result<(), Failure>) {
+    let without_chroot = small_nodes::promise(without_chroot, options);
     let client = match without_chroot.chroot(chroot.as_str()) {
         Ok(client) => client,
         Err(error) => return (without_chroot, Err(error.into())),
@@ -212,6 +215,7 @@ fn run_in(
         builder,
     };
     let outcome = work(&mut session).and_then(|()| session.output.flush());
+    small_nodes::warn_if_broken(options);
     let outcome = session.failures.command_result(outcome).map_err(|failure| session.failures.with_server(failure));
     (session.without_chroot, outcome)
 }

@@ -135,9 +135,7 @@ pub struct Limits {
     /// 1,048,575, the server's `jute.maxbuffer`: for a larger frame, the server closes the
     /// connection, and all requests in flight are in doubt.
     ///
-    /// Set it to the servers' value if theirs differs, also in a program that only reads: the
-    /// session takes it as the size of the largest node when it [combines
-    /// reads](Self::bundled_reads).
+    /// Set it to the servers' value if theirs differs.
     pub send_frame_bytes: usize,
     /// The largest frame to receive, without its length field. Default 64 MiB, enough for a list of
     /// a million children with names of 60 bytes: servers do not limit the size of replies. A frame
@@ -158,13 +156,8 @@ pub struct Limits {
     /// The write batch: about how many bytes are given to the transport at once. Default 128 KiB.
     /// If the link is lost, the requests among them are in doubt.
     pub helping_bytes: usize,
-    /// The maximum number of reads in one request. Reads share a request when several are waiting
-    /// and the server supports it (3.6 and later). Each caller gets its own reply. Default 128; 1
-    /// turns it off.
-    ///
-    /// The server builds the reply in one piece, so the session counts each node of unknown size as
-    /// large as a node can be. One request brings at most 16 MiB in that worst case, and at most 32
-    /// such reads are in flight; the others wait.
+    /// The maximum number of reads in one request. Only reads of nodes that were
+    /// [promised](crate::Session::submit_small) to be small share one. Default 128; 1 turns it off.
     pub bundled_reads: usize,
     /// How many events may wait to be fetched before the session stops reading input. Default
     /// 4,096. The events of one frame, or of the end of a link, may exceed it.

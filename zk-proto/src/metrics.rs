@@ -93,6 +93,10 @@ pub struct Metrics {
     /// Counts the creates and deletes that were answered to this client, up to 8 MiB. So it
     /// includes nodes that another client has deleted.
     pub ephemeral_bytes: usize,
+    /// The size of the largest node that was [promised](crate::Session::submit_small) to be
+    /// smaller; zero if there was none. Reads that promise less no longer share requests. The
+    /// client also warns through `tracing`.
+    pub oversized_node_bytes: usize,
 
     /// How often changed TLS files were unusable, so that the previous certificates stayed in use.
     /// Clients that share a TLS configuration show the same number. Zero for a session without a

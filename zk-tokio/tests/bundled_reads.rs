@@ -1,23 +1,20 @@
-//! Reads that share requests: the same results, far fewer requests, and replies of a bounded size.
+//! Reads of small nodes share requests: the same results, and far fewer requests. Driver and caller
+//! share a thread here, so the numbers of requests do not depend on timing.
 
-use std::{
-    io,
-    time::{Duration, Instant},
-};
+use std::io;
 
 use bytes::Bytes;
-use zk_testing::{TestServer, ensemble::Server, server::Peaks};
+use zk_testing::{TestServer, ensemble::Server};
 use zk_tokio::{
     Acl, AuthInfo, Client, Error, Limits, Stat,
+    code::OpCode,
     recipes::{TreeCache, TreeWalk},
 };
 
 const NODES: usize = 1000;
 
-async fn client(server: &Server, bundled_reads: usize) -> Client {
-    let mut limits = Limits::default();
-    limits.bundled_reads = bundled_reads;
-    zk_tokio::builder(&server.connect_string()).unwrap().limits(limits).connect().await.unwrap()
+async fn connect(servers: &str) -> Client {
+    zk_tokio::connect(servers).await.unwrap()
 }
 
 /// Reads all nodes at once.
@@ -39,7 +36,7 @@ fn received(server: &Server) -> io::Result<u64> {
 
 /// Makes nodes of all sorts, among them some that are missing, empty, large, or not to be read.
 async fn fill(server: &Server) -> Vec<String> {
-    let owner = client(server, 1).await;
+    let owner = connect(&server.connect_string()).await;
     owner.add_auth(AuthInfo::digest("owner", "secret")).await.unwrap();
     let secret = Acl::creator_all();
     let paths: Vec<_> = (0..NODES).map(|number| format!("/node-{number}")).collect();
@@ -56,35 +53,28 @@ async fn fill(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_thousand_reads_in_flight_give_the_same_in_a_fifth_of_the_requests() {
+async fn a_real_server_gives_the_same_results_in_far_fewer_requests() {
     let server = Server::start().unwrap();
     let paths = fill(&server).await;
-    let mut seen = Vec::new();
-    for bundled_reads in [1, 128] {
-        let client = client(&server, bundled_reads).await;
-        // What it learns about the server and its nodes.
-        let results = read(&client, &paths).await;
+    let client = connect(&server.connect_string()).await;
 
-        let (rounds, before, begun) = (5, received(&server).unwrap(), Instant::now());
-        for _ in 0..rounds {
-            assert!(read(&client, &paths).await == results);
-        }
-        let (took, requests) = (begun.elapsed() / rounds, (received(&server).unwrap() - before) / u64::from(rounds));
-        println!("{bundled_reads} at most together: {NODES} reads took {took:?} and {requests} requests");
-        seen.push((results, requests, took));
-        client.close().await;
-    }
+    let before = received(&server).unwrap();
+    let single = read(&client, &paths).await;
+    let between = received(&server).unwrap();
+    let bundled = read(&client.with_small_nodes(20_000), &paths).await;
+    let after = received(&server).unwrap();
 
-    assert!(seen[0].0 == seen[1].0, "a caller can tell the difference");
-    assert!(seen[1].1 * 5 <= seen[0].1, "{} requests instead of {}", seen[1].1, seen[0].1);
-    assert!(seen[1].2 < seen[0].2 + Duration::from_secs(1));
+    assert!(single == bundled, "a caller can tell the difference");
+    // 52 reads fit a request. The server also counts heartbeats and the questions for its count.
+    assert!(between - before >= 1000 && after - between < 30, "{before}, {between}, {after}");
 }
 
-/// Returns a client that has sent a bundle, so that the next one is no trial.
+/// Returns a client for small nodes that has sent a bundle, so that the next one is no trial.
 async fn client_with_reply_limit(server: &TestServer, bytes: usize) -> Client {
     let mut limits = Limits::default();
     limits.receive_frame_bytes = bytes;
     let client = zk_tokio::builder(&server.connect_string()).unwrap().limits(limits).connect().await.unwrap();
+    let client = client.with_small_nodes(100);
     read(&client, &["/".to_owned(), "/zookeeper".to_owned()]).await;
     client
 }
@@ -109,13 +99,10 @@ fn sizes(results: &[Result<(Bytes, Stat), Error>]) -> Vec<Result<usize, Error>> 
 }
 
 #[tokio::test]
-async fn many_reads_of_one_large_node_bring_it_once_a_request() {
+async fn many_reads_of_one_node_that_has_grown_bring_it_once_a_request() {
     let server = TestServer::start().unwrap();
     let paths = create(&server, &[700_000]).await;
-    let client = zk_tokio::connect(&server.connect_string()).await.unwrap();
-    for _ in 0..100 {
-        read(&client, &["/".to_owned(), "/".to_owned()]).await;
-    }
+    let client = connect(&server.connect_string()).await.with_small_nodes(100);
 
     let results = read(&client, &vec![paths[0].clone(); 100]).await;
 
@@ -125,41 +112,67 @@ async fn many_reads_of_one_large_node_bring_it_once_a_request() {
 }
 
 #[tokio::test]
-async fn large_nodes_behind_many_small_ones_stay_within_the_budget_of_a_server() {
+async fn a_leaf_costs_one_read_and_reads_share_requests_only_with_the_promise() {
+    const NODES: usize = 1 + 10 + 10 * 30;
     let server = TestServer::start().unwrap();
-    let paths = create(&server, &[vec![10; 2_000], vec![1_000_000; 40]].concat()).await;
-    let connect = || async { zk_tokio::connect(&server.connect_string()).await.unwrap() };
-
-    let results = read(&connect().await, &paths).await;
-    let mut walk = TreeWalk::new(&connect().await, "/t").unwrap();
-    let mut walked = 0;
-    while let Some(node) = walk.next().await {
-        walked += usize::from(node.unwrap().node.is_ok());
+    let parents = create(&server, &[4; 10]).await;
+    let plain = connect(&server.connect_string()).await;
+    for child in parents.iter().flat_map(|parent| (0..30).map(move |name| format!("{parent}/{name}"))) {
+        plain.create(&child, b"data").await.unwrap();
     }
-    let cached = TreeCache::new(&connect().await, "/t").unwrap().synced().await.unwrap().len();
+    let count = |op| server.requests().get(&op).copied().unwrap_or_default();
+    let reads = || [OpCode::GetData, OpCode::GetChildren, OpCode::GetChildren2, OpCode::MultiRead].map(count);
 
-    assert!(results.iter().all(Result::is_ok));
-    assert_eq!((walked, cached), (2_041, 2_041));
-    assert!(server.peaks().is_within(Peaks::BUDGET), "{:?}", server.peaks());
+    let (small, larger) = (plain.with_small_nodes(4), plain.with_small_nodes(5_000));
+    // The root's data and list are alone, and 310 reads of data fill three bundles.
+    let table = [
+        ("walk", &plain, [311, 11, 0, 0]),
+        ("cache", &plain, [311, 11, 0, 0]),
+        ("paths", &plain, [0, 0, 311, 0]),
+        ("stats", &larger, [0, 0, 311, 0]),
+        ("walk", &small, [1, 1, 0, 5]),
+        ("cache", &small, [1, 1, 0, 5]),
+        ("paths", &small, [1, 1, 0, 5]),
+        ("stats", &small, [1, 1, 0, 5]),
+    ];
+    for (reader, client, expected) in table {
+        let (before, walk) = (reads(), TreeWalk::new(client, "/t").unwrap());
+        let nodes = match reader {
+            "walk" => walked(walk).await,
+            "paths" => walked(walk.paths_only()).await,
+            "stats" => walked(walk.stats_only()).await,
+            _ => TreeCache::new(client, "/t").unwrap().synced().await.unwrap().len(),
+        };
+        let requests: Vec<_> = reads().iter().zip(before).map(|(after, before)| after - before).collect();
+        assert_eq!((nodes, requests), (NODES, expected.to_vec()), "{reader}");
+    }
+}
+
+async fn walked<N>(mut walk: TreeWalk<N>) -> usize {
+    let mut nodes = 0;
+    while let Some(walked) = walk.next().await {
+        nodes += usize::from(walked.unwrap().node.is_ok());
+    }
+    nodes
 }
 
 #[tokio::test]
 async fn long_lists_have_a_reply_each() {
-    const NAMES: usize = 1_001;
+    const NAMES: usize = 65;
     let server = TestServer::start().unwrap();
     let parents = create(&server, &[0; 3]).await;
-    let client = zk_tokio::connect(&server.connect_string()).await.unwrap();
-    let children = parents.iter().flat_map(|parent| (0..NAMES).map(move |name| format!("{parent}/{name:0200}")));
+    let client = connect(&server.connect_string()).await.with_small_nodes(0);
+    let children = parents.iter().flat_map(|parent| (0..NAMES).map(move |name| format!("{parent}/{name:01000}")));
     for create in children.map(|child| client.create(&child, b"").send()).collect::<Vec<_>>() {
         create.await.unwrap();
     }
 
-    let mut walk = TreeWalk::new(&client, "/t").unwrap();
-    while walk.next().await.is_some() {}
+    walked(TreeWalk::new(&client, "/t").unwrap()).await;
+    walked(TreeWalk::new(&client, "/t").unwrap().paths_only()).await;
     let cached = TreeCache::new(&client, "/t").unwrap().synced().await.unwrap().len();
 
     assert_eq!(cached, 4 + 3 * NAMES);
-    assert!((200 * NAMES..210 * NAMES).contains(&server.peaks().reply_bytes), "{:?}", server.peaks());
+    assert!((1000 * NAMES..1010 * NAMES).contains(&server.peaks().reply_bytes), "{:?}", server.peaks());
 }
 
 #[tokio::test]

@@ -77,12 +77,19 @@ static zhandle_t *open_session(const char *server, int timeout) {
 
 static char payload[BIG_BYTES];
 
+static char nodes[1000][16];
+
+static const char *next_node(void) {
+    static unsigned next;
+    return nodes[__atomic_fetch_add(&next, 1, __ATOMIC_RELAXED) % 1000];
+}
+
 // 'r' reads, 'w' writes, 'R' and 'W' large ones, 'x' sets watches on paths of their own.
 static void start(zhandle_t *zh, char kind, long number) {
     char path[64];
     int code = ZOK;
     switch (kind) {
-    case 'r': code = zoo_aget(zh, SMALL, 0, on_data, NULL); break;
+    case 'r': code = zoo_aget(zh, next_node(), 0, on_data, NULL); break;
     case 'R': code = zoo_aget(zh, BIG, 0, on_data, NULL); break;
     case 'w': code = zoo_aset(zh, SMALL, payload, 100, -1, on_stat, NULL); break;
     case 'W': code = zoo_aset(zh, BIG, payload, BIG_BYTES, -1, on_stat, NULL); break;
@@ -152,7 +159,7 @@ static void *run_member(void *argument) {
     for (long i = 0; i < member->count; i++) {
         int length = sizeof data;
         double began = wall();
-        int code = zoo_get(member->zh, SMALL, 0, data, &length, NULL);
+        int code = zoo_get(member->zh, next_node(), 0, data, &length, NULL);
         if (code != ZOK) fail("a read failed", code);
         member->times[i] = wall() - began;
     }
@@ -191,6 +198,7 @@ int main(int argc, char **argv) {
         _exit(0);
     }
 
+    for (int i = 0; i < 1000; i++) snprintf(nodes[i], sizeof nodes[i], "/bench/n-%03d", i);
     zhandle_t *zh = open_session(server, 30000);
     if (!strcmp(workload, "w1")) {
         double *times = calloc(count, sizeof *times);

@@ -21,6 +21,9 @@ final class Client {
     private static final OperatingSystemMXBean SYSTEM =
         (OperatingSystemMXBean) ManagementFactory.getOperatingSystemMXBean();
 
+    private static final String[] NODES = new String[1000];
+
+    private final AtomicInteger reads = new AtomicInteger();
     private final ZooKeeper zk;
     private final int count;
     private final AtomicInteger events = new AtomicInteger();
@@ -28,6 +31,11 @@ final class Client {
     private Client(ZooKeeper zk, int count) {
         this.zk = zk;
         this.count = count;
+        Arrays.setAll(NODES, number -> String.format("/bench/n-%03d", number));
+    }
+
+    private String nextNode() {
+        return NODES[reads.getAndIncrement() % NODES.length];
     }
 
     public static void main(String[] args) throws Exception {
@@ -54,7 +62,7 @@ final class Client {
                 tellLatencies(times);
                 break;
             case "w2":
-                perOperation(1000, done -> zk.getData(SMALL, false, data(done), null));
+                perOperation(1000, done -> zk.getData(nextNode(), false, data(done), null));
                 break;
             case "w3":
                 perOperation(1000, done -> zk.setData(SMALL, small, -1, stat(done), null));
@@ -130,7 +138,7 @@ final class Client {
         long[] times = new long[count];
         for (int i = 0; i < count; i++) {
             long began = System.nanoTime();
-            zk.getData(SMALL, false, null);
+            zk.getData(nextNode(), false, null);
             times[i] = System.nanoTime() - began;
         }
         return times;

@@ -1,6 +1,7 @@
 """kazoo: client.py WORKLOAD HOST:PORT OPERATIONS"""
 
 import collections
+import itertools
 import logging
 import resource
 import sys
@@ -11,6 +12,7 @@ from kazoo.client import KazooClient
 from kazoo.recipe.cache import TreeCache, TreeEvent
 
 SMALL, BIG, BIG_BYTES = "/bench/small", "/bench/big", 512 * 1024
+NODES = itertools.cycle([f"/bench/n-{number:03}" for number in range(1000)])
 
 
 def tell(name, value):
@@ -53,7 +55,7 @@ def read_one_by_one(client, count):
     times = []
     for _ in range(count):
         began = time.perf_counter()
-        client.get(SMALL)
+        client.get(next(NODES))
         times.append(time.perf_counter() - began)
     return times
 
@@ -118,7 +120,7 @@ def main():
     if workload == "reconnect":
         return reconnect(server)
     client = connect(server)
-    read = lambda _: client.get_async(SMALL)
+    read = lambda _: client.get_async(next(NODES))
     write = lambda _: client.set_async(SMALL, b"x" * 100)
     if workload == "w1":
         read_one_by_one(client, 500)

@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
     BIG, BIG_BYTES, BIG_WINDOW, Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW, Workload, idle,
-    watching,
+    next_node, watching,
 };
 
 /// A client with asynchronous calls. An error ends the program, because only successful calls are
@@ -51,9 +51,9 @@ pub async fn run<C: Client>(order: Order) {
     match order.workload {
         Workload::OneByOne => one_by_one(&client, &order).await,
         Workload::Reads | Workload::TlsReads => {
-            reads(&client, SMALL, order.warm_up(), WINDOW).await;
+            reads(&client, next_node, order.warm_up(), WINDOW).await;
             let measure = Measure::begin();
-            reads(&client, SMALL, order.operations, WINDOW).await;
+            reads(&client, next_node, order.operations, WINDOW).await;
             measure.print_per_operation(order.operations);
         }
         Workload::Writes => {
@@ -64,9 +64,9 @@ pub async fn run<C: Client>(order: Order) {
         }
         Workload::Crowd => crowd(&client, &order).await,
         Workload::BigReads | Workload::TlsBigReads => {
-            reads(&client, BIG, order.warm_up(), BIG_WINDOW).await;
+            reads(&client, || BIG, order.warm_up(), BIG_WINDOW).await;
             let measure = Measure::begin();
-            reads(&client, BIG, order.operations, BIG_WINDOW).await;
+            reads(&client, || BIG, order.operations, BIG_WINDOW).await;
             measure.print_per_megabyte(order.operations * BIG_BYTES);
         }
         Workload::BigReadsKept => big_reads_kept(&client, &order).await,
@@ -110,7 +110,7 @@ async fn crowd<C: Client>(client: &C, order: &Order) {
         let mut sampled = Sampled::default();
         for _ in 0..count {
             sampled.begin();
-            client.read(SMALL).await;
+            client.read(next_node()).await;
             sampled.end();
         }
         sampled.into_latencies()
@@ -141,8 +141,8 @@ async fn big_reads_kept<C: Client>(client: &C, order: &Order) {
     assert!(kept.iter().all(|data| data.as_ref().len() == BIG_BYTES), "a payload is short");
 }
 
-async fn reads<C: Client>(client: &C, path: &str, count: usize, window: usize) {
-    windowed::<C, _, _>(count, window, || client.start_read(path), drop).await;
+async fn reads<C: Client>(client: &C, path: impl Fn() -> &'static str, count: usize, window: usize) {
+    windowed::<C, _, _>(count, window, || client.start_read(path()), drop).await;
 }
 
 async fn writes<C: Client>(client: &C, path: &str, data: &'static [u8], count: usize, window: usize) {

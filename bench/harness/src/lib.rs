@@ -11,6 +11,11 @@ mod order;
 mod system;
 mod watching;
 
+use std::sync::{
+    LazyLock,
+    atomic::{AtomicUsize, Ordering},
+};
+
 pub use client::{Client, run};
 pub use measure::{Latencies, Measure, Sampled, print_metric};
 pub use order::{Order, Workload};
@@ -59,6 +64,16 @@ pub fn tree_paths(nodes: usize) -> impl Iterator<Item = String> {
         std::iter::once(parent).chain(children)
     });
     std::iter::once(TREE.to_owned()).chain(below)
+}
+
+/// The paths of as many nodes with 100 bytes as there are reads in flight.
+pub static NODES: LazyLock<Vec<String>> =
+    LazyLock::new(|| (0..WINDOW).map(|number| format!("/bench/n-{number:03}")).collect());
+
+/// Returns each of the [`NODES`] in turn.
+pub fn next_node() -> &'static str {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    &NODES[NEXT.fetch_add(1, Ordering::Relaxed) % WINDOW]
 }
 
 /// Returns the path of a watched node: 18 bytes.

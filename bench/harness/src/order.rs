@@ -26,7 +26,7 @@ macro_rules! workloads {
 workloads! {
     /// One read of 100 bytes at a time.
     OneByOne = "w1",
-    /// A thousand reads of 100 bytes in flight on one session.
+    /// A thousand reads of different nodes of 100 bytes in flight on one session.
     Reads = "w2",
     /// A thousand writes of 100 bytes in flight on one session.
     Writes = "w3",

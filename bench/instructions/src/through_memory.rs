@@ -12,7 +12,7 @@ use std::{
 
 use bytes::{Buf, BytesMut};
 use zk_proto::{
-    Config, ConnectString, Instant, Limits, LinkId, Machine, Session, Wants,
+    Config, ConnectString, Instant, LinkId, Machine, Session, Wants,
     client::{Builder, Client, Driver, ResponseFuture},
     request::{GetData, Request, SetData, Version},
     session::{Event, SubmitOptions},
@@ -78,17 +78,9 @@ fn session<R: Request>(iterations: usize, window: usize, request: &R, reply: &[u
     }
 }
 
-/// Gives each request a frame of its own, which is what this measures.
-fn limits() -> Limits {
-    let mut limits = Limits::default();
-    limits.bundled_reads = 1;
-    limits
-}
-
 fn connected() -> (Session<usize>, LinkId) {
     let servers: ConnectString = "server".parse().expect("a good name");
     let mut config = Config::from(servers);
-    config.limits = limits();
     let mut session = Session::new(config, [7; 32]);
     let link = handshake(&mut session);
     while session.poll_event().is_some() {}
@@ -115,8 +107,7 @@ fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Clie
         fn wake(self: Arc<Self>) {}
     }
 
-    let (client, mut driver): (Client, Driver) =
-        Builder::new("server").expect("a good name").limits(limits()).build([7; 32]);
+    let (client, mut driver): (Client, Driver) = Builder::new("server").expect("a good name").build([7; 32]);
     let link = handshake(&mut driver);
     let mut server = Server::new(reply);
     let mut input = BytesMut::new();

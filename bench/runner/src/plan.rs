@@ -1,5 +1,7 @@
 //! The workloads, with their numbers of operations and their placement on processor cores.
 
+use std::time::Duration;
+
 use bench_harness::{TREE_CHILDREN, Workload};
 
 use crate::{Outcome, clients::Pace, contention::rows, options::Options};
@@ -57,7 +59,35 @@ const REWATCHED: &[Metric] = &[
     metric("events", "events", 0),
 ];
 
-const PLANS: &[Plan] = &[
+const BUNDLES: Plan = Plan {
+    name: "bundles",
+    title: "Bundles: 100,000 different nodes of 100 bytes, 1000 reads in flight",
+    workload: Workload::Bundles,
+    operations: 100_000,
+    slow_operations: 100_000,
+    placement: Placement::Free,
+    metrics: &[
+        metric("single_per_s", "single reads/s", 0),
+        metric("bundled_per_s", "with the promise", 0),
+        metric("bundled_ratio", "× single", 1),
+    ],
+};
+
+const TREE: Plan = Plan {
+    name: "tree",
+    title: "Tree: 100,000 nodes of 100 bytes, promised to be small, until a cache has them",
+    workload: Workload::Tree,
+    metrics: &[
+        metric("cache_ms", "ms until the cache is ready", 0),
+        metric("default_cache_ms", "ms without the promise", 0),
+        metric("second_cache_ms", "ms, the newer cache", 0),
+        metric("cache_cpu_us_per_node", "CPU µs/node", 2),
+        metric("walk_ms", "ms to walk it", 0),
+    ],
+    ..BUNDLES
+};
+
+pub(crate) const PLANS: &[Plan] = &[
     Plan {
         name: "latency",
         title: "Latency: one read of 100 bytes at a time",
@@ -193,36 +223,12 @@ const PLANS: &[Plan] = &[
         placement: Placement::Apart,
         metrics: PAYLOADS,
     },
-    Plan {
-        name: "bundles",
-        title: "Bundles: 100,000 different nodes of 100 bytes, 1000 reads in flight",
-        workload: Workload::Bundles,
-        operations: 100_000,
-        slow_operations: 100_000,
-        placement: Placement::Free,
-        metrics: &[
-            metric("single_per_s", "single reads/s", 0),
-            metric("first_per_s", "bundled, never read before", 0),
-            metric("first_ratio", "× single", 1),
-            metric("again_per_s", "bundled, read before", 0),
-            metric("again_ratio", "× single", 1),
-        ],
-    },
-    Plan {
-        name: "tree",
-        title: "Tree: 100,000 nodes of 100 bytes, until a cache has them",
-        workload: Workload::Tree,
-        operations: 100_000,
-        slow_operations: 100_000,
-        placement: Placement::Free,
-        metrics: &[
-            metric("cache_ms", "ms until the cache is ready", 0),
-            metric("second_cache_ms", "ms, the newer cache", 0),
-            metric("cache_cpu_us_per_node", "CPU µs/node", 2),
-            metric("walk_ms", "ms to walk it", 0),
-            metric("multi_read_ms", "ms of bare multiRead", 0),
-        ],
-    },
+    BUNDLES,
+    Plan { name: "bundles-1ms", title: "Bundles, with a round trip of 1 ms", ..BUNDLES },
+    Plan { name: "bundles-5ms", title: "Bundles, with a round trip of 5 ms", ..BUNDLES },
+    TREE,
+    Plan { name: "tree-1ms", title: "Tree, with a round trip of 1 ms", ..TREE },
+    Plan { name: "tree-5ms", title: "Tree, with a round trip of 5 ms", ..TREE },
     Plan {
         name: "bulk",
         title: "Bulk: 50,000 nodes of 100 bytes are created and deleted",
@@ -291,6 +297,17 @@ const PLANS: &[Plan] = &[
 ];
 
 impl Plan {
+    /// Returns the name without a round trip.
+    fn family(&self) -> &'static str {
+        self.name.rsplit_once('-').filter(|_| self.delay().is_some()).map_or(self.name, |(family, _)| family)
+    }
+
+    /// Returns what a proxy adds to each round trip, which takes about 0.1 ms without one. The name
+    /// ends with it.
+    pub(crate) fn delay(&self) -> Option<Duration> {
+        self.name.rsplit_once('-')?.1.strip_suffix("ms")?.parse().ok().map(Duration::from_millis)
+    }
+
     pub(crate) fn operations(&self, pace: Pace, options: &Options) -> usize {
         // The result per watch depends on the number of watches, so all but the slowest clients use
         // the same number.
@@ -318,7 +335,7 @@ impl Plan {
 ///
 /// When an unknown workload is selected.
 pub(crate) fn plans(options: &Options) -> Outcome<Vec<&'static Plan>> {
-    let is_possible = |plan: &&Plan| match plan.name {
+    let is_possible = |plan: &&Plan| match plan.family() {
         "bundles" | "tree" | "bulk" | "growth" | "reconnect" => options.is_real,
         name => !options.is_real || matches!(name, "latency" | "reads" | "writes" | "tasks"),
     };
@@ -331,7 +348,9 @@ pub(crate) fn plans(options: &Options) -> Outcome<Vec<&'static Plan>> {
     if let Some(unknown) = options.workloads.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(format!("no workload {unknown:?}; there are {}", known.join(", ")).into());
     }
-    plans.retain(|plan| options.workloads.is_empty() || options.workloads.iter().any(|name| name == plan.name));
+    plans.retain(|plan| {
+        options.workloads.is_empty() || options.workloads.iter().any(|name| name == plan.name || name == plan.family())
+    });
     Ok(plans)
 }
 

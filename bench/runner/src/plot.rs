@@ -50,7 +50,7 @@ const FAST_SERVER: [Subject; 8] = [
     less("idle"),
     less("rewatch"),
 ];
-const REAL_SERVER: [Subject; 5] = [less("tree"), less("bulk"), less("reconnect"), rate("reads"), rate("tasks")];
+const REAL_SERVER: [Subject; 5] = [less("tree-1ms"), less("bulk"), less("reconnect"), rate("reads"), rate("tasks")];
 
 /// Draws all results.
 pub(crate) fn draw(results: &Results, folder: &Path, is_real: bool) -> Outcome<()> {

@@ -29,7 +29,7 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
         clients.iter().map(|client| (client.name.clone(), Samples::new())).collect();
     let has_tree = matches!(plan.workload, Workload::Tree | Workload::Bundles | Workload::Reconnect);
     let tree = if has_tree { plan.operations(Pace::Fast, options) } else { 0 };
-    let real = if options.is_real { Some(Server::start_real(tree)?) } else { None };
+    let real = if options.is_real { Some(Server::start_real(tree, plan.delay())?) } else { None };
     for round in 0..options.rounds {
         for turn in 0..clients.len() {
             let index = (turn + round) % clients.len();
@@ -40,7 +40,9 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
             command.arg(LIMIT_S).args(words(plan, client)).args(arguments(plan, client, server, options, 1));
             eprintln!("{} {} {}/{}", plan.name, client.name, round + 1, options.rounds);
             let reported = match server {
-                Server::Real(server) if plan.workload == Workload::Reconnect => reconnect::run(&mut command, server)?,
+                Server::Real(server, _) if plan.workload == Workload::Reconnect => {
+                    reconnect::run(&mut command, server)?
+                }
                 _ => run(&mut command)?,
             };
             for (name, value) in reported {

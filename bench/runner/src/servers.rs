@@ -8,13 +8,14 @@ use std::{
     time::Duration,
 };
 
-use bench_harness::{BIG, BIG_BYTES, SMALL, SMALL_DATA, Workload, tree_paths};
+use bench_harness::{BIG, BIG_BYTES, NODES, SMALL, SMALL_DATA, Workload, tree_paths};
 use zk_blocking::{Wait, recipes::BulkWrites, request::Op};
 use zk_testing::{TestServer, ensemble};
 
 use crate::{
     Outcome,
     clients::binaries,
+    contention::proxy::DelayingProxy,
     plan::{Placement, Plan},
 };
 
@@ -25,7 +26,7 @@ pub(crate) const DELAY: Duration = Duration::from_millis(5);
 pub(crate) enum Server {
     Ours { process: Child, plain: String, secure: String },
     InMemory(TestServer),
-    Real(Box<ensemble::Server>),
+    Real(Box<ensemble::Server>, Option<DelayingProxy>),
 }
 
 impl Server {
@@ -49,20 +50,20 @@ impl Server {
 
     /// Starts a real ZooKeeper with the nodes of the workloads. `tree` is the number of nodes in
     /// the tree.
-    pub(crate) fn start_real(tree: usize) -> Outcome<Self> {
+    pub(crate) fn start_real(tree: usize, delay: Option<Duration>) -> Outcome<Self> {
         let server = real_server()?;
         let client = zk_blocking::connect(&server.connect_string())?;
         client.create("/bench", b"").wait()?;
         client.create(SMALL, &SMALL_DATA).wait()?;
         client.create(BIG, &vec![b'y'; BIG_BYTES][..]).wait()?;
-        if tree > 0 {
-            let mut writes = BulkWrites::new(&client, tree_paths(tree).map(|path| Op::create(path, &SMALL_DATA)));
-            while let Some(written) = writes.next().wait() {
-                written.result?;
-            }
+        let paths = NODES.iter().cloned().chain(tree_paths(tree));
+        let mut writes = BulkWrites::new(&client, paths.map(|path| Op::create(path, &SMALL_DATA)));
+        while let Some(written) = writes.next().wait() {
+            written.result?;
         }
         client.close().wait();
-        Ok(Self::Real(Box::new(server)))
+        let proxy = delay.map(|delay| DelayingProxy::start(server.address(), delay)).transpose()?;
+        Ok(Self::Real(Box::new(server), proxy))
     }
 
     pub(crate) fn address(&self, workload: Workload) -> String {
@@ -74,7 +75,8 @@ impl Server {
             }
             Self::Ours { plain, .. } => plain.clone(),
             Self::InMemory(server) => server.connect_string(),
-            Self::Real(server) => server.connect_string(),
+            Self::Real(server, None) => server.connect_string(),
+            Self::Real(_, Some(proxy)) => proxy.address().to_string(),
         }
     }
 }

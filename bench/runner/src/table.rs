@@ -5,34 +5,9 @@ use std::fmt::Write;
 use crate::{
     clients::BASELINE,
     contention,
-    plan::{Metric, find},
+    plan::{Metric, PLANS, find},
     results::Results,
 };
-
-/// The workloads, in the order of the tables.
-const ORDER: &[&str] = &[
-    "latency",
-    "reads",
-    "writes",
-    "tasks",
-    "large-reads",
-    "large-reads-kept",
-    "large-writes",
-    "watches",
-    "idle",
-    "rewatch",
-    "rewatch-5000",
-    "tls-reads",
-    "tls-large-reads",
-    "tls-large-writes",
-    "lock",
-    "lock-chain",
-    "bundles",
-    "tree",
-    "bulk",
-    "growth",
-    "reconnect",
-];
 
 const COUNTS: &[Metric] = &[
     Metric { key: "syscalls_per_op", title: "system calls/op", decimals: 3 },
@@ -46,7 +21,7 @@ pub(crate) fn render(results: &Results) -> String {
     for missing in &results.missing {
         _ = writeln!(text, "\nNot measured: {missing}.");
     }
-    for name in ORDER {
+    for name in PLANS.iter().map(|plan| plan.name) {
         if results.clients(name).next().is_some() {
             workload(results, name, &mut text);
         }

@@ -155,7 +155,8 @@ impl World {
         let tag = self.tag();
         let read = read.map(|(read, path)| (read, path.to_owned()));
         let options = SubmitOptions { resend: read.is_some() && tag % 2 == 0, ..SubmitOptions::default() };
-        if let Ok(id) = self.session.submit(request, tag, options) {
+        let promise = if options.resend { 100 } else { usize::MAX };
+        if let Ok(id) = self.session.submit_small(request, promise, tag, options) {
             self.ledger.took(tag, Open { id: Some(id), read, watch: None });
         }
     }

@@ -100,12 +100,11 @@ fn run_clients(name: &str, servers: &[&Server], work: impl Fn(usize, &Client, &s
 }
 
 #[test]
-fn many_reads_of_one_large_node_after_small_ones() {
+fn many_reads_of_one_large_node() {
     let server = with_heap(256).start().unwrap();
     let paths = create(&connect(&server.connect_string()), &[1, LARGE]);
 
     run_clients("one node", &[&server], |_, client, _| {
-        (0..60).for_each(|_| read(client, &paths[..1]));
         read(client, &vec![paths[1].clone(); 128]);
     });
 }
@@ -121,8 +120,7 @@ fn an_export_of_many_large_nodes_behind_small_ones() {
     assert_eq!(found, "");
 }
 
-/// Returns orders of sizes that are as bad as can be for a client that guesses the next size from
-/// the last ones.
+/// Returns orders of sizes in which the last nodes say nothing about the next.
 fn bad_orders() -> Vec<(&'static str, Vec<usize>)> {
     const MANY: usize = 40;
     let mut at_random = vec![100; 3_000];
@@ -131,7 +129,6 @@ fn bad_orders() -> Vec<(&'static str, Vec<usize>)> {
     vec![
         ("large first", [vec![LARGE; MANY], vec![100; 300]].concat()),
         ("after some small ones", [vec![100; 300], vec![LARGE; MANY]].concat()),
-        ("when the budget has just become full", [vec![0; 1_600], vec![LARGE; MANY]].concat()),
         ("after many small ones", [vec![100; 10_000], vec![LARGE; MANY], vec![100; 1_000]].concat()),
         ("two runs", [vec![100; 2_000], vec![LARGE; MANY / 2]].concat().repeat(2)),
         ("at random", at_random),

@@ -61,6 +61,11 @@ pub(crate) struct Options {
     #[arg(long, global = true, value_name = "BYTES", value_parser = text::size)]
     max_size: Option<usize>,
 
+    /// Promise that no node has more data, such as 4K, so that reads of trees share requests. A
+    /// false promise can exhaust a server's memory
+    #[arg(long, global = true, value_name = "SIZE", value_parser = text::size)]
+    pub(crate) small_nodes: Option<usize>,
+
     /// Also connect to read-only servers, which have no quorum
     #[arg(long, global = true)]
     pub(crate) read_only: bool,
@@ -199,6 +204,7 @@ impl Options {
             timeout: self.timeout.or(shell.timeout),
             session_timeout: shell.session_timeout,
             max_size: self.max_size.or(shell.max_size),
+            small_nodes: self.small_nodes.or(shell.small_nodes),
             read_only: self.read_only || shell.read_only,
             ..self
         };

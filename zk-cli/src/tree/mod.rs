@@ -14,6 +14,7 @@ pub(crate) mod progress;
 pub(crate) mod quotas;
 pub(crate) mod rebase;
 pub(crate) mod reserved;
+pub(crate) mod small_nodes;
 pub(crate) mod walk;
 pub(crate) mod window;
 pub(crate) mod writer;

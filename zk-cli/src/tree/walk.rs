@@ -15,6 +15,7 @@ use zk_proto::{
 
 use super::{
     lists::{effective, hides_hashes},
+    small_nodes,
     writer::Node,
 };
 use crate::{
@@ -45,7 +46,10 @@ pub(crate) fn walk_tree(client: &Client, session: &Session, path: &str) -> Resul
 /// Returns all nodes of a walk that starts at `path`.
 pub(crate) fn walked_nodes<N>(mut walk: TreeWalk<N>, path: &str) -> impl Iterator<Item = Walked<N>> + use<N> {
     let first = path.to_string();
+    let mut count = 0;
     iter::from_fn(move || {
+        small_nodes::note_walked(count);
+        count += 1;
         let walked = match interrupt::check().and_then(|()| interrupt::wait(walk.next())) {
             Ok(walked) => walked?,
             Err(interrupted) => return Some(Err(interrupted)),

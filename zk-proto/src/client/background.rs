@@ -26,7 +26,7 @@ impl Background {
     /// Returns a client without a chroot, for a task that all recipes share.
     pub(super) fn for_recipes(shared: Arc<super::state::shared::Shared>) -> Self {
         let session_ref = Arc::new(SessionRef { shared, by: RefKind::Background, request_timeout: None });
-        Self(Client { session_ref, root: crate::Chroot::default(), caller: Caller::RecipeTask })
+        Self(Client { session_ref, root: crate::Chroot::default(), caller: Caller::RecipeTask, small_nodes: None })
     }
 }
 
@@ -55,7 +55,8 @@ impl Client {
         let request_timeout = self.session_ref.request_timeout;
         let session_ref =
             SessionRef { shared: self.session_ref.shared.clone(), by: RefKind::Background, request_timeout };
-        let background = Background(Self { session_ref: Arc::new(session_ref), root: self.root.clone(), caller });
+        let background =
+            Background(Self { session_ref: Arc::new(session_ref), root: self.root.clone(), caller, ..*self });
         let mut future: Option<BoxedTask> = Some(Box::pin(work(background)));
         self.session_ref.shared.with(|inner, wakes| {
             if inner.final_end().is_none() {

@@ -49,6 +49,8 @@ pub struct Client {
     pub(super) session_ref: Arc<SessionRef>,
     pub(super) root: Chroot,
     pub(super) caller: Caller,
+    /// How many bytes a node has at most, if the user has promised that.
+    pub(crate) small_nodes: Option<usize>,
 }
 
 /// Which code makes a client's requests.
@@ -64,7 +66,7 @@ pub(super) enum Caller {
 
 impl Client {
     pub(super) fn new(session_ref: Arc<SessionRef>, root: Chroot) -> Self {
-        Self { session_ref, root, caller: Caller::User }
+        Self { session_ref, root, caller: Caller::User, small_nodes: None }
     }
 
     /// Returns a client of the same session that sees the node at `path` as `/`. Does not create
@@ -75,6 +77,32 @@ impl Client {
     /// [`Error::Invalid`] when `path` is not a valid path.
     pub fn chroot(&self, path: &str) -> Result<Self, Error> {
         Ok(Self { root: self.root.join(path)?, ..self.clone() })
+    }
+
+    /// Returns a client of the same session for nodes with at most `bytes` of data. Its reads of
+    /// data without a watch share a request when they wait behind each other, which costs a server
+    /// far less time. So do those of the caches, walks and other recipes that are made from it.
+    ///
+    /// ```
+    /// # use zk_proto::{client::{Client, Error}, recipes::TreeCache};
+    /// # fn example(client: &Client) -> Result<(), Error> {
+    /// let services = TreeCache::new(&client.with_small_nodes(4096), "/services")?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// A request has up to [`bundled_reads`](crate::Limits::bundled_reads) reads, whose promises add
+    /// up to 1 MiB. No read is delayed to fill one, and results and order are those of single
+    /// reads. Servers before 3.6 get single reads; finding that out takes up to two round trips,
+    /// once for each server.
+    ///
+    /// **A false promise can kill a server.** It builds the reply in one piece: with a heap of
+    /// 256 MB, it dies of 40 nodes of 1 MB in one request. After the first node that is larger than
+    /// promised, the session ignores promises of less than that node's size, warns through
+    /// `tracing`, and sets [`oversized_node_bytes`](Metrics::oversized_node_bytes).
+    #[must_use = "only the returned client has the promise"]
+    pub fn with_small_nodes(&self, bytes: usize) -> Self {
+        Self { small_nodes: Some(bytes), ..self.clone() }
     }
 
     /// Returns a client of the same session without a chroot.

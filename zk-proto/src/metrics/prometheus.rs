@@ -99,6 +99,11 @@ impl Metrics {
             ("callers_waiting", "Callers that wait for a place in the send queue.", self.waiting),
             ("watches", "Watches of the session.", self.watches),
             ("ephemeral_bytes", "Size of the paths of the session's ephemeral nodes.", self.ephemeral_bytes),
+            (
+                "oversized_node_bytes",
+                "Size of the largest node that was promised to be smaller.",
+                self.oversized_node_bytes,
+            ),
             ("undeleted_nodes", "Nodes of recipes that the server refuses to delete.", self.undeleted_nodes),
         ]
     }

@@ -163,12 +163,6 @@ path_requests! {
 }
 
 #[cfg(feature = "recipes")]
-impl GetChildren<'_> {
-    /// Recipes ask for a list that they know to be longer by [`GetChildren2`], which has a request
-    /// and a reply of its own. Servers do not limit the size of a list.
-    pub(crate) const MOST_NAMES_IN_A_BUNDLE: i32 = 1000;
-}
-
 /// Deletes a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Delete<'a> {

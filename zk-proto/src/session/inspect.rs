@@ -121,6 +121,7 @@ impl<T, W: Clone> Session<T, W> {
             watches: self.watches.len(),
             watch_events: stats.watch_events,
             ephemeral_bytes: self.ephemerals.bytes(),
+            oversized_node_bytes: self.bundling.oversized_bytes,
             dials: stats.dials,
             links_failed: stats.links_failed,
             links_lost: stats.links_lost,

@@ -31,9 +31,9 @@
 //!
 //! # Reads that share a frame
 //!
-//! Waiting reads of data that follow each other are sent as one `multiRead` to servers that support
-//! it, and answered as if each had been sent alone.
-//! [`Limits::bundled_reads`](crate::Limits::bundled_reads) bounds it, and turns it off.
+//! Each read is a request of its own, unless the caller [promises](Session::submit_small) that its
+//! node is small. Such reads are sent as one `multiRead` when they wait behind each other, and
+//! answered as if each had been sent alone.
 //!
 //! # Servers that support fewer operations
 //!
@@ -98,7 +98,7 @@ use link::{
     probe::{Probe, Rejections},
 };
 use loss::History;
-use requests::{capabilities, deadlines::Deadlines, read_budget::ReadBudget, send_queue::SendQueue};
+use requests::{bundle::Bundling, capabilities, deadlines::Deadlines, send_queue::SendQueue};
 use stats::SessionStats;
 use watches::Watches;
 
@@ -111,8 +111,6 @@ pub(crate) use link::handshake::is_http;
 #[doc(hidden)]
 pub use link::phase::TRANSITIONS;
 pub use loss::{LossCause, Observation, SessionReport};
-#[cfg(feature = "recipes")]
-pub(crate) use requests::read_budget::ReplySizes;
 pub use requests::{entry::RequestId, submit::SubmitOptions};
 #[cfg(feature = "tracing")]
 pub(crate) use stats::Slow;
@@ -192,7 +190,7 @@ pub struct Session<T, W = T> {
     transitions_seen: u32,
     stats: SessionStats,
     history: History,
-    read_budget: ReadBudget,
+    bundling: Bundling,
     ephemerals: Ephemerals,
 }
 
@@ -267,7 +265,7 @@ impl<T, W: Clone> Session<T, W> {
             transitions_seen: 0,
             stats,
             history: History::default(),
-            read_budget: ReadBudget::new(),
+            bundling: Bundling::default(),
             ephemerals: Ephemerals::default(),
         }
     }
@@ -380,6 +378,13 @@ impl<T, W: Clone> Session<T, W> {
     #[cfg(all(feature = "tracing", feature = "client"))]
     pub(crate) fn take_ephemerals_warning(&mut self) -> Option<usize> {
         self.ephemerals.take_warning().then(|| self.ephemerals.bytes())
+    }
+
+    /// Returns the size of a node that has broken its promise, once for each new largest one.
+    #[cfg(all(feature = "tracing", feature = "client"))]
+    pub(crate) fn take_oversized_warning(&mut self) -> Option<usize> {
+        let bytes = self.bundling.oversized_bytes;
+        (core::mem::replace(&mut self.bundling.warned_bytes, bytes) < bytes).then_some(bytes)
     }
 
     /// Fills `bytes` from the session's seeded random generator. The result is uniform, but not

@@ -135,7 +135,7 @@ impl<T, W: Clone> Session<T, W> {
         let (mut touches, mut refused) = (transmit.has_remaining(), Vec::new());
         if ready.replay.is_none() && !ready.leaving {
             let room = limits.in_flight_requests.saturating_sub(ready.in_flight.len());
-            let Self { send_queue, auths, read_budget, .. } = self;
+            let Self { send_queue, auths, bundling, .. } = self;
             let batch_limits = BatchLimits {
                 limit_bytes: limits.helping_bytes,
                 limit_count: room,
@@ -147,10 +147,7 @@ impl<T, W: Clone> Session<T, W> {
                 && limits.bundled_reads > 1
                 && ready.bundles_reads
                 && !ready.unsupported.contains(OpCode::MultiRead);
-            let bundler = may_bundle.then(|| {
-                read_budget.note_oldest(ready.oldest());
-                Bundler { budget: read_budget, limits, hash_key: self.watches.key, last_zxid: self.last_zxid }
-            });
+            let bundler = may_bundle.then_some(Bundler { bundling, limits, hash_key: self.watches.key });
             let refuse = |entry| refused.push(entry);
             let sent = |entry: Entry<T>| match entry.owner {
                 Owner::Session(Internal::Auth(index)) => {

@@ -53,11 +53,8 @@ pub(crate) struct World {
 pub(crate) const SESSION: SessionId = SessionId(0x77);
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(9);
 
-/// Reads do not share frames.
 pub(crate) fn config() -> Config {
-    let mut config = Config::new("h1".parse().unwrap());
-    config.limits.bundled_reads = 1;
-    config
+    Config::new("h1".parse().unwrap())
 }
 
 impl World {

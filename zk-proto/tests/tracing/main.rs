@@ -240,6 +240,28 @@ fn too_many_ephemeral_nodes_are_traced_once() {
 }
 
 #[test]
+fn a_node_that_is_larger_than_promised_is_traced_once() {
+    let listener = Listener::default();
+    with_default(listener.clone(), || {
+        let (mut world, client) = World::connected();
+        let client = client.with_small_nodes(10);
+        listener.take();
+
+        for (bytes, expected) in [(10, 0), (11, 1), (11, 0)] {
+            let mut read = Task::pending(client.get_data("/a"));
+            world.turn();
+            let data = Some(vec![0; bytes].into());
+            world.answer(&zk_proto::record::GetDataResponse { data, stat: Stat::default() });
+            read.result().unwrap();
+
+            let traced = listener.take();
+            assert_eq!(traced.len(), expected, "{traced:?}");
+            assert!(traced.iter().all(|line| line.starts_with("WARN a node is larger than promised")), "{traced:?}");
+        }
+    });
+}
+
+#[test]
 fn the_cause_of_a_loss_is_traced_and_a_move_is_no_warning() {
     let listener = Listener::default();
     with_default(listener.clone(), || {

@@ -295,8 +295,6 @@ define_scenarios! {
         the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them,
     }
     tree_walks_in_memory: Recipe needs [ServerInMemory] {
-        a_wide_tree_costs_far_fewer_requests_than_nodes,
-        the_stats_of_small_nodes_share_requests_and_large_data_is_not_read,
         a_walk_survives_lost_connections_and_sessions,
         requests_refused_by_a_busy_server_are_retried,
     }

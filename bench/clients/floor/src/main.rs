@@ -13,7 +13,7 @@ use std::{
 };
 
 use bench_harness::{
-    BIG, BIG_BYTES, BIG_WINDOW, DROP, FIRE, IDLE_TIMEOUT_MS, Latencies, Measure, Order, PINGS, REWATCHED, SMALL,
+    BIG, BIG_BYTES, BIG_WINDOW, DROP, FIRE, IDLE_TIMEOUT_MS, Latencies, Measure, NODES, Order, PINGS, REWATCHED, SMALL,
     SMALL_DATA, TASKS, WINDOW, Workload, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count,
     watched_path,
 };
@@ -27,9 +27,9 @@ fn main() -> io::Result<()> {
     let order = Order::from_args();
     match order.workload {
         Workload::OneByOne => one_by_one(&order),
-        Workload::Reads => windowed(&order, &requests::get_data(SMALL, false), WINDOW),
-        Workload::Crowd if order.flavour == "threads" => threads::run(&order, &requests::get_data(SMALL, false)),
-        Workload::Crowd => windowed(&order, &requests::get_data(SMALL, false), TASKS),
+        Workload::Reads => windowed(&order, &reads_of_nodes(), WINDOW),
+        Workload::Crowd if order.flavour == "threads" => threads::run(&order, &reads_of_nodes()),
+        Workload::Crowd => windowed(&order, &reads_of_nodes(), TASKS),
         Workload::Writes => windowed(&order, &requests::set_data(SMALL, &SMALL_DATA), WINDOW),
         Workload::BigReads => big(&order, &requests::get_data(BIG, false)),
         Workload::BigReadsKept => big_kept(&order),
@@ -39,7 +39,7 @@ fn main() -> io::Result<()> {
         Workload::Rewatch => rewatch(&order),
         Workload::TlsReads => {
             let mut wire = Wire::handshake(tls::connect(&order.server)?)?;
-            run_window(&mut wire, &order, &requests::get_data(SMALL, false), WINDOW)
+            run_window(&mut wire, &order, &reads_of_nodes(), WINDOW)
         }
         Workload::TlsBigReads => {
             let mut wire = Wire::handshake(tls::connect(&order.server)?)?;
@@ -57,6 +57,10 @@ fn main() -> io::Result<()> {
         | Workload::Lock
         | Workload::LockChain => order.refuse(),
     }
+}
+
+fn reads_of_nodes() -> Vec<u8> {
+    NODES.iter().flat_map(|path| requests::get_data(path, false)).collect()
 }
 
 fn one_by_one(order: &Order) -> io::Result<()> {

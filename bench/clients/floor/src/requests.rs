@@ -37,3 +37,8 @@ fn framed(parts: &[&[u8]]) -> Vec<u8> {
 fn length(bytes: &[u8]) -> [u8; 4] {
     i32::try_from(bytes.len()).expect("requests are small").to_be_bytes()
 }
+
+/// Returns the length of the first of these requests.
+pub(crate) fn first_len(requests: &[u8]) -> usize {
+    4 + u32::from_be_bytes(*requests.first_chunk().expect("there is a request")) as usize
+}

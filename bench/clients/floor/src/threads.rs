@@ -23,7 +23,8 @@ use crate::{
 /// State that the threads share.
 struct Crowd<'a> {
     stream: &'a TcpStream,
-    request: &'a [u8],
+    /// Requests of equal length, which are sent in turn.
+    requests: Vec<&'a [u8]>,
     queue: Mutex<Queue>,
 }
 
@@ -33,6 +34,7 @@ struct Queue {
     waiting: VecDeque<Arc<Member>>,
     /// The number of requests that are not written yet.
     unwritten: usize,
+    written: usize,
     /// Whether a thread is writing. It also writes the requests that others add meanwhile.
     has_writer: bool,
 }
@@ -45,14 +47,15 @@ struct Member {
 
 /// Starts many threads, each of which makes its share of requests one by one, while this thread
 /// receives the replies.
-pub(crate) fn run(order: &Order, request: &[u8]) -> io::Result<()> {
+pub(crate) fn run(order: &Order, requests: &[u8]) -> io::Result<()> {
     let stream = open(&order.server)?;
     (&stream).write_all(&requests::greeting())?;
     let mut head = [0; 4];
     (&stream).read_exact(&mut head)?;
     (&stream).read_exact(&mut vec![0; u32::from_be_bytes(head) as usize])?;
 
-    let crowd = Crowd { stream: &stream, request, queue: Mutex::default() };
+    let requests = requests.chunks(requests::first_len(requests)).collect();
+    let crowd = Crowd { stream: &stream, requests, queue: Mutex::default() };
     crowd.make(order.warm_up() / TASKS);
     let measure = Measure::begin();
     crowd.make(order.operations / TASKS);
@@ -82,8 +85,11 @@ impl Crowd<'_> {
         if !queue.has_writer {
             queue.has_writer = true;
             while queue.unwritten > 0 {
-                let requests = self.request.repeat(std::mem::take(&mut queue.unwritten));
+                let numbers = queue.written..queue.written + std::mem::take(&mut queue.unwritten);
+                queue.written = numbers.end;
                 drop(queue);
+                let requests =
+                    numbers.map(|number| self.requests[number % self.requests.len()]).collect::<Vec<_>>().concat();
                 (&mut &*self.stream).write_all(&requests)?;
                 queue = self.queue();
             }

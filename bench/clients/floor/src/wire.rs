@@ -68,24 +68,27 @@ impl<S: Read + Write> Wire<S> {
         Ok(())
     }
 
-    /// Makes this many requests, at most `window` of them in flight.
-    pub(crate) fn window(&mut self, request: &[u8], count: usize, window: usize) -> io::Result<()> {
-        let first = window.min(count);
+    /// Makes this many requests, at most `window` of them in flight. Takes them in turn from
+    /// `requests`, which have equal lengths.
+    pub(crate) fn window(&mut self, requests: &[u8], count: usize, window: usize) -> io::Result<()> {
+        let each = requests::first_len(requests);
         let repeated;
-        let batch = if first > 1 && request.len() * first < 1 << 20 {
-            repeated = request.repeat(first);
+        let batch = if window > 1 && each * window < 1 << 20 {
+            repeated = requests.repeat((each * window).div_ceil(requests.len()) + 1);
             &repeated[..]
         } else {
-            request
+            requests
         };
+        let mut at = 0;
         let (mut to_send, mut to_receive, mut room) = (count, count, window);
         while to_receive > 0 {
             let mut now = to_send.min(room);
             to_send -= now;
             room -= now;
             while now > 0 {
-                let some = now.min(batch.len() / request.len());
-                self.send(&batch[..some * request.len()])?;
+                let some = now.min((batch.len() - at) / each);
+                self.send(&batch[at..at + some * each])?;
+                at = (at + some * each) % requests.len();
                 now -= some;
             }
             let received = self.receive_some()?;

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bench_harness::{Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW, Workload};
+use bench_harness::{Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW, Workload, next_node};
 use zk_blocking::{Client, ResponseFuture, Wait};
 use zk_client::Runtime;
 
@@ -17,7 +17,7 @@ fn main() {
         Workload::OneByOne => one_by_one(&connect(&order), &order),
         Workload::Reads => {
             let client = connect(&order);
-            pipeline(&order, || client.get_data(SMALL).send());
+            pipeline(&order, || client.get_data(next_node()).send());
         }
         Workload::Writes => {
             let client = connect(&order);
@@ -76,7 +76,7 @@ fn crowd(client: &Client, order: &Order) {
             let mut sampled = Sampled::default();
             for _ in 0..count / TASKS {
                 sampled.begin();
-                client.get_data(SMALL).wait().expect("it is there");
+                client.get_data(next_node()).wait().expect("it is there");
                 sampled.end();
             }
             sampled.into_latencies()

@@ -99,10 +99,7 @@ pub async fn run<R: Runtime>(order: Order) {
         Workload::Lock => locks::uncontended(&R::connect(&order.server, TIMEOUT).await, &order).await,
         Workload::LockChain => locks::chain::<R>(&R::connect(&order.server, TIMEOUT).await, &order).await,
         Workload::Tree => trees::cache(&R::connect(&order.server, TIMEOUT).await, &order).await,
-        Workload::Bundles => {
-            let warming = R::connect(&order.server, TIMEOUT).await;
-            bundles::reads(&warming, &R::connect(&order.server, TIMEOUT).await, &order).await;
-        }
+        Workload::Bundles => bundles::reads(&R::connect(&order.server, TIMEOUT).await, &order).await,
         Workload::Bulk => trees::bulk(&R::connect(&order.server, TIMEOUT).await, &order).await,
         Workload::Reconnect => {
             let mut clients = Vec::new();

@@ -15,70 +15,53 @@ use bench_harness::{Measure, Order, SMALL_DATA, TREE, print_metric, tree_paths};
 use zk_proto::{
     client::{Client, ResponseFuture},
     recipes::{BulkWrites, TreeCache, TreeWalk},
-    request::{GetChildren, GetData, MultiRead, Op, ReadOp, ReadResult},
+    request::Op,
 };
 
 use crate::Runtime;
 
-/// The number of reads in a request, if this program combines them itself.
-const BUNDLE: usize = 100;
-/// The number of such requests, or of single writes, in flight.
-const BUNDLES: usize = 10;
+/// The size that the nodes of the tree are promised to have at most.
+pub(crate) const PROMISE: usize = 4096;
+/// The number of single writes in flight.
 const SINGLES: usize = 1000;
 
-/// Measures reading a whole tree: by a cache, by a walk, and by requests for data and children of
-/// each node with paths known beforehand.
+/// Measures reading a whole tree: by a cache and a walk with the promise of small nodes, and by a
+/// cache without it.
 pub(crate) async fn cache(client: &Client, order: &Order) {
-    let paths: Vec<String> = tree_paths(order.operations).collect();
+    let (nodes, small) = (tree_paths(order.operations).count(), client.with_small_nodes(PROMISE));
     // Warms up the server, which compiles its code while it runs.
-    multi_read(client, &paths).await;
-
-    let began = Instant::now();
-    multi_read(client, &paths).await;
-    print_metric("multi_read_ms", began.elapsed().as_secs_f64() * 1e3);
+    walk(&small, nodes).await;
 
     let measure = Measure::begin();
-    let cache = TreeCache::new(client, TREE).expect("a good path");
-    assert_eq!(cache.synced().await.expect("the server is there").len(), paths.len());
+    let cache = fill(&small, nodes).await;
     let (cpu, wall) = measure.end();
     print_metric("cache_ms", wall.as_secs_f64() * 1e3);
-    print_metric("cache_cpu_us_per_node", cpu.as_secs_f64() * 1e6 / paths.len() as f64);
+    print_metric("cache_cpu_us_per_node", cpu.as_secs_f64() * 1e6 / nodes as f64);
     drop(cache);
 
     let began = Instant::now();
+    walk(&small, nodes).await;
+    print_metric("walk_ms", began.elapsed().as_secs_f64() * 1e3);
+
+    let began = Instant::now();
+    let _cache = fill(client, nodes).await;
+    print_metric("default_cache_ms", began.elapsed().as_secs_f64() * 1e3);
+}
+
+async fn fill(client: &Client, nodes: usize) -> TreeCache {
+    let cache = TreeCache::new(client, TREE).expect("a good path");
+    assert_eq!(cache.synced().await.expect("the server is there").len(), nodes);
+    cache
+}
+
+async fn walk(client: &Client, nodes: usize) {
     let mut walk = TreeWalk::new(client, TREE).expect("a good path");
     let mut count = 0;
     while let Some(walked) = walk.next().await {
         walked.expect("the server is there").node.expect("anybody may read it");
         count += 1;
     }
-    assert_eq!(count, paths.len());
-    print_metric("walk_ms", began.elapsed().as_secs_f64() * 1e3);
-}
-
-async fn multi_read(client: &Client, paths: &[String]) {
-    let mut bundles = VecDeque::new();
-    let mut count = 0;
-    for paths in paths.chunks(BUNDLE / 2) {
-        if bundles.len() == BUNDLES {
-            count += results(bundles.pop_front()).await;
-        }
-        let mut read = MultiRead::default();
-        for path in paths {
-            read.ops.push(ReadOp::GetData(GetData::new(path)));
-            read.ops.push(ReadOp::GetChildren(GetChildren::new(path)));
-        }
-        bundles.push_back(client.request(read).send());
-    }
-    while let Some(bundle) = bundles.pop_front() {
-        count += results(Some(bundle)).await;
-    }
-    assert_eq!(count, 2 * paths.len());
-}
-
-async fn results(bundle: Option<ResponseFuture<Vec<ReadResult>>>) -> usize {
-    let results = bundle.expect("one is in flight").await.expect("the server is there");
-    results.iter().filter(|result| !matches!(result, ReadResult::Error(_))).count()
+    assert_eq!(count, nodes);
 }
 
 /// Measures creating and deleting nodes, in bulk and one by one.

@@ -8,7 +8,7 @@ use std::{
 
 use bench_harness::{
     BIG, BIG_BYTES, BIG_WINDOW, FIRE, IDLE_TIMEOUT_MS, Latencies, Measure, Order, PINGS, SMALL, SMALL_DATA, Sampled,
-    TASKS, Workload, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count, watched_path,
+    TASKS, Workload, cpu_time, next_node, print_metric, raise_file_limit, resident_bytes, thread_count, watched_path,
 };
 use zookeeper::{WatchedEvent, Watcher, ZooKeeper};
 
@@ -24,7 +24,7 @@ fn main() {
         Workload::OneByOne => one_by_one(&connect(&order), &order),
         // Uses the number of threads that gives the highest throughput.
         Workload::Reads | Workload::Crowd => {
-            small(&order, |client| _ = client.get_data(SMALL, false).expect("it is there"))
+            small(&order, |client| _ = client.get_data(next_node(), false).expect("it is there"))
         }
         Workload::Writes => {
             small(&order, |client| _ = client.set_data(SMALL, SMALL_DATA.to_vec(), None).expect("it succeeds"));

@@ -5,7 +5,7 @@
 //! and below a new node. The runner asks that process for its operations, and the [`proxy`] for its
 //! requests. [`report`] writes the table and the diagram.
 
-mod proxy;
+pub(crate) mod proxy;
 pub(crate) mod report;
 pub(crate) mod rows;
 

@@ -15,7 +15,7 @@ use std::{
 use zk_blocking::code::OpCode;
 
 /// It runs as long as the process.
-pub(super) struct DelayingProxy {
+pub(crate) struct DelayingProxy {
     address: SocketAddr,
     requests: Arc<AtomicU64>,
 }
@@ -23,7 +23,7 @@ pub(super) struct DelayingProxy {
 impl DelayingProxy {
     /// Starts a proxy that adds the whole `round_trip` to replies and events. Clients cannot tell
     /// that from half of it in each direction.
-    pub(super) fn start(server: SocketAddr, round_trip: Duration) -> io::Result<Self> {
+    pub(crate) fn start(server: SocketAddr, round_trip: Duration) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let proxy = Self { address: listener.local_addr()?, requests: Arc::default() };
         let requests = proxy.requests.clone();
@@ -37,13 +37,13 @@ impl DelayingProxy {
         Ok(proxy)
     }
 
-    pub(super) fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Returns the number of requests so far, without handshakes and heartbeats. A transaction is
     /// one request.
-    pub(super) fn requests(&self) -> u64 {
+    pub(crate) fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
 }

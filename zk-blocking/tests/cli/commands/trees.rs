@@ -192,7 +192,7 @@ fn nodes_are_copied_below_one_that_was_closed_until_its_list_was_replaced() {
 }
 
 #[test]
-fn an_import_over_existing_nodes_shares_requests() {
+fn reads_share_requests_only_with_the_promise_of_small_nodes() {
     let (server, zk) = in_memory();
     let node = |path: String, data: &str| json!({ "path": path, "data": data });
     let export = |data| {
@@ -201,16 +201,34 @@ fn an_import_over_existing_nodes_shares_requests() {
     };
     zk.run_with("import /t", export("old")).ok();
     zk.ok("rm /t/7");
-    let requests = || server.requests().values().sum::<u64>();
-    let before = requests();
+    let bundles = || server.requests().get(&zk_blocking::code::OpCode::MultiRead).copied().unwrap_or_default();
+    let exported = zk.ok("export --no-acl /t");
+    assert_eq!(bundles(), 0);
 
-    zk.run_with("import --overwrite /t", export("new")).ok();
+    assert_eq!(zk.ok("export --no-acl --small-nodes 3 /t"), exported);
+    let by_export = bundles();
+    zk.run_with("import --small-nodes 1K --overwrite /t", export("new")).ok();
 
+    // How many reads share one depends on how many the driver's thread finds waiting.
+    assert!(0 < by_export && by_export < bundles());
     assert_eq!(server.dump("/t").len(), 3_001);
     assert!(server.dump("/t").iter().all(|node| node.data.as_deref() == Some(b"new")));
-    let requests = requests() - before;
-    // Eight reads of nodes of unknown size share a request, if the driver finds so many waiting.
-    assert!(requests < 1_000, "{requests} requests for 3,001 nodes");
+}
+
+#[test]
+fn a_broken_promise_is_a_warning_and_a_long_walk_mentions_the_option_at_a_terminal() {
+    let (_server, zk) = in_memory();
+    let below = (0..10_000).map(|number| json!({ "path": format!("/{number}"), "data": "four" }));
+    let nodes: Vec<_> = [json!({ "path": "/" })].into_iter().chain(below).collect();
+    zk.run_with("import /t", serde_json::to_string(&nodes).unwrap()).ok();
+    let mentions = |line| String::from_utf8(zk.on_terminal(line).stdout).unwrap().matches("--small-nodes").count();
+
+    let broken = zk.run("get --small-nodes 3 /t/0");
+
+    assert_eq!((broken.code, &broken.stdout[..]), (Some(0), &b"four"[..]));
+    assert!(broken.stderr.starts_with("zk: warning: a node has 4 bytes"), "{}", broken.stderr);
+    assert_eq!((mentions("diff /t /t"), mentions("du --small-nodes 4 /t"), mentions("du /t/0")), (1, 0, 0));
+    zk.ok("du /t");
 }
 
 #[test]

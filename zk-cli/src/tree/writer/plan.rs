@@ -225,7 +225,7 @@ impl<'a> Plan<'a> {
         let mut found: Vec<Option<Old>> = nodes.iter().map(|_| None).collect();
         let may_exist = |node: &Node| !path::parent(&node.path).is_some_and(|parent| self.is_new(parent));
         let mut incomplete = Vec::new();
-        // These reads share requests, unlike `exists`.
+        // These reads can share requests, unlike `exists`.
         let read = |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
         for ((index, node), read) in pipelined(nodes.iter().enumerate().filter(|(_, node)| may_exist(node)), read) {
             let is_read = read.is_ok();

@@ -73,6 +73,8 @@ struct CallOptions {
     timeout: Option<Duration>,
     pin: Option<SessionId>,
     resend: bool,
+    /// The promised size of the result.
+    small: Option<usize>,
     /// The client's chroot, if the call creates a node directly below it.
     parent: Chroot,
     error: Option<Box<Error>>,
@@ -110,7 +112,8 @@ repeatable! {
 impl<'a, R: Request, T> Call<'a, R, T> {
     pub(super) fn new(client: &'a Client, request: R, finish: Finish<T>) -> Self {
         let timeout = client.session_ref.request_timeout.filter(|_| client.caller == Caller::User);
-        let options = CallOptions { timeout, ..CallOptions::default() };
+        let small = client.small_nodes.filter(|_| request.op() == OpCode::GetData);
+        let options = CallOptions { timeout, small, ..CallOptions::default() };
         Self { client, request, acl: None, submission: Submission::Plain, options, finish }
     }
 
@@ -126,6 +129,17 @@ impl<'a, R: Request, T> Call<'a, R, T> {
     /// Notes that the call creates a node directly below the client's chroot.
     pub(super) fn below_root(mut self) -> Self {
         self.options.parent = self.client.root.clone();
+        self
+    }
+
+    /// Lets a list share a request with the reads of a client for small nodes, if a `Stat` has just
+    /// shown that it has few `names`. Servers do not limit the size of a list.
+    #[cfg(feature = "recipes")]
+    pub(crate) fn expecting_names(mut self, names: i32) -> Self {
+        const FEW_NAMES: i32 = 64;
+        const NAME_BYTES: usize = 256;
+        let is_short = names <= FEW_NAMES;
+        self.options.small = self.client.small_nodes.filter(|_| is_short).map(|_| FEW_NAMES as usize * NAME_BYTES);
         self
     }
 
@@ -210,10 +224,10 @@ impl<'a, R: Request, T> Call<'a, R, T> {
         timeout: Option<Duration>,
         wakes: &mut DeferredWakes,
     ) -> Result<Key, SubmitErrorKind> {
-        let CallOptions { timeout: _, pin, resend, parent: _, error: _ } = self.options;
+        let CallOptions { timeout: _, pin, resend, small, parent: _, error: _ } = self.options;
         let resend = resend || (matches!(self.submission, Submission::Plain) && is_repeatable(self.request.op()));
         let options = SubmitOptions { root: Some(self.client.root.clone()), timeout, pin, resend };
-        inner.submit(self.client.session_ref.by, &self.request, self.submission, options, wakes)
+        inner.submit(self.client.session_ref.by, &self.request, self.submission, small, options, wakes)
     }
 
     fn submitted(&self, key: Key) -> ResponseFuture<T> {

@@ -97,13 +97,14 @@ impl Requests {
 }
 
 impl ClientState {
-    /// Queues a request.
+    /// Queues a request. `small` is the promised size of its result.
     #[inline(always)]
     pub(crate) fn submit<R: Request>(
         &mut self,
         by: RefKind,
         request: &R,
         submission: Submission<R>,
+        small: Option<usize>,
         options: SubmitOptions,
         wakes: &mut DeferredWakes,
     ) -> Result<Key, SubmitErrorKind> {
@@ -113,7 +114,12 @@ impl ClientState {
         let Self { session, requests, watchers, .. } = self;
         let tag = Tag(requests.0.next_key());
         let (request, watcher) = match submission {
-            Submission::Plain => (session.submit(request, tag, options).map_err(|refused| refused.reason)?, None),
+            Submission::Plain => (
+                session
+                    .submit_small(request, small.unwrap_or(usize::MAX), tag, options)
+                    .map_err(|refused| refused.reason)?,
+                None,
+            ),
             Submission::Watched { submit, events } => {
                 let (events, watch_tag) = (events(request), WatchTag(watchers.next_key()));
                 let ids = submit(session, request, tag, watch_tag, options).map_err(|refused| refused.reason)?;

@@ -74,6 +74,10 @@ mod on {
             session: SessionId,
             bytes: usize,
         },
+        Oversized {
+            session: SessionId,
+            bytes: usize,
+        },
     }
 
     impl TraceBuffer {
@@ -97,11 +101,14 @@ mod on {
             self.0.push(Note::LinkFailed { session: name(session), server: server.clone(), cause: cause.into() });
         }
 
-        /// Records the slow replies since the last call, and that there are too many ephemeral
-        /// nodes.
+        /// Records the slow replies since the last call, that there are too many ephemeral nodes,
+        /// and that a node was larger than promised.
         pub(crate) fn warnings(&mut self, session: &mut Session) {
             if let Some(bytes) = session.take_ephemerals_warning() {
                 self.0.push(Note::Ephemerals { session: name(session), bytes });
+            }
+            if let Some(bytes) = session.take_oversized_warning() {
+                self.0.push(Note::Oversized { session: name(session), bytes });
             }
             let slow = session.take_slow_answers();
             if !slow.is_empty() {
@@ -135,6 +142,10 @@ mod on {
                 Self::Ephemerals { session, bytes } => warn!(
                     target: TARGET, %session, ephemeral_bytes = bytes,
                     "too many ephemeral nodes: ending a session with more than 1 MiB of paths can break the ensemble"
+                ),
+                Self::Oversized { session, bytes } => warn!(
+                    target: TARGET, %session, oversized_node_bytes = bytes,
+                    "a node is larger than promised by with_small_nodes: reads no longer share requests"
                 ),
                 Self::Slow { session, op, took } => {
                     warn!(target: TARGET, %session, %op, took_ms = millis(took), "slow reply");

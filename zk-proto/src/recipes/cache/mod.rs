@@ -50,6 +50,7 @@ const PAUSE: DoublingPause = DoublingPause::new(Duration::from_secs(1), Duration
 /// How long a cache sends no reads after the server has throttled one.
 const OVERLOAD_PAUSE: DoublingPause = DoublingPause::new(Duration::from_millis(100), Duration::from_secs(5));
 
-/// How many requests of one cache are in flight at most: several times as many as a client sends
-/// in one frame.
-const WINDOW: usize = 512;
+/// Returns how many reads of one cache are in flight at most: more if they share requests.
+fn default_window(client: &crate::client::Client) -> usize {
+    if client.small_nodes.is_some() { 4096 } else { 512 }
+}

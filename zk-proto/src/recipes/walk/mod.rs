@@ -46,9 +46,8 @@ use crate::{
 /// # }
 /// ```
 ///
-/// Suited to large trees: many reads are in flight at a time, and share requests if the server
-/// supports that, so a tree of 100,000 nodes takes about a second. A node without children costs
-/// one read.
+/// Suited to large trees: many reads are in flight at a time, and a node without children costs one
+/// read. With a client for [small nodes](Client::with_small_nodes), the reads share requests.
 ///
 /// # Order
 ///
@@ -75,8 +74,8 @@ use crate::{
 ///
 /// The walk reads up to 1,024 nodes ahead. It stops while about 16 MiB of data wait for the caller,
 /// so a slow caller slows down the walk. It also keeps the names of the children of each node on
-/// the path to the current one. The session [bounds](crate::Limits::bundled_reads) what the reads
-/// in flight can cost the server, whatever the sizes and the order of the nodes.
+/// the path to the current one. Reads in flight count as large as recent nodes, so a run of large
+/// nodes behind small ones can bring up to 1,024 of them at once.
 #[must_use = "streams do nothing unless polled"]
 pub struct TreeWalk<N = NodeData> {
     window: Window,
@@ -111,22 +110,21 @@ impl TreeWalk {
         Ok(Self { window: Window::new(path), replies: Replies::new(client), finish })
     }
 
-    /// Also reads the access control list of each node. This costs one more request for each node,
-    /// so the walk takes about ten times as long.
+    /// Also reads the access control list of each node. This costs one more request for each node.
     pub fn with_acl(self) -> TreeWalk<(NodeData, Vec<Acl>)> {
         self.reading(Parts { data: true, stat: false, acl: true }, |contents| {
             (contents.data.expect("the data was requested"), contents.acl)
         })
     }
 
-    /// Reads only the paths. For trees with large nodes.
+    /// Reads only the paths, as [`stats_only`](Self::stats_only) reads `Stat`s.
     pub fn paths_only(self) -> TreeWalk<()> {
         self.reading(Parts { data: false, stat: false, acl: false }, |_| ())
     }
 
-    /// Reads the `Stat` of each node. For trees with large nodes: the walk does not read their
-    /// data, which costs a request for each of them. Data of up to about 2 KiB is read and dropped,
-    /// because that is faster.
+    /// Reads the `Stat` of each node, and not its data. With a client for
+    /// [nodes of up to 4 KiB](Client::with_small_nodes), the walk reads the data and drops it,
+    /// because only such reads share requests.
     pub fn stats_only(self) -> TreeWalk<Stat> {
         self.reading(Parts { data: false, stat: true, acl: false }, |contents| {
             contents.stat.expect("the stat was requested")

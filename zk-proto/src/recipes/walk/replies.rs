@@ -17,18 +17,14 @@ use crate::{
     code::ErrorCode,
     record::{Acl, Stat},
     request::{Children, GetChildren, GetData, NodeData, Request},
-    session::ReplySizes,
 };
 
 /// The delay before a read is repeated because the send queue was full or the session had ended.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The maximum expected size of data that is read only for its `Stat`. Servers combine such reads
-/// in one reply, but not requests for the `Stat` alone, which cost them as much as some kilobytes.
-const SMALL_DATA: usize = 2 << 10;
-
-/// How many nodes a walk for `Stat`s requests before it knows how large their data is.
-const FIRST_STATS: usize = 64;
+/// Data that is promised to have at most this size is read only for its `Stat`. Such reads share
+/// requests; a request for the `Stat` alone costs a server about as much as sending so many bytes.
+const SMALL_DATA: usize = 4 << 10;
 
 /// How often a read is sent in all when the connection is lost before its reply. The client repeats
 /// reads by itself, so this only happens when the reply itself breaks the connection.
@@ -44,7 +40,7 @@ pub(super) struct Replies {
     pub(super) max_depth: usize,
     pub(super) timeout: Option<Duration>,
     /// In the order in which they were sent, which is also that of the replies.
-    pending: VecDeque<(Key, Pending)>,
+    pending: VecDeque<(Key, Part, Pending)>,
     /// Nodes for which the access control list was not requested yet. These requests follow those
     /// for data, because only adjacent reads share a request.
     without_acl: Vec<Key>,
@@ -54,9 +50,10 @@ pub(super) struct Replies {
     entries: Vec<Entry>,
     /// Keys that are not in use.
     free: Vec<Key>,
-    sizes: ReplySizes,
-    /// How many nodes have shown the size of their data.
-    measured: usize,
+    /// Whether the walk reads data that it does not need, to save requests.
+    reads_small_data: bool,
+    /// What a read in flight counts as, in bytes: the size of the largest recent node.
+    recent_bytes: usize,
     /// How many reads of data are in flight.
     unknown: usize,
     /// The size of the data that was received and not yet returned.
@@ -92,8 +89,9 @@ impl Entry {
 enum Part {
     Data,
     Acl,
-    Children,
-    /// The children, with the stat of the node. Never shares a request with other reads.
+    /// The children, of which a `Stat` has shown so many.
+    Children(i32),
+    /// The children, with the stat of the node.
     Listing,
 }
 
@@ -113,15 +111,6 @@ enum Reply {
 }
 
 impl Pending {
-    fn part(&self) -> Part {
-        match self {
-            Self::Data(_) => Part::Data,
-            Self::Acl(_) => Part::Acl,
-            Self::Children(_) => Part::Children,
-            Self::Listing(_) => Part::Listing,
-        }
-    }
-
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Reply, Error>> {
         match self {
             Self::Data(data) => Pin::new(data).poll(cx).map_ok(Reply::Data),
@@ -147,8 +136,8 @@ impl Replies {
             pause: None,
             entries: Vec::new(),
             free: Vec::new(),
-            sizes: ReplySizes::default(),
-            measured: 0,
+            reads_small_data: client.small_nodes.is_some_and(|bytes| bytes <= SMALL_DATA),
+            recent_bytes: 0,
             unknown: 0,
             known_bytes: 0,
         }
@@ -161,13 +150,7 @@ impl Replies {
     /// Returns the size of the data that was received and not yet returned, and the expected size
     /// of the data in flight.
     pub(super) fn bytes(&self) -> usize {
-        self.known_bytes + self.unknown * self.sizes.expected()
-    }
-
-    /// Returns whether to wait for replies before requesting more nodes, because they will show how
-    /// to request them.
-    pub(super) fn is_measuring(&self) -> bool {
-        self.parts.stat && self.measured < FIRST_STATS && self.pending.len() >= FIRST_STATS
+        self.known_bytes + self.unknown * self.recent_bytes
     }
 
     /// Removes a complete node.
@@ -198,12 +181,11 @@ impl Replies {
                 self.entries.len() - 1
             }
         };
-        if self.parts.data || self.parts.stat && self.sizes.expected() <= SMALL_DATA {
+        let is_needed = self.parts.stat || depth < self.max_depth || depth == 0;
+        if self.parts.data || is_needed && self.reads_small_data {
             self.request_part(key, Part::Data);
-        } else if self.parts.stat {
+        } else if is_needed {
             self.request_part(key, Part::Listing);
-        } else if depth < self.max_depth || depth == 0 {
-            self.request_part(key, Part::Children);
         }
         if self.parts.acl {
             self.without_acl.push(key);
@@ -229,10 +211,12 @@ impl Replies {
         let pending = match part {
             Part::Data => Pending::Data(self.limited(self.client.request(GetData::new(path)))),
             Part::Acl => Pending::Acl(self.limited(self.client.get_acl(path))),
-            Part::Children => Pending::Children(self.limited(self.client.request(GetChildren::new(path)))),
+            Part::Children(names) => {
+                Pending::Children(self.limited(self.client.request(GetChildren::new(path)).expecting_names(names)))
+            }
             Part::Listing => Pending::Listing(self.limited(self.client.get_children(path))),
         };
-        self.pending.push_back((key, pending));
+        self.pending.push_back((key, part, pending));
     }
 
     fn limited<R: Request, T>(&self, call: Call<'_, R, T>) -> ResponseFuture<T> {
@@ -261,8 +245,8 @@ impl Replies {
                 }
             }
             let had_pause = self.pause.is_some();
-            while let Some((key, pending)) = self.pending.front_mut() {
-                let (key, part) = (*key, pending.part());
+            while let Some((key, part, pending)) = self.pending.front_mut() {
+                let (key, part) = (*key, *part);
                 let Poll::Ready(reply) = pending.poll(cx) else { break };
                 self.pending.pop_front();
                 match reply {
@@ -299,7 +283,8 @@ impl Replies {
         entry.awaited -= 1;
         match reply {
             Ok(Reply::Data(data)) => {
-                self.sizes.note(bytes(&data));
+                self.recent_bytes = bytes(&data).max(self.recent_bytes - self.recent_bytes / 16);
+                self.reads_small_data &= Some(bytes(&data)) <= self.client.small_nodes;
                 let children = data.stat.num_children;
                 if self.parts.data {
                     self.known_bytes += bytes(&data);
@@ -308,24 +293,19 @@ impl Replies {
                     entry.contents.stat = Some(data.stat);
                 }
                 if children > 0 && entry.depth < self.max_depth {
-                    let is_long = children > GetChildren::MOST_NAMES_IN_A_BUNDLE;
-                    self.request_part(key, if is_long { Part::Listing } else { Part::Children });
+                    self.request_part(key, Part::Children(children));
                 }
             }
             Ok(Reply::Acl(acl)) => entry.contents.acl = acl,
-            Ok(Reply::Children(children)) if entry.depth < self.max_depth => entry.children = Some(children),
+            Ok(Reply::Children(children)) => entry.children = Some(children),
             Ok(Reply::Listing(children, stat)) => {
-                self.sizes.note(usize::try_from(stat.data_length).unwrap_or_default());
-                self.measured += 1;
                 entry.contents.stat = Some(stat);
                 if entry.depth < self.max_depth {
                     entry.children = Some(children);
                 }
             }
-            // This list has only shown that the first node exists.
-            Ok(Reply::Children(_)) => {}
             // The `Stat` alone fits.
-            Err(Error::ReplyTooLarge { .. }) if self.parts.stat && matches!(part, Part::Data) => {
+            Err(Error::ReplyTooLarge { .. }) if !self.parts.data && matches!(part, Part::Data) => {
                 self.request_part(key, Part::Listing);
             }
             Err(Error::Server(ErrorCode::NoNode)) if entry.depth > 0 => entry.is_gone = true,

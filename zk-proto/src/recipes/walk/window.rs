@@ -110,7 +110,7 @@ impl Window {
                     children.into_iter().for_each(|children| self.queue.push_front(children));
                 }
                 Some(Item::Siblings { mut paths, depth }) => {
-                    let has_room = front.is_empty() || replies.bytes() < AHEAD_BYTES && !replies.is_measuring();
+                    let has_room = front.is_empty() || replies.bytes() < AHEAD_BYTES;
                     let next = if has_room { paths.next() } else { None };
                     let is_last = paths.len() == 0;
                     if !is_last {

@@ -182,7 +182,7 @@ impl<T, W: Clone> Session<T, W> {
         /// Servers with a lower `jute.maxbuffer` are of no use.
         const SMALL_FRAME_BYTES: usize = 2 << 10;
         if ready.dissolve_bundles() {
-            self.read_budget.note_lost_bundle();
+            self.bundling.note_lost_bundle();
         }
         let watches = ready.in_flight.front().filter(|oldest| oldest.xid == xid::SET_WATCHES);
         if let Some(frame) = watches.filter(|frame| frame.bytes > SMALL_FRAME_BYTES) {
@@ -309,7 +309,6 @@ impl<T, W: Clone> Session<T, W> {
         let is_away = ready.writable_search.is_none() && can_move && self.rotation.is_away();
         ready.preferred_search = is_away.then(|| Box::new(Search::for_preferred(self.now)));
         self.enter(Phase::Ready(Box::new(ready)));
-        self.read_budget.note_new_link();
         self.suspended_at = None;
         self.history.end_outage(None, self.now);
         self.stats.not_cut_off(self.now);

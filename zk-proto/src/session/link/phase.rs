@@ -13,7 +13,7 @@ use crate::{
         error::End,
         requests::{
             capabilities::{Capabilities, UnsupportedOps},
-            entry::{Entry, RequestId, Sharing},
+            entry::{Entry, RequestId},
             gate::Gate,
             oversize::Skipping,
         },
@@ -261,8 +261,7 @@ impl<T> Ready<T> {
     pub(super) fn dissolve_bundles(&mut self) -> bool {
         let has_bundle = self.in_flight.iter().any(|entry| entry.bundled > 1);
         if has_bundle {
-            let reads = self.in_flight.iter_mut().filter(|entry| entry.sharing == Sharing::Allowed);
-            reads.for_each(|read| read.sharing = Sharing::NotAgain);
+            self.in_flight.iter_mut().for_each(|entry| entry.goes_singly = true);
         }
         has_bundle
     }

@@ -1,26 +1,28 @@
 //! Bundles: several reads in one request.
 //!
-//! A `multiRead` of a hundred nodes costs a server hardly more time than a single read. So the
-//! session sends waiting `getData` and `getChildren` requests together in a `multiRead`, if the
-//! server supports it and as far as the [budget](super::read_budget) allows. Each read keeps its
-//! own entry in the send queue, with its caller, time limit and frame, and gets its part of the
-//! reply. Equal reads share one part.
+//! A `multiRead` of a hundred nodes costs a server hardly more time than a single read, but the
+//! server builds its reply in one piece. Only the caller knows how large that is. So reads share a
+//! request if they wait behind each other, and their callers have
+//! [promised](crate::Session::submit_small) sizes that add up to no more than one large node.
+//!
+//! Each read keeps its own entry in the send queue, with its caller, time limit and frame, and gets
+//! its part of the reply. Equal reads share one part, so that one node that has grown comes once.
 //!
 //! ZooKeeper before 3.6 does not support the operation, so the first bundle for a server is a trial
 //! like that of any other later operation: see [`gate`](super::gate).
 
 use alloc::vec::Vec;
+use core::num::NonZeroU32;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{
     capabilities::UnsupportedOps,
-    entry::{Entry, Frame, Sharing},
+    entry::{Entry, Frame},
     gate::Gate,
-    read_budget::{Allowance, ReadBudget, Tally},
     send_queue::SendQueue,
 };
-use crate::{Instant, Limits, Transmit, Zxid, code::OpCode, hash::HashKey};
+use crate::{Instant, Limits, Session, Transmit, code::OpCode, hash::HashKey, record::Stat, wire::Jute};
 
 /// The length field and the header of a request.
 const HEAD_BYTES: usize = 12;
@@ -37,22 +39,76 @@ const END: [u8; 9] = [0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF];
 /// The maximum size of a bundle's request.
 const REQUEST_BYTES: usize = 64 << 10;
 
-/// The maximum number of different reads in a bundle.
-const RESULTS: usize = 128;
+/// The maximum promised size of a bundle's reply: the largest node of a default server.
+const REPLY_BYTES: usize = 1 << 20;
+
+/// What the result of a read has besides the data: its length and the `Stat`.
+const RESULT_OVERHEAD: usize = 4 + Stat::MIN_BYTES;
+
+/// After a bundle was lost with its link, bundles grow by one after so many reads.
+const READS_A_STEP_AFTER_LOSS: usize = 32;
+
+/// The promised size of a read's result, with its overhead.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::session) struct Promise(NonZeroU32);
+
+impl Promise {
+    /// Returns `None` if two results of so many bytes do not fit a bundle.
+    pub(super) fn new(bytes: usize) -> Option<Self> {
+        let bytes = bytes.checked_add(RESULT_OVERHEAD).filter(|bytes| *bytes <= REPLY_BYTES / 2)?;
+        NonZeroU32::new(bytes.try_into().ok()?).map(Self)
+    }
+
+    fn bytes(self) -> usize {
+        self.0.get() as usize
+    }
+}
+
+/// What earlier bundles mean for the next ones.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Bundling {
+    /// The largest result that has broken its promise, without overhead. Lower promises are void.
+    pub(in crate::session) oversized_bytes: usize,
+    /// The part of that which the client has warned of.
+    #[cfg(all(feature = "tracing", feature = "client"))]
+    pub(in crate::session) warned_bytes: usize,
+    /// The number of new reads since a bundle was lost, if one was.
+    reads_since_loss: Option<usize>,
+}
+
+impl Bundling {
+    /// Notes that a bundle got no usable reply. Its size may have been the reason.
+    pub(in crate::session) fn note_lost_bundle(&mut self) {
+        self.reads_since_loss = Some(0);
+    }
+}
+
+impl<T, W: Clone> Session<T, W> {
+    /// Compares the size of a result with its promise. If that is broken, the waiting and later
+    /// reads that promise less than this result has are sent singly.
+    #[inline]
+    pub(in crate::session) fn check_promise(&mut self, promise: Option<Promise>, result_bytes: usize) {
+        let bytes = result_bytes.saturating_sub(RESULT_OVERHEAD);
+        if promise.is_some_and(|promise| promise.bytes() < result_bytes) && bytes > self.bundling.oversized_bytes {
+            self.bundling.oversized_bytes = bytes;
+            for entry in &mut self.send_queue.entries {
+                entry.goes_singly |= entry.promise.is_some_and(|promise| promise.bytes() < result_bytes);
+            }
+        }
+    }
+}
 
 /// What the session needs to combine reads.
 pub(in crate::session) struct Bundler<'a> {
-    pub(in crate::session) budget: &'a mut ReadBudget,
+    pub(in crate::session) bundling: &'a mut Bundling,
     pub(in crate::session) limits: &'a Limits,
     pub(in crate::session) hash_key: HashKey,
-    pub(in crate::session) last_zxid: Zxid,
 }
 
 /// The next request for the reads at the front of the send queue.
 struct Plan {
     /// For each read, the index of its result.
-    results: Vec<u8>,
-    cost: usize,
+    results: Vec<u16>,
     /// The `multiRead`. `None` for a read that is sent by itself.
     frame: Option<Bytes>,
 }
@@ -62,16 +118,10 @@ pub(super) fn is_read(op: OpCode) -> bool {
     matches!(op, OpCode::GetData | OpCode::GetChildren)
 }
 
-/// Returns the hash that all frames of the same read have.
-#[inline]
-pub(super) fn hash_of(frame: &[u8], key: HashKey) -> u64 {
-    key.hash(frame.get(OP_AT..).unwrap_or_default())
-}
-
 impl<T> SendQueue<T> {
-    /// Returns whether the entry at `index` and the next one are reads that the budget applies to.
+    /// Returns whether the entry at `index` and the next one are reads that may share a request.
     pub(super) fn has_reads_at(&self, index: usize) -> bool {
-        (index..index + 2).all(|index| self.entries.get(index).is_some_and(Entry::is_plain_read))
+        (index..index + 2).all(|index| self.entries.get(index).is_some_and(Entry::may_share))
     }
 
     /// Sends one request for at most `limit` of the reads at the front. Returns its size and the
@@ -84,18 +134,16 @@ impl<T> SendQueue<T> {
         (limit, now): (usize, Instant),
         sent: &mut impl FnMut(Entry<T>),
     ) -> Option<(usize, usize)> {
-        let last_zxid = (!gate.has_write()).then_some(bundler.last_zxid);
-        let allowance = bundler.budget.allowance(bundler.limits, last_zxid, now);
-        // Most of the time the budget is used up, and a plan would be made in vain.
-        gate.wait_for(bundler.budget.awaited(1, &allowance))?;
-        let plan = self.plan(bundler, &allowance, limit);
-        gate.wait_for(bundler.budget.awaited(plan.cost, &allowance))?;
+        let plan = self.plan(bundler, limit);
         let reads = plan.results.len();
         let (first, last) = (self.entries.front()?, self.entries.get(reads.checked_sub(1)?)?.id);
-        if plan.frame.is_some() && !gate.admit_bundle(first.id, last) {
+        let is_admitted = if plan.frame.is_some() { gate.admit_bundle(first.id, last) } else { gate.admit(first) };
+        if !is_admitted {
             return None;
         }
-        bundler.budget.charge(last, plan.cost, if first.sharing == Sharing::Allowed { reads } else { 0 });
+        if let Some(count) = &mut bundler.bundling.reads_since_loss {
+            *count = count.saturating_add(reads);
+        }
 
         let buffered = self.entries.iter().take(reads).map(|entry| entry.frame.buffered()).sum();
         let mut piece = self.buffer.split_to(buffered).freeze();
@@ -123,46 +171,39 @@ impl<T> SendQueue<T> {
     }
 
     /// Chooses the reads of the next request: the first one, and those behind it that fit.
-    fn plan(&self, bundler: &Bundler<'_>, allowance: &Allowance, limit: usize) -> Plan {
-        let most_reads = limit.min(allowance.reads).min(self.entries.len()).min(u16::MAX.into());
-        let most_results = RESULTS.min(allowance.results);
+    fn plan(&self, bundler: &Bundler<'_>, limit: usize) -> Plan {
+        let Bundler { bundling, limits, hash_key } = bundler;
+        let after_loss = bundling.reads_since_loss.map_or(usize::MAX, |reads| 1 + reads / READS_A_STEP_AFTER_LOSS);
+        let most_reads = limit.min(limits.bundled_reads).min(after_loss).min(self.entries.len()).min(u16::MAX.into());
         // The bundle adds a header and an end to its reads.
-        let most_bytes = REQUEST_BYTES.min(bundler.limits.send_frame_bytes.saturating_sub(HEAD_BYTES + END.len()));
+        let most_bytes = REQUEST_BYTES.min(limits.send_frame_bytes.saturating_sub(HEAD_BYTES + END.len()));
         let mut results = Vec::with_capacity(most_reads);
-        let mut distinct: Vec<(u64, &[u8])> = Vec::with_capacity(most_reads.min(most_results));
-        let (mut tally, mut bytes) = (Tally::default(), 0);
-        for (entry, frame) in self.plain_reads().take(most_reads) {
-            let is_first = results.is_empty();
-            if !is_first && entry.sharing != Sharing::Allowed {
-                break;
-            }
-            let hash = hash_of(frame, bundler.hash_key);
+        let mut distinct: Vec<(u64, &[u8])> = Vec::with_capacity(most_reads);
+        let (mut request_bytes, mut reply_bytes) = (0, 0);
+        for (entry, frame) in self.sharing_reads().take(most_reads) {
+            let hash = hash_key.hash(&frame[OP_AT..]);
             let equal = distinct.iter().position(|other| other.0 == hash && other.1[OP_AT..] == frame[OP_AT..]);
-            let result = equal.unwrap_or(distinct.len());
             if equal.is_none() {
-                let with_it = bundler.budget.add(tally, entry.op, hash, allowance);
-                bytes += frame.len();
-                let fits = result < most_results && bytes <= most_bytes && with_it.cost(allowance) <= allowance.cost;
-                if !is_first && !fits {
-                    break;
-                }
-                tally = with_it;
-                distinct.push((hash, frame));
+                request_bytes += frame.len();
+                reply_bytes += entry.promise.map_or(0, Promise::bytes);
             }
-            results.push(u8::try_from(result).unwrap_or(u8::MAX));
-            if entry.sharing != Sharing::Allowed || bytes > most_bytes {
+            if !results.is_empty() && (request_bytes > most_bytes || reply_bytes > REPLY_BYTES) {
                 break;
+            }
+            results.push(u16::try_from(equal.unwrap_or(distinct.len())).unwrap_or(u16::MAX));
+            if equal.is_none() {
+                distinct.push((hash, frame));
             }
         }
         let first = self.entries.front().filter(|_| results.len() > 1);
         let frame = first.map(|first| multi_read(first.xid, distinct.iter().map(|(_, frame)| *frame)));
-        Plan { results, cost: tally.cost(allowance), frame }
+        Plan { results, frame }
     }
 
-    /// Returns the plain reads at the front, with their frames.
-    fn plain_reads(&self) -> impl Iterator<Item = (&Entry<T>, &[u8])> {
+    /// Returns the reads at the front that may share a request, with their frames.
+    fn sharing_reads(&self) -> impl Iterator<Item = (&Entry<T>, &[u8])> {
         let mut buffer = &self.buffer[..];
-        self.entries.iter().take_while(|entry| entry.is_plain_read()).map(move |entry| match &entry.frame {
+        self.entries.iter().take_while(|entry| entry.may_share()).map(move |entry| match &entry.frame {
             Frame::OnePiece(frame) => (entry, &frame[..]),
             other => {
                 let (frame, rest) = buffer.split_at(other.buffered());

@@ -4,7 +4,10 @@ use alloc::{boxed::Box, vec::Vec};
 
 use bytes::Bytes;
 
-use super::capabilities::{Plain, UnsupportedOps};
+use super::{
+    bundle::Promise,
+    capabilities::{Plain, UnsupportedOps},
+};
 use crate::{
     Chroot, Instant, SessionId, Zxid,
     code::OpCode,
@@ -42,23 +45,17 @@ pub(in crate::session) struct Entry<T> {
     /// The newest operation that the server must support for it, its own or one inside it. Empty if
     /// all servers support it.
     pub(super) later: UnsupportedOps,
-    pub(in crate::session) sharing: Sharing,
+    /// How large its result is at most, if it is a read that a `multiRead` can carry.
+    pub(in crate::session) promise: Option<Promise>,
+    /// Whether it may not share a request all the same: its promise is void, or it was in a bundle
+    /// that got no usable reply.
+    pub(in crate::session) goes_singly: bool,
     /// How many requests the frame holds that it was sent in, itself included. They follow it in
     /// flight, and have a 1 of their own.
     pub(in crate::session) bundled: u16,
     /// The index of its result, if it was sent in a bundle.
-    pub(super) result: u8,
+    pub(super) result: u16,
     pub(in crate::session) frame: Frame,
-}
-
-/// Whether a request may share a frame with other reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) enum Sharing {
-    /// A `multiRead` cannot carry it.
-    Impossible,
-    Allowed,
-    /// It was in a bundle that got no usable reply.
-    NotAgain,
 }
 
 /// A request that its caller no longer waits for.
@@ -172,7 +169,8 @@ impl<T> Entry<T> {
             suspect: false,
             timed: false,
             later: UnsupportedOps::of(op),
-            sharing: Sharing::Impossible,
+            promise: None,
+            goes_singly: false,
             bundled: 1,
             result: 0,
             frame: Frame::Extra(frame),
@@ -227,9 +225,10 @@ impl<T> Entry<T> {
         Abandoned { op: self.op, watch: self.watch(), tag: self.orphan() }
     }
 
-    /// Returns whether it is a read that a `multiRead` can carry, and that may be sent again.
-    pub(super) fn is_plain_read(&self) -> bool {
-        self.sharing != Sharing::Impossible
+    /// Returns whether it is a read that may be part of a bundle.
+    pub(super) fn may_share(&self) -> bool {
+        self.promise.is_some()
+            && !self.goes_singly
             && self.resend
             && matches!(self.owner, Owner::Caller { watch: None, .. })
             && matches!(self.frame, Frame::Buffered { .. } | Frame::OnePiece(_))

@@ -118,6 +118,9 @@ impl Gate {
     /// Returns whether the reads from `first` to `last` may be sent now as one `multiRead`, and
     /// counts it as sent if they may.
     pub(super) fn admit_bundle(&mut self, first: RequestId, last: RequestId) -> bool {
+        if self.awaited.is_some() {
+            return false;
+        }
         let sent = Sent { id: first, later: UnsupportedOps::of(OpCode::MultiRead) };
         if !self.unproven.overlaps(sent.later) {
             return true;
@@ -128,18 +131,6 @@ impl Gate {
             self.awaited = Some(last);
         }
         is_admitted
-    }
-
-    /// Closes the gate until `request` is answered, if there is one. Returns `None` if the gate is
-    /// closed, for that or another reason.
-    pub(super) fn wait_for(&mut self, request: Option<RequestId>) -> Option<()> {
-        self.awaited = self.awaited.or(request);
-        self.awaited.is_none().then_some(())
-    }
-
-    /// Returns whether a write may be in flight.
-    pub(super) fn has_write(&self) -> bool {
-        self.write.is_some()
     }
 
     fn admit_trial(&mut self, sent: Sent, is_write: bool) -> bool {

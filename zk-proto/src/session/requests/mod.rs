@@ -7,8 +7,8 @@
 //! Three things change the way of a request:
 //!
 //! * [`deadlines`] end it when its time limit passes.
-//! * [`bundle`] puts reads into one frame, as far as the [`read_budget`] allows, and [`unbundle`]
-//!   takes their replies apart.
+//! * [`bundle`] puts reads of small nodes into one frame, and [`unbundle`] takes their replies
+//!   apart.
 //! * [`capabilities`] knows what a server does not support, and [`gate`] keeps writes from being in
 //!   flight together with an operation that it may not support.
 
@@ -18,10 +18,8 @@ pub(super) mod deadlines;
 pub(super) mod entry;
 pub(super) mod gate;
 pub(super) mod oversize;
-pub(super) mod read_budget;
 mod replies;
 pub(super) mod send_queue;
-mod small_reads;
 pub(super) mod submit;
 mod unbundle;
 pub(super) mod write_batch;

@@ -159,11 +159,10 @@ impl<T, W: Clone> Session<T, W> {
             let is_waited_for = matches!(entry.owner, Owner::Caller { .. });
             let (is_ok, took_nanos) = (header.err == ErrorCode::Ok, self.now.nanos_since(sent));
             self.stats.answered(entry.op, is_waited_for.then_some(is_ok), took_nanos);
-            self.read_budget.note_round_trip(took_nanos);
             if !bundle::is_read(entry.op) {
                 self.ephemerals.note_reply(entry.id, entry.op, header.err, &body, self.watches.key);
             } else if is_ok {
-                self.read_budget.note_read(entry.op, body.len());
+                self.check_promise(entry.promise, body.len());
             }
         }
         match entry.owner {

@@ -9,8 +9,9 @@ use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use bytes::BytesMut;
 
 use super::{
+    bundle::Promise,
     capabilities::UnsupportedOps,
-    entry::{Entry, Frame, Owner, RequestId, Sharing, Spliced},
+    entry::{Entry, Frame, Owner, RequestId, Spliced},
 };
 use crate::{
     Chroot,
@@ -72,7 +73,7 @@ pub(in crate::session) struct Draft {
     pub(in crate::session) bytes: usize,
     /// The newest operation in it.
     pub(super) latest: OpCode,
-    pub(super) can_be_bundled: bool,
+    pub(super) promise: Option<Promise>,
 }
 
 impl<T> SendQueue<T> {
@@ -141,7 +142,7 @@ impl<T> SendQueue<T> {
         let bytes = self.buffer.len() - start + self.splices.iter().map(|splice| splice.payload.len()).sum::<usize>();
         let len = i32::try_from(bytes - 4).unwrap_or(i32::MAX);
         self.buffer[start..start + 4].copy_from_slice(&len.to_be_bytes());
-        Draft { xid, op, start, bytes, latest: op, can_be_bundled: false }
+        Draft { xid, op, start, bytes, latest: op, promise: None }
     }
 
     /// Removes a draft.
@@ -174,7 +175,8 @@ impl<T> SendQueue<T> {
             suspect: false,
             timed,
             later: UnsupportedOps::of(draft.latest),
-            sharing: if draft.can_be_bundled { Sharing::Allowed } else { Sharing::Impossible },
+            promise: draft.promise,
+            goes_singly: false,
             bundled: 1,
             result: 0,
             frame,

@@ -7,6 +7,7 @@ use alloc::boxed::Box;
 use core::time::Duration;
 
 use super::{
+    bundle::Promise,
     entry::{Extras, Internal, Owner, RequestId},
     send_queue::{Draft, Removed},
 };
@@ -61,14 +62,43 @@ impl<T, W: Clone> Session<T, W> {
         &mut self,
         request: &R,
         tag: T,
+        options: SubmitOptions,
+    ) -> Result<RequestId, SubmitError<T>> {
+        self.submit_small(request, usize::MAX, tag, options)
+    }
+
+    /// Queues a request as [`submit`](Self::submit) does, with the promise that the data of a
+    /// [`GetData`](crate::request::GetData), or the encoded names of a
+    /// [`GetChildren`](crate::request::GetChildren), have at most `bytes`. For other requests, and
+    /// above about 512 KiB, the promise means nothing.
+    ///
+    /// Such reads share a request when they wait behind each other: up to
+    /// [`bundled_reads`](crate::Limits::bundled_reads) of them, whose promises add up to 1 MiB. Each
+    /// gets its own reply, and is [sent again](SubmitOptions::resend) if the link is lost.
+    ///
+    /// A false promise can exhaust a server's heap, because it builds the reply in one piece. After
+    /// a result that is larger than promised, the session ignores promises of less than that size,
+    /// and [`oversized_node_bytes`](crate::metrics::Metrics::oversized_node_bytes) says so.
+    ///
+    /// # Errors
+    ///
+    /// As [`submit`](Self::submit).
+    #[inline]
+    pub fn submit_small<R: Request + ?Sized>(
+        &mut self,
+        request: &R,
+        bytes: usize,
+        tag: T,
         mut options: SubmitOptions,
     ) -> Result<RequestId, SubmitError<T>> {
+        let promise = Promise::new(bytes).filter(|_| request.can_be_bundled());
+        options.resend |= promise.is_some();
         let root = options.root.take().unwrap_or_else(|| self.config.root.clone());
         let checked = self.check(request, &options);
         match checked.and_then(|()| self.draft(request.op(), &root, false, |out| request.encode(out))) {
             Ok(mut draft) => {
                 draft.latest = request.latest_op();
-                draft.can_be_bundled = request.can_be_bundled();
+                draft.promise = promise.filter(|_| bytes >= self.bundling.oversized_bytes);
                 self.ephemerals.note_request(RequestId(self.next_request + 1), request, &root, self.watches.key);
                 Ok(self.accept(draft, root, tag, None, request.inner_ops(), &options))
             }

@@ -8,10 +8,7 @@ use alloc::vec::Vec;
 
 use bytes::{Buf, Bytes};
 
-use super::{
-    bundle::hash_of,
-    entry::{Entry, Owner, Sharing},
-};
+use super::entry::{Entry, Owner};
 use crate::{
     Zxid,
     code::{ErrorCode, OpCode},
@@ -52,7 +49,6 @@ impl<T, W: Clone> Session<T, W> {
                 if is_trial {
                     ready.gate.prove(first.later, &ready.in_flight);
                 }
-                self.read_budget.note_bundle(header.zxid, first.sent.unwrap_or(self.now), self.now);
             }
             // Each read would get this error on its own.
             ErrorCode::ThrottledOp
@@ -61,7 +57,7 @@ impl<T, W: Clone> Session<T, W> {
             | ErrorCode::SessionClosedRequireSaslAuth => {}
             _ => {
                 ready.bundles_reads &= !is_trial;
-                self.read_budget.note_lost_bundle();
+                self.bundling.note_lost_bundle();
                 if is_last {
                     self.queue_again(first, others);
                     return Ok(());
@@ -84,7 +80,7 @@ impl<T, W: Clone> Session<T, W> {
         for others in (0..reads).rev() {
             let Some(mut read) = next.take() else { break };
             let result = match header.err {
-                ErrorCode::Ok => self.result_of(&read, &mut results, &mut reply),
+                ErrorCode::Ok => result_of(&read, &mut results, &mut reply),
                 err => Some((err, Bytes::new())),
             };
             if let (None, Phase::Ready(ready)) = (&result, &mut self.phase) {
@@ -111,21 +107,6 @@ impl<T, W: Clone> Session<T, W> {
         Ok(())
     }
 
-    /// Returns the result of a read: that of an equal one before it, or the next one of the reply.
-    #[inline(always)]
-    fn result_of(&mut self, read: &Entry<T>, results: &mut Vec<ReadResult>, reply: &mut Bytes) -> Option<ReadResult> {
-        if let Some(result) = results.get(usize::from(read.result)) {
-            return Some(result.clone());
-        }
-        let (err, body) = take_result(reply, read.op)?;
-        // Another error may hide a node of any size.
-        if let (ErrorCode::Ok | ErrorCode::NoNode, [frame]) = (err, read.kept_frame()) {
-            self.read_budget.note_result(hash_of(frame, self.watches.key), body.len());
-        }
-        results.push((err, body.clone()));
-        Some((err, body))
-    }
-
     /// Puts a read and the next `others` requests in flight back into the send queue, to be sent
     /// one by one.
     #[cold]
@@ -135,13 +116,12 @@ impl<T, W: Clone> Session<T, W> {
         if let Phase::Ready(ready) = &mut self.phase {
             let others = others.min(ready.in_flight.len());
             reads.extend(ready.in_flight.drain(..others));
-            // The gate and the budget may still count the reads as in flight.
+            // The gate may still count the reads as in flight.
             ready.gate.note_oldest(ready.oldest());
-            self.read_budget.note_oldest(ready.oldest());
         }
         for mut read in reads.into_iter().rev() {
             if matches!(read.owner, Owner::Caller { .. }) {
-                read.sharing = Sharing::NotAgain;
+                read.goes_singly = true;
                 self.send_queue.put_back(read);
             } else {
                 // The caller no longer waits for it.
@@ -149,6 +129,15 @@ impl<T, W: Clone> Session<T, W> {
             }
         }
     }
+}
+
+/// Returns the result of a read: that of an equal one before it, or the next one of the reply.
+#[inline(always)]
+fn result_of<T>(read: &Entry<T>, results: &mut Vec<ReadResult>, reply: &mut Bytes) -> Option<ReadResult> {
+    if results.len() <= usize::from(read.result) {
+        results.push(take_result(reply, read.op)?);
+    }
+    results.get(usize::from(read.result)).cloned()
 }
 
 /// Takes the next result from the reply to a `multiRead`. Returns `None` when there is none.

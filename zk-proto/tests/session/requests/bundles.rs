@@ -1,4 +1,4 @@
-//! Waiting reads share a frame. Callers see no difference, but the server has less work.
+//! Waiting reads of small nodes share a frame. Callers see no difference, but the server has less work.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use zk_proto::{
         ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiHeader, MultiOp, MultiRequest,
         MultiResponse, MultiResult, Stat,
     },
-    request::{Exists, GetChildren, GetChildren2, GetData, SetData, Version},
+    request::{Exists, GetChildren, GetChildren2, GetData, Request, SetData, Version},
     session::{Event, SubmitOptions},
     wire::Decoder,
 };
@@ -19,21 +19,9 @@ use crate::support::{Handshake, Pair, ReceivedRequest, data, record, reply, sett
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn bundling(config: &mut Config) {
-    config.limits.bundled_reads = 128;
-}
-
-/// A session that knows small nodes, on a server that has answered a `multiRead`.
+/// A session on a server that has answered a `multiRead`.
 fn known_with(change: impl FnOnce(&mut Config)) -> Pair {
-    let mut pair = Pair::connected_with(settings_with(|config| {
-        bundling(config);
-        change(config);
-    }));
-    for _ in 0..120 {
-        read(&mut pair, "x");
-        pair.answer_next(&data(b""));
-    }
-    pair.reported();
+    let mut pair = Pair::connected_with(settings_with(change));
     read(&mut pair, "xy");
     let asked = pair.ask();
     answer(&mut pair, &asked, &[Ok(b""), Ok(b"")]);
@@ -45,15 +33,20 @@ fn known() -> Pair {
     known_with(|_| {})
 }
 
-/// Reads a node for each letter, by its name.
+/// Reads a small node for each letter, by its name.
 fn read(pair: &mut Pair, tags: &str) {
+    read_promising(pair, tags, 100);
+}
+
+fn read_promising(pair: &mut Pair, tags: &str, bytes: usize) {
     for tag in tags.chars() {
-        pair.submit_with(&GetData::new(&format!("/{tag}")), tag, again()).unwrap();
+        let path = format!("/{tag}");
+        pair.app(|session| session.submit_small(&GetData::new(&path), bytes, tag, SubmitOptions::default())).unwrap();
     }
 }
 
-fn again() -> SubmitOptions {
-    SubmitOptions { resend: true, ..SubmitOptions::default() }
+fn submit_small(pair: &mut Pair, request: &impl Request, tag: char, options: SubmitOptions) {
+    pair.app(|session| session.submit_small(request, 100, tag, options.clone())).unwrap();
 }
 
 fn write(pair: &mut Pair, tag: char) {
@@ -172,8 +165,8 @@ fn only_plain_reads_that_follow_each_other_share_a_frame() {
 fn lists_of_children_share_a_frame_with_data() {
     let mut pair = known();
     read(&mut pair, "a");
-    pair.submit_with(&GetChildren::new("/b"), 'b', again()).unwrap();
-    pair.submit_with(&GetChildren::new("/c"), 'c', again()).unwrap();
+    submit_small(&mut pair, &GetChildren::new("/b"), 'b', SubmitOptions::default());
+    submit_small(&mut pair, &GetChildren::new("/c"), 'c', SubmitOptions::default());
     read(&mut pair, "d");
     let asked = pair.ask();
     let ops: Vec<OpCode> = asked.record::<MultiRequest>().entries.iter().map(|entry| entry.header.op).collect();
@@ -216,26 +209,71 @@ fn a_bundle_is_bounded_in_reads() {
 }
 
 #[test]
-fn replies_that_were_large_make_small_bundles() {
-    let mut pair = known();
-    let large = vec![0; 100_000];
-    for _ in 0..4 {
-        read(&mut pair, "l");
-        pair.answer_next(&data(&large));
+fn without_a_promise_each_read_is_a_request_and_none_waits() {
+    let mut pair = Pair::connected();
+    for _ in 0..1000 {
+        pair.submit_with(&GetData::new("/a"), 'a', SubmitOptions { resend: true, ..SubmitOptions::default() }).unwrap();
     }
-    pair.reported();
+    write(&mut pair, 'w');
 
+    assert_eq!(shape(&pair.asked()).concat(), "a".repeat(1000) + "=");
+}
+
+#[test]
+fn the_promises_of_a_bundle_add_up_to_one_large_node() {
+    let table: [(usize, &[&str]); 4] = [
+        (0, &["(abcde)"]),
+        (300_000, &["(abc)", "(de)"]),
+        (500_000, &["(ab)", "(cd)", "e"]),
+        (600_000, &["a", "b", "c", "d", "e"]),
+    ];
+    for (bytes, expected) in table {
+        let mut pair = known();
+        read_promising(&mut pair, "abcde", bytes);
+        assert_eq!(shape(&pair.asked()), expected, "{bytes}");
+    }
+}
+
+#[test]
+fn a_node_that_is_larger_than_promised_ends_the_bundles_of_lower_promises() {
+    let mut pair = known_with(|config| config.limits.in_flight_requests = 2);
     read(&mut pair, "abcd");
+    let asked = pair.ask();
 
-    assert_eq!(shape(&pair.asked()), ["(ab)", "(cd)"]);
+    answer(&mut pair, &asked, &[Ok(&[0; 100]), Ok(&[0; 101])]);
+
+    assert_eq!(pair.reported(), ["a: Ok", "b: Ok"]);
+    assert_eq!(pair.session().metrics().oversized_node_bytes, 101);
+    read(&mut pair, "ef");
+    read_promising(&mut pair, "gh", 101);
+    for expected in [&["c", "d"][..], &["e", "f"]] {
+        let asked = pair.asked();
+        assert_eq!(shape(&asked), expected);
+        asked.iter().for_each(|asked| pair.answer(asked, &data(b"")));
+    }
+    assert_eq!(shape(&pair.asked()), ["(gh)"]);
+}
+
+#[test]
+fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
+    let mut pair = known();
+    read(&mut pair, "ab");
+    pair.flush();
+    pair.reconnect();
+    read(&mut pair, &"cdefgh".repeat(12)[..67]);
+
+    let shapes = shape(&pair.asked());
+
+    let reads: Vec<_> = shapes.iter().map(|shape| shape.trim_matches(['(', ')']).len()).collect();
+    assert_eq!(reads, [vec![1; 2 + 32], vec![2; 16], vec![3]].concat());
 }
 
 #[test]
 fn each_read_has_its_own_chroot_and_a_reply_that_knows_it() {
     let mut pair = known();
     for (root, tag) in [("/one", 'a'), ("/two", 'b')] {
-        let options = SubmitOptions { root: Some(Chroot::new(root).unwrap()), ..again() };
-        pair.submit_with(&GetData::new("/n"), tag, options).unwrap();
+        let options = SubmitOptions { root: Some(Chroot::new(root).unwrap()), ..SubmitOptions::default() };
+        submit_small(&mut pair, &GetData::new("/n"), tag, options);
     }
     assert_eq!(paths(&pair.ask()), ["/one/n", "/two/n"]);
 }
@@ -244,8 +282,8 @@ fn each_read_has_its_own_chroot_and_a_reply_that_knows_it() {
 fn each_read_keeps_its_time_limit() {
     let mut pair = known();
     read(&mut pair, "a");
-    let limit = SubmitOptions { timeout: Some(SECOND), ..again() };
-    pair.submit_with(&GetData::new("/b"), 'b', limit).unwrap();
+    let limit = SubmitOptions { timeout: Some(SECOND), ..SubmitOptions::default() };
+    submit_small(&mut pair, &GetData::new("/b"), 'b', limit);
     read(&mut pair, "c");
     let asked = pair.ask();
 
@@ -291,7 +329,7 @@ fn the_reads_of_a_lost_bundle_go_again_one_by_one_in_their_place_and_others_are_
 
 #[test]
 fn nothing_follows_the_first_bundle_for_a_server_before_its_reply() {
-    let mut pair = Pair::connected_with(settings_with(bundling));
+    let mut pair = Pair::connected();
     read(&mut pair, "ab");
     pair.submit(&Exists::new("/e"), 'e');
 
@@ -300,7 +338,7 @@ fn nothing_follows_the_first_bundle_for_a_server_before_its_reply() {
 
 #[test]
 fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
-    let mut pair = Pair::connected_with(settings_with(bundling));
+    let mut pair = Pair::connected();
     read(&mut pair, "ab");
     write(&mut pair, 'w');
     read(&mut pair, "cd");
@@ -318,7 +356,7 @@ fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
 
 #[test]
 fn the_first_bundle_for_a_server_waits_for_writes_that_could_be_lost() {
-    let mut pair = Pair::connected_with(settings_with(bundling));
+    let mut pair = Pair::connected();
     write(&mut pair, 'w');
     read(&mut pair, "ab");
     let asked = pair.asked();
@@ -337,7 +375,7 @@ fn the_first_bundle_for_a_server_waits_for_writes_that_could_be_lost() {
 
 #[test]
 fn an_old_server_costs_the_connection_once_and_no_request() {
-    let mut pair = Pair::connected_with(settings_with(bundling));
+    let mut pair = Pair::connected();
     read(&mut pair, "a");
     assert_eq!(shape(&pair.asked()), ["a"]);
     read(&mut pair, "bc");
@@ -364,7 +402,7 @@ fn a_server_that_refuses_bundles_or_answers_them_with_nonsense_is_asked_for_each
         (ErrorCode::Ok, results(&[])),
     ];
     for (err, body) in refusals {
-        let mut pair = Pair::connected_with(settings_with(bundling));
+        let mut pair = Pair::connected();
         read(&mut pair, "abc");
         let asked = pair.ask();
 
@@ -460,16 +498,6 @@ fn equal_reads_share_a_result() {
 
     let (a, b) = (('a', "1".to_owned()), ('b', "Server(NoNode)".to_owned()));
     assert_eq!(outcomes(&mut pair), [a.clone(), b.clone(), a.clone(), a, b]);
-}
-
-#[test]
-fn reads_are_single_if_two_large_nodes_would_exceed_the_limit_of_replies() {
-    let mut pair = Pair::connected_with(settings_with(|config| {
-        bundling(config);
-        config.limits.receive_frame_bytes = (2 << 20) - 1;
-    }));
-    read(&mut pair, "abc");
-    assert_eq!(shape(&pair.asked()), ["a", "b", "c"]);
 }
 
 #[test]

@@ -8,7 +8,6 @@ mod bundles;
 mod capabilities;
 mod order;
 mod oversize;
-mod read_budget;
 mod replies;
 mod resend;
 mod time_limits;

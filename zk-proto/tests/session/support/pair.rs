@@ -23,11 +23,10 @@ use super::{
 };
 
 /// Returns a configuration for one server and a timeout of 30 s: pings are due after 10 s, and a
-/// silent server is given up after 20 s. Reads do not share frames.
+/// silent server is given up after 20 s.
 pub(crate) fn settings() -> Config {
     let mut config = Config::new(servers("a"));
     config.session_timeout = Duration::from_secs(30);
-    config.limits.bundled_reads = 1;
     config
 }
 

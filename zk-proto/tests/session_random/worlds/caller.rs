@@ -55,7 +55,8 @@ impl World {
     pub(crate) fn submit<R: Request>(&mut self, request: &R, read: Option<(Read, &str)>) {
         let (tag, options) = (self.tag(), self.options(read.is_some()));
         let read = read.map(|(read, path)| (read, self.server_path(&options, path)));
-        if let Ok(id) = self.session.submit(request, tag, options) {
+        let promise = if options.resend { self.rng.choose(&[0, 1000, 1000, usize::MAX]) } else { usize::MAX };
+        if let Ok(id) = self.session.submit_small(request, promise, tag, options) {
             self.ledger.took(tag, Open { id: Some(id), read, watch: None });
         }
     }

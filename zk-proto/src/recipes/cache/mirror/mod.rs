@@ -210,8 +210,8 @@ impl Mirror {
         }
     }
 
-    /// Returns whether half of the window is free. Reads that are requested together share a frame,
-    /// so the cache does not request each as soon as an earlier one has come back.
+    /// Returns whether half of the window is free. Reads that are requested together can share a
+    /// frame, so the cache does not request each as soon as an earlier one has come back.
     pub(super) fn has_room(&self) -> bool {
         self.pending_reads.in_flight() <= self.window / 2
     }
@@ -227,15 +227,11 @@ impl Mirror {
             Watching::Each => ReadMode::Watched,
             // The `Stat` of a root that is not shown comes only with its list.
             Watching::Whole if !self.scope.shows_root && pending.path == self.scope.root => ReadMode::Plain,
-            Watching::Whole if pending.read_kind == ReadKind::Children && self.has_long_list(&pending.path) => {
-                ReadMode::Plain
+            Watching::Whole if pending.read_kind == ReadKind::Children => {
+                self.nodes.get(&pending.path).map_or(ReadMode::Plain, |known| ReadMode::Brief(known.list.names()))
             }
-            Watching::Whole => ReadMode::Brief,
+            Watching::Whole => ReadMode::Plain,
         }
-    }
-
-    fn has_long_list(&self, path: &str) -> bool {
-        self.nodes.get(path).is_some_and(|known| known.list.is_long())
     }
 
     /// Applies the result of a read.

@@ -65,9 +65,9 @@ impl List {
         self.is_applied && self.numbers == ListNumbers::of(stat)
     }
 
-    /// Returns whether the list is too long to share a request with other reads.
-    pub(super) fn is_long(&self) -> bool {
-        self.numbers.num_children > crate::request::GetChildren::MOST_NAMES_IN_A_BUNDLE
+    /// Returns how many children the node's last `Stat` has shown.
+    pub(super) fn names(&self) -> i32 {
+        self.numbers.num_children
     }
 
     /// Notes that a node with this `Stat` needs a new list.

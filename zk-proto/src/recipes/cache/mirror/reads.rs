@@ -50,9 +50,9 @@ pub(crate) enum ReadMode {
     Watched,
     /// Without a watch.
     Plain,
-    /// Without a watch, and a list without the `Stat` of the node. Such lists share requests with
-    /// other reads.
-    Brief,
+    /// Without a watch, and a list without the `Stat` of the node, which has shown so many names.
+    /// Only such a list can share a request with other reads.
+    Brief(i32),
 }
 
 /// A read in flight.
@@ -81,13 +81,15 @@ impl Read {
                 Self::WatchedData(client.get_data(path).watch().send())
             }
             (ReadKind::Node, ReadMode::Watched) => Self::WatchedStat(client.exists(path).watch().send()),
-            (ReadKind::Node, ReadMode::Plain | ReadMode::Brief) if keeps_data => {
+            (ReadKind::Node, ReadMode::Plain | ReadMode::Brief(_)) if keeps_data => {
                 Self::Data(client.get_data(path).send())
             }
-            (ReadKind::Node, ReadMode::Plain | ReadMode::Brief) => Self::Stat(client.exists(path).send()),
+            (ReadKind::Node, ReadMode::Plain | ReadMode::Brief(_)) => Self::Stat(client.exists(path).send()),
             (ReadKind::Children, ReadMode::Watched) => Self::WatchedList(client.get_children(path).watch().send()),
             (ReadKind::Children, ReadMode::Plain) => Self::List(client.get_children(path).send()),
-            (ReadKind::Children, ReadMode::Brief) => Self::Names(client.request(GetChildren::new(path)).send()),
+            (ReadKind::Children, ReadMode::Brief(names)) => {
+                Self::Names(client.request(GetChildren::new(path)).expecting_names(names).send())
+            }
             (ReadKind::Presence, _) => Self::Presence(client.exists(path).watch().send()),
         }
     }

@@ -28,7 +28,7 @@ fn answer(mirror: &mut Mirror, path: &str, read_kind: ReadKind, answer: Answer) 
     let pending = mirror.next().expect("something is asked");
     assert_eq!((&*pending.path, pending.read_kind), (path, read_kind));
     let answer = match (answer, mirror.read_mode(&pending)) {
-        (Answer::Children(names, _), ReadMode::Brief) => Answer::Children(names, None),
+        (Answer::Children(names, _), ReadMode::Brief(_)) => Answer::Children(names, None),
         (answer, _) => answer,
     };
     mirror.answer(pending, answer);

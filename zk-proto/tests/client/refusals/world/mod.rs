@@ -466,8 +466,6 @@ impl Link {
 impl Shared {
     fn add_process(&self, configure: impl FnOnce(Builder) -> Builder) -> Client {
         let mut config = Config::new("server".parse().unwrap());
-        // Each read is a request of its own, so that it can be refused alone.
-        config.limits.bundled_reads = 1;
         config.recheck_interval = None;
         let builder = Builder::from_config(config).session_timeout(Duration::from_secs(60)).read_only();
         let mut processes = self.processes.borrow_mut();

@@ -24,6 +24,8 @@ const ROOT: &str = "/sizes";
 const LARGE: usize = 1_000_000;
 const OTHER_SIZES: [usize; 8] = [0, 0, 1, 20, 100, 100, 5_000, 70_000];
 
+const PROMISE: usize = 70_000;
+
 /// More large nodes than fit the budget of one reply.
 const MANY_LARGE: usize = 20;
 
@@ -91,6 +93,8 @@ impl Application for SizesApp {
     }
 
     fn start(&mut self, process: Process, client: Client) {
+        // The promise is false for some nodes, but too few of them fit a bundle to pass the budget.
+        let client = if process.rng(|rng| rng.once_in(3)) { client } else { client.with_small_nodes(PROMISE) };
         let worker = Worker { process: process.clone(), client, sizes: self.sizes.clone() };
         process.spawn(worker.work(self.calls.clone()));
     }

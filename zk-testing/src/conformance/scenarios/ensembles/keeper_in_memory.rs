@@ -6,7 +6,7 @@ use zk_proto::{
     client::Error,
     code::{AddWatchMode, CreateMode, ErrorCode, OpCode},
     recipes::TreeCache,
-    request::{Create2, GetChildren, Op, ReadResult},
+    request::{Create2, Op, ReadResult},
 };
 
 use crate::{
@@ -61,13 +61,12 @@ pub async fn a_missing_node_among_other_reads_is_an_error(context: TestContext) 
     client.multi().ops([container]).await.unwrap();
 
     // Reads share a request only if the driver finds them together.
+    let client = client.with_small_nodes(100);
     while !server.requests().contains_key(&OpCode::MultiRead) {
         let missing = client.get_data("/missing").send();
-        let missing_list = client.request(GetChildren::new("/missing")).send();
         let present = client.get_data("/a").send();
 
         assert_eq!(missing.await.err(), Some(NO_NODE));
-        assert_eq!(missing_list.await.err(), Some(NO_NODE));
         assert_eq!(present.await.unwrap().0, "hello");
     }
 
