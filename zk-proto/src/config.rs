@@ -158,6 +158,7 @@ pub struct Limits {
     pub helping_bytes: usize,
     /// The maximum number of reads in one request. Only reads of nodes that were
     /// [promised](crate::Session::submit_small) to be small share one. Default 128; 1 turns it off.
+    /// A request never has more than 256 different reads.
     pub bundled_reads: usize,
     /// How many events may wait to be fetched before the session stops reading input. Default
     /// 4,096. The events of one frame, or of the end of a link, may exceed it.

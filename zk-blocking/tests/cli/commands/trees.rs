@@ -201,7 +201,7 @@ fn reads_share_requests_only_with_the_promise_of_small_nodes() {
     };
     zk.run_with("import /t", export("old")).ok();
     zk.ok("rm /t/7");
-    let bundles = || server.requests().get(&zk_blocking::code::OpCode::MultiRead).copied().unwrap_or_default();
+    let bundles = || server.requests().get(&OpCode::MultiRead).copied().unwrap_or_default();
     let exported = zk.ok("export --no-acl /t");
     assert_eq!(bundles(), 0);
 

@@ -108,7 +108,7 @@ pub(in crate::session) struct Bundler<'a> {
 /// The next request for the reads at the front of the send queue.
 struct Plan {
     /// For each read, the index of its result.
-    results: Vec<u16>,
+    results: Vec<u8>,
     /// The `multiRead`. `None` for a read that is sent by itself.
     frame: Option<Bytes>,
 }
@@ -190,7 +190,8 @@ impl<T> SendQueue<T> {
             if !results.is_empty() && (request_bytes > most_bytes || reply_bytes > REPLY_BYTES) {
                 break;
             }
-            results.push(u16::try_from(equal.unwrap_or(distinct.len())).unwrap_or(u16::MAX));
+            let Ok(result) = u8::try_from(equal.unwrap_or(distinct.len())) else { break };
+            results.push(result);
             if equal.is_none() {
                 distinct.push((hash, frame));
             }

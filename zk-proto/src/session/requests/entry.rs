@@ -54,7 +54,7 @@ pub(in crate::session) struct Entry<T> {
     /// flight, and have a 1 of their own.
     pub(in crate::session) bundled: u16,
     /// The index of its result, if it was sent in a bundle.
-    pub(super) result: u16,
+    pub(super) result: u8,
     pub(in crate::session) frame: Frame,
 }
 
