@@ -162,7 +162,6 @@ path_requests! {
     pub struct GetAllChildrenNumber(GetAllChildrenNumber) -> i32 = |body| body.int();
 }
 
-#[cfg(feature = "recipes")]
 /// Deletes a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Delete<'a> {
