@@ -36,6 +36,21 @@
 //! the client, so they work the same under every runtime: awaited, waited for in a thread, polled
 //! by a loop of one's own, or run by a simulator.
 //!
+//! # Where a recipe writes
+//!
+//! By default a recipe writes only at and below its own path, missing ancestors aside. Some options
+//! and layouts of other libraries need a node beside it. Use these names for nothing else, and give
+//! all clients of the recipe the rights to them:
+//!
+//! | node | used by |
+//! |---|---|
+//! | `<path>-ops` | [`Effect::ExactlyOnce`] |
+//! | `<path>-receipts` | [`Queue::exact`], also of the other queues |
+//! | `<path>-turn` | [`Queue::in_turn`], likewise |
+//! | `<path>-dead` | [`WorkQueue::divert_after`] |
+//! | `<path>-claims` | [`IdQueue`] and Curator's layouts of a [`WorkQueue`], without [`claims_below`](WorkQueue::claims_below) |
+//! | `<path>-__lock__` | kazoo's layout of a [`Semaphore`] |
+//!
 //! # Missing nodes
 //!
 //! A recipe creates the nodes that it needs. Only its own node, the direct parent of its waiters,

@@ -21,7 +21,7 @@ use crate::refusals::data::settings;
 macro_rules! recipes {
     ($($name:ident: $recipe:expr;)*) => {$(
         mod $name {
-            use super::{super::{ends, operators, refusals, restores}, *};
+            use super::{super::{ends, operators, places, refusals, restores}, *};
 
             fn recipe() -> Recipe {
                 $recipe
@@ -45,6 +45,11 @@ macro_rules! recipes {
             #[test]
             fn when_the_server_refuses() {
                 refusals::check(&recipe());
+            }
+
+            #[test]
+            fn writes_only_at_and_below_its_path() {
+                places::check(stringify!($name), &recipe());
             }
         }
     )*};

@@ -3,11 +3,13 @@
 //!
 //! [`list`] has an entry for each recipe, which describes it as one of the [`kinds`]. An entry gets
 //! a test from each of the four tables: [`ends`], [`restores`], [`operators`] and [`refusals`].
+//! A fifth checks the [`places`] at which it writes.
 
 mod ends;
 mod kinds;
 mod list;
 mod operators;
+mod places;
 mod refusals;
 mod restores;
 

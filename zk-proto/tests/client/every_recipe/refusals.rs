@@ -11,7 +11,7 @@ pub(super) fn check(recipe: &Recipe) {
     refuse_each_request(async |scene| script(&scene, recipe).await);
 }
 
-async fn script(scene: &Scene, recipe: &Recipe) {
+pub(super) async fn script(scene: &Scene, recipe: &Recipe) {
     let (client, other) = (&scene.client, &scene.other);
     match recipe {
         Recipe::Exclusive(recipe) => {
