@@ -7,37 +7,13 @@ use std::sync::Arc;
 use super::{Client, Error, state::shared::Shared};
 use crate::Instant;
 
-/// The shortest and the longest back-off after a throttled request.
-const MIN_BACKOFF: Duration = Duration::from_millis(20);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
-
-/// An overload counts as over when no request was throttled for this long after the last back-off.
-const QUIET: Duration = Duration::from_secs(1);
-
 /// The part of the client's state that concerns refusals.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
-    overload: Option<Overload>,
+    /// When the last back-off after a throttled request began, and its length.
+    overload: Option<(Instant, Duration)>,
     /// The number of [`UndeletedNode`]s.
     pub(super) undeleted_nodes: usize,
-}
-
-/// A time in which the server throttles requests.
-#[derive(Clone, Copy, Debug)]
-struct Overload {
-    since: Instant,
-    until: Instant,
-}
-
-impl Refusals {
-    /// Notes a throttled request, and returns the back-off: as long as the overload has lasted. So
-    /// it doubles with each retry, however many requests are throttled at once.
-    fn throttled(&mut self, now: Instant) -> Duration {
-        let since = self.overload.filter(|overload| now <= overload.until).map_or(now, |overload| overload.since);
-        let backoff = now.saturating_since(since).clamp(MIN_BACKOFF, MAX_BACKOFF);
-        self.overload = Some(Overload { since, until: now + backoff + QUIET });
-        backoff
-    }
 }
 
 impl Client {
@@ -46,12 +22,9 @@ impl Client {
         self.session_ref.shared.lock().refusals.undeleted_nodes > 0
     }
 
-    /// Notes a throttled request, and returns the longest time to wait before it is sent again.
-    pub(crate) fn note_throttled(&self) -> Duration {
-        self.session_ref.shared.with(|state, _| {
-            let now = state.now();
-            state.refusals.throttled(now)
-        })
+    /// Runs `change` on the back-off that all throttled requests share, under the client's lock.
+    pub(crate) fn with_overload<T>(&self, change: impl FnOnce(&mut Option<(Instant, Duration)>) -> T) -> T {
+        change(&mut self.session_ref.shared.lock().refusals.overload)
     }
 }
 
@@ -96,25 +69,5 @@ impl UndeletedNode {
 impl Drop for UndeletedNode {
     fn drop(&mut self) {
         self.shared.with(|state, _| state.refusals.undeleted_nodes -= 1);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_backoff_doubles_while_the_overload_lasts_and_begins_anew_after_it() {
-        let (mut refusals, mut now) = (Refusals::default(), Instant::ORIGIN);
-        let mut backoffs = Vec::new();
-        for _ in 0..9 {
-            let backoff = refusals.throttled(now);
-            assert_eq!(refusals.throttled(now), backoff, "requests of the same moment do not add up");
-            backoffs.push(backoff.as_millis());
-            now = now + backoff;
-        }
-
-        assert_eq!(backoffs, [20, 20, 40, 80, 160, 320, 640, 1000, 1000]);
-        assert_eq!(refusals.throttled(now + QUIET * 2), MIN_BACKOFF);
     }
 }

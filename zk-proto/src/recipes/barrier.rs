@@ -1,9 +1,10 @@
 //! A barrier: one process sets it, and others wait until it is removed.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use super::{
     parents::{ensure_ancestors, with_parents},
+    pause::Backoff,
     recheck::CheckedWatcher,
     session::{behind_sync, latest, over, recover, repeat},
 };
@@ -15,9 +16,6 @@ use crate::{
     record::Acl,
     session::State,
 };
-
-/// The least time between two reads of a waiter that a read-only server refuses.
-const READ_ONLY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A node that other processes wait for: they go on when it is gone.
 ///
@@ -176,13 +174,14 @@ impl Barrier {
 
     /// As [`find`](Self::find), but waits while the server is read-only.
     async fn find_with_quorum(&self) -> Result<Option<Zxid>, Error> {
+        let mut backoff = Backoff::TASK;
         loop {
             match self.find().await {
                 Err(Error::Server(ErrorCode::NotReadOnly)) => {}
                 found => return found,
             }
-            // In any case, pause: a server may refuse without having called itself read-only.
-            self.client.sleep(READ_ONLY_PAUSE).await?;
+            // In any case, back off: a server may refuse without having called itself read-only.
+            backoff.wait(&self.client).await?;
             let mut states = self.client.states();
             while let State::Connected { read_only: true, .. } =
                 states.next().await.ok_or_else(|| over(&self.client))?

@@ -14,7 +14,7 @@ use crate::{
     client::{Call, Client, Error},
     code::ErrorCode,
     path,
-    recipes::pause::jittered,
+    recipes::pause::throttling_delay,
     request::{Multi, Op, OpResult},
 };
 
@@ -162,7 +162,7 @@ impl Backoff<'_> {
     /// Waits before the next attempt. Returns false if there is none, because the time is over or
     /// the client has ended.
     async fn wait(&mut self) -> bool {
-        let pause = jittered(self.client, self.client.note_throttled());
+        let pause = throttling_delay(self.client);
         let Some(left) = self.left.checked_sub(pause) else { return false };
         self.left = left;
         self.client.sleep(pause).await.is_ok()

@@ -13,7 +13,6 @@ use std::{
 use futures_core::Stream;
 
 use super::{
-    OVERLOAD_PAUSE, PAUSE,
     mirror::{
         Mirror, Watching,
         pending_reads::PendingRead,
@@ -27,7 +26,11 @@ use crate::{
     SessionId, Zxid,
     client::{Background, Error, ResponseFuture, Sleep, States, WatchEnd, Watcher},
     code::{AddWatchMode, ErrorCode},
-    recipes::{observable::Publisher, pause::DoublingPause, session::ErrorClass},
+    recipes::{
+        observable::Publisher,
+        pause::{Backoff, after_throttling},
+        session::ErrorClass,
+    },
     session::{State, WatchedEvent, WatchedEventKind},
 };
 
@@ -65,9 +68,8 @@ pub(super) async fn follow(client: Background, shared: Publisher<CacheState>) {
         session: None,
         may_read: false,
         link: 0,
-        pause: PAUSE,
+        backoff: Backoff::TREE,
         retry: None,
-        overload_pause: OVERLOAD_PAUSE,
         overload: None,
         from: Zxid(0),
         steps: 0,
@@ -103,9 +105,8 @@ struct Engine {
     may_read: bool,
     /// How many connections there were.
     link: u32,
-    pause: DoublingPause,
+    backoff: Backoff,
     retry: Option<Sleep>,
-    overload_pause: DoublingPause,
     /// The time until which the engine sends no reads, because the server has throttled one.
     overload: Option<Sleep>,
     sweep: Sweep,
@@ -267,7 +268,7 @@ impl Engine {
     fn connected(&mut self, session: SessionId) {
         let is_other = self.session.replace(session) != Some(session);
         self.may_read = true;
-        self.pause.reset();
+        self.backoff.reset();
         self.link += 1;
         match &mut self.watch {
             // If the session has set the watch again, a `Resync` event follows, which starts the
@@ -373,15 +374,13 @@ impl Engine {
         });
         let (has_errors, is_list) =
             self.shared.with(|known| (!known.mirror.errors().is_empty(), known.mirror.scope.is_list()));
-        if is_complete {
-            self.overload_pause.reset();
-        } else if is_throttled && self.overload.is_none() {
-            self.overload = Some(self.client.sleep(self.overload_pause.next()));
+        if !is_complete && is_throttled && self.overload.is_none() {
+            self.overload = Some(after_throttling(&self.client));
         }
         if has_errors {
             self.retry_later();
         } else if is_complete {
-            self.pause.reset();
+            self.backoff.reset();
         }
         if has_long_list && is_list && self.may_watch_list && self.may_read {
             self.watch_list();
@@ -390,7 +389,7 @@ impl Engine {
 
     fn retry_later(&mut self) {
         if self.retry.is_none() {
-            self.retry = Some(self.client.sleep(self.pause.next()));
+            self.retry = Some(self.backoff.wait(&self.client));
         }
     }
 

@@ -30,10 +30,6 @@ mod tree;
 mod view;
 mod watches;
 
-use core::time::Duration;
-
-use super::pause::DoublingPause;
-
 pub use children::{ChildrenCache, ChildrenView};
 pub(crate) use decoded::{Decoded, Values};
 pub use event_stream::CacheEvents;
@@ -42,13 +38,6 @@ pub use node::{NodeCache, NodeState, NodeView};
 pub use shared::events::CacheEvent;
 pub use tree::{TreeCache, TreeCacheBuilder};
 pub use view::CacheView;
-
-/// How long a cache waits before it tries to read a node again that the server has refused to
-/// return.
-const PAUSE: DoublingPause = DoublingPause::new(Duration::from_secs(1), Duration::from_secs(64));
-
-/// How long a cache sends no reads after the server has throttled one.
-const OVERLOAD_PAUSE: DoublingPause = DoublingPause::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// How many requests of one cache are in flight at most: several times as many as a client sends
 /// in one frame.

@@ -8,7 +8,6 @@ use std::{
 
 use bytes::Bytes;
 
-use super::PAUSE;
 use crate::{
     Zxid,
     client::{Background, Client, Error, Sleep, States},
@@ -18,6 +17,7 @@ use crate::{
         Revision,
         futures::{Either, select},
         observable::{Publisher, Status, Subscription, publish},
+        pause::Backoff,
         recheck::CheckedWatcher,
         session::over,
     },
@@ -274,14 +274,14 @@ async fn follow(client: Background, path: String, publisher: Publisher<NodeView>
     // The first state is the current one. If the client is connected, that starts the first read.
     let mut states = client.states();
     let mut is_connected = false;
-    let mut pause = PAUSE;
+    let mut backoff = Backoff::TREE;
     let mut waiting = Waiting::Change(None, None);
     loop {
         match next_input(&publisher, &mut states, &mut waiting).await {
             Input::End => return,
             Input::State(State::Connected { .. }) => {
                 is_connected = true;
-                pause.reset();
+                backoff.reset();
                 // The node is read although the watch was set again: a watch that the server did
                 // not accept on this connection reports nothing.
                 waiting = read_again(&client, &path, waiting);
@@ -293,7 +293,7 @@ async fn follow(client: Background, path: String, publisher: Publisher<NodeView>
             Input::Due => waiting = read_again(&client, &path, waiting),
             Input::SessionOver => waiting = Waiting::Change(None, None),
             Input::NodeRead(Ok(NodeRead::Node(node, watcher))) => {
-                pause.reset();
+                backoff.reset();
                 publisher.show(|view| {
                     *view = NodeView { node, is_stale: !is_connected, trouble: None };
                 });
@@ -301,13 +301,13 @@ async fn follow(client: Background, path: String, publisher: Publisher<NodeView>
             }
             Input::NodeRead(Ok(NodeRead::Hidden(error, watcher))) => {
                 publisher.show_error(error);
-                waiting = Waiting::Change(Some(watcher), Some(client.sleep(pause.next())));
+                waiting = Waiting::Change(Some(watcher), Some(backoff.wait(&client)));
             }
             // The next connection starts the next read.
             Input::NodeRead(Err(Error::Lost | Error::Ended { .. })) => waiting = Waiting::Change(None, None),
             Input::NodeRead(Err(error)) => {
                 publisher.show_error(error);
-                waiting = Waiting::Change(None, Some(client.sleep(pause.next())));
+                waiting = Waiting::Change(None, Some(backoff.wait(&client)));
             }
         }
     }

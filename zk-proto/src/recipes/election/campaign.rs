@@ -6,7 +6,6 @@
 //! lost connections: two participants that delete and create theirs whenever a connection is lost
 //! would do so for ever (CURATOR-504, -644).
 
-use core::time::Duration;
 use std::pin::pin;
 
 use super::{
@@ -15,16 +14,13 @@ use super::{
         futures::{Either, select},
         lock::{LockGuard, LockStatus, Loss},
         observable::Publisher,
-        pause::DoublingPause,
+        pause::Backoff,
         report::Report,
         session::wait_for_close,
     },
     status::{Leadership, LeadershipLoss, SharedStatus, Status, Term},
 };
 use crate::client::{Background, Client, Error};
-
-/// How long to wait after an error of the server.
-const PAUSE: DoublingPause = DoublingPause::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// When a leader counts its leadership as lost while it has no connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -64,19 +60,19 @@ pub(super) async fn campaign(
 
 /// Contends for one term after another, until the client has ended.
 async fn compete(client: &Client, contenders: &ContenderQueue, on_suspend: OnSuspend, status: &SharedStatus) {
-    let mut pause = PAUSE;
+    let mut backoff = Backoff::TASK;
     loop {
         let outcome = match contenders.wait().await {
             Ok(turn) => lead(LockGuard::recoverable(turn, contenders.names), on_suspend, status).await,
             Err(error) => Err(error),
         };
         match outcome {
-            Ok(()) => pause.reset(),
+            Ok(()) => backoff.reset(),
             Err(Error::Ended { .. }) => return,
             Err(error) => {
                 Report::CandidateRefused(&error).emit(client, &contenders.path);
                 status.refuse(error);
-                if client.sleep(pause.next()).await.is_err() {
+                if backoff.wait(client).await.is_err() {
                     return;
                 }
                 status.campaign();

@@ -106,7 +106,7 @@ pub use status::{Leadership, LeadershipLoss, Term};
 ///   * while leading: [`LeadershipLoss::GivenUp`] at once, then the candidate goes to the end of
 ///     the queue
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: [`Leadership::Refused`], and
-///   retries after 0.5 to 30 s; a leader that cannot read its node does as [`OnSuspend`] says
+///   retries after 0.1 to 10 s; a leader that cannot read its node does as [`OnSuspend`] says
 /// * **the client is closed**: [`Leadership::Over`]
 /// * **the counter of the path is at its end** (2³¹ nodes were created below it)
 ///   * while waiting: candidates go in the order of creation

@@ -1,6 +1,5 @@
 //! Shows the current leader to processes that are not candidates.
 
-use core::time::Duration;
 use std::pin::pin;
 
 use super::{
@@ -8,7 +7,7 @@ use super::{
         contention::{ContenderQueue, Names, Participant, sequential},
         futures::select,
         observable::{Publisher, Status, Subscription, publish},
-        pause::{DoublingPause, after_throttling},
+        pause::{Backoff, after_throttling},
         recheck::CheckedWatcher,
         session::{ErrorClass, reconnected, session, wait_for_close},
     },
@@ -18,9 +17,6 @@ use crate::{
     client::{Background, Client, Error},
     code::ErrorCode,
 };
-
-/// How long to wait after an error of the server.
-const PAUSE: DoublingPause = DoublingPause::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// Shows the leader of an election to processes that are not candidates.
 ///
@@ -197,12 +193,12 @@ async fn watch(client: Background, contenders: ContenderQueue, publisher: Publis
 
 /// Reads and publishes the state again after each event, until the client has ended.
 async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Observed>) {
-    let mut pause = PAUSE;
+    let mut backoff = Backoff::TASK;
     while session(&contenders.client).await.is_ok() {
         let mut connections = contenders.client.connections();
         let error = match read_state(contenders).await {
             Ok((observed, mut watcher)) => {
-                pause.reset();
+                backoff.reset();
                 if let Some(observed) = observed {
                     publisher.publish(observed);
                 }
@@ -220,7 +216,7 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
             ErrorClass::Throttled => _ = after_throttling(&contenders.client).await,
             ErrorClass::Definite => {
                 publisher.publish(Observed::Refused(error));
-                if contenders.client.sleep(pause.next()).await.is_err() {
+                if backoff.wait(&contenders.client).await.is_err() {
                     return;
                 }
             }

@@ -6,7 +6,6 @@
 //! the node; the task infers nothing from it. Begin reading at [`KeptNode`], then [`action`].
 
 mod action;
-mod backoff;
 mod handle;
 mod reconciler;
 mod removal;
@@ -73,7 +72,7 @@ const TOUCH: &str = "touch";
 /// * **another client writes to the node**: overwrites the data, or accepts it: [`OnChange`]
 /// * **another client's node is there**: waits, replaces it, or fails: [`OnForeign`]
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: reports
-///   [`Failed`](KeptState::Failed), and retries after 50 ms, later after up to 10 s
+///   [`Failed`](KeptState::Failed), and retries after 0.1 to 10 s
 /// * **the node cannot exist, as below an ephemeral parent**: reports `Failed`, until
 ///   [`Kept::retry`], new data or a new connection
 /// * **reply lost**: checks the node, and repeats the write only if it had no effect

@@ -7,7 +7,6 @@
 use std::{
     future::{Future, pending},
     pin::{Pin, pin},
-    time::Duration,
 };
 
 use super::super::{
@@ -15,7 +14,7 @@ use super::super::{
     contention::{Admission, OwnWatch},
     futures::{Either, join, select},
     observable::{Publisher, Status},
-    pause::{DoublingPause, jittered},
+    pause::Backoff,
     protected::OwnNode,
     recheck::CheckedWatcher,
     report::Report,
@@ -33,9 +32,6 @@ use crate::{
 
 /// The data by which Curator's clients ask the owner of a node to release the lock.
 pub(super) const REVOKE: &[u8] = b"__REVOKE__";
-
-/// How long to wait before the next read while the node is not watched.
-const PAUSE: DoublingPause = DoublingPause::new(Duration::from_millis(20), Duration::from_secs(5));
 
 /// The state of a lock, as far as its holder can know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -245,7 +241,7 @@ pub(super) struct Tracker {
     published: Publisher<Published>,
     /// Whether a loss was reported, or needs no report.
     is_reported: bool,
-    pause: DoublingPause,
+    backoff: Backoff,
     /// While the server refuses to show the node: until when the session was valid at the first
     /// refusal.
     refused_until: Option<Instant>,
@@ -268,7 +264,7 @@ impl Tracker {
             after_presumed_loss,
             published,
             is_reported: after_presumed_loss == AfterPresumedLoss::Continue,
-            pause: PAUSE,
+            backoff: Backoff::HOLDER,
             refused_until: None,
         }
     }
@@ -334,7 +330,7 @@ impl Tracker {
             Event::Read(Ok(NodeState::Watched { is_revoked, watcher })) => {
                 self.published.update(|published| is_revoked && !std::mem::replace(&mut published.is_revoked, true));
                 self.confirm();
-                self.pause.reset();
+                self.backoff.reset();
                 Some(Awaited::Change(watcher))
             }
             Event::Read(Ok(NodeState::Listed)) => {
@@ -414,7 +410,7 @@ impl Tracker {
     }
 
     fn retry(&mut self) -> Awaited {
-        Awaited::Retry(self.client.sleep(jittered(&self.client, self.pause.next())))
+        Awaited::Retry(self.backoff.wait(&self.client))
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
         futures::{Either, select},
         kept::{KeptState, Observer},
         observable::{Publisher, promise},
-        pause::DoublingPause,
+        pause::Backoff,
         session::wait_for_close,
     },
     ShareState,
@@ -19,9 +19,6 @@ use super::{
     status::{Acquired, Published, SharedStatus},
 };
 use crate::client::{Background, Client, Error};
-
-/// How long to wait after an error of the server.
-const PAUSE: DoublingPause = DoublingPause::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// What the task needs to follow the members and compute this member's share.
 pub(super) struct ShareUpdater {
@@ -87,7 +84,7 @@ pub(super) async fn acquire_partition(client: Background, lock: Lock, partition:
 }
 
 async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, status: &SharedStatus) {
-    let mut pause = PAUSE;
+    let mut backoff = Backoff::TASK;
     while status.wanted(partition).await.is_ok() {
         let held = match select(pin!(status.unwanted(partition)), pin!(lock.acquire())).await {
             Either::First(_) => continue,
@@ -95,13 +92,13 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
             Either::Second(Err(Error::Ended { .. })) => return,
             Either::Second(Err(error)) => {
                 status.refuse(error);
-                if client.sleep(pause.next()).await.is_err() {
+                if backoff.wait(client).await.is_err() {
                     return;
                 }
                 continue;
             }
         };
-        pause.reset();
+        backoff.reset();
         let (return_signal, returned) = promise(());
         status.offer(partition.clone(), Acquired { held, return_signal });
         // A lost lock does not end this wait: the caller may still be working on the partition.

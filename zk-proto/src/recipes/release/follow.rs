@@ -1,6 +1,6 @@
 //! Reads the current release, and follows the pointer.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc};
 
 use super::{
     super::{
@@ -8,7 +8,7 @@ use super::{
         cache::{NodeCache, NodeView},
         futures::{Either, select},
         observable::Publisher,
-        pause::{DoublingPause, jittered},
+        pause::Backoff,
         session::repeat,
         value::{CodecError, Published},
     },
@@ -21,9 +21,6 @@ use crate::{
     client::{Background, Error},
     code::ErrorCode,
 };
-
-/// How long to wait before a release is read again that the server has refused to show.
-const PAUSE: DoublingPause = DoublingPause::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// The background task. It owns the cache, which keeps the session open, so the task ends when the
 /// last handle is dropped.
@@ -53,11 +50,11 @@ impl<C: ReleaseCodec> Follower<C> {
 
     async fn follow(&self) {
         let mut view = self.cache.current();
-        let mut pause = PAUSE;
+        let mut backoff = Backoff::TASK;
         loop {
             let Ok((newest, is_refused)) = self.publish_pointed(&view).await else { return };
             if !is_refused {
-                pause.reset();
+                backoff.reset();
             }
             if newest.revision() != view.revision() || newest.is_stale != view.is_stale {
                 view = newest;
@@ -65,8 +62,10 @@ impl<C: ReleaseCodec> Follower<C> {
             }
             let changed = self.cache.changed(&newest);
             let newer = if is_refused {
-                let retry = self.client.timeout(jittered(&self.client, pause.next()), changed).await;
-                retry.unwrap_or_else(|_| Ok(newest.clone()))
+                match select(pin!(changed), backoff.wait(&self.client)).await {
+                    Either::First(newer) => newer,
+                    Either::Second(waited) => waited.map(|()| newest.clone()),
+                }
             } else {
                 changed.await
             };

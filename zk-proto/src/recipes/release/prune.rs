@@ -4,7 +4,7 @@
 //! since they were read. From then on, the release cannot become current, and its nodes can be
 //! deleted one by one.
 
-use core::{pin::pin, time::Duration};
+use core::pin::pin;
 
 use super::{
     super::{
@@ -12,7 +12,7 @@ use super::{
         delete::delete_recursive,
         futures::{Either, select},
         parents::ensure_container,
-        pause::jittered,
+        pause::Backoff,
         session::{behind_sync, is_refusal, recover, wait_for_close},
         update::Found,
     },
@@ -26,17 +26,18 @@ use crate::{
     session::Sent,
 };
 
-/// The back-offs of a prune in the background that the server refuses, in seconds.
-const BACKOFFS: [u64; 3] = [1, 4, 16];
+/// How often a prune in the background is repeated while the server refuses it.
+const RETRIES: usize = 5;
 
 impl Store {
     /// Prunes after a publish. The next publish deletes what the server still refuses in the end.
     pub(super) async fn prune_in_background(&self) {
-        let mut backoffs = BACKOFFS.into_iter().map(Duration::from_secs);
-        while self.prune().await.is_err_and(|error| is_refusal(&error)) {
-            let Some(backoff) = backoffs.next() else { return };
-            let sleep = self.client.sleep(jittered(&self.client, backoff));
-            if let Either::First(()) = select(pin!(wait_for_close(&self.client)), sleep).await {
+        let mut backoff = Backoff::TREE;
+        for retries_left in (0..=RETRIES).rev() {
+            if !self.prune().await.is_err_and(|error| is_refusal(&error)) || retries_left == 0 {
+                return;
+            }
+            if let Either::First(()) = select(pin!(wait_for_close(&self.client)), backoff.wait(&self.client)).await {
                 return;
             }
         }

@@ -10,7 +10,7 @@ use core::{future::Future, pin::pin, time::Duration};
 
 use super::{
     futures::{Either, select},
-    retry::pause::{after_throttling, jittered},
+    retry::pause::{Backoff, after_throttling},
     search::{find_unclaimed, search, search_shared},
     session::{ErrorClass, exists_behind_sync},
 };
@@ -19,10 +19,6 @@ use crate::{
     client::{Client, Error, NodeClaim, UndeletedNode},
     code::ErrorCode,
 };
-
-/// The first and the longest back-off after a refusal.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The longest back-off is at least this for each undeleted node, so that a client that is refused
 /// for good retries at most twenty nodes a second, however many it has.
@@ -107,27 +103,27 @@ impl<R: Removable> Removal<R> {
 
     /// Tries until the node is gone or the client closes, and then a last time.
     async fn run_until_gone(mut self, client: &Client) {
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::TASK;
         let mut is_open = true;
         while self.run(client).await.is_err_and(|error| error.code().is_some()) && is_open {
-            is_open = back_off(client, backoff).await;
             let nodes = self.undeleted.as_ref().map_or(0, UndeletedNode::total);
             let shared = BACKOFF_PER_NODE.saturating_mul(u32::try_from(nodes).unwrap_or(u32::MAX));
-            backoff = (backoff * 2).min(MAX_BACKOFF.max(shared));
+            backoff.longest = Backoff::TASK.longest.max(shared);
+            is_open = back_off(client, &mut backoff).await;
         }
     }
 }
 
 /// Waits for the back-off, or until the connection changes: the next server may not refuse. Returns
 /// false as soon as the client is asked to close.
-async fn back_off(client: &Client, backoff: Duration) -> bool {
+async fn back_off(client: &Client, backoff: &mut Backoff) -> bool {
     let mut states = client.states();
     let changed = pin!(async {
         // The first state is the current one.
         states.next_while_open().await?;
         states.next_while_open().await
     });
-    match select(changed, client.sleep(jittered(client, backoff))).await {
+    match select(changed, backoff.wait(client)).await {
         Either::First(state) => state.is_some(),
         Either::Second(slept) => slept.is_ok(),
     }

@@ -47,7 +47,7 @@
 //! A task runs by [`client.spawn`](crate::client::Client::spawn), and gets the
 //! [`Publisher`](observable::Publisher) of the status that its handles wait on. It ends when the
 //! last handle was dropped, or by [`wait_for_close`](session::wait_for_close). After an error of
-//! the server, it waits for a [`DoublingPause`](retry::pause::DoublingPause).
+//! the server, it waits for a [`Backoff`](retry::pause::Backoff).
 
 pub(super) mod cleanup;
 pub(super) mod futures;

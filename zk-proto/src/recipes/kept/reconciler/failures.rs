@@ -6,7 +6,7 @@ use crate::{
     code::ErrorCode,
     recipes::{
         kept::Parents,
-        pause::{after_throttling, jittered},
+        pause::after_throttling,
         session::{ErrorClass, is_refusal},
     },
 };
@@ -101,7 +101,7 @@ impl Reconciler {
 
     fn try_later(&mut self, error: Error, phase: fn(Sleep) -> Phase) {
         self.publish(KeptState::Failed(error));
-        let delay = jittered(&self.client, self.backoff.failure(self.client.driver_time()));
-        self.back_off(phase(self.client.sleep(delay)));
+        let wait = self.backoff.wait(&self.client);
+        self.back_off(phase(wait));
     }
 }

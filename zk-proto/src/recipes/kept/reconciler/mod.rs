@@ -12,11 +12,11 @@ use super::{
         futures::{Either, select},
         observable::Publisher,
         orphans::forget_place,
+        pause::{Backoff, jittered},
         recheck::CheckedWatcher,
     },
     KeptMode, OnChange, Plan,
     action::{Action, View, next_action},
-    backoff::Backoff,
     status::{EndReason, KeptState, Presence, SharedStatus},
     steps::{Attempt, DesiredData, Effect, Outcome, Step, StepContext},
 };
@@ -33,6 +33,9 @@ pub(super) use failures::is_lasting;
 
 /// How many earlier sessions the task remembers.
 const MAX_FORMER_SESSIONS: usize = 16;
+
+/// A repair skips a back-off of up to this length, so the first two in a row follow at once.
+const SKIPPED_DELAY: Duration = Duration::from_millis(200);
 
 /// Keeps the node until the caller removes or leaves it, or the client ends.
 pub(super) async fn keep(client: Background, plan: Arc<Plan>, status: Publisher<SharedStatus>) {
@@ -55,7 +58,7 @@ pub(super) async fn keep(client: Background, plan: Arc<Plan>, status: Publisher<
         watcher: None,
         next_touch: None,
         handled: (0, 0),
-        backoff: Backoff::default(),
+        backoff: Backoff::TASK,
         has_backed_off: false,
         phase: Phase::NoSession,
     };
@@ -222,7 +225,7 @@ impl Reconciler {
         self.seen = None;
         self.watcher = None;
         self.next_touch = None;
-        self.backoff = Backoff::default();
+        self.backoff.reset();
         self.has_backed_off = false;
         self.publish(KeptState::Pending);
         if self.plan.mode.is_ephemeral() || self.known.is_none() { self.create() } else { self.check() }
@@ -276,9 +279,9 @@ impl Reconciler {
         if std::mem::take(&mut self.has_backed_off) {
             return step(self);
         }
-        match self.backoff.repair(self.client.driver_time()) {
-            Duration::ZERO => step(self),
-            delay => self.back_off(Phase::BackingOff(self.client.sleep(delay))),
+        match self.backoff.count(self.client.driver_time()) {
+            delay if delay <= SKIPPED_DELAY => step(self),
+            delay => self.back_off(Phase::BackingOff(self.client.sleep(jittered(&self.client, delay)))),
         }
     }
 

@@ -1,48 +1,85 @@
-//! The pauses of a background task after errors of the server.
+//! How recipes back off when the server refuses: the delay doubles with each failure in a row, and
+//! a random part of up to half is left out.
 
 use core::time::Duration;
 
 use super::part;
-use crate::client::{Client, Sleep};
+use crate::{
+    Instant,
+    client::{Client, Sleep},
+};
 
-/// Returns a random time from half of `pause` to all of it, so that clients that the server has
+/// The delays between the attempts of one task. They begin anew after a [success](Self::reset), and
+/// when no attempt has failed for as long as the longest one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backoff {
+    first: Duration,
+    pub(crate) longest: Duration,
+    /// When the last delay began, and its length.
+    last: Option<(Instant, Duration)>,
+}
+
+impl Backoff {
+    /// For throttled requests. See [`after_throttling`].
+    const THROTTLED: Self = Self::new(Duration::from_millis(20), Duration::from_secs(1));
+    /// For a holder, which is in doubt meanwhile.
+    pub(crate) const HOLDER: Self = Self::new(Duration::from_millis(20), Duration::from_secs(5));
+    /// For a task that repeats a few requests.
+    pub(crate) const TASK: Self = Self::new(Duration::from_millis(100), Duration::from_secs(10));
+    /// For a task that may repeat a request for each of many nodes.
+    pub(crate) const TREE: Self = Self::new(Duration::from_secs(1), Duration::from_secs(64));
+
+    const fn new(first: Duration, longest: Duration) -> Self {
+        Self { first, longest, last: None }
+    }
+
+    /// Counts a failure, and returns the wait before the next attempt.
+    pub(crate) fn wait(&mut self, client: &Client) -> Sleep {
+        client.sleep(jittered(client, self.count(client.driver_time())))
+    }
+
+    /// Counts a failure, and returns the whole delay.
+    pub(crate) fn count(&mut self, now: Instant) -> Duration {
+        let delay = match self.last {
+            Some((began, delay)) if now.saturating_since(began + delay) <= self.longest => self.longest.min(delay * 2),
+            _ => self.first,
+        };
+        self.last = Some((now, delay));
+        delay
+    }
+
+    /// Notes a success.
+    pub(crate) fn reset(&mut self) {
+        self.last = None;
+    }
+}
+
+/// Counts a throttled request, and returns how long to wait before it is sent again. The requests
+/// of a client share this back-off, because they meet one overload.
+pub(crate) fn throttling_delay(client: &Client) -> Duration {
+    let now = client.driver_time();
+    let delay = client.with_overload(|last| {
+        let mut backoff = Backoff { last: *last, ..Backoff::THROTTLED };
+        // Before any retry can have failed, it is still the same failure.
+        let running = last.filter(|(began, delay)| now < *began + *delay / 2);
+        let delay = running.map_or_else(|| backoff.count(now), |(_, delay)| delay);
+        *last = backoff.last;
+        delay
+    });
+    jittered(client, delay)
+}
+
+/// Counts a throttled request, and returns the wait before it is sent again.
+pub(crate) fn after_throttling(client: &Client) -> Sleep {
+    client.sleep(throttling_delay(client))
+}
+
+/// Returns a random time from half of `delay` to all of it, so that clients that the server has
 /// refused together do not retry together.
-pub(crate) fn jittered(client: &Client, pause: Duration) -> Duration {
+pub(crate) fn jittered(client: &Client, delay: Duration) -> Duration {
     let mut random = [0; 8];
     client.fill_random(&mut random);
-    pause - part(pause / 2, u64::from_be_bytes(random))
-}
-
-/// Returns the back-off after a throttled request. It grows from 20 ms to 1 s while the server goes
-/// on throttling this client.
-pub(crate) fn after_throttling(client: &Client) -> Sleep {
-    client.sleep(jittered(client, client.note_throttled()))
-}
-
-/// A pause that doubles from one error to the next, up to a longest one.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct DoublingPause {
-    first: Duration,
-    longest: Duration,
-    next: Duration,
-}
-
-impl DoublingPause {
-    pub(crate) const fn new(first: Duration, longest: Duration) -> Self {
-        Self { first, longest, next: first }
-    }
-
-    /// Returns how long to wait now.
-    pub(crate) fn next(&mut self) -> Duration {
-        let pause = self.next;
-        self.next = self.longest.min(pause * 2);
-        pause
-    }
-
-    /// Begins with the first pause again, after a success.
-    pub(crate) fn reset(&mut self) {
-        self.next = self.first;
-    }
+    delay - part(delay / 2, u64::from_be_bytes(random))
 }
 
 #[cfg(test)]
@@ -50,12 +87,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_longest_and_begin_anew_after_a_success() {
-        let mut pause = DoublingPause::new(Duration::from_secs(1), Duration::from_secs(5));
-        let pauses: Vec<_> = (0..5).map(|_| pause.next().as_secs()).collect();
-        pause.reset();
+    fn delays_double_while_the_failures_last_and_begin_anew_after_them() {
+        let (mut backoff, mut now) = (Backoff::THROTTLED, Instant::ORIGIN);
+        let mut delays = Vec::new();
+        for _ in 0..8 {
+            let delay = backoff.count(now);
+            delays.push(delay.as_millis());
+            now = now + delay;
+        }
 
-        assert_eq!(pauses, [1, 2, 4, 5, 5]);
-        assert_eq!(pause.next(), Duration::from_secs(1));
+        assert_eq!(delays, [20, 40, 80, 160, 320, 640, 1000, 1000]);
+        assert_eq!(backoff.count(now + Duration::from_secs(2)).as_millis(), 20);
     }
 }
