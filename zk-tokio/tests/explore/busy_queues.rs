@@ -8,9 +8,9 @@ use std::{
 use tokio::{task::JoinSet, time::sleep};
 use zk_testing::{TestServer, server::Version, tokio::Cluster};
 use zk_tokio::{
-    Client,
+    Client, Limits,
     code::OpCode,
-    recipes::{Item, Put, Queue, Settled, Taken, WorkQueue},
+    recipes::{Item, Put, Queue, Settled, Taken, WorkLayout, WorkQueue},
 };
 
 use crate::support::{count, pass};
@@ -29,6 +29,10 @@ enum Consumer {
 
 fn plain(client: &Client) -> Consumer {
     Consumer::Plain(Queue::new(client, "/q").unwrap().keep_list_above(0))
+}
+
+fn among_8(client: &Client) -> Consumer {
+    Consumer::Plain(Queue::new(client, "/q").unwrap().keep_list_above(0).among(8))
 }
 
 fn work_queue(client: &Client) -> WorkQueue {
@@ -123,6 +127,7 @@ async fn measure(new: fn(&Client) -> Consumer, sessions: usize, tasks: usize, it
     let after = counts();
 
     assert!(running.try_join_next().is_none(), "a consumer has failed");
+    assert_eq!(cluster.children("/").unwrap(), ["q", "zookeeper"], "a node is beside the queue");
     let mut log = log.lock().unwrap().clone();
     log.sort_by_key(|(id, _)| *id);
     let is_ordered = log.is_sorted();
@@ -160,13 +165,13 @@ async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_consumers_take_more_in_order() {
-    let one = measure(plain, 1, 1, 50).await;
-    let (five, twenty) = (measure(plain, 5, 1, 150).await, measure(plain, 20, 1, 300).await);
+async fn more_consumers_take_more_if_they_choose_at_random() {
+    let (one, in_order) = (measure(plain, 1, 1, 50).await, measure(plain, 20, 1, 100).await);
+    let at_random = measure(among_8, 20, 1, 350).await;
 
     assert!(one.rate >= 0.5 && one.requests <= 2.0, "{one:?}");
-    assert!(five.rate >= 2.0 * one.rate && five.is_ordered, "{five:?}");
-    assert!(twenty.rate >= 5.0 * one.rate && twenty.requests <= 22.0 && twenty.is_ordered, "{twenty:?}");
+    assert!(in_order.rate >= one.rate && in_order.requests <= 40.0 && in_order.is_ordered, "{in_order:?}");
+    assert!(at_random.rate >= 3.0 && at_random.requests <= 7.0, "{at_random:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -180,7 +185,7 @@ async fn more_tasks_of_one_client_get_more_done() {
 #[tokio::test(start_paused = true)]
 #[ignore = "for the nightly run"]
 async fn a_hundred_sessions_are_no_slower_than_twenty() {
-    for (new, items) in [(in_order as fn(&Client) -> Consumer, 600), (plain, 600), (among_64, 2_000)] {
+    for (new, items) in [(in_order as fn(&Client) -> Consumer, 600), (among_8, 600), (among_64, 2_000)] {
         let (twenty, hundred) = (measure(new, 20, 1, items).await, measure(new, 100, 1, items).await);
 
         assert!(hundred.rate >= twenty.rate && hundred.requests <= 50.0, "{twenty:?}, {hundred:?}");
@@ -231,29 +236,65 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn consumers_that_leave_no_tombstones_share_a_queue_with_those_that_do() {
-    let cluster = cluster();
-    let mut running = JoinSet::new();
-    plain(&cluster.connect().await.unwrap()).fill(60).await;
-    cluster.delay_replies(ROUND_TRIP);
+async fn an_item_costs_the_same_however_many_workers_wait() {
+    for layout in [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator] {
+        let (few, many) = (cost_while_idle(layout, 3).await, cost_while_idle(layout, 100).await);
 
-    for long in [0, 0, 0, usize::MAX] {
-        let queue = Queue::new(&cluster.connect().await.unwrap(), "/q").unwrap().keep_list_above(long);
+        // Where names can repeat, an ack first checks the item.
+        let requests = if layout == WorkLayout::Native { 19 } else { 21 };
+        assert_eq!((few, many), ((requests, 5), (requests, 5)), "{layout:?}");
+    }
+}
+
+/// Puts an item while workers wait, and returns the requests and transactions until all wait again.
+async fn cost_while_idle(layout: WorkLayout, workers: usize) -> (u64, i64) {
+    let cluster = cluster();
+    let connect = async || {
+        let mut limits = Limits::default();
+        limits.bundled_reads = 1;
+        let client = cluster.connect_with(zk_tokio::builder("zk").unwrap().limits(limits)).await.unwrap();
+        WorkQueue::new(&client, "/q").unwrap().layout(layout)
+    };
+    let mut running = JoinSet::new();
+    for _ in 0..workers {
+        let worker = Consumer::Work(connect().await);
         running.spawn(async move {
-            let mut numbers = Vec::new();
-            while let Some(taken) = queue.try_take().await.unwrap() {
-                numbers.push(number(&taken.into_item()));
+            loop {
+                worker.consume().await;
             }
-            (numbers, queue)
         });
     }
-    let results = running.join_all().await;
+    let producer = connect().await;
+    cluster.delay_replies(ROUND_TRIP);
+    pass(1).await;
+    let requests = || cluster.requests().iter().filter(|(op, _)| **op != OpCode::Ping).map(|(_, n)| n).sum::<u64>();
+    let before = (requests(), cluster.zxid());
 
-    assert!(results.iter().all(|(numbers, _)| numbers.is_sorted()));
-    let mut all: Vec<_> = results.iter().flat_map(|(numbers, _)| numbers).copied().collect();
-    all.sort_unstable();
-    assert_eq!(all, (0..60).collect::<Vec<_>>());
-    sleep(ROUND_TRIP * 4).await;
-    let (_, stat) = cluster.get("/q-receipts").unwrap();
-    assert!(stat.cversion > 0 && stat.num_children == 0, "{stat:?}");
+    assert_eq!(producer.put(b"0").await, Ok(Put::Done));
+    sleep(ROUND_TRIP * 20).await;
+
+    let cost = (requests() - before.0, cluster.zxid().0 - before.1.0);
+    assert_eq!(producer.len().await, Ok(0));
+    cost
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_does_not_wait_behind_those_of_another_queue() {
+    let cluster = cluster();
+    let client = cluster.connect().await.unwrap();
+    let new = |path, layout| WorkQueue::new(&client, path).unwrap().layout(layout);
+    let same_claims = |path| new(path, WorkLayout::Curator).claims_below("/claims").unwrap();
+    let same_path = [new("/q", WorkLayout::Native), new("/q", WorkLayout::Kazoo)];
+
+    for [theirs, ours] in [same_path, [same_claims("/a"), same_claims("/b")]] {
+        let _first = tokio::spawn(async move { theirs.take().await });
+        pass(1).await;
+        let worker = ours.clone();
+        let second = tokio::spawn(async move { worker.take_timeout(Duration::from_secs(2)).await });
+        pass(1).await;
+
+        assert_eq!(ours.put(b"item").await, Ok(Put::Done));
+
+        assert!(second.await.unwrap().unwrap().is_some());
+    }
 }

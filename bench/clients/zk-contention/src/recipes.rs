@@ -36,7 +36,7 @@ pub(crate) async fn work_queue(worker: Worker, among: Option<usize>) -> Outcome 
 }
 
 pub(crate) async fn queue(worker: Worker) -> Outcome {
-    let queue = Queue::new(&worker.client, &worker.path)?;
+    let queue = Queue::new(&worker.client, &worker.path)?.among(8);
     loop {
         count(usize::from(matches!(queue.take().await?, Taken::Item(_))));
     }

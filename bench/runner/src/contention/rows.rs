@@ -65,7 +65,7 @@ pub(crate) const ROWS: &[Row] = &[
     },
     Row {
         name: "contention-queue",
-        title: "Queue",
+        title: "Queue, among(8)",
         workers: WORKERS,
         variants: &[Recipe, Curator],
         nodes: Nodes::Queue,

@@ -108,13 +108,17 @@ pub use work::{Delivery, Settled, WorkLayout, WorkQueue};
 /// and the client receives an event for each item that comes or goes. It stops 10 seconds after its
 /// last take. [`keep_list_above`](Self::keep_list_above) sets another length.
 ///
-/// Several consumers of such a long queue in the native layout take in order, and still take more
-/// than one: twenty take about five times as many items. Each guesses which item will be the first
-/// when its request arrives, and the server checks that against short-lived ephemeral nodes below
-/// `<path>-receipts`. With twenty, an item costs a second write, about five that fail, and a dozen
-/// reads. Where the server refuses those nodes, with items above 32 KiB, and in other layouts,
-/// consumers together are as fast as one, unless they use [`among`](Self::among). Tasks that share
-/// clones of a queue do not compete at all.
+/// # Many consumers
+///
+/// Consumers compete for the first item, so together they are as fast as one. Each item costs each
+/// of them a read and a delete, which the servers log even if it fails. Tasks that share clones of
+/// a long queue do not compete. For consumers in several clients:
+///
+/// * **If the queue is mostly empty, use [`in_turn`](Self::in_turn).** A new item then wakes one
+///   consumer instead of all.
+/// * **If it has a backlog, use [`among`](Self::among).** `among(8)` lets consumers take up to
+///   eight times as many items as one, in nearly their order; twenty take seven times as many.
+/// * For speed in strict order, use a [`WorkQueue`].
 ///
 /// # Limits
 ///
@@ -122,9 +126,6 @@ pub use work::{Delivery, Settled, WorkLayout, WorkQueue};
 /// default limit of one packet for servers and other clients. A queue beyond that limit is stuck,
 /// because no client can list it. Set a [`limit`](Self::limit), and take more than you put. An item
 /// must fit into a packet too.
-///
-/// Each new item wakes all waiting consumers. With many consumers, use [`in_turn`](Self::in_turn)
-/// or [`among`](Self::among).
 #[derive(Clone, Debug)]
 pub struct Queue {
     store: Store,

@@ -78,9 +78,9 @@ macro_rules! taking {
             }
 
             /// Makes waiting consumers queue at a [`Lock`](crate::recipes::Lock) at
-            /// `<path>-consumer_lock`. A new entry then wakes one of them instead of all, and they
-            /// take strictly one after the other. [`try_take`](Self::try_take) does not use the
-            /// lock, nor does a consumer whose node a quota refuses.
+            /// `<path>-turn`. A new entry then wakes one of them instead of all, and they take
+            /// strictly one after the other. [`try_take`](Self::try_take) does not use the lock,
+            /// nor does a consumer whose node a quota refuses.
             pub fn in_turn(mut self) -> Self {
                 let path = crate::recipes::queue::beside(self.path(), "turn");
                 // A valid path stays valid when a suffix is appended.

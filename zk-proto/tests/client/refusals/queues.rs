@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use smol::future::{poll_once, zip};
 use zk_proto::{
     client::Error,
-    code::OpCode::{self, Check, Create2, Delete},
+    code::OpCode::{self, Check, Create2},
     recipes::{
         DelayQueue, IdQueue, LockStatus, Loss, PriorityQueue, Put, Queue, Settled, Taken, WhenFull, WorkLayout,
         WorkQueue,
@@ -188,53 +188,47 @@ fn a_worker_that_does_not_list_the_claims() {
     });
 }
 
-/// Lets two consumers of the first client take `each` items of a long queue. Returns their items.
-pub(super) async fn compete(scene: &Scene, configure: fn(Queue) -> Queue, each: usize) -> [Vec<u8>; 2] {
-    let consume = async || {
-        let queue = configure(Queue::new(&scene.client, "/a/queue").unwrap().keep_list_above(0));
-        let mut items = Vec::new();
-        for _ in 0..each {
-            let taken = scene.call(async || queue.take().await).await;
-            assert!(taken.is_certain() || scene.has_lost_a_reply());
-            items.extend(taken.is_certain().then(|| taken.into_item().data()[0]));
-        }
-        items
-    };
-    let (first, second) = zip(consume(), consume()).await;
-    assert!(first.iter().all(|item| !second.contains(item)), "{first:?}, {second:?}");
-    [first, second]
-}
-
-pub(super) async fn fill(scene: &Scene, items: u8) {
-    for item in 0..items {
-        assert_eq!(Queue::new(&scene.other, "/a/queue").unwrap().put(&[item]).await, Ok(Put::Done));
-    }
-}
-
 #[test]
 fn consumers_that_compete() {
     refuse_each_request(async |scene| {
-        fill(&scene, 10).await;
+        for item in 0..10 {
+            assert_eq!(Queue::new(&scene.other, "/a").unwrap().put(&[item]).await, Ok(Put::Done));
+        }
+        let consume = async || {
+            let queue = Queue::new(&scene.client, "/a").unwrap().keep_list_above(0);
+            let mut items = Vec::new();
+            for _ in 0..3 {
+                let taken = scene.call(async || queue.take().await).await;
+                assert!(taken.is_certain() || scene.has_lost_a_reply());
+                items.extend(taken.is_certain().then(|| taken.into_item().data()[0]));
+            }
+            items
+        };
 
-        let items = compete(&scene, |queue| queue, 3).await;
+        let (first, second) = zip(consume(), consume()).await;
 
-        assert!(items.iter().all(|items| items.is_sorted()), "{items:?}");
-        assert!(scene.children("/a/queue").len() == 4 || scene.has_lost_a_reply());
-        assert!(!scene.faults().is_empty() || scene.has_sent(&[Delete, Create2]));
+        assert!(first.is_sorted() && second.is_sorted(), "{first:?}, {second:?}");
+        assert!(first.iter().all(|item| !second.contains(item)), "{first:?}, {second:?}");
+        assert!(scene.children("/a").len() == 4 || scene.has_lost_a_reply());
+        assert!(scene.acls().keys().all(|path| !path.starts_with("/a-")), "a node is beside the queue");
     });
 }
 
 #[test]
-fn consumers_with_receipts_that_compete() {
+fn workers_that_wait_in_line() {
     refuse_each_request(async |scene| {
-        fill(&scene, 10).await;
-        scene.other.create("/a/queue-receipts", b"").await.unwrap();
+        let new = |client| WorkQueue::new(client, "/a").unwrap();
+        let take = async || scene.call(async || new(&scene.client).take().await).await;
+        let put_later = async {
+            for item in [b"1", b"2"] {
+                scene.settle().await;
+                assert_eq!(new(&scene.other).put(item).await, Ok(Put::Done));
+            }
+        };
 
-        let items = compete(&scene, Queue::exact, 3).await;
-        scene.settle().await;
+        let ((one, two), ()) = zip(zip(take(), take()), put_later).await;
 
-        assert_eq!((items.concat().len(), scene.children("/a/queue").len()), (6, 4));
-        assert!(!scene.faults().is_empty() || scene.has_sent(&[Delete, Create2, Create2]));
+        assert_ne!(one.item().data(), two.item().data());
     });
 }
 

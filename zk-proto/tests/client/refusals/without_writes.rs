@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use smol::future::zip;
 use zk_proto::{
     acl::Perms,
-    code::{ErrorCode, OpCode},
+    code::ErrorCode,
     recipes::{
         AtomicNumber, Barrier, ConfigReleases, Group, KeptMode, KeptNode, LeaderLatch, Leased, Lock, Outcome, Put,
         Queue, RawSettings, Reason, RetryPolicy, Semaphore, Settings, SharedValue, TimeLease, Transaction, Utf8,
@@ -17,7 +17,6 @@ use zk_proto::{
 use super::{
     data::settings,
     holders::term,
-    queues::{compete, fill},
     world::{Scene, run, run_unconnected},
 };
 
@@ -156,18 +155,6 @@ fn consumers_that_take_in_turn_empty_a_queue_that_fills_the_quota() {
         scene.set_quota(3).await;
 
         assert!(queue.take().await.is_ok());
-    });
-}
-
-#[test]
-fn consumers_that_compete_empty_a_queue_that_exceeds_the_quota() {
-    run(async |scene| {
-        fill(&scene, 20).await;
-        scene.set_quota(1).await;
-
-        assert_eq!(compete(&scene, |queue| queue, 10).await.concat().len(), 20);
-        let creates = scene.requests().iter().filter(|request| request.op == OpCode::CreateContainer).count();
-        assert!((1..=2).contains(&creates), "each tries once at most, but there were {creates} attempts");
     });
 }
 

@@ -156,6 +156,21 @@ fn a_worker_takes_an_item_that_was_put_unseen() {
 }
 
 #[test]
+fn a_worker_takes_an_item_that_the_first_in_line_leaves() {
+    let mut bench = Bench::new();
+    let (owner, reader) = bench.clients();
+    let theirs = WorkQueue::new(&owner, "/work").unwrap();
+    let mut hanging = pin!(theirs.take());
+    assert!(bench.within(MOMENT, hanging.as_mut()).is_none());
+
+    let taken = after_withheld(&mut bench, WorkQueue::new(&reader, "/work").unwrap().take(), |bench| {
+        _ = bench.ok(theirs.put(b"item"));
+    });
+
+    assert_eq!(taken.unwrap().item().data(), &b"item"[..]);
+}
+
+#[test]
 fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
     let mut bench = Bench::new();
     let (owner, reader) = bench.clients();

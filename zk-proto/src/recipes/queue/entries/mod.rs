@@ -2,8 +2,7 @@
 //!
 //! [`store`] is the node above the entries, with the operations on it. [`name_format`] knows the
 //! names that each library gives entries, and [`frame`] the format of Curator's data. An [`item`]
-//! is an entry that was read. [`backlog`] keeps the list of a long queue from one take to the next,
-//! and [`rivals`] estimates how fast other consumers take from it.
+//! is an entry that was read. [`backlog`] keeps the list of a long queue from one take to the next.
 //!
 //! Two modules help to write: a [`receipt`] proves that a transaction was applied, and [`number`]
 //! skips sequence numbers that are in use.
@@ -14,5 +13,4 @@ pub(super) mod item;
 pub(super) mod name_format;
 pub(super) mod number;
 pub(super) mod receipt;
-pub(super) mod rivals;
 pub(super) mod store;

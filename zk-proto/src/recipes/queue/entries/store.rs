@@ -6,7 +6,6 @@ use super::{
     backlog::{Backlog, LONG_LIST},
     item::{Item, WhenFull},
     name_format::{Entry, NameFormat},
-    rivals::Rivals,
 };
 use crate::{
     SessionId,
@@ -45,7 +44,6 @@ pub(crate) struct Store {
     /// A list of more entries than this is kept.
     pub(crate) long: usize,
     pub(crate) backlog: Arc<Backlog>,
-    pub(crate) rivals: Arc<Rivals>,
 }
 
 impl Store {
@@ -61,13 +59,12 @@ impl Store {
             limit: None,
             long: LONG_LIST,
             backlog: Arc::default(),
-            rivals: Arc::default(),
         })
     }
 
     /// Returns a copy with the same settings for entries below another node, or with other names.
     pub(crate) fn with_entries(&self, path: Arc<str>, form: NameFormat) -> Self {
-        Self { path, form, backlog: Arc::default(), rivals: Arc::default(), ..self.clone() }
+        Self { path, form, backlog: Arc::default(), ..self.clone() }
     }
 
     pub(crate) fn child(&self, name: &str) -> String {
@@ -120,7 +117,7 @@ impl Store {
 
     async fn first_in(&self, session: SessionId) -> Result<Option<Item>, Error> {
         loop {
-            if let Some((kept_in, first, _)) = self.first_kept(1, |_| false) {
+            if let Some((kept_in, first)) = self.first_kept(1, |_| false) {
                 match first.first() {
                     Some(first) if kept_in == session => match self.read(session, first).await? {
                         Some(item) => return Ok(Some(item)),

@@ -13,7 +13,6 @@ use crate::{
     client::Error,
     code::ErrorCode,
     recipes::{guid::Guid, pause::after_throttling, session::is_refusal},
-    request::Op,
 };
 
 /// The result of [`Store::grab`].
@@ -29,7 +28,7 @@ pub(super) enum TakeOutcome {
 }
 
 /// The result of deleting an entry.
-pub(super) enum Deleted {
+enum Deleted {
     Done,
     Gone,
     /// It was not deleted. The caller has to read it again, because its data may have changed, or
@@ -37,11 +36,6 @@ pub(super) enum Deleted {
     NotYet,
     /// As `NotYet`, after a back-off.
     Throttled,
-    /// It was not deleted, because this one of the further operations has failed.
-    Unmet {
-        index: usize,
-        code: ErrorCode,
-    },
     Unknown,
 }
 
@@ -70,11 +64,11 @@ impl Store {
             if is_overtaken() {
                 return Ok(Some(TakeOutcome::Overtaken));
             }
-            let Some(deleted) = self.delete_in_time(session, &item, &[], wait_limit).await? else { return Ok(None) };
+            let Some(deleted) = self.delete_in_time(session, &item, wait_limit).await? else { return Ok(None) };
             match deleted {
                 Deleted::Done => return Ok(Some(TakeOutcome::Ours(item))),
                 Deleted::Gone => return Ok(Some(TakeOutcome::Gone)),
-                Deleted::NotYet | Deleted::Unmet { .. } => {}
+                Deleted::NotYet => {}
                 Deleted::Throttled => match wait_limit.wait_for(after_throttling(&self.client)).await? {
                     Some(waited) => waited?,
                     None => return Ok(None),
@@ -84,24 +78,23 @@ impl Store {
         }
     }
 
-    /// Deletes an entry that was read, in one transaction with the operations `also`. Returns
-    /// `None` when the time is up, and the entry stays in the queue or is put back.
-    pub(super) async fn delete_in_time(
+    /// Deletes an entry that was read. Returns `None` when the time is up, and the entry stays in
+    /// the queue or is put back.
+    async fn delete_in_time(
         &self,
         session: SessionId,
         item: &Item,
-        also: &[Op<'_>],
         wait_limit: &mut WaitLimit,
     ) -> Result<Option<Deleted>, Error> {
         match &self.receipts {
             Some(receipts) => {
-                match wait_limit.wait_for(self.delete_against_receipt(session, item, also, receipts)).await {
+                match wait_limit.wait_for(self.delete_against_receipt(session, item, receipts)).await {
                     // If the time is up and it was deleted, the receipt's drop puts it back.
                     Ok(deleted) => deleted.transpose(),
                     Err(_) => Ok(Some(Deleted::Unknown)),
                 }
             }
-            None => match wait_limit.wait_for(self.delete(session, item, also)).await {
+            None => match wait_limit.wait_for(self.delete(session, item)).await {
                 Ok(Some(deleted)) => deleted.map(Some),
                 // The deletion was in flight.
                 Ok(None) | Err(_) => Ok(Some(Deleted::Unknown)),
@@ -109,17 +102,9 @@ impl Store {
         }
     }
 
-    async fn delete(&self, session: SessionId, item: &Item, also: &[Op<'_>]) -> Result<Deleted, Error> {
-        let deleted = if also.is_empty() {
-            self.client.delete(item.path()).version(item.version()).in_session(session).await
-        } else {
-            let multi = self.client.multi().delete(item.path(), item.version()).ops(also.to_vec());
-            multi.in_session(session).await.map(drop)
-        };
+    async fn delete(&self, session: SessionId, item: &Item) -> Result<Deleted, Error> {
+        let deleted = self.client.delete(item.path()).version(item.version()).in_session(session).await;
         let Err(error) = deleted else { return Ok(Deleted::Done) };
-        if let Some(unmet) = unmet(&error, 1) {
-            return Ok(unmet);
-        }
         match error.code() {
             Some(ErrorCode::NoNode) => return Ok(Deleted::Gone),
             Some(ErrorCode::BadVersion) => return Ok(Deleted::NotYet),
@@ -132,13 +117,7 @@ impl Store {
         Ok(if matches!(self.is_there(item).await, Ok(true)) { Deleted::NotYet } else { Deleted::Unknown })
     }
 
-    async fn delete_against_receipt(
-        &self,
-        session: SessionId,
-        item: &Item,
-        also: &[Op<'_>],
-        receipts: &str,
-    ) -> Result<Deleted, Error> {
+    async fn delete_against_receipt(&self, session: SessionId, item: &Item, receipts: &str) -> Result<Deleted, Error> {
         let guid = Guid::new(&self.client, session).dashed();
         let entry = receipt::Entry {
             path: item.path().to_string(),
@@ -148,7 +127,7 @@ impl Store {
             acl: self.acl.clone(),
         };
         let mut receipt = Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
-        let multi = self.client.multi().delete(item.path(), item.version()).op(receipt.op()).ops(also.to_vec());
+        let multi = self.client.multi().delete(item.path(), item.version()).op(receipt.op());
         let Err(error) = multi.in_session(session).await else {
             receipt.on_drop = OnDrop::Delete;
             return Ok(Deleted::Done);
@@ -159,7 +138,7 @@ impl Store {
                 (0, ErrorCode::NoNode) => Ok(Deleted::Gone),
                 (0, ErrorCode::BadVersion) => Ok(Deleted::NotYet),
                 (1, ErrorCode::NoNode) => self.ensure(receipts).await.map(|()| Deleted::NotYet),
-                _ => unmet(&error, 2).ok_or(error),
+                _ => Err(error),
             };
         }
         if error.is_certainly_not_applied() {
@@ -186,10 +165,4 @@ impl Store {
         // proves something: that it was not deleted.
         Ok(if matches!(self.is_there(item).await, Ok(true)) { Deleted::NotYet } else { Deleted::Unknown })
     }
-}
-
-/// Returns which of the further operations has failed, if one has. They begin at `first`.
-fn unmet(error: &Error, first: usize) -> Option<Deleted> {
-    let Error::Multi(failure) = error else { return None };
-    Some(Deleted::Unmet { index: failure.index.checked_sub(first)?, code: failure.error })
 }

@@ -1,6 +1,5 @@
 //! Finds an entry to take, waits for one, and [takes it out](grab) of the queue.
 
-mod ahead;
 mod grab;
 mod wait_limit;
 
@@ -204,13 +203,7 @@ impl Store {
         // After the first reply, the kept list is as new as a list that is read for this take. The
         // order does not matter when one of several entries is taken.
         let mut is_up_to_date = options.among > 1;
-        let _taker = self.rivals.enter();
         loop {
-            match self.take_ahead(options, wait_limit).await {
-                Ok(Some(search)) => return Ok(search),
-                Ok(None) => {}
-                Err(error) => return self.stale_or_failed(error),
-            }
             let chosen = match self.choose(options.among, |entry| options.until_due(entry)) {
                 Choice::Entry(chosen) => chosen,
                 Choice::NotDue { until_due, arrivals } => {
@@ -226,24 +219,16 @@ impl Store {
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
                 Ok(Some(TakeOutcome::Unknown(item))) => return Ok(Search::Taken(Taken::Unknown(item))),
-                Ok(Some(TakeOutcome::Gone)) => {
-                    chosen.leave();
-                    self.rivals.note_loss();
-                }
+                Ok(Some(TakeOutcome::Gone)) => chosen.leave(),
                 Ok(Some(TakeOutcome::Overtaken)) => {}
                 Ok(None) => return Ok(Search::TimedOut),
-                Err(error) => return self.stale_or_failed(error),
+                Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
+                    self.backlog.forget();
+                    return Ok(Search::Stale);
+                }
+                Err(error) => return Err(error),
             }
         }
-    }
-
-    /// Forgets the kept list if its session has ended. Returns any other error.
-    fn stale_or_failed(&self, error: Error) -> Result<Search, Error> {
-        if ErrorClass::of(&error) != ErrorClass::SessionOver {
-            return Err(error);
-        }
-        self.backlog.forget();
-        Ok(Search::Stale)
     }
 
     /// Waits until the list changes, or an entry of it is due.

@@ -1,202 +1,227 @@
 //! Chooses the entries that a worker tries to claim.
 //!
-//! | the worker expects | it sends | round trips |
-//! |---|---|---|
-//! | few claims, in a queue whose list it keeps | claim and read | 1 |
-//! | to win | the list of claims; claim and read | 2 |
-//! | to compete for the first entries | the list of claims; a [flight](super::flight); the read | 3 |
+//! Two rules save round trips, and no guarantee depends on them:
+//!
+//! * A worker does not list the claims while its last list had fewer than half as many as there are
+//!   entries that it chooses [among](WorkQueue::among).
+//! * A lost attempt doubles the entries of the next [flight](super::flight), up to eight, and
+//!   winning the first of them halves their number.
 //!
 //! Tasks of one client compete like other workers. If they left each other entries, a task would
 //! overtake one whose claim is throttled.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed},
+};
 
 use super::{
-    super::entries::{name_format::Entry, store::shuffled},
+    super::entries::{
+        name_format::Entry,
+        store::{in_one_session, random_below, shuffled},
+    },
     Delivery, WorkQueue,
     claim::{ClaimTarget, Claimed},
     finish::Disposition,
     flight::{Flight, claim_first},
-    pace::MAX_WIDTH,
 };
 use crate::{
     SessionId,
     client::Error,
-    code::ErrorCode,
     recipes::{
+        futures::join,
         lock::LockGuard,
-        pause::{after_throttling, jittered},
+        pause::{Backoff, after_throttling},
         session::ErrorClass,
     },
     request::Children,
 };
 
-/// How many entries of a kept list are tried before the claims are listed again.
-const FEW: usize = 2 * MAX_WIDTH;
+/// The most entries in a flight. Servers log the transactions that fail too.
+const MAX_WIDTH: usize = 8;
 
-/// How many entries are tried without a list of the claims.
-const GUESSES: usize = 2;
+/// What a worker remembers for the two rules. Clones of a queue share it.
+#[derive(Debug, Default)]
+pub(super) struct Contention {
+    /// The number of claims in the last list.
+    claims: AtomicUsize,
+    /// A flight has two to the power of this entries.
+    doublings: AtomicU32,
+}
 
 /// The result of looking for an entry to claim.
 pub(super) enum Search {
     Delivery(Box<Delivery>),
     /// The lists are outdated.
     Stale,
+    /// Other workers have won a whole flight of the most entries.
+    Crowded,
     /// All entries are claimed, or there are none.
-    Nothing {
-        /// How many entries had come to the kept list by then.
-        arrivals: u64,
-    },
-}
-
-/// The result of one attempt, for one entry or several.
-enum Attempt {
-    Won(Box<Delivery>),
-    /// The worker can go on with the entries behind these.
-    Lost,
-    Stale,
+    Nothing,
 }
 
 impl WorkQueue {
-    /// Claims one of the first entries of the kept list without listing the claims, if that is
-    /// likely to succeed. It skips no entry for a claim that may have ended.
-    pub(super) async fn claim_unlisted(&self) -> Result<Option<Delivery>, Error> {
+    /// Claims the first free entry, if there is one.
+    pub(super) async fn claim_free(&self) -> Result<Option<Delivery>, Error> {
+        if let Some(delivery) = self.claim_unlisted().await? {
+            return Ok(Some(delivery));
+        }
+        let mut backoff = Backoff::THROTTLED;
+        loop {
+            match self.search().await? {
+                Search::Delivery(delivery) => return Ok(Some(*delivery)),
+                Search::Stale => {}
+                // More workers compete than can win, and their attempts only load the servers.
+                Search::Crowded => backoff.wait(&self.store.client).await?,
+                Search::Nothing => return Ok(None),
+            }
+        }
+    }
+
+    /// Claims one of the first entries of the kept list without listing the claims, if there were
+    /// few. It skips no entry for a claim that may have ended.
+    async fn claim_unlisted(&self) -> Result<Option<Delivery>, Error> {
         let (store, among) = (&self.store, self.among.max(1));
+        let were_few = self.contention.claims.load(Relaxed) < among.div_ceil(2) && self.width() == 1;
         // A claim that is counted cannot be given back without a trace.
-        if self.most_claims.is_some() || !self.pace.expects_free(among) {
+        if self.most_claims.is_some() || !were_few {
             return Ok(None);
         }
         let first = || store.first_kept(among, |_| false);
-        let Some((session, names, _)) = first() else { return Ok(None) };
-        let entries: Vec<_> = names.iter().filter_map(|name| store.form.entry(name)).collect();
-        for entry in shuffled(&store.client, &entries, among).take(GUESSES) {
-            let delivery = match self.claim(session, entry.name, true).await {
-                Ok(Some(delivery)) => delivery,
-                Ok(None) => continue,
-                Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => break,
-                Err(error) => return Err(error),
-            };
-            // Only after a reply does the kept list have all that was put before this take began.
-            if first().is_some_and(|(_, names, _)| names.iter().any(|name| **name == *entry.name)) {
-                return Ok(Some(delivery));
-            }
-            delivery.nack_unlimited().await?;
-            break;
+        let Some((session, names)) = first() else { return Ok(None) };
+        let Some(name) = names.get(random_below(&store.client, names.len())) else { return Ok(None) };
+        let delivery = match self.claim(session, name).await {
+            Ok(Some(delivery)) => delivery,
+            Err(error) if ErrorClass::of(&error) != ErrorClass::SessionOver => return Err(error),
+            Ok(None) | Err(_) => return Ok(None),
+        };
+        // Only after a reply does the kept list have all that was put before this take began.
+        if first().is_some_and(|(_, names)| names.contains(name)) {
+            return Ok(Some(delivery));
         }
-        self.pace.note_claims(None);
-        Ok(None)
+        delivery.nack_unlimited().await.map(|()| None)
     }
 
-    /// Claims one of the listed entries that are not claimed.
+    /// Lists the claims, and the entries unless their list is kept, and claims a free entry.
+    async fn search(&self) -> Result<Search, Error> {
+        let store = &self.store;
+        let list_claims = |session| store.names(session, &self.claims);
+        if store.keeps_list().await? {
+            let (session, claims) = in_one_session(&store.client, list_claims).await?;
+            return self.claim_kept(session, &claims.unwrap_or_default()).await;
+        }
+        let lists = in_one_session(&store.client, |session| async move {
+            let lists = join(store.names(session, &store.path), list_claims(session)).await;
+            Ok((lists.0?, lists.1?))
+        });
+        let (session, (entries, claims)) = lists.await?;
+        self.claim_listed(session, &entries.unwrap_or_default(), &claims.unwrap_or_default()).await
+    }
+
+    /// Claims one of the first listed entries that are not claimed.
     pub(super) async fn claim_listed(
         &self,
         session: SessionId,
         entries: &Children,
-        claims: Option<&Children>,
+        claims: &Children,
     ) -> Result<Search, Error> {
-        let claimed = self.claimed(claims);
-        let store = &self.store;
+        let (store, claimed) = (&self.store, self.claimed(claims));
         let all = store.form.in_order(entries.iter());
         store.backlog.note_length(all.len(), store.long);
-        let free: Vec<_> = all.into_iter().filter(|entry| !claimed.contains(entry.name)).collect();
-        self.claim_one(session, &free, 0).await
+        let free = all.into_iter().filter(|entry| !claimed.contains(entry.name));
+        self.claim_one(session, &free.take(self.few()).collect::<Vec<_>>()).await
     }
 
     /// Claims one of the first entries of the kept list that are not claimed.
-    pub(super) async fn claim_kept(&self, session: SessionId, claims: Option<&Children>) -> Result<Search, Error> {
-        let claimed = self.claimed(claims);
-        let store = &self.store;
-        let first = store.first_kept(self.among.max(FEW), |name| claimed.contains(name));
-        let Some((kept_in, names, arrivals)) = first else { return Ok(Search::Stale) };
+    async fn claim_kept(&self, session: SessionId, claims: &Children) -> Result<Search, Error> {
+        let (store, claimed) = (&self.store, self.claimed(claims));
+        let first = store.first_kept(self.few(), |name| claimed.contains(name));
+        let Some((kept_in, names)) = first else { return Ok(Search::Stale) };
         if kept_in != session {
             store.backlog.forget();
             return Ok(Search::Stale);
         }
         let free: Vec<_> = names.iter().filter_map(|name| store.form.entry(name)).collect();
-        self.claim_one(session, &free, arrivals).await
+        self.claim_one(session, &free).await
     }
 
-    fn claimed<'a>(&self, claims: Option<&'a Children>) -> BTreeSet<&'a str> {
-        let claimed: BTreeSet<_> = claims.into_iter().flat_map(Children::iter).collect();
-        self.pace.note_claims(Some(claimed.len()));
+    /// Returns how many entries are tried before the claims are listed again: enough for a flight
+    /// of each width.
+    fn few(&self) -> usize {
+        self.among.max(2 * MAX_WIDTH)
+    }
+
+    /// Returns the names of the claims, and remembers their number.
+    fn claimed<'a>(&self, claims: &'a Children) -> BTreeSet<&'a str> {
+        let claimed: BTreeSet<_> = claims.iter().filter(|name| self.store.form.entry(name).is_some()).collect();
+        self.contention.claims.store(claimed.len(), Relaxed);
         claimed
     }
 
     /// Claims one of these entries, which were not claimed when the claims were listed.
-    async fn claim_one(&self, session: SessionId, free: &[Entry<'_>], arrivals: u64) -> Result<Search, Error> {
+    async fn claim_one(&self, session: SessionId, free: &[Entry<'_>]) -> Result<Search, Error> {
         if free.is_empty() {
-            return Ok(Search::Nothing { arrivals });
+            return Ok(Search::Nothing);
         }
         let names: Vec<_> = shuffled(&self.store.client, free, self.among).map(|entry| entry.name).collect();
         let mut rest = &names[..];
         while !rest.is_empty() {
             let (next, later) = rest.split_at(self.width().min(rest.len()));
             rest = later;
-            match self.attempt(session, next, !later.is_empty()).await {
-                Ok(Attempt::Won(delivery)) if self.is_too_often(&delivery) => {
+            match self.attempt(session, next).await {
+                Ok(Search::Delivery(delivery)) if self.is_too_often(&delivery) => {
                     // In any case, the claim is gone, or the item is.
                     _ = delivery.finish(Disposition::Move { to: &self.dead_letters().store.path }).await?;
                 }
-                Ok(Attempt::Won(delivery)) => return Ok(Search::Delivery(delivery)),
-                Ok(Attempt::Lost) => {}
-                Ok(Attempt::Stale) => break,
+                Ok(Search::Nothing) if next.len() == MAX_WIDTH => return Ok(Search::Crowded),
+                Ok(Search::Nothing) => self.change_width(|doublings| doublings + 1),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => break,
-                Err(error) => return Err(error),
+                search => return search,
             }
         }
         // An entry that was claimed when the claims were listed may be free by now.
         Ok(Search::Stale)
     }
 
-    /// Returns whether this queue ever sends flights. Workers that choose at random do not need
-    /// them, and a counted claim needs the entry's data.
-    fn uses_flights(&self) -> bool {
-        self.among <= 1 && self.most_claims.is_none()
-    }
-
     /// Returns how many entries the next attempt is for.
     fn width(&self) -> usize {
-        let client = &self.store.client;
-        // Markers that the server does not let the client delete must not pile up.
-        if self.uses_flights() && !client.has_undeleted_nodes() { self.pace.width(client.driver_time()) } else { 1 }
+        // Workers that choose at random need no flights, and a counted claim needs the entry's
+        // data. Markers that the server does not let the client delete must not pile up.
+        if self.among > 1 || self.most_claims.is_some() || self.store.client.has_undeleted_nodes() {
+            return 1;
+        }
+        1 << self.contention.doublings.load(Relaxed)
+    }
+
+    fn change_width(&self, change: impl FnOnce(u32) -> u32) {
+        let doublings = &self.contention.doublings;
+        doublings.store(change(doublings.load(Relaxed)).min(MAX_WIDTH.ilog2()), Relaxed);
     }
 
     /// Claims the first free one of these entries.
-    async fn attempt(&self, session: SessionId, names: &[&str], has_more: bool) -> Result<Attempt, Error> {
-        let client = &self.store.client;
-        let began = client.driver_time();
-        let won = if let [name] = names {
-            // A new item wakes all waiting workers, and not all of them should read it.
-            self.claim(session, name, self.pace.has_won()).await?.map(|delivery| (0, delivery))
+    async fn attempt(&self, session: SessionId, names: &[&str]) -> Result<Search, Error> {
+        let (position, delivery) = if let [name] = names {
+            let Some(delivery) = self.claim(session, name).await? else { return Ok(Search::Nothing) };
+            (0, Some(delivery))
         } else {
             let targets: Vec<_> = names.iter().map(|name| self.target(session, name)).collect();
             match claim_first(&targets).await? {
-                Flight::Won(position, claimed) => match self.deliver(names[position], *claimed) {
-                    Some(delivery) => Some((position, delivery)),
-                    None => return Ok(Attempt::Stale),
-                },
-                Flight::Lost => None,
-                Flight::Interrupted(error) => return self.note_interruption(&error).await.map(|()| Attempt::Stale),
+                Flight::Won(position, claimed) => (position, self.deliver(names[position], *claimed)),
+                Flight::Lost => return Ok(Search::Nothing),
+                Flight::Interrupted(error) => {
+                    // A single claim follows, which handles the error.
+                    self.change_width(|_| 0);
+                    if ErrorClass::of(&error) == ErrorClass::Throttled {
+                        after_throttling(&self.store.client).await?;
+                    }
+                    return Ok(Search::Stale);
+                }
             }
         };
-        if let Some((position, delivery)) = won {
-            self.pace.note_win(position);
-            return Ok(Attempt::Won(Box::new(delivery)));
+        if position == 0 {
+            self.change_width(|doublings| doublings.saturating_sub(1));
         }
-        self.pace.note_loss(has_more && self.uses_flights());
-        if names.len() < MAX_WIDTH {
-            return Ok(Attempt::Lost);
-        }
-        client.sleep(jittered(client, self.pace.backoff(client.driver_time().saturating_since(began)))).await?;
-        Ok(Attempt::Stale)
-    }
-
-    async fn note_interruption(&self, error: &Error) -> Result<(), Error> {
-        let (client, class) = (&self.store.client, ErrorClass::of(error));
-        // The next single claim creates a missing parent.
-        let is_refused = class == ErrorClass::Definite && error.code() != Some(ErrorCode::NoNode);
-        self.pace.note_error(is_refused.then(|| client.driver_time()));
-        if class == ErrorClass::Throttled { after_throttling(client).await } else { Ok(()) }
+        Ok(delivery.map_or(Search::Stale, |delivery| Search::Delivery(Box::new(delivery))))
     }
 
     fn target(&self, session: SessionId, name: &str) -> ClaimTarget<'_> {
@@ -204,12 +229,7 @@ impl WorkQueue {
     }
 
     /// Claims an entry. Returns `None` when another worker was faster, or the entry is gone.
-    pub(super) async fn claim(
-        &self,
-        session: SessionId,
-        name: &str,
-        reads_along: bool,
-    ) -> Result<Option<Delivery>, Error> {
+    pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.target(session, name);
         if self.most_claims.is_some() {
             let Some(item) = self.store.read(session, name).await? else {
@@ -217,7 +237,7 @@ impl WorkQueue {
             };
             target.counted = Some(item);
         }
-        Ok(self.deliver(name, target.claim(reads_along).await?))
+        Ok(self.deliver(name, target.claim().await?))
     }
 
     fn deliver(&self, name: &str, claimed: Claimed) -> Option<Delivery> {

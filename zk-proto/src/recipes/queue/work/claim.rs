@@ -99,18 +99,18 @@ impl<'a> ClaimTarget<'a> {
         self.store.client.multi().op(condition).create_with(create).in_session(self.session)
     }
 
-    /// Claims the entry, unless another worker has. With `reads_along`, the read of the entry goes
-    /// out behind the claim. That saves a round trip, and wastes the read if the claim fails.
+    /// Claims the entry, unless another worker has. The read of the entry goes out behind the
+    /// claim. That saves a round trip, and wastes the read if the claim fails.
     ///
     /// # Errors
     ///
     /// When the session has ended, and the server's errors.
-    pub(super) async fn claim(&self, reads_along: bool) -> Result<Claimed, Error> {
+    pub(super) async fn claim(&self) -> Result<Claimed, Error> {
         let Self { store, session, claim, token, .. } = self;
         let (client, session) = (&store.client, *session);
         let mut own = self.owner();
         let ensure = || ensure_path_as(client, self.claims, store.acl(), store.form.parent_mode());
-        let create = || with_parents(ensure, || self.create(reads_along));
+        let create = || with_parents(ensure, || self.create());
         let find = || async { Ok(search_shared(client, session, claim, token).await?.map(Created::found)) };
         match own.create(create, find).await? {
             Created::Done(created, item) => self.complete(own, created, item).await,
@@ -140,15 +140,12 @@ impl<'a> ClaimTarget<'a> {
     }
 
     /// Creates the claim. Returns `None` when it is unknown which transaction has created it.
-    async fn create(&self, reads_along: bool) -> Result<Option<Created>, Error> {
-        let write = self.transaction().into_future();
-        let (written, shown) =
-            if reads_along { join(write, self.read()).await } else { (write.await, Shown::default()) };
+    async fn create(&self) -> Result<Option<Created>, Error> {
+        let (written, shown) = join(self.transaction().into_future(), self.read()).await;
         let results = match written {
             Ok(results) => results,
             Err(error) => return refusal(&error).map(|claimed| Some(Created::Refused(claimed))).ok_or(error),
         };
-        let shown = if reads_along { shown } else { self.read().await };
         Ok(zxid_of(&results).or(shown.created).map(|created| Created::Done(created, shown.item)))
     }
 

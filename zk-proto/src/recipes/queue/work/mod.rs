@@ -2,23 +2,23 @@
 //!
 //! A worker [chooses](choose) an item, [claims](claim) it by creating an ephemeral node, and gets a
 //! [`Delivery`]. When the work is done, one transaction [deletes](finish) the item and the claim.
-//! Begin reading at [`WorkQueue::take`].
+//! Without an item, it [waits](wait). Begin reading at [`WorkQueue::take`].
 
 mod choose;
 mod claim;
 mod delivery;
 mod finish;
 mod flight;
-mod pace;
+mod wait;
 
 use core::time::Duration;
-use std::{future::Future, pin::pin, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     Put,
     entries::{
         name_format::{Label, NameFormat},
-        store::{Store, beside, in_one_session, watched},
+        store::{Store, beside, in_one_session},
     },
     putting,
 };
@@ -26,16 +26,11 @@ use crate::{
     SessionId,
     client::{Client, Error},
     path,
-    recipes::{
-        cleanup::child,
-        futures::{Either, join, select},
-        session::ErrorClass,
-    },
+    recipes::{cleanup::child, session::ErrorClass},
     request::Children,
 };
 
-use choose::Search;
-use pace::Pace;
+use choose::Contention;
 
 pub use delivery::Delivery;
 pub use finish::Settled;
@@ -104,9 +99,7 @@ pub use finish::Settled;
 ///   * while taking: nothing; putting is as for a [`Queue`](super::Queue)
 ///   * while working: requeueing is as putting
 ///
-/// Putting is as for a [`Queue`](super::Queue), with the same limits. Each new item and each claim
-/// that ends wakes all waiting workers; with [`among`](Self::among) they begin with different
-/// items.
+/// Putting is as for a [`Queue`](super::Queue), with the same limits.
 ///
 /// # Items that crash their workers
 ///
@@ -123,14 +116,28 @@ pub use finish::Settled;
 ///
 /// A client that takes again from a queue of more than a hundred items keeps the list, as for a
 /// [`Queue`](super::Queue#what-it-costs), so a take costs the same however many there are. Where it
-/// expects its item to be free, it does not list the claims either, and a take is one round trip:
-/// for a single worker, or with [`among`](Self::among) more than twice the number of claims.
+/// saw few claims, it does not list them either, and a take is one round trip: for a single worker,
+/// or with [`among`](Self::among) more than twice the number of claims.
 ///
 /// Workers that compete for the first item try up to eight items at once, and get the first that is
 /// free. Each attempt is a write for the servers, even if it fails; workers that find all eight
 /// claimed back off for up to a second. For a moment, such a worker has a second ephemeral node
 /// among the claims, `marker-<id>`, which other clients ignore. With [counted](Self::divert_after)
 /// claims, workers try one item at a time.
+///
+/// # Waiting workers
+///
+/// Workers that find no free item wait in line, and only the first watches the queue. So an item
+/// costs about twenty requests, however many workers wait.
+///
+/// * Each has an ephemeral node, which counts toward a quota, below `<path>/waiting` (kazoo's
+///   layout: `waiting-kazoo`; Curator's: `waiting<path>` among the claims, with `_` for `/`). A
+///   worker whose node the server refuses watches the queue itself.
+/// * After a burst of items, the waiting workers start one after the other, four round trips apart.
+/// * If the first worker has crashed or hangs, the others find the item at their next
+///   [check](crate::recipes#when-events-are-withheld). With checks turned off, they wait until its
+///   session ends.
+/// * Joining and leaving the line are two writes, so prefer one long wait to many short ones.
 #[derive(Clone, Debug)]
 pub struct WorkQueue {
     pub(super) store: Store,
@@ -139,7 +146,7 @@ pub struct WorkQueue {
     claims: Arc<str>,
     among: usize,
     most_claims: Option<u32>,
-    pace: Arc<Pace>,
+    contention: Arc<Contention>,
 }
 
 /// How a [`WorkQueue`] names its nodes.
@@ -189,7 +196,7 @@ impl WorkQueue {
         let store = Store::new(client, path, NameFormat::NativePriority)?;
         let (layout, path) = (WorkLayout::default(), store.path.clone());
         let (_, claims) = layout.paths(&path);
-        Ok(Self { store, claims, path, layout, among: 1, most_claims: None, pace: Arc::default() }.layout(layout))
+        Ok(Self { store, claims, path, layout, among: 1, most_claims: None, contention: Arc::default() }.layout(layout))
     }
 
     /// Creates a queue of items with ids.
@@ -262,7 +269,7 @@ impl WorkQueue {
         let path = beside(&self.path, "dead");
         let (entries, claims) = self.layout.paths(&path);
         let store = Store { limit: None, ..self.store.with_entries(entries, self.store.form) };
-        Self { store, path, claims, most_claims: None, pace: Arc::default(), ..self.clone() }
+        Self { store, path, claims, most_claims: None, contention: Arc::default(), ..self.clone() }
     }
 
     /// Returns the path.
@@ -311,31 +318,9 @@ impl WorkQueue {
     /// When the client has ended, or the server refuses: for instance
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth).
     pub async fn take(&self) -> Result<Delivery, Error> {
-        if let Some(delivery) = self.claim_unlisted().await? {
-            return Ok(delivery);
-        }
-        let (store, claims) = (&self.store, &self.claims);
-        loop {
-            if store.keeps_list().await? {
-                let claims = in_one_session(&store.client, |session| watched(store, session, claims));
-                let (session, (claims, mut claim_gone)) = claims.await?;
-                match self.claim_kept(session, Some(&claims)).await? {
-                    Search::Delivery(delivery) => return Ok(*delivery),
-                    Search::Stale => {}
-                    Search::Nothing { arrivals } => either(store.backlog.changed(arrivals), claim_gone.changed()).await,
-                }
-                continue;
-            }
-            let lists = in_one_session(&store.client, |session| async move {
-                let lists = join(watched(store, session, &store.path), watched(store, session, claims)).await;
-                Ok((lists.0?, lists.1?))
-            });
-            let (session, ((entries, mut new_entry), (claims, mut claim_gone))) = lists.await?;
-            match self.claim_listed(session, &entries, Some(&claims)).await? {
-                Search::Delivery(delivery) => return Ok(*delivery),
-                Search::Stale => {}
-                Search::Nothing { .. } => either(new_entry.changed(), claim_gone.changed()).await,
-            }
+        match self.claim_free().await? {
+            Some(delivery) => Ok(delivery),
+            None => self.wait_in_line().await,
         }
     }
 
@@ -360,35 +345,7 @@ impl WorkQueue {
     /// As [`take`](Self::take). The call waits for a connection, up to the client's
     /// [`request_timeout`](crate::client::Builder::request_timeout).
     pub async fn try_take(&self) -> Result<Option<Delivery>, Error> {
-        self.store.client.limit_call(self.try_take_unlimited()).await
-    }
-
-    async fn try_take_unlimited(&self) -> Result<Option<Delivery>, Error> {
-        if let Some(delivery) = self.claim_unlisted().await? {
-            return Ok(Some(delivery));
-        }
-        let (store, claims) = (&self.store, &self.claims);
-        loop {
-            if store.keeps_list().await? {
-                let claims = in_one_session(&store.client, |session| store.names(session, claims));
-                let (session, claims) = claims.await?;
-                match self.claim_kept(session, claims.as_ref()).await? {
-                    Search::Delivery(delivery) => return Ok(Some(*delivery)),
-                    Search::Stale => continue,
-                    Search::Nothing { .. } => return Ok(None),
-                }
-            }
-            let lists = in_one_session(&store.client, |session| async move {
-                let lists = join(store.names(session, &store.path), store.names(session, claims)).await;
-                Ok((lists.0?, lists.1?))
-            });
-            let (session, (Some(entries), claims)) = lists.await? else { return Ok(None) };
-            match self.claim_listed(session, &entries, claims.as_ref()).await? {
-                Search::Delivery(delivery) => return Ok(Some(*delivery)),
-                Search::Stale => {}
-                Search::Nothing { .. } => return Ok(None),
-            }
-        }
+        self.store.client.limit_call(self.claim_free()).await
     }
 
     /// Deletes the items with this id that no worker has claimed, and returns how many there were.
@@ -401,7 +358,7 @@ impl WorkQueue {
         'listed: loop {
             let (session, names) = self.names_with_id(id).await?;
             for name in names {
-                match self.claim(session, &name, true).await {
+                match self.claim(session, &name).await {
                     Ok(Some(delivery)) => removed += usize::from(delivery.ack().await? == Settled::Done),
                     Ok(None) => {}
                     Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
@@ -430,13 +387,6 @@ impl WorkQueue {
         store.backlog.note_length(entries.len(), store.long);
         let with_id = entries.iter().filter(|entry| entry.label == Label::Id(id));
         Ok((session, with_id.map(|entry| entry.name.into()).collect()))
-    }
-}
-
-/// Waits for one of two changes. The end of the session is one.
-async fn either<A, B>(first: impl Future<Output = A>, second: impl Future<Output = B>) {
-    match select(pin!(first), pin!(second)).await {
-        Either::First(_) | Either::Second(_) => {}
     }
 }
 

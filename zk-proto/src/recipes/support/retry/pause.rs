@@ -20,8 +20,8 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// For throttled requests. See [`after_throttling`].
-    const THROTTLED: Self = Self::new(Duration::from_millis(20), Duration::from_secs(1));
+    /// For throttled requests, see [`after_throttling`], and workers that crowd a queue.
+    pub(crate) const THROTTLED: Self = Self::new(Duration::from_millis(20), Duration::from_secs(1));
     /// For a holder, which is in doubt meanwhile.
     pub(crate) const HOLDER: Self = Self::new(Duration::from_millis(20), Duration::from_secs(5));
     /// For a task that repeats a few requests.

@@ -9,7 +9,7 @@ use std::{
 use super::{
     super::{
         name_format::Entry,
-        store::{Store, in_one_session},
+        store::{Store, in_one_session, random_below},
     },
     Backlog, Choice, Chosen, KEEP, List, Place,
 };
@@ -109,10 +109,7 @@ impl Store {
     /// Chooses the entry to take next from the kept list: a random one of the first `among` that
     /// are due.
     pub(crate) fn choose(&self, among: usize, until_due: impl Fn(&Entry<'_>) -> Duration) -> Choice {
-        let mut random = [0; 8];
-        if among > 1 {
-            self.client.fill_random(&mut random);
-        }
+        let random = random_below(&self.client, among);
         let choice = self.backlog.with_list(|list| {
             let until_due =
                 |place: &Place| self.form.entry(&place.name).map_or(Duration::ZERO, |entry| until_due(&entry));
@@ -122,9 +119,7 @@ impl Store {
                 return Some(Choice::NotDue { until_due: until_first, arrivals: list.arrivals });
             }
             let due = || list.entries.iter().take(among.max(1)).take_while(|place| until_due(place).is_zero());
-            // Less than `among`, which is a usize.
-            let index = usize::try_from(u64::from_be_bytes(random) % due().count().max(1) as u64).unwrap_or(0);
-            let place = due().nth(index)?.clone();
+            let place = due().nth(random % due().count().max(1))?.clone();
             list.remove(&place);
             let backlog = self.backlog.clone();
             Some(Choice::Entry(Chosen { backlog, list: list.id, session: list.session, place: Some(place) }))
@@ -132,16 +127,16 @@ impl Store {
         choice.flatten().unwrap_or(Choice::NoList)
     }
 
-    /// Returns the first `few` entries of the kept list that are not excluded, the session of the
-    /// list, and how many entries were added to it. Returns `None` when no list is kept.
+    /// Returns the session of the kept list, and its first `few` entries that are not excluded.
+    /// Returns `None` when no list is kept.
     pub(crate) fn first_kept(
         &self,
         few: usize,
         is_excluded: impl Fn(&str) -> bool,
-    ) -> Option<(SessionId, Vec<Arc<str>>, u64)> {
+    ) -> Option<(SessionId, Vec<Arc<str>>)> {
         self.backlog.with_list(|list| {
             let free = list.entries.iter().filter(|place| !is_excluded(&place.name));
-            (list.session, free.take(few).map(|place| place.name.clone()).collect(), list.arrivals)
+            (list.session, free.take(few).map(|place| place.name.clone()).collect())
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use zk_proto::{
-    Zxid, path,
+    Zxid,
     recipes::{Item, Put},
 };
 
@@ -16,10 +16,6 @@ impl Worker {
         let process = &self.base.process;
         process.count("taken");
         process.note(|| format!("has taken {} of {}", item.path(), item.id()));
-        let tombstone = format!("{}-receipts/{}", self.name, path::name(item.path()));
-        if process.oracle(|oracle| oracle.node(&tombstone).is_some()) {
-            process.count("taken with a tombstone");
-        }
         let mut history = self.history.borrow_mut();
         history.taken.insert((Arc::from(item.path()), item.id()), process.number());
         let text = content(&item.data());

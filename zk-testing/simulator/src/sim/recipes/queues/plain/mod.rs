@@ -51,13 +51,8 @@ impl Workload for Queues {
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
         let rushes = rng.once_in(6);
-        // Only consumers that keep the list of a native queue take in another way when they
-        // compete.
-        let (layout, priority_layout, keeps_above) = if rushes {
-            (QueueLayout::Native, PriorityLayout::Native, 0)
-        } else {
-            (rng.choose(&LAYOUTS), rng.choose(&PRIORITY_LAYOUTS), rng.choose(&KEEPS_ABOVE))
-        };
+        let (layout, priority_layout) = (rng.choose(&LAYOUTS), rng.choose(&PRIORITY_LAYOUTS));
+        let keeps_above = rng.choose(&KEEPS_ABOVE);
         Box::new(QueueApp {
             history: Rc::default(),
             takes: PendingCalls::default(),
@@ -77,7 +72,6 @@ const COUNTERS: &[&str] = &[
     "put given up",
     "put twice on demand",
     "taken",
-    "taken with a tombstone",
     "taken perhaps",
     "taken after waiting",
     "tried and taken",

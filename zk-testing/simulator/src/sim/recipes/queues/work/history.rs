@@ -164,7 +164,8 @@ impl History {
                 let what = format!("client P{process} waits at {queue}, where {text} is: {path}");
                 return Err(Violation::new("liveness", what));
             }
-            let claims = oracle.children(&paths.claims).filter(|claim| path::name(claim) != FOREIGN_CHILD);
+            let is_claim = |name: &str| name != FOREIGN_CHILD && !name.starts_with("waiting_");
+            let claims = oracle.children(&paths.claims).filter(|claim| is_claim(path::name(claim)));
             check_none_left(claims, "no client works")?;
             for (text, item) in self.items.iter().filter(|(_, item)| item.queue == queue) {
                 let is_removed = item.id.is_some_and(|id| self.removed.contains(id));
