@@ -39,6 +39,7 @@ pub use shared::events::CacheEvent;
 pub use tree::{TreeCache, TreeCacheBuilder};
 pub use view::CacheView;
 
-/// How many requests of one cache are in flight at most: several times as many as a client sends
-/// in one frame.
-const WINDOW: usize = 512;
+/// Returns how many reads of one cache are in flight at most: more if they share requests.
+fn default_window(client: &crate::client::Client) -> usize {
+    if client.small_nodes.is_some() { 4096 } else { 512 }
+}
