@@ -8,7 +8,7 @@ use std::{
 use tokio::{task::JoinSet, time::sleep};
 use zk_testing::{TestServer, server::Version, tokio::Cluster};
 use zk_tokio::{
-    Client, Limits,
+    Client,
     code::OpCode,
     recipes::{Item, Put, Queue, Settled, Taken, WorkLayout, WorkQueue},
 };
@@ -249,12 +249,7 @@ async fn an_item_costs_the_same_however_many_workers_wait() {
 /// Puts an item while workers wait, and returns the requests and transactions until all wait again.
 async fn cost_while_idle(layout: WorkLayout, workers: usize) -> (u64, i64) {
     let cluster = cluster();
-    let connect = async || {
-        let mut limits = Limits::default();
-        limits.bundled_reads = 1;
-        let client = cluster.connect_with(zk_tokio::builder("zk").unwrap().limits(limits)).await.unwrap();
-        WorkQueue::new(&client, "/q").unwrap().layout(layout)
-    };
+    let connect = async || WorkQueue::new(&cluster.connect().await.unwrap(), "/q").unwrap().layout(layout);
     let mut running = JoinSet::new();
     for _ in 0..workers {
         let worker = Consumer::Work(connect().await);
