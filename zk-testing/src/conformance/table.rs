@@ -287,10 +287,10 @@ define_scenarios! {
         removing_by_id_does_not_list_a_long_queue_each_time,
     }
     bulk_writes_in_memory: Recipe needs [ServerInMemory] {
-        a_few_failures_cost_a_few_requests,
+        failures_cost_only_their_own_transaction,
         a_time_limit_ends_a_request_and_the_rest_follows,
         a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot,
-        transactions_are_small_after_one_has_cost_the_connection,
+        writes_go_singly_after_a_transaction_has_cost_the_connection,
         throttled_writes_are_sent_again_in_their_order,
         the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them,
     }

@@ -115,9 +115,7 @@ async fn dropped_additions_are_not_written_later_and_keep_no_session_open() {
 #[tokio::test(start_paused = true)]
 async fn only_the_addition_that_is_out_of_range_fails() {
     let (_cluster, client, number) = number_with("1").await;
-    let [a, b, c] = add_three(&number, [1, i64::MAX, 1]).await;
-    assert_eq!(b, Err(NumberError::Overflow));
-    assert!([[applied(1, 2), applied(2, 3)], [applied(2, 3), applied(1, 2)]].contains(&[a, c]));
+    assert_eq!(add_three(&number, [1, i64::MAX, 1]).await, [applied(1, 2), Err(NumberError::Overflow), applied(2, 3)]);
 
     // The whole sum is in range, but not the value after the second addition.
     let small = AtomicNumber::new(&client, "/small").unwrap().layout(NumberLayout::CuratorInt);
@@ -197,7 +195,7 @@ async fn each_addition_has_its_whole_deadline_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn additions_with_a_request_timeout_share_a_write_unless_their_deadlines_are_far_apart() {
+async fn an_addition_that_times_out_leaves_the_others_of_its_write_their_result() {
     let cluster = distant_cluster();
     let builder = zk_tokio::builder("cluster").unwrap().request_timeout(Duration::from_secs(2));
     let client = cluster.connect_with(builder).await.unwrap();

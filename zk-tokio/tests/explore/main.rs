@@ -4,6 +4,7 @@ mod additions;
 mod busy_queues;
 mod classics;
 mod cluster;
+mod combining;
 mod explorer;
 mod handover;
 mod programs;

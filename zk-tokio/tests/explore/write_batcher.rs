@@ -18,7 +18,7 @@ use zk_tokio::{
     request::{Op, OpResult},
 };
 
-use crate::support::{count, pass, text};
+use crate::support::{count, pass};
 
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 
@@ -103,23 +103,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
 
     assert!(matches!(invalid, Err(Error::Invalid(_))));
     assert_eq!(versions, (1..100).rev().collect::<Vec<_>>());
-    assert_eq!(transactions(&cluster), 4);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_write_does_not_fail_because_of_one_that_was_never_applied() {
-    let (cluster, _client, batcher) = start().await;
-
-    // Together, the second fails because of the first. The first is then sent alone, in vain.
-    let writes = ["first", "second"].map(|data| spawn(&batcher, Op::create("/a/b", data)));
-    sleep(ROUND_TRIP / 2).await;
-    cluster.expire_before(OpCode::Multi);
-
-    let [first, second] = writes;
-    assert!(first.await.unwrap().is_err());
-    let second = second.await.unwrap();
-    assert_eq!(second.is_ok(), text(&cluster, "/a/b").is_some());
-    assert_ne!(second.err().and_then(|error| error.code()), Some(ErrorCode::NodeExists));
+    assert_eq!(transactions(&cluster), 2 + 100);
 }
 
 #[tokio::test(start_paused = true)]
@@ -136,6 +120,33 @@ async fn writes_whose_reply_is_lost_are_not_sent_again_and_the_others_follow() {
 
     assert_eq!(lost, [vec![true; 1_000], vec![false; 2]].concat());
     assert_eq!(cluster.get("/a").unwrap().1.version, 1_002);
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_are_as_fast_as_single_ones_after_a_loss_or_failure_and_then_share_again() {
+    let (cluster, _client, batcher) = start().await;
+    // Returns the round trips and the requests of a hundred writes.
+    let round = async |first: &str| {
+        let (began, before) = (Instant::now(), transactions(&cluster));
+        let paths = [first].into_iter().chain(["/a"; 99]);
+        for write in paths.map(|path| begin(&batcher, Op::set_data(path, b"", None))).collect::<Vec<_>>() {
+            _ = write.await;
+        }
+        (began.elapsed().div_duration_f64(ROUND_TRIP).round() as u32, transactions(&cluster) - before)
+    };
+
+    assert_eq!(round("/missing").await, (2, 101));
+    for _ in 0..4 {
+        assert_eq!(round("/a").await, (1, 100));
+    }
+    assert_eq!(round("/a").await, (1, 1));
+
+    cluster.cut_after(OpCode::Multi);
+    round("/a").await;
+    pass(10).await;
+    assert_eq!(round("/a").await, (1, 100));
+    pass(60).await;
+    assert_eq!(round("/a").await, (1, 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -83,8 +83,9 @@ pub(crate) struct ClientState {
     pub(super) connections: u64,
     #[cfg(feature = "recipes")]
     pub(super) refusals: super::refusals::Refusals,
+    /// When a transaction of combined writes was last lost with its connection.
     #[cfg(feature = "recipes")]
-    pub(super) batch_limit: super::batch_limit::BatchLimit,
+    pub(super) batch_lost: Option<Instant>,
     /// Kept for its counter. Boxed, because most clients have none.
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<Box<crate::tls::Tls>>,
@@ -145,7 +146,7 @@ impl ClientState {
             #[cfg(feature = "recipes")]
             shared_values: Default::default(),
             #[cfg(feature = "recipes")]
-            batch_limit: Default::default(),
+            batch_lost: None,
             #[cfg(feature = "tls")]
             tls: None,
             #[cfg(feature = "recipes")]

@@ -1,25 +1,16 @@
-//! Applies the operations of one transaction, also when some fail or the server is too busy.
+//! Applies a batch of operations: in one transaction, or else singly, all in flight together as
+//! plain calls would be. So a failure costs the other operations one round trip.
 
-use core::{
-    future::{Future, IntoFuture, poll_fn},
-    pin::Pin,
-    slice,
-    task::Poll,
-    time::Duration,
-};
-use std::{collections::BTreeSet, iter};
+use core::{iter, slice, time::Duration};
 
 use super::Written;
 use crate::{
     client::{Call, Client, Error},
     code::ErrorCode,
     path,
-    recipes::pause::throttling_delay,
+    recipes::{futures::join_all, pause::throttling_delay},
     request::{Multi, Op, OpResult},
 };
-
-/// How many operations of a transaction may fail before the client sends the rest one by one.
-const FAILURES: usize = 8;
 
 pub(super) type Outcome = Result<OpResult, Error>;
 
@@ -32,110 +23,56 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Applies operations in one transaction. If some of them fail, applies the others without
-    /// them. `bytes` is their size.
-    pub(super) async fn write(self, ops: Vec<Op<'_>>, bytes: usize) -> Vec<Written<'_>> {
-        let mut results = Vec::with_capacity(ops.len());
-        for _ in 0..=FAILURES {
-            let rest = &ops[results.len()..];
-            match self.transact(rest).await {
-                Ok(applied) => results.extend(applied.into_iter().map(Ok)),
-                // Those before it did not fail, and nothing was applied.
-                Err(Error::Multi(failure)) => {
-                    let before = self.write_valid(&rest[..failure.index]).await;
-                    // They may have caused the failure, so it stands only if they were applied.
-                    let stands = before.iter().all(Result::is_ok);
-                    results.extend(before);
-                    results.extend(stands.then_some(Err(Error::Server(failure.error))));
-                }
-                Err(error) if is_of_one(&error) => break,
-                Err(error) => results.extend(vec![Err(error); rest.len()]),
-            }
-            if results.len() == ops.len() {
-                break;
-            }
-        }
-        results.extend(self.write_each(&ops[results.len()..]).await);
-        if !results.contains(&Err(Error::Lost)) {
-            self.client.note_answered_batch(bytes);
-        } else if ops.len() > 1 {
-            self.client.note_lost_batch(bytes);
-        }
+    /// Applies operations in their order. Tries one transaction first if `combines`.
+    pub(super) async fn write(self, ops: Vec<Op<'_>>, combines: bool) -> Vec<Written<'_>> {
+        let combines = combines && ops.len() > 1 && self.client.may_combine_writes();
+        let combined = if combines { self.transact(&ops).await } else { None };
+        let results = match combined {
+            Some(results) => results,
+            None => self.write_each(&ops).await,
+        };
         ops.into_iter().zip(results).map(|(op, result)| Written { op, result }).collect()
     }
 
-    /// Applies operations that have not failed before, in one transaction. Applies them one by one
-    /// if another client's change makes one fail now.
-    async fn write_valid(&self, ops: &[Op<'_>]) -> Vec<Outcome> {
-        if ops.is_empty() {
-            return Vec::new();
-        }
-        match self.transact(ops).await {
-            Ok(applied) => applied.into_iter().map(Ok).collect(),
-            Err(error) if is_of_one(&error) => self.write_each(ops).await,
-            Err(error) => vec![Err(error); ops.len()],
-        }
-    }
-
-    /// Sends a transaction, again and again while it is throttled.
-    async fn transact(&self, ops: &[Op<'_>]) -> Result<Vec<OpResult>, Error> {
-        let mut backoff = self.backoff();
-        loop {
+    /// Sends a transaction, again and again while it is throttled. Returns `None` if nothing was
+    /// applied, perhaps because of a single operation.
+    async fn transact(&self, ops: &[Op<'_>]) -> Option<Vec<Outcome>> {
+        let mut time_left = self.timeout;
+        let error = loop {
             match self.multi(ops).await {
-                Err(error) if is_busy(&error) && backoff.wait().await => {}
-                result => return result,
+                Ok(results) => return Some(results.into_iter().map(Ok).collect()),
+                Err(error) if is_of_one(&error) => return None,
+                Err(error) if is_busy(&error) && self.back_off(&mut time_left).await => {}
+                Err(error) => break error,
             }
+        };
+        if error == Error::Lost {
+            self.client.note_lost_batch();
         }
+        Some(vec![Err(error); ops.len()])
     }
 
-    /// Applies operations one by one. A throttled one is sent again behind those that were in
-    /// flight with it, so only operations that do not depend on each other are.
+    /// Applies operations singly, and sends the throttled ones again.
     async fn write_each(&self, ops: &[Op<'_>]) -> Vec<Outcome> {
-        let mut results = Vec::with_capacity(ops.len());
-        while results.len() < ops.len() {
-            let rest = &ops[results.len()..];
-            let independent = &rest[..independent_len(rest)];
-            let mut outcomes = self.send_each(independent.iter()).await;
-            let is_refused = |outcome: &Outcome| outcome.as_ref().is_err_and(is_busy);
-            let mut backoff = self.backoff();
-            while outcomes.iter().any(is_refused) && backoff.wait().await {
-                let refused: Vec<usize> = (0..outcomes.len()).filter(|index| is_refused(&outcomes[*index])).collect();
-                let again = self.send_each(refused.iter().map(|index| &independent[*index])).await;
-                refused.into_iter().zip(again).for_each(|(index, outcome)| outcomes[index] = outcome);
+        let mut outcomes = self.send_each(ops).await;
+        let mut time_left = self.timeout;
+        loop {
+            let due = to_resend(ops, &outcomes);
+            if due.is_empty() || !self.back_off(&mut time_left).await {
+                return outcomes;
             }
-            results.extend(outcomes);
+            let again = self.send_each(due.iter().map(|index| &ops[*index])).await;
+            due.into_iter().zip(again).for_each(|(index, outcome)| outcomes[index] = outcome);
         }
-        results
     }
 
     /// Sends each operation in a request of its own, with all of them in flight at the same time.
     fn send_each<'a, 'op: 'a>(
         &'a self,
-        ops: impl Iterator<Item = &'a Op<'op>>,
+        ops: impl IntoIterator<Item = &'a Op<'op>>,
     ) -> impl Future<Output = Vec<Outcome>> + Send + 'a {
-        let mut calls: Vec<_> = ops.map(|op| (self.multi(slice::from_ref(op)).into_future(), None)).collect();
-        async move {
-            // The first poll queues a request.
-            poll_fn(|cx| {
-                for (call, result) in &mut calls {
-                    if let Poll::Ready(ready) = Pin::new(call).poll(cx) {
-                        *result = Some(ready);
-                    }
-                }
-                Poll::Ready(())
-            })
-            .await;
-            // The replies come in the order of the requests.
-            let mut results = Vec::with_capacity(calls.len());
-            for (call, result) in calls {
-                let result = match result {
-                    Some(result) => result,
-                    None => call.await,
-                };
-                results.push(result.map_err(alone).map(first));
-            }
-            results
-        }
+        let calls: Vec<_> = ops.into_iter().map(|op| self.multi(slice::from_ref(op)).into_future()).collect();
+        async move { join_all(calls).await.into_iter().map(|result| result.map_err(alone).map(first)).collect() }
     }
 
     fn multi<'a>(&'a self, ops: &[Op<'a>]) -> Call<'a, Multi<'a>, Vec<OpResult>> {
@@ -146,44 +83,45 @@ impl Writer {
         }
     }
 
-    fn backoff(&self) -> Backoff<'_> {
-        Backoff { client: &self.client, left: self.timeout.unwrap_or(Duration::MAX) }
-    }
-}
-
-/// The delays between the attempts of one request.
-struct Backoff<'a> {
-    client: &'a Client,
-    /// What is left of the request's time limit.
-    left: Duration,
-}
-
-impl Backoff<'_> {
     /// Waits before the next attempt. Returns false if there is none, because the time is over or
     /// the client has ended.
-    async fn wait(&mut self) -> bool {
-        let pause = throttling_delay(self.client);
-        let Some(left) = self.left.checked_sub(pause) else { return false };
-        self.left = left;
-        self.client.sleep(pause).await.is_ok()
+    async fn back_off(&self, time_left: &mut Option<Duration>) -> bool {
+        let delay = throttling_delay(&self.client);
+        if time_left.is_some_and(|left| left < delay) {
+            return false;
+        }
+        *time_left = time_left.map(|left| left - delay);
+        self.client.sleep(delay).await.is_ok()
     }
 }
 
-/// Returns how many operations at the front concern different nodes, of which none is below
-/// another. At least one.
-fn independent_len(ops: &[Op<'_>]) -> usize {
-    let (mut nodes, mut ancestors) = (BTreeSet::new(), BTreeSet::new());
-    for (index, op) in ops.iter().enumerate() {
-        // The name of a sequential node depends on all earlier children of its parent.
-        let parent = op.path().rsplit_once('/').map(|(parent, _)| if parent.is_empty() { "/" } else { parent });
-        let node = parent.filter(|_| op.is_sequential()).unwrap_or(op.path());
-        let above = iter::successors(path::parent(node), |node| path::parent(node));
-        if ancestors.contains(node) || above.clone().any(|node| nodes.contains(node)) || !nodes.insert(node) {
-            return index;
+/// Returns the indices of the throttled operations that can be sent again: those that would not
+/// follow a later operation on a related node.
+fn to_resend(ops: &[Op<'_>], outcomes: &[Outcome]) -> Vec<usize> {
+    let (mut due, mut later) = (Vec::new(), Vec::<&str>::new());
+    for (index, (op, outcome)) in ops.iter().zip(outcomes).enumerate().rev() {
+        match outcome {
+            Err(error) if is_busy(error) && !later.iter().any(|later| are_related(node(op), later)) => due.push(index),
+            Err(error) if error.is_certainly_not_applied() => {}
+            Ok(_) | Err(_) => later.push(node(op)),
         }
-        ancestors.extend(above);
     }
-    ops.len()
+    due.reverse();
+    due
+}
+
+/// Returns whether two nodes are the same, or one is below the other.
+fn are_related(one: &str, other: &str) -> bool {
+    let is_within =
+        |inner: &str, outer: &str| iter::successors(Some(inner), |node| path::parent(node)).any(|node| node == outer);
+    is_within(one, other) || is_within(other, one)
+}
+
+/// Returns the node of an operation, or the parent of a sequential node, whose name depends on all
+/// earlier children.
+fn node<'a>(op: &'a Op<'_>) -> &'a str {
+    let parent = op.path().rsplit_once('/').map(|(parent, _)| if parent.is_empty() { "/" } else { parent });
+    parent.filter(|_| op.is_sequential()).unwrap_or(op.path())
 }
 
 /// Returns whether the request was not carried out, because the server or the client is too busy.
@@ -193,7 +131,7 @@ fn is_busy(error: &Error) -> bool {
 
 /// Returns whether a single operation may have caused the failure, so that the others can succeed
 /// without it.
-fn is_of_one(error: &Error) -> bool {
+pub(super) fn is_of_one(error: &Error) -> bool {
     error.is_certainly_not_applied() && !is_busy(error) && !matches!(error, Error::TimedOut { .. })
 }
 

@@ -38,8 +38,9 @@ const HAND_OVER: Duration = Duration::from_millis(2);
 /// # }
 /// ```
 ///
-/// A lone write goes at once. Writes that come while a transaction is in flight share the next one.
-/// Transactions have the limits of [`BulkWrites`](super::BulkWrites), and the same
+/// A lone write goes at once. Writes that come while a transaction is in flight share the next one,
+/// so they take up to one round trip more than a single call. Transactions have the limits of
+/// [`BulkWrites`](super::BulkWrites), and the same
 /// [cost](super::BulkWrites#what-it-costs-the-servers): in particular, they can pass a hard quota.
 ///
 /// Writes of one transaction share a zxid, so their `czxid` and `mzxid` neither order them nor tell
@@ -53,13 +54,13 @@ const HAND_OVER: Duration = Duration::from_millis(2);
 ///
 /// Effects of faults and other events:
 ///
-/// * **an operation fails**: its caller gets the error, and the others are applied without it. That
-///   costs two more transactions. After nine failures, the rest of a transaction goes one by one
+/// * **an operation fails**: its caller gets the error. The transaction is sent again as single
+///   requests, which costs the others one round trip. Writes go singly until four rounds in a row
+///   had no failure
 /// * **connection lost before the reply**: [`Error::Lost`] for the writes in flight, which are not
-///   sent again; those that wait follow on the next connection
-/// * **the server throttles**: the writes are sent again after a back-off. Where they go one by
-///   one, a throttled write may then follow later ones, but none on the same node or a node above
-///   or below it
+///   sent again; those that wait follow on the next connection, singly for a minute
+/// * **the server throttles**: the writes are sent again after a back-off; single ones
+///   [unless that would reorder a node's writes](super::BulkWrites#what-it-guarantees)
 /// * **session expired**: [`Error::Ended`] for the writes in flight; those that wait follow in the
 ///   next session
 /// * **the future is dropped**: a write that waits is withdrawn; one that is part of a transaction
@@ -94,7 +95,7 @@ impl WriteBatcher {
     }
 
     async fn write_unlimited(&self, op: Op<'_>) -> Result<OpResult, Error> {
-        // An invalid operation in a transaction would make the others go one by one.
+        // An invalid operation in a transaction would make the others go singly.
         op.validate().map_err(|error| Error::Invalid(Box::new(error)))?;
         self.client.ensure_open()?;
 
@@ -178,16 +179,20 @@ impl Sender {
         let callers_gone = || poll_fn(|cx| self.line.with(|line| line.poll_callers_gone(cx.waker())));
         loop {
             let mut batch = Batch::new(client);
-            let tickets = self.line.with(|line| line.take(&mut batch));
-            if tickets.is_empty() {
+            let combines = self.line.with(|line| {
+                line.take(&mut batch);
+                line.combines()
+            });
+            if batch.ops.is_empty() {
                 break;
             }
-            let write = pin!(writer.clone().write(batch.ops, batch.bytes));
+            let write = pin!(writer.clone().write(batch.ops, combines));
             // Otherwise a transaction without callers would be retried for as long as it is
             // throttled.
             let Either::First(written) = select(write, callers_gone()).await else { continue };
+            // The operations are dropped outside the lock, because that may run code of a caller.
             let results: Vec<_> = written.into_iter().map(|written| written.result).collect();
-            self.line.with(|line| tickets.into_iter().zip(results).for_each(|(id, result)| line.answer(id, result)));
+            self.line.with(|line| line.answer(results));
             _ = client.timeout(HAND_OVER, callers_gone()).await;
         }
         self.is_done = true;

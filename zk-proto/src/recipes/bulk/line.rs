@@ -7,12 +7,19 @@
 use core::task::{Poll, Waker};
 use std::collections::BTreeMap;
 
-use super::{Batch, apply::Outcome};
+use super::{
+    Batch,
+    apply::{Outcome, is_of_one},
+};
 use crate::{request::Op, session::Sent};
 
 /// The maximum size of the operations that are admitted and not yet taken, unless there is only
 /// one.
 const ADMITTED_BYTES: usize = 2 << 20;
+
+/// How many rounds of writes go singly after one with a failure. So callers that keep failing cost
+/// the others at most one round trip in five.
+const SINGLE_ROUNDS: u32 = 4;
 
 /// The place of a write in the order.
 pub(super) type Ticket = u64;
@@ -21,27 +28,27 @@ pub(super) type Ticket = u64;
 #[derive(Default)]
 pub(super) struct Line {
     next_ticket: Ticket,
-    waiting: BTreeMap<Ticket, Waiting>,
+    /// The writes whose callers have not left.
+    writes: BTreeMap<Ticket, Write>,
     /// The first ticket that is not admitted.
     admitted_until: Ticket,
     admitted_bytes: usize,
-    /// Writes that were taken, until their callers have the results.
-    taken: BTreeMap<Ticket, Taken>,
-    /// The first ticket of the latest transaction.
-    latest: Ticket,
+    /// The tickets of the latest transaction.
+    latest: Vec<Ticket>,
+    /// The first ticket that is not taken.
+    taken_until: Ticket,
+    /// How many more rounds go singly.
+    single_rounds: u32,
     sender: Sender,
     /// Wakers to call when the lock is released.
     pub(super) wakes: Vec<Waker>,
 }
 
-struct Waiting {
+#[derive(Default)]
+struct Write {
     bytes: usize,
-    /// `None` until the write is admitted and its caller has copied the operation.
+    /// From when the write is admitted and its caller has copied the operation, until it is taken.
     op: Option<Op<'static>>,
-    waker: Option<Waker>,
-}
-
-struct Taken {
     result: Option<Outcome>,
     waker: Option<Waker>,
 }
@@ -61,13 +68,13 @@ impl Line {
     pub(super) fn join(&mut self, bytes: usize) -> Ticket {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        self.waiting.insert(ticket, Waiting { bytes, op: None, waker: None });
+        self.writes.insert(ticket, Write { bytes, ..Write::default() });
         self.admit();
         ticket
     }
 
     fn admit(&mut self) {
-        for (ticket, write) in self.waiting.range_mut(self.admitted_until..) {
+        for (ticket, write) in self.writes.range_mut(self.admitted_until..) {
             if self.admitted_bytes > 0 && self.admitted_bytes + write.bytes > ADMITTED_BYTES {
                 break;
             }
@@ -91,27 +98,25 @@ impl Line {
     }
 
     pub(super) fn deposit(&mut self, ticket: Ticket, op: Op<'static>) {
-        if let Some(write) = self.waiting.get_mut(&ticket) {
+        if let Some(write) = self.writes.get_mut(&ticket) {
             write.op = Some(op);
         }
     }
 
     /// Waits for the result of a write. Fails when the sender has stopped without one.
     pub(super) fn poll_result(&mut self, ticket: Ticket, waker: &Waker) -> Poll<Result<Outcome, Sent>> {
-        if let Some(result) = self.taken.get_mut(&ticket).and_then(|write| write.result.take()) {
+        if let Some(result) = self.writes.get_mut(&ticket).and_then(|write| write.result.take()) {
             return Poll::Ready(Ok(result));
         }
         if matches!(self.sender, Sender::Stopped) {
-            return Poll::Ready(Err(if self.taken.contains_key(&ticket) { Sent::Perhaps } else { Sent::No }));
+            return Poll::Ready(Err(if ticket < self.taken_until { Sent::Perhaps } else { Sent::No }));
         }
         self.register(ticket, waker);
         Poll::Pending
     }
 
     fn register(&mut self, ticket: Ticket, waker: &Waker) {
-        if let Some(write) = self.waiting.get_mut(&ticket) {
-            write.waker = Some(waker.clone());
-        } else if let Some(write) = self.taken.get_mut(&ticket) {
+        if let Some(write) = self.writes.get_mut(&ticket) {
             write.waker = Some(waker.clone());
         }
     }
@@ -119,23 +124,20 @@ impl Line {
     /// Removes a write at any step. Returns its operation if it was not taken, because dropping the
     /// data may run code of the caller.
     pub(super) fn leave(&mut self, ticket: Ticket) -> Option<Op<'static>> {
-        if let Some(write) = self.waiting.remove(&ticket) {
-            if ticket < self.admitted_until {
-                self.admitted_bytes -= write.bytes;
-            }
-            self.admit();
-            return write.op;
+        let write = self.writes.remove(&ticket)?;
+        if (self.taken_until..self.admitted_until).contains(&ticket) {
+            self.admitted_bytes -= write.bytes;
         }
-        self.taken.remove(&ticket);
+        self.admit();
         if let (false, Sender::Running(waker)) = (self.has_callers(), &mut self.sender) {
             self.wakes.extend(waker.take());
         }
-        None
+        write.op
     }
 
     /// Returns whether the caller has to start the sender, which counts as running from now on.
     pub(super) fn claim_start(&mut self) -> bool {
-        let is_ready = self.waiting.values().next().is_some_and(|write| write.op.is_some());
+        let is_ready = self.writes.range(self.taken_until..).next().is_some_and(|(_, write)| write.op.is_some());
         let is_due = is_ready && matches!(self.sender, Sender::Idle);
         if is_due {
             self.sender = Sender::Running(None);
@@ -143,35 +145,43 @@ impl Line {
         is_due
     }
 
-    /// Moves the first operations to a batch, and returns their tickets. If there are none, the
-    /// sender has to end.
-    pub(super) fn take(&mut self, batch: &mut Batch<'static>) -> Vec<Ticket> {
-        let mut tickets = Vec::new();
-        while let Some(mut first) = self.waiting.first_entry() {
-            let Some(op) = first.get_mut().op.take_if(|op| batch.has_room(op)) else { break };
+    /// Moves the first operations to a batch. If there are none, the sender has to end.
+    pub(super) fn take(&mut self, batch: &mut Batch<'static>) {
+        self.latest.clear();
+        for (&ticket, write) in self.writes.range_mut(self.taken_until..) {
+            let Some(op) = write.op.take_if(|op| batch.has_room(op)) else { break };
             batch.push(op);
-            let (ticket, write) = first.remove_entry();
             self.admitted_bytes -= write.bytes;
-            self.taken.insert(ticket, Taken { result: None, waker: write.waker });
-            tickets.push(ticket);
+            self.latest.push(ticket);
+            self.taken_until = ticket + 1;
         }
-        match tickets.first() {
-            Some(first) => self.latest = *first,
-            None => self.sender = Sender::Idle,
+        if self.latest.is_empty() {
+            self.sender = Sender::Idle;
         }
         self.admit();
-        tickets
     }
 
-    pub(super) fn answer(&mut self, ticket: Ticket, result: Outcome) {
-        if let Some(write) = self.taken.get_mut(&ticket) {
-            write.result = Some(result);
-            self.wakes.extend(write.waker.take());
+    /// Returns whether the next batch is tried as one transaction.
+    pub(super) fn combines(&self) -> bool {
+        self.single_rounds == 0
+    }
+
+    /// Passes the results of the latest batch to its callers.
+    pub(super) fn answer(&mut self, results: Vec<Outcome>) {
+        self.single_rounds = self.single_rounds.saturating_sub(1);
+        for (ticket, result) in self.latest.iter().zip(results) {
+            if result.as_ref().is_err_and(is_of_one) {
+                self.single_rounds = SINGLE_ROUNDS;
+            }
+            if let Some(write) = self.writes.get_mut(ticket) {
+                write.result = Some(result);
+                self.wakes.extend(write.waker.take());
+            }
         }
     }
 
     fn has_callers(&self) -> bool {
-        self.taken.range(self.latest..).next().is_some()
+        self.latest.first().is_some_and(|&first| self.writes.range(first..self.taken_until).next().is_some())
     }
 
     /// Waits until each caller of the latest transaction has its result, or has dropped its future.
@@ -186,7 +196,6 @@ impl Line {
     /// Fails all writes without a result, and all later ones.
     pub(super) fn stop(&mut self) {
         self.sender = Sender::Stopped;
-        self.wakes.extend(self.waiting.values_mut().filter_map(|write| write.waker.take()));
-        self.wakes.extend(self.taken.values_mut().filter_map(|write| write.waker.take()));
+        self.wakes.extend(self.writes.values_mut().filter_map(|write| write.waker.take()));
     }
 }

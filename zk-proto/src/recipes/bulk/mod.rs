@@ -59,13 +59,16 @@ const UNKNOWN_IDS_BYTES: usize = 4 << 10;
 ///
 /// Effects of faults and other events:
 ///
-/// * **an operation fails**: the others of its transaction are applied without it, in their order
-/// * **connection lost before the reply**: [`Error::Lost`] for up to 1,000 operations, of which all
-///   or none were applied; the rest follows on the next connection, in small transactions at
-///   first
+/// * **an operation fails**: its transaction is sent again as single requests, all in flight
+///   together. That costs one more round trip, and the servers as much as single calls
+/// * **connection lost before the reply**: [`Error::Lost`] for up to 1,000 operations; the rest
+///   follows on the next connection. Because the size may have been the reason, the client sends
+///   single requests for a minute after it has lost a transaction
 /// * **the server throttles**: the operations are sent again after a back-off, until the
-///   [time limit](Self::request_timeout) if there is one. Where many operations fail, a throttled
-///   one may then follow later ones, but none on the same node or a node above or below it
+///   [time limit](Self::request_timeout) if there is one. Single requests then behave as pipelined
+///   calls: a throttled one may follow later ones, and one that needs it fails. It is not sent
+///   again, and fails with `ThrottledOp`, if a later one was applied to the same node or a node
+///   above or below it
 /// * **session expired**: [`Error::Ended`] for the operations in flight; the rest follows in the
 ///   next session
 /// * **the stream is dropped**: up to 1,000 operations may have been applied without a result
@@ -161,7 +164,7 @@ impl<'a, I: Iterator<Item = Op<'a>>> Stream for BulkWrites<'a, I> {
             if batch.ops.is_empty() {
                 return Poll::Ready(None);
             }
-            self.running = Some(Box::pin(self.writer.clone().write(batch.ops, batch.bytes)));
+            self.running = Some(Box::pin(self.writer.clone().write(batch.ops, true)));
         }
     }
 }

@@ -6,13 +6,11 @@
 //! and its outcome is that of each addition. No caller does the work for others, so a future that
 //! is dropped or not polled delays no other.
 //!
-//! * A batch takes no more additions once its first sum is computed. So a retry, which may repeat a
-//!   write that was applied, counts against the same additions as the first attempt.
-//! * A batch has the deadline of its first addition, so no caller waits beyond its own. If that
-//!   passes and nothing was written, additions with time left stay in the line.
-//! * A dropped addition leaves the line, and with that every later sum.
-//! * If the node contains no number, or any partial sum is out of range, the writer writes nothing
-//!   and returns the batch. Each caller then adds alone, and gets the result that is its own.
+//! * Each attempt takes all additions that wait. Only if the policy counts attempts, a retry takes
+//!   no new ones, so that each addition gets all of its own.
+//! * The writer has no deadline. An addition that times out or is dropped leaves the line, and with
+//!   that every later sum.
+//! * An addition that is out of range is left out of the sum, and fails alone.
 
 use std::{
     collections::BTreeMap,
@@ -28,16 +26,12 @@ use super::{
         observable::{Publisher, Status, promise},
         update::{Change, Found, Outcome, Reason},
     },
-    AtomicNumber, Counted,
+    AtomicNumber, Counted, NumberError,
 };
-use crate::{Instant, client::Error};
-
-/// Deadlines in a batch differ by at most this part of the time limit. An addition that has most of
-/// its time left must not get an unknown outcome because another one has none.
-const DEADLINE_SPREAD: u32 = 8;
+use crate::client::Error;
 
 /// The result of an addition. `None` if nothing was written, and the caller has to add alone.
-type Verdict = Option<Result<Outcome<Counted>, Error>>;
+type Verdict = Option<Result<Outcome<Counted>, NumberError>>;
 
 /// The lines of one client.
 #[derive(Default)]
@@ -57,13 +51,14 @@ struct Line {
     number: AtomicNumber,
     /// By id, which is the order of arrival.
     additions: BTreeMap<u64, Addition>,
-    /// Woken when the last addition is dropped.
+    /// The additions with a lower id are in a write that may be applied.
+    in_doubt_until: u64,
+    /// Woken when the last addition leaves.
     writer: Option<Waker>,
 }
 
 struct Addition {
     delta: i64,
-    deadline: Option<Instant>,
     verdict: Publisher<Option<Verdict>>,
 }
 
@@ -81,10 +76,29 @@ impl Lines {
 
 /// Adds `delta` together with the client's other additions. Returns `None` without a change if the
 /// caller has to add alone.
-pub(super) async fn add(number: &AtomicNumber, delta: i64, deadline: Option<Instant>) -> Verdict {
+pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Verdict {
     let (publisher, verdict) = promise(None);
-    let _place = Place::take(number, Addition { delta, deadline, verdict: publisher })?;
-    verdict.find(Clone::clone).await
+    let place = Place::take(number, Addition { delta, verdict: publisher })?;
+    let mut verdict = pin!(verdict.find(Clone::clone));
+    let Some(limit) = number.update.time_limit() else { return verdict.await };
+    let error = match number.update.client().timeout(limit, verdict.as_mut()).await {
+        Ok(verdict) => return verdict,
+        Err(error) => error,
+    };
+    match (place.leave(), error) {
+        (Left::TooLate, _) => verdict.await,
+        (Left::InDoubt, _) => Some(Ok(Outcome::Unknown)),
+        (Left::NotApplied, Error::TimedOut { .. }) => Some(Ok(Outcome::NotApplied(Reason::GaveUp))),
+        (Left::NotApplied, ended) => Some(Err(ended.into())),
+    }
+}
+
+/// What is known of an addition that leaves its line.
+enum Left {
+    NotApplied,
+    InDoubt,
+    /// The writer has taken it out, and is about to publish its verdict.
+    TooLate,
 }
 
 /// The place of an addition in its line. Dropping it withdraws the addition.
@@ -106,7 +120,8 @@ impl Place {
             let id = state.next_id;
             state.next_id += 1;
             let is_new = !state.lines.contains_key(&path);
-            let new_line = || Line { number: number.clone(), additions: BTreeMap::new(), writer: None };
+            let new_line =
+                || Line { number: number.clone(), additions: BTreeMap::new(), in_doubt_until: 0, writer: None };
             let line = state.lines.entry(path.clone()).or_insert_with(new_line);
             if line.number.layout != number.layout || !line.number.update.writes_like(&number.update) {
                 return None;
@@ -121,18 +136,23 @@ impl Place {
         }
         Some(Self { lines, path, id })
     }
+
+    fn leave(&self) -> Left {
+        let mut state = self.lines.lock();
+        let Some(line) = state.lines.get_mut(&self.path) else { return Left::TooLate };
+        let Some(_addition) = line.additions.remove(&self.id) else { return Left::TooLate };
+        let left = if self.id < line.in_doubt_until { Left::InDoubt } else { Left::NotApplied };
+        let writer = line.writer.take_if(|_| line.additions.is_empty());
+        // The addition's `Drop` also wakes a task, so both happen outside the mutex.
+        drop(state);
+        writer.into_iter().for_each(Waker::wake);
+        left
+    }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // Both wake a task, so they leave the mutex first.
-        let removed = self.lines.lock().lines.get_mut(&self.path).and_then(|line| {
-            let addition = line.additions.remove(&self.id)?;
-            Some((addition, line.writer.take_if(|_| line.additions.is_empty())))
-        });
-        if let Some((_addition, Some(writer))) = removed {
-            writer.wake();
-        }
+        self.leave();
     }
 }
 
@@ -141,32 +161,31 @@ impl Drop for Place {
 struct Batch {
     /// The additions with a lower id belong to it.
     end: u64,
-    deadline: Option<Instant>,
-    /// Whether a sum was computed, and perhaps written.
-    is_closed: bool,
     /// What the latest sum makes of each addition.
-    counts: BTreeMap<u64, Counted>,
+    counts: BTreeMap<u64, Result<Counted, NumberError>>,
+    has_sum: bool,
 }
 
 impl Batch {
-    /// Returns the change that applies the batch to the node that was found. `None` if there is
-    /// nothing to write.
-    fn sum(&mut self, state: &State, path: &str, found: Option<&Found>) -> Option<Change> {
-        let Line { number: AtomicNumber { update, layout }, additions, .. } = state.lines.get(path)?;
-        if !self.is_closed {
-            let latest = self.deadline.zip(update.time_limit()).map(|(first, limit)| first + limit / DEADLINE_SPREAD);
-            let too_late = additions.iter().find(|(_, addition)| addition.deadline > latest);
-            self.end = too_late.map_or(state.next_id, |(&id, _)| id);
-            self.is_closed = true;
+    /// Returns the change that applies the batch to the node that was found.
+    fn sum(&mut self, state: &mut State, path: &str, found: Option<&Found>) -> Change {
+        let Some(line) = state.lines.get_mut(path) else { return Change::None };
+        let AtomicNumber { update, layout } = &line.number;
+        if !std::mem::replace(&mut self.has_sum, true) || !update.counts_attempts() {
+            self.end = state.next_id;
         }
         self.counts.clear();
-        let mut before = found.map_or(Some(0), |found| layout.read(&found.data))?;
-        let mut change = None;
-        for (&id, addition) in additions.range(..self.end) {
-            let after = before.checked_add(addition.delta)?;
-            change = Some(Change::Set(layout.write(after)?));
-            self.counts.insert(id, Counted { before, after });
-            before = after;
+        let mut number = layout.read_node(found);
+        let mut change = Change::None;
+        for (&id, addition) in line.additions.range(..self.end) {
+            let counted = number.clone().and_then(|before| {
+                let after = before.checked_add(addition.delta).ok_or(NumberError::Overflow)?;
+                change = Change::Set(layout.write(after).ok_or(NumberError::Overflow)?);
+                number = Ok(after);
+                line.in_doubt_until = line.in_doubt_until.max(id + 1);
+                Ok(Counted { before, after })
+            });
+            self.counts.insert(id, counted);
         }
         change
     }
@@ -174,11 +193,13 @@ impl Batch {
     /// Returns what the result of the update means for one addition.
     fn verdict<T>(&self, id: u64, result: &Result<Outcome<T>, Error>) -> Verdict {
         Some(match result {
-            Ok(Outcome::Applied(_)) => Ok(Outcome::Applied(*self.counts.get(&id)?)),
-            Ok(Outcome::NotApplied(Reason::Declined)) => return None,
+            // The update is declined if each addition fails.
+            Ok(Outcome::Applied(_) | Outcome::NotApplied(Reason::Declined)) => {
+                self.counts.get(&id)?.clone().map(Outcome::Applied)
+            }
             Ok(Outcome::NotApplied(reason)) => Ok(Outcome::NotApplied(*reason)),
             Ok(Outcome::Unknown) => Ok(Outcome::Unknown),
-            Err(error) => Err(error.clone()),
+            Err(error) => Err(error.clone().into()),
         })
     }
 }
@@ -197,16 +218,14 @@ impl Writer {
     async fn run(mut self, number: AtomicNumber) {
         while self.begin_batch() {
             let Self { lines, path, batch, .. } = &mut self;
-            let update = number.update.until(batch.deadline);
-            let sum = |found: Option<&Found>| batch.sum(&lines.lock(), path, found).unwrap_or(Change::None);
-            let result = match select(pin!(update.run(sum)), pin!(abandoned(lines, path))).await {
+            let sum = |found: Option<&Found>| batch.sum(&mut lines.lock(), path, found);
+            let not_applied = || _ = lines.lock().lines.get_mut(path).map(|line| line.in_doubt_until = 0);
+            let update = number.update.run_without_deadline(sum, &not_applied);
+            let result = match select(pin!(update), pin!(abandoned(lines, path))).await {
                 Either::First(result) => result,
                 Either::Second(()) => continue,
             };
-            let now = update.client().driver_time();
-            let is_timed_out =
-                result == Ok(Outcome::NotApplied(Reason::GaveUp)) && self.batch.deadline.is_some_and(|end| end <= now);
-            for (id, addition) in self.take_batch(|addition| is_timed_out && addition.deadline > Some(now)) {
+            for (id, addition) in self.take_batch() {
                 addition.conclude(self.batch.verdict(id, &result));
             }
         }
@@ -216,23 +235,20 @@ impl Writer {
     /// false.
     fn begin_batch(&mut self) -> bool {
         let mut state = self.lines.lock();
-        let first = state.lines.get(&self.path).and_then(|line| line.additions.values().next());
-        self.batch = Batch { end: state.next_id, deadline: first.and_then(|first| first.deadline), ..Batch::default() };
-        self.is_done = first.is_none();
+        self.batch = Batch { end: state.next_id, ..Batch::default() };
+        self.is_done = state.lines.get(&self.path).is_none_or(|line| line.additions.is_empty());
         if self.is_done {
             state.lines.remove(&self.path);
         }
         !self.is_done
     }
 
-    /// Removes the additions of the batch from the line, except for those that stay.
-    fn take_batch(&self, stays: impl Fn(&Addition) -> bool) -> BTreeMap<u64, Addition> {
+    /// Removes the additions of the batch from the line.
+    fn take_batch(&self) -> BTreeMap<u64, Addition> {
         let mut state = self.lines.lock();
         let Some(line) = state.lines.get_mut(&self.path) else { return BTreeMap::new() };
-        let all = std::mem::take(&mut line.additions).into_iter();
-        let (taken, rest) = all.partition(|(id, addition)| *id < self.batch.end && !stays(addition));
-        line.additions = rest;
-        taken
+        let later = line.additions.split_off(&self.batch.end);
+        std::mem::replace(&mut line.additions, later)
     }
 }
 
@@ -244,8 +260,7 @@ impl Drop for Writer {
         }
         let Some(line) = self.lines.lock().lines.remove(&self.path) else { return };
         for (id, addition) in line.additions {
-            let may_be_written = self.batch.is_closed && id < self.batch.end;
-            addition.conclude(may_be_written.then_some(Ok(Outcome::Unknown)));
+            addition.conclude((id < line.in_doubt_until).then_some(Ok(Outcome::Unknown)));
         }
     }
 }
@@ -257,7 +272,7 @@ impl Addition {
     }
 }
 
-/// Waits until all additions of a line were dropped.
+/// Waits until all additions of a line have left.
 async fn abandoned(lines: &Lines, path: &str) {
     poll_fn(|cx| match lines.lock().lines.get_mut(path) {
         Some(line) if !line.additions.is_empty() => {

@@ -120,6 +120,13 @@ impl fmt::Display for DataExcerpt<'_> {
     }
 }
 
+impl NumberLayout {
+    /// Returns the number in a node. A missing node counts as zero.
+    fn read_node(self, found: Option<&Found>) -> Result<i64, NumberError> {
+        found.map_or(Ok(0), |found| self.read(&found.data).ok_or_else(|| NumberError::Corrupt(found.data.clone())))
+    }
+}
+
 impl AtomicNumber {
     /// Creates a handle for the number at a path. Sends nothing yet.
     ///
@@ -171,11 +178,8 @@ impl AtomicNumber {
     /// [`NumberError::Corrupt`]; [`NumberError::GaveUp`] when the time that the
     /// [policy](Self::retry) allows has passed; and those of the client and the server.
     pub async fn get(&self) -> Result<i64, NumberError> {
-        match self.update.read_node().await? {
-            Some(Some(found)) => self.layout.read(&found.data).ok_or(NumberError::Corrupt(found.data)),
-            Some(None) => Ok(0),
-            None => Err(NumberError::GaveUp),
-        }
+        let found = self.update.read_node().await?.ok_or(NumberError::GaveUp)?;
+        self.layout.read_node(found.as_ref())
     }
 
     /// Adds `delta`, which may be negative, to the number.
@@ -184,22 +188,19 @@ impl AtomicNumber {
     /// and with the same settings. They take effect in the order of the calls, and each caller gets
     /// its own values before and after. Watchers of the node see only the last of these values.
     ///
-    /// Such additions share their outcome and their attempts: a lost reply leaves all of them
+    /// Such additions share their attempts: a lost reply leaves all of them
     /// [unknown](Outcome::Unknown), and a refusal fails all of them. An addition that is out of
-    /// range fails alone, and a dropped one does not affect the others. With a
-    /// [deadline](RetryPolicy::deadline), a write has the time of its first addition, and takes
-    /// only those that came within an eighth of that limit after it.
+    /// range, is dropped or passes its [deadline](RetryPolicy::deadline) affects no other. One that
+    /// comes while a write is in flight waits for it, so it takes up to three round trips.
     ///
     /// # Errors
     ///
     /// [`NumberError::Overflow`], [`NumberError::Corrupt`], and those of the client and the server.
     pub async fn add(&self, delta: i64) -> Result<Outcome<Counted>, NumberError> {
-        let deadline = self.update.deadline().await?;
-        if let Some(result) = additions::add(self, delta, deadline).await {
-            return Ok(result?);
+        match additions::add(self, delta).await {
+            Some(result) => result,
+            None => self.change(|before| before.checked_add(delta).map(Some).ok_or(NumberError::Overflow)).await,
         }
-        let alone = Self { update: self.update.until(deadline), layout: self.layout };
-        alone.change(|before| before.checked_add(delta).map(Some).ok_or(NumberError::Overflow)).await
     }
 
     /// Replaces the number by the result of `change`, or leaves it if that is `None`. The function
@@ -239,11 +240,7 @@ impl AtomicNumber {
         // The result of the last call of the function. If anything was written, it was this.
         let mut last = Ok(Counted { before: 0, after: 0 });
         let mut compute = |found: Option<&Found>| -> Result<Option<(Counted, Bytes)>, NumberError> {
-            let data = found.map(|found| &found.data);
-            let before = match data {
-                Some(data) => self.layout.read(data).ok_or_else(|| NumberError::Corrupt(data.clone()))?,
-                None => 0,
-            };
+            let before = self.layout.read_node(found)?;
             let Some(after) = change(before)? else { return Ok(None) };
             let data = self.layout.write(after).ok_or(NumberError::Overflow)?;
             Ok(Some((Counted { before, after }, data)))

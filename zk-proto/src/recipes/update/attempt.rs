@@ -22,12 +22,14 @@ use crate::{
 };
 
 impl Update {
-    /// Writes data to the node that was found, or deletes the node.
+    /// Writes data to the node that was found, or deletes the node. Calls `not_applied` as soon as
+    /// the write is known to have failed, before any back-off.
     pub(super) async fn write(
         &self,
         retries: &RetryLoop<'_>,
         found: Option<&Found>,
         data: Option<&Bytes>,
+        not_applied: &(dyn Fn() + Sync),
     ) -> Result<Attempt<Option<Stat>>, Error> {
         let before = match found {
             Some(found) => PriorState::Present { created: found.stat.czxid, version: found.stat.version },
@@ -51,10 +53,14 @@ impl Update {
         if !error.is_certainly_not_applied() {
             return Ok(match self.resolve_lost_write(retries, before, data, marker.as_ref()).await {
                 (WriteEffect::Applied, stat) => Attempt::Applied(stat),
-                (WriteEffect::NotApplied, _) => Attempt::Retry,
+                (WriteEffect::NotApplied, _) => {
+                    not_applied();
+                    Attempt::Retry
+                }
                 (WriteEffect::Unknown, _) => Attempt::Unknown,
             });
         }
+        not_applied();
         if let Some(marker) = marker {
             marker.forget();
         }

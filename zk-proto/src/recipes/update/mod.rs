@@ -17,7 +17,6 @@ use super::{
     retry::RetryPolicy,
 };
 use crate::{
-    Instant,
     client::{Client, Error},
     code::CreateMode,
     path,
@@ -213,19 +212,9 @@ impl Update {
         self.retry.deadline.or(self.client.request_timeout())
     }
 
-    /// Returns when an update that begins now has to end.
-    ///
-    /// # Errors
-    ///
-    /// When there is a limit, and the client has ended.
-    pub(super) async fn deadline(&self) -> Result<Option<Instant>, Error> {
-        Ok(RetryLoop::begin(&self.client, self.retry).await?.deadline())
-    }
-
-    /// Returns the same update with the time that is left until a [`deadline`](Self::deadline).
-    pub(super) fn until(&self, deadline: Option<Instant>) -> Self {
-        let left = deadline.map(|deadline| deadline.saturating_since(self.client.driver_time()));
-        self.clone().retry(left.map_or(self.retry, |left| self.retry.deadline(left)))
+    /// Returns whether the policy limits the number of attempts.
+    pub(super) fn counts_attempts(&self) -> bool {
+        self.retry.attempts.is_some()
     }
 
     /// Returns whether another update of the same session has the same node and options.
@@ -257,8 +246,29 @@ impl Update {
         &self,
         change: impl FnMut(Option<&Found>) -> Result<Change, E>,
     ) -> Result<Outcome<Option<Stat>>, E> {
+        let retries = RetryLoop::begin(&self.client, self.retry).await?;
+        self.run_by(retries, change, &|| {}).await
+    }
+
+    /// As [`run`](Self::run), for callers that keep their own deadlines. Calls `not_applied` when a
+    /// write has failed, and none so far can have been applied.
+    pub(super) async fn run_without_deadline(
+        &self,
+        mut change: impl FnMut(Option<&Found>) -> Change,
+        not_applied: &(dyn Fn() + Sync),
+    ) -> Result<Outcome<Option<Stat>>, Error> {
+        let retries = RetryLoop::without_deadline(&self.client, self.retry);
+        self.run_by(retries, |found| Ok(change(found)), not_applied).await
+    }
+
+    async fn run_by<E: From<Error>>(
+        &self,
+        retries: RetryLoop<'_>,
+        change: impl FnMut(Option<&Found>) -> Result<Change, E>,
+        not_applied: &(dyn Fn() + Sync),
+    ) -> Result<Outcome<Option<Stat>>, E> {
         let mut is_in_doubt = false;
-        let result = self.attempts(change, &mut is_in_doubt).await;
+        let result = self.attempts(retries, change, not_applied, &mut is_in_doubt).await;
         match result {
             // The last attempt was not applied, but an earlier one may have been.
             Ok(Outcome::NotApplied(_)) | Err(_) if is_in_doubt => Ok(Outcome::Unknown),
@@ -268,10 +278,11 @@ impl Update {
 
     async fn attempts<E: From<Error>>(
         &self,
+        mut retries: RetryLoop<'_>,
         mut change: impl FnMut(Option<&Found>) -> Result<Change, E>,
+        mut not_applied: &(dyn Fn() + Sync),
         is_in_doubt: &mut bool,
     ) -> Result<Outcome<Option<Stat>>, E> {
-        let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
         let mut is_fresh = false;
         loop {
             let Some(found) = retries.repeat(|| self.find(is_fresh)).await? else {
@@ -299,9 +310,10 @@ impl Update {
                 (Change::Delete, Some(_)) => None,
             };
             is_fresh = false;
-            let attempt = self.write(&retries, found.as_ref(), wanted.as_ref()).await?;
+            let attempt = self.write(&retries, found.as_ref(), wanted.as_ref(), not_applied).await?;
             if matches!(attempt, Attempt::Unknown) {
                 *is_in_doubt = true;
+                not_applied = &|| {};
                 if self.effect == Effect::AtLeastOnce && retries.backoff().await? {
                     continue;
                 }

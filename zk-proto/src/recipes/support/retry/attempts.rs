@@ -49,13 +49,13 @@ impl<'a> RetryLoop<'a> {
         Ok(Self { client, policy, begun: client.driver_time(), failures: 0 })
     }
 
-    fn spent(&self) -> Duration {
-        self.client.driver_time().saturating_since(self.begun)
+    /// Starts the first attempt of an operation that has no time limit, whatever the policy says.
+    pub(crate) fn without_deadline(client: &'a Client, policy: RetryPolicy) -> Self {
+        Self { client, policy: RetryPolicy { deadline: None, ..policy }, begun: client.driver_time(), failures: 0 }
     }
 
-    /// Returns when the operation has to end.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.policy.deadline.map(|limit| self.begun + limit)
+    fn spent(&self) -> Duration {
+        self.client.driver_time().saturating_since(self.begun)
     }
 
     /// Returns how long a request may still take.

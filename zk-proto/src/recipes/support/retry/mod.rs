@@ -34,7 +34,7 @@ use core::time::Duration;
 pub struct RetryPolicy {
     pauses: Pauses,
     /// `None` for no limit.
-    attempts: Option<u32>,
+    pub(in crate::recipes) attempts: Option<u32>,
     pub(in crate::recipes) deadline: Option<Duration>,
 }
 

@@ -17,8 +17,8 @@ use crate::{
     conformance::{TestContext, in_time},
 };
 
-pub async fn a_few_failures_cost_a_few_requests(context: TestContext) {
-    const NODES: u64 = 1_000;
+pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
+    const NODES: u64 = 2_000;
     let server = context.test_server();
     let client = context.connect(&server.address().to_string()).await;
     client.create("/few", b"").await.unwrap();
@@ -36,7 +36,7 @@ pub async fn a_few_failures_cost_a_few_requests(context: TestContext) {
     assert_eq!(failed, expected.iter().collect::<Vec<_>>());
     assert_eq!(client.get_children("/few").await.unwrap().0.len() as u64, NODES);
     let requests = server.requests()[&OpCode::Multi] - before;
-    assert!(requests < 10, "{requests} requests");
+    assert_eq!(requests, 1 + 1_000 + 1, "the failed transaction, its operations, and the next one");
 }
 
 pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestContext) {
@@ -84,7 +84,7 @@ pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(
     }
 }
 
-pub async fn transactions_are_small_after_one_has_cost_the_connection(context: TestContext) {
+pub async fn writes_go_singly_after_a_transaction_has_cost_the_connection(context: TestContext) {
     let server = TestServer::builder().jute_max_buffer(40_000).start().unwrap();
     let client = context.connect(&server.connect_string()).await;
 
@@ -93,7 +93,6 @@ pub async fn transactions_are_small_after_one_has_cost_the_connection(context: T
     let (first, rest) = written.split_at(1_000);
     assert!(first.iter().all(|(_, result)| *result == Err(Error::Lost)));
     assert!(rest.iter().all(|(_, result)| result.is_ok()));
-    assert!(server.requests()[&OpCode::Multi] < 20, "they grow again");
 }
 
 pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext) {
@@ -103,12 +102,14 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     let written = write(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
 
-    // An invalid path makes the client send the others one by one, without a transaction before.
-    server.throttle_request(OpCode::Multi);
-    let ops = [("/a", "first"), ("/a/b", "other"), ("/a", "last"), ("invalid", "")];
+    // An invalid path makes the client send the others singly, without a transaction before.
+    (0..2).for_each(|_| server.throttle_request(OpCode::Multi));
+    let ops = [("/a", "first"), ("/c", "other"), ("/a", "last"), ("invalid", "")];
+    client.create("/c", b"").await.unwrap();
     let written = write(&client, ops.map(|(path, data)| Op::set_data(path, data, None)).into()).await;
 
-    assert!(written[..3].iter().all(|(_, result)| result.is_ok()), "{written:?}");
+    assert_eq!(written[0].1, Err(Error::Server(ErrorCode::ThrottledOp)), "it would undo a later write");
+    assert!(written[1..3].iter().all(|(_, result)| result.is_ok()), "{written:?}");
     assert_eq!(client.get_data("/a").await.unwrap().0, "last");
 }
 

@@ -1,0 +1,198 @@
+//! Features that combine the calls of many tasks give the results of plain calls, and take at most
+//! 1.2 times as long, in seeded runs with latency, jitter, timeouts and callers that fail.
+//!
+//! A feature is one function, which returns how to make a call in both ways.
+
+use std::{pin::Pin, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout};
+use zk_testing::{sim::Rng, tokio::Cluster};
+use zk_tokio::{
+    Client, CreateMode,
+    recipes::{AtomicNumber, NumberError, NumberLayout, Outcome, WriteBatcher},
+    request::{Create2, Op, OpResult},
+};
+
+const SEEDS: u64 = 24;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Way {
+    Plain,
+    Combined,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    is_write: bool,
+    /// Whether it asks for something that has to fail.
+    fails: bool,
+    /// When the caller drops its future. Its result then does not count.
+    dropped_after: Option<Duration>,
+}
+
+/// What a caller sees: an error, or else for a write its place among the writes.
+type Seen = Result<Option<i64>, String>;
+
+type Caller = Arc<dyn Fn(Call) -> Pin<Box<dyn Future<Output = Seen> + Send>> + Send + Sync>;
+
+type Feature = fn(Client, Way) -> Caller;
+
+fn caller<S: Clone + Send + Sync + 'static, F: Future<Output = Seen> + Send + 'static>(
+    state: S,
+    call: impl Fn(S, Call) -> F + Send + Sync + 'static,
+) -> Caller {
+    Arc::new(move |made| Box::pin(call(state.clone(), made)))
+}
+
+async fn read(client: &Client, call: Call) -> Seen {
+    let path = if call.fails { "/missing" } else { "/number" };
+    client.get_data(path).await.map(|_| None).map_err(|error| error.to_string())
+}
+
+/// Appends to a log, so that every write depends on the one before.
+fn write_batcher(client: Client, way: Way) -> Caller {
+    caller((WriteBatcher::new(&client), client), move |(batcher, client), call| async move {
+        if !call.is_write {
+            return read(&client, call).await;
+        }
+        let path = if call.fails { "/missing/" } else { "/log/" };
+        let created = match way {
+            Way::Plain => client.create(path, b"").sequential().await.map(|(path, _)| path.to_string()),
+            Way::Combined => {
+                let op = Op::Create(Create2::new(path, b"").mode(CreateMode::PersistentSequential));
+                batcher.write(op).await.map(|result| match result {
+                    OpResult::Created { path, .. } => path.to_string(),
+                    other => panic!("{other:?}"),
+                })
+            }
+        };
+        created.map(|created| Some(created[path.len()..].parse().unwrap())).map_err(|error| error.to_string())
+    })
+}
+
+/// The plain calls are a read and a write that never conflict, which is the best that they can do.
+fn atomic_number(client: Client, way: Way) -> Caller {
+    let number = AtomicNumber::new(&client, "/number").unwrap().layout(NumberLayout::Decimal);
+    caller((number, client), move |(number, client), call| async move {
+        if !call.is_write {
+            return read(&client, call).await;
+        }
+        let delta = if call.fails { i64::MAX } else { 1 };
+        let added = async {
+            if way == Way::Combined {
+                return match number.add(delta).await? {
+                    Outcome::Applied(counted) => Ok(Some(counted.after)),
+                    Outcome::NotApplied(_) | Outcome::Unknown => Ok(None),
+                };
+            }
+            let (data, _) = client.get_data("/number").await?;
+            let before: i64 = std::str::from_utf8(&data).unwrap().parse().unwrap();
+            let Some(after) = before.checked_add(delta) else {
+                // The server may be behind.
+                client.sync("/number").await?;
+                return Err(NumberError::Overflow);
+            };
+            Ok(Some(client.set_data("/number", after.to_string().as_bytes()).await?.version.into()))
+        };
+        added.await.map_err(|error| error.to_string())
+    })
+}
+
+/// What a seed draws.
+#[derive(Debug)]
+struct Conditions {
+    round_trip: Duration,
+    /// Up to how much longer a round trip takes.
+    jitter: Duration,
+    request_timeout: Option<Duration>,
+    /// The time between the calls of a round.
+    spacing: Duration,
+    /// A round begins when all calls of the one before have ended.
+    rounds: Vec<Vec<Call>>,
+}
+
+impl Conditions {
+    fn draw(seed: u64) -> Self {
+        let mut rng = Rng::new(seed);
+        let round_trip = Duration::from_millis(rng.choose(&[1, 2, 5, 20, 80]));
+        let jitter = round_trip * rng.choose(&[0, 1, 4]) / 4;
+        // Timers of tokio round up to a millisecond.
+        let slowest = round_trip + jitter + Duration::from_millis(1);
+        let request_timeout = rng.choose(&[None, Some(5), Some(12)]).map(|round_trips| slowest * round_trips);
+        // Bursts, or one steady stream.
+        let (spacing, rounds, calls) =
+            if rng.once_in(2) { (Duration::ZERO, 30, rng.choose(&[1, 8, 40])) } else { (round_trip / 4, 1, 200) };
+        let [writes, failing, dropped] = [[10, 50, 100], [0, 2, 30], [0, 0, 20]].map(|shares| rng.choose(&shares));
+        let mut call = |_| Call {
+            is_write: rng.below(100) < writes,
+            fails: rng.below(100) < failing,
+            dropped_after: (rng.below(100) < dropped).then(|| round_trip * rng.choose(&[1, 3, 5]) / 2),
+        };
+        let rounds = (0..rounds).map(|_| (0..calls).map(&mut call).collect()).collect();
+        Self { round_trip, jitter, request_timeout, spacing, rounds }
+    }
+}
+
+/// Makes all calls. Returns how long that took, and what the callers that waited have seen.
+async fn run(feature: Feature, way: Way, seed: u64) -> (Duration, Vec<Seen>) {
+    let Conditions { round_trip, jitter, request_timeout, spacing, rounds } = Conditions::draw(seed);
+    let cluster = Cluster::new();
+    let builder = zk_tokio::builder("cluster").unwrap();
+    let builder = request_timeout.into_iter().fold(builder, |builder, limit| builder.request_timeout(limit));
+    let client = cluster.connect_with(builder).await.unwrap();
+    client.create("/log", b"").await.unwrap();
+    client.create("/number", b"1").await.unwrap();
+    let network = tokio::spawn(vary_latency(cluster.clone(), round_trip, jitter, Rng::new(seed)));
+    let (caller, began, mut seen) = (feature(client, way), Instant::now(), Vec::new());
+    for round in rounds {
+        let mut tasks = Vec::new();
+        for call in round {
+            let (made, limit) = (caller(call), call.dropped_after.unwrap_or(Duration::from_secs(3_600)));
+            tasks.push((call, tokio::spawn(timeout(limit, made))));
+            if !spacing.is_zero() {
+                sleep(spacing).await;
+            }
+        }
+        for (call, task) in tasks {
+            let result = task.await.unwrap();
+            seen.extend(call.dropped_after.is_none().then(|| result.expect("the call ends")));
+        }
+    }
+    network.abort();
+    (began.elapsed(), seen)
+}
+
+async fn vary_latency(cluster: Cluster, round_trip: Duration, jitter: Duration, mut rng: Rng) {
+    loop {
+        cluster.delay_replies(round_trip + jitter * rng.choose(&[0, 1, 2, 3, 4]) / 4);
+        sleep(round_trip / 3 + Duration::from_millis(1)).await;
+    }
+}
+
+/// Checks that writes took effect in the order of the calls, and returns the results without their
+/// places, which depend on the dropped writes.
+fn in_order(seen: Vec<Seen>, seed: u64) -> Vec<Result<bool, String>> {
+    let places: Vec<_> = seen.iter().flatten().flatten().collect();
+    assert!(places.is_sorted_by(|earlier, later| earlier < later), "seed {seed}: {places:?}");
+    seen.into_iter().map(|seen| seen.map(|place| place.is_some())).collect()
+}
+
+async fn compare_with_plain_calls(feature: Feature) {
+    for seed in 0..SEEDS {
+        let (plain_time, plain) = run(feature, Way::Plain, seed).await;
+        let (time, combined) = run(feature, Way::Combined, seed).await;
+
+        assert_eq!(in_order(combined, seed), in_order(plain, seed), "seed {seed}");
+        assert!(time <= plain_time * 6 / 5, "seed {seed}: {time:?} instead of {plain_time:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_batcher_keeps_up_with_plain_calls() {
+    compare_with_plain_calls(write_batcher).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn additions_keep_up_with_plain_calls() {
+    compare_with_plain_calls(atomic_number).await;
+}
