@@ -73,13 +73,16 @@ pub struct Config {
     /// [slow](crate::metrics::Metrics::slow). With the feature `tracing`, slow replies are reported
     /// too. Default 1 s; `None` for never.
     pub slow_request: Option<Duration>,
-    /// How often the recipes of a client look for changes of which no event has told them. Default
-    /// 8 s; at least 100 ms; `None` for never. A session without a client ignores it.
+    /// How often the recipes of a client look for changes whose events a server has withheld. At
+    /// least 100 ms; `None` for never. A session without a client ignores it.
     ///
-    /// Servers withhold the events of nodes that the client may not read. So a recipe reads the
-    /// `Stat` of each node that it watches, after a random pause between half of this interval and
-    /// all of it. The recipes of one client take turns, and together check at most 32 nodes an
-    /// interval. Turn it off if no ACL ever denies this client a read.
+    /// A recipe reads the `Stat` of each node that it watches, after a random pause between half of
+    /// this interval and all of it. The recipes of one client take turns, and together check at
+    /// most 32 nodes an interval. Turn it off if no ACL ever denies this client a read.
+    ///
+    /// The default is a marker of about 8 s that stands for a lower rate: one node in a sixth of
+    /// the session timeout. An idle client then sends at most twice as many requests as its
+    /// heartbeats would be.
     pub recheck_interval: Option<Duration>,
     /// The limits on memory and queues.
     pub limits: Limits,
@@ -93,6 +96,10 @@ pub struct Config {
 impl Config {
     /// The default session timeout.
     pub const DEFAULT_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+    /// The default [`recheck_interval`](Self::recheck_interval). The odd nanosecond tells it from
+    /// 8 s that a program has set.
+    pub(crate) const RECHECK_BY_HEARTBEATS: Duration = Duration::new(8, 1);
 
     /// Makes a configuration for these servers, with defaults for everything else.
     pub fn new(servers: Servers) -> Self {
@@ -111,7 +118,7 @@ impl Config {
             give_up_after: None,
             validity_margin: None,
             slow_request: Some(Duration::from_secs(1)),
-            recheck_interval: Some(Duration::from_secs(8)),
+            recheck_interval: Some(Self::RECHECK_BY_HEARTBEATS),
             limits: Limits::default(),
             default_acl: None,
             #[cfg(feature = "recipes")]

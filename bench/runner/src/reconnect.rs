@@ -1,7 +1,7 @@
 //! Restarts the server of clients with caches, and measures until all caches are ready.
 //!
 //! Other clients do not tell when their caches are up to date again. So the runner asks the server:
-//! the caches are ready when it gets no more requests than heartbeats.
+//! the caches are ready when it gets no more requests than idle clients send.
 
 use std::{
     fs,
@@ -17,8 +17,9 @@ use crate::{Outcome, round::numbers};
 
 /// The interval between questions to the server.
 const INTERVAL: Duration = Duration::from_millis(20);
-/// More requests than this in an interval are not only heartbeats.
-const HEARTBEATS: u64 = 5;
+/// More requests than this in an interval are not only heartbeats, and checks for withheld events,
+/// which at most double them.
+const HEARTBEATS: u64 = 10;
 /// The server has nothing more to do after so long without other requests. Longer than the pauses
 /// of clients between attempts to connect, which are 5 s at most.
 const QUIET: Duration = Duration::from_secs(8);

@@ -311,7 +311,7 @@ impl<R> Builder<R> {
     }
 
     /// Sets how often recipes look for changes whose events a server has withheld; `None` for
-    /// never. Default 8 s. See [`Config::recheck_interval`].
+    /// never. By default, the rate follows the heartbeats. See [`Config::recheck_interval`].
     pub fn recheck_interval(mut self, interval: impl Into<Option<Duration>>) -> Self {
         self.config().recheck_interval = interval.into();
         self

@@ -1,6 +1,6 @@
 //! Lets `zk_testing::tokio::Cluster` skip the periodic work of an idle client. Not part of the API.
 //!
-//! A day has 26,000 heartbeats, and 14,000 checks of each recipe for withheld events. They take
+//! A day has 26,000 heartbeats, and up to 52,000 checks for withheld events. They take
 //! seconds in a debug build. A server in the same process knows when they can change nothing.
 
 use core::fmt;

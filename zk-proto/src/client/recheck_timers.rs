@@ -3,18 +3,26 @@
 use core::time::Duration;
 
 use super::{Client, Sleep, state::timers::When};
+use crate::{Config, session::State};
 
 /// The shortest interval, so that a mistaken setting does not flood the server.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many nodes a client checks in an interval at most.
+/// How many nodes a client checks at most in an interval that the program has set.
 const NODES_AN_INTERVAL: u32 = 32;
+
+struct Rate {
+    /// The longest pause of a recipe between its checks.
+    pause: Duration,
+    /// The least time between two checks of the client.
+    turn: Duration,
+}
 
 impl Client {
     /// Returns the pause before a recipe's next check, or `None` if checks are turned off. It is
     /// random, so that clients which one event has woken do not check together.
     pub(crate) fn recheck_pause(&self) -> Option<Sleep> {
-        let half = self.recheck_interval()? / 2;
+        let half = self.recheck_rate()?.pause / 2;
         let mut random = [0];
         self.fill_random(&mut random);
         let pause = half + half / 256 * u32::from(random[0]);
@@ -23,15 +31,29 @@ impl Client {
         Some(Sleep::new(shared, if is_held { When::Held(pause) } else { When::In(pause) }))
     }
 
-    /// Returns the wait until a recipe may check so many nodes, or `None` if checks are turned off.
-    /// Recipes get their turns in order, even if an earlier one is not polled.
-    pub(crate) fn recheck_turn(&self, nodes: u32) -> Option<Sleep> {
-        let share = (self.recheck_interval()? / NODES_AN_INTERVAL).saturating_mul(nodes);
-        Some(Sleep::new(&self.session_ref.shared, When::InTurn(share)))
+    /// Returns the wait until a recipe may check a node, or `None` if checks are turned off.
+    /// Recipes get their turns in order, even if an earlier one is not polled. All caches share one
+    /// place in that order, so that they delay a holder or waiter by one turn at most.
+    pub(crate) fn recheck_turn(&self, is_cache: bool) -> Option<Sleep> {
+        let turn = self.recheck_rate()?.turn;
+        Some(Sleep::new(&self.session_ref.shared, if is_cache { When::InSharedTurn(turn) } else { When::InTurn(turn) }))
     }
 
-    fn recheck_interval(&self) -> Option<Duration> {
-        let interval = self.session_ref.shared.lock().session.config().recheck_interval?;
-        Some(interval.max(MIN_INTERVAL))
+    fn recheck_rate(&self) -> Option<Rate> {
+        let state = self.session_ref.shared.lock();
+        Some(match state.session.config().recheck_interval? {
+            // Half the time between heartbeats. A check delays the next heartbeat, as any request.
+            Config::RECHECK_BY_HEARTBEATS => {
+                let turn = match state.session.state() {
+                    State::Connected { timeout, .. } => *timeout / 6,
+                    _ => state.session.config().session_timeout / 6,
+                };
+                Rate { pause: turn, turn }
+            }
+            interval => {
+                let pause = interval.max(MIN_INTERVAL);
+                Rate { pause, turn: pause / NODES_AN_INTERVAL }
+            }
+        })
     }
 }

@@ -79,10 +79,13 @@
 //!
 //! # When the server refuses
 //!
-//! * A **throttled** request is sent again after a random back-off that grows from 20 ms to 1 s.
-//!   Only a call's own time limit ends that.
+//! Recipes back off in one way: the delay doubles with each failure in a row, and a random part of
+//! up to half is left out.
+//!
+//! * A **throttled** request is sent again after 20 ms to 1 s. Only a call's own time limit ends
+//!   that.
 //! * **`NoAuth`, `QuotaExceeded` and `NotReadOnly`** fail a call. Background tasks show the error
-//!   and retry.
+//!   and retry after 0.1 to 10 s, caches after 1 to 64 s.
 //! * An ephemeral node that the server **refuses to delete** stays the client's, even after
 //!   `release` has returned the error. The client retries until the node is gone or the session
 //!   ends, after 0.1 to 10 s, and less often with more than a hundred such nodes. See
@@ -97,18 +100,25 @@
 //!
 //! Servers since 3.7.3, 3.8.4 and 3.9.2 drop the event of a node that the client may not read at
 //! that moment. So every waiter, holder and cache also checks the nodes that it watches, by
-//! `exists`, after a pause of 4 to 8 s. The recipes of a client take turns.
+//! `exists`. By default, a client checks one node in a *turn* of a sixth of its session timeout:
+//! 1.7 s with a timeout of 10 s. Holders and waiters take turns, and all caches together count as
+//! one of them.
 //!
-//! * **Bound.** A recipe notices a withheld change within 8 s, plus a quarter of a second for each
-//!   node that the client checks meanwhile: 8.25 s for one lock, 42 minutes for a cache of 10,000
-//!   nodes. A check that the server refuses is repeated after the next pause.
-//! * **Cost.** At most four `exists` a second for each client, whatever it watches. A cache also
-//!   lists the children of a checked node if they have changed since it last did.
+//! * **Holders and waiters** notice a withheld change within one turn, plus one for each node that
+//!   the client's holders and waiters watch, plus one if it has caches: 3.3 s for one lock, 5 s
+//!   beside caches of any size, 3 minutes for 100 locks. Kept nodes and observers count as holders.
+//! * **A cache** needs a turn and a round trip for each of its nodes, and for each check of another
+//!   recipe meanwhile: 3.3 s for one node alone, nearly 5 hours for 10,000.
+//! * **Cost.** A check stands in for a heartbeat, so an idle client sends at most twice as many
+//!   requests as without checks, whatever it watches. A cache also lists the children of a checked
+//!   node if they have changed since it last did. A check that the server refuses is repeated in
+//!   the next round.
 //! * **A node that stays unreadable** is reported as [`NoAuth`](crate::code::ErrorCode::NoAuth) by
 //!   the second check, on servers that deny `exists`.
 //!
-//! [`recheck_interval`](crate::client::Builder::recheck_interval) scales these figures, or turns
-//! the checks off.
+//! For tighter bounds, set [`recheck_interval`](crate::client::Builder::recheck_interval). With
+//! 8 s, a turn takes a quarter of a second, and a recipe pauses for up to 8 s between its rounds:
+//! 33 s for 100 locks, 42 minutes for a cache of 10,000 nodes. `None` turns the checks off.
 
 // Begin reading at `support`, which says how a recipe is written, then `barrier`, `contention` and
 // `lock`.

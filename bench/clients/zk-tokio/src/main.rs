@@ -19,9 +19,7 @@ impl Runtime for Tokio {
             }
             None => zk_tokio::builder(server),
         };
-        // The runner takes a server that gets only heartbeats for one whose caches are ready.
-        let builder = builder.expect("a good address").recheck_interval(None);
-        builder.session_timeout(timeout).connect().await.expect("a server is there")
+        builder.expect("a good address").session_timeout(timeout).connect().await.expect("a server is there")
     }
 
     fn spawn<T: Send + 'static>(

@@ -24,6 +24,8 @@ struct Table {
     fresh: Vec<Key>,
     /// The timers that run one after another, by their turns. Only the first one runs.
     turns: BTreeMap<u64, Key>,
+    /// The timers that share one place in `turns`, in their order. Only the first one is there.
+    sharing: BTreeMap<u64, Key>,
 }
 
 #[derive(Debug)]
@@ -31,6 +33,8 @@ struct Timer {
     when: When,
     /// Its key in `turns`, until it fires.
     turn: Option<u64>,
+    /// Its key in `sharing`, until it fires.
+    share: Option<u64>,
     waker: Option<Waker>,
 }
 
@@ -42,6 +46,9 @@ pub(crate) enum When {
     /// This long after all earlier timers of this kind have fired or were cancelled.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes take turns"))]
     InTurn(Duration),
+    /// As `InTurn`, but it lines up only after all earlier timers of this kind have ended.
+    #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes take turns"))]
+    InSharedTurn(Duration),
     /// This long after [`release`](Timers::release).
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only rechecks of recipes are held"))]
     Held(Duration),
@@ -60,13 +67,13 @@ impl Timers {
     /// Adds a timer.
     pub(crate) fn start(&mut self, when: When) -> Key {
         let table = self.0.get_or_insert_default();
-        let turn =
-            matches!(when, When::InTurn(_)).then(|| table.turns.last_key_value().map_or(0, |(last, _)| last + 1));
-        let key = table.slots.insert(Timer { when, turn, waker: None });
-        table.turns.extend(turn.map(|turn| (turn, key)));
+        let share = matches!(when, When::InSharedTurn(_)).then(|| behind_last(&table.sharing));
+        let key = table.slots.insert(Timer { when, turn: None, share, waker: None });
+        table.sharing.extend(share.map(|share| (share, key)));
         match when {
             When::In(_) => table.fresh.push(key),
-            When::InTurn(_) => table.start_turn(),
+            When::InTurn(_) => table.line_up(key),
+            When::InSharedTurn(_) => table.pass_shared_place(),
             When::At(at) => _ = table.running.insert((at, key)),
             When::Held(_) | When::Fired => {}
         }
@@ -87,7 +94,9 @@ impl Timers {
     /// Returns how long it takes until a timer fires.
     pub(crate) fn remaining(&self, key: Key, now: Instant) -> Duration {
         match self.0.as_ref().and_then(|table| table.slots.get(key)).map(|timer| timer.when) {
-            Some(When::In(duration) | When::InTurn(duration) | When::Held(duration)) => duration,
+            Some(When::In(duration) | When::InTurn(duration) | When::InSharedTurn(duration) | When::Held(duration)) => {
+                duration
+            }
             Some(When::At(at)) => at.saturating_since(now),
             Some(When::Fired) | None => Duration::ZERO,
         }
@@ -107,7 +116,7 @@ impl Timers {
         if let When::At(at) = timer.when {
             table.running.remove(&(at, key));
         }
-        table.end_turn(timer.turn);
+        table.end_turn(timer.turn, timer.share);
         wakes.discard(timer.waker);
         if table.slots.len() == 0 {
             self.0 = None;
@@ -138,8 +147,8 @@ impl Timers {
             if let Some(timer) = table.slots.get_mut(key) {
                 timer.when = When::Fired;
                 wakes.wake(timer.waker.take());
-                let turn = timer.turn.take();
-                table.end_turn(turn);
+                let (turn, share) = (timer.turn.take(), timer.share.take());
+                table.end_turn(turn, share);
             }
         }
     }
@@ -156,16 +165,38 @@ impl Table {
     fn start_turn(&mut self) {
         let Some((_, &key)) = self.turns.first_key_value() else { return };
         let Some(timer) = self.slots.get_mut(key) else { return };
-        if let When::InTurn(duration) = timer.when {
+        if let When::InTurn(duration) | When::InSharedTurn(duration) = timer.when {
             timer.when = When::In(duration);
             self.fresh.push(key);
         }
     }
 
-    fn end_turn(&mut self, turn: Option<u64>) {
+    /// Gives a timer the last turn, unless it has one.
+    fn line_up(&mut self, key: Key) {
+        let Some(timer) = self.slots.get_mut(key) else { return };
+        let turn = *timer.turn.get_or_insert(behind_last(&self.turns));
+        self.turns.insert(turn, key);
+        self.start_turn();
+    }
+
+    fn pass_shared_place(&mut self) {
+        if let Some((_, &key)) = self.sharing.first_key_value() {
+            self.line_up(key);
+        }
+    }
+
+    fn end_turn(&mut self, turn: Option<u64>, share: Option<u64>) {
         if let Some(turn) = turn {
             self.turns.remove(&turn);
             self.start_turn();
         }
+        if let Some(share) = share {
+            self.sharing.remove(&share);
+            self.pass_shared_place();
+        }
     }
+}
+
+fn behind_last(line: &BTreeMap<u64, Key>) -> u64 {
+    line.last_key_value().map_or(0, |(last, _)| last + 1)
 }

@@ -258,9 +258,9 @@ impl Engine {
                 self.shared.change(|known| known.mirror.retry());
             }
             Input::Resume => self.overload = None,
-            Input::Checked(checked) => {
-                self.shared.change(|known| checked.iter().for_each(|(path, reply)| known.mirror.check(path, reply)));
-                self.sweep = sweep(&self.client, &self.shared, checked.last().map(|(path, _)| path.clone()));
+            Input::Checked((path, reply)) => {
+                self.shared.change(|known| known.mirror.check(&path, &reply));
+                self.sweep = sweep(&self.client, &self.shared, Some(path));
             }
         }
     }

@@ -374,7 +374,7 @@ async fn read(client: &Client, path: &str) -> Result<NodeRead, Error> {
         let hidden = match client.get_data(path).watch().await {
             Ok((data, stat, watcher)) => {
                 let data = Bytes::copy_from_slice(&data);
-                let watcher = CheckedWatcher::of_data(client, path, Some(stat), watcher);
+                let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
                 return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
             }
             // Only `exists` can watch a missing node.
@@ -383,7 +383,7 @@ async fn read(client: &Client, path: &str) -> Result<NodeRead, Error> {
             Err(error) => return Err(error),
         };
         let (stat, watcher) = client.exists(path).watch().await?;
-        let watcher = CheckedWatcher::of_data(client, path, stat, watcher);
+        let watcher = CheckedWatcher::of_cached(client, path, stat, watcher);
         match (stat, hidden) {
             (None, _) => return Ok(NodeRead::Node(NodeState::Absent, watcher)),
             (Some(_), Some(error)) => return Ok(NodeRead::Hidden(error, watcher)),

@@ -49,16 +49,21 @@ enum Seen {
 impl CheckedWatcher {
     /// Wraps the watcher of `get_data` or `exists`, which has returned `stat`.
     pub(crate) fn of_data(client: &Client, path: &str, stat: Option<Stat>, watcher: Watcher) -> Self {
-        Self::new(client, path, stat.map_or(Seen::Absent, Seen::Data), watcher)
+        Self::new(client, path, stat.map_or(Seen::Absent, Seen::Data), watcher, false)
+    }
+
+    /// As [`of_data`](Self::of_data), for a cache: holders and waiters check first.
+    pub(crate) fn of_cached(client: &Client, path: &str, stat: Option<Stat>, watcher: Watcher) -> Self {
+        Self::new(client, path, stat.map_or(Seen::Absent, Seen::Data), watcher, true)
     }
 
     /// Wraps the watcher of `get_children`, which has returned `stat`.
     pub(crate) fn of_children(client: &Client, path: &str, stat: Stat, watcher: Watcher) -> Self {
-        Self::new(client, path, Seen::Children(stat), watcher)
+        Self::new(client, path, Seen::Children(stat), watcher, false)
     }
 
-    fn new(client: &Client, path: &str, seen: Seen, watcher: Watcher) -> Self {
-        let checks = withheld_event(client.clone(), Text::from(path), seen, client.connections());
+    fn new(client: &Client, path: &str, seen: Seen, watcher: Watcher, is_cache: bool) -> Self {
+        let checks = withheld_event(client.clone(), Text::from(path), seen, client.connections(), is_cache);
         Self { watcher, checks: Some(Box::pin(checks)) }
     }
 
@@ -99,10 +104,14 @@ impl Seen {
 }
 
 /// Checks a node until it differs from what was seen.
-async fn withheld_event(client: Client, path: Text, seen: Seen, mut connections: u64) -> WatchedEvent {
+async fn withheld_event(client: Client, path: Text, seen: Seen, mut connections: u64, is_cache: bool) -> WatchedEvent {
     let mut denied = 0;
     let kind = loop {
-        let due = select(pin!(reconnected(&client, &mut connections)), pin!(next_check(&client, &path))).await;
+        let check = async {
+            pause(&client).await;
+            check_in_turn(&client, &path, is_cache).await
+        };
+        let due = select(pin!(reconnected(&client, &mut connections)), pin!(check)).await;
         let checked = match due {
             Either::First(()) => match client.exists(&path).send().await {
                 // Checks may be turned off, so the recipe reads again, and retries in its own way.
@@ -134,9 +143,23 @@ async fn withheld_event(client: Client, path: Text, seen: Seen, mut connections:
 ///
 /// Those of the read.
 pub(crate) async fn next_check(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
-    while let Some(pause) = client.recheck_pause() {
-        _ = pause.await;
-        let Some(turn) = client.recheck_turn(1) else { break };
+    pause(client).await;
+    check_in_turn(client, path, false).await
+}
+
+/// Waits for the pause between a recipe's checks; for ever if they are turned off.
+pub(crate) async fn pause(client: &Client) {
+    let Some(pause) = client.recheck_pause() else { return pending().await };
+    _ = pause.await;
+}
+
+/// As [`next_check`], without the pause.
+///
+/// # Errors
+///
+/// Those of the read.
+pub(crate) async fn check_in_turn(client: &Client, path: &str, is_cache: bool) -> Result<Option<Stat>, Error> {
+    while let Some(turn) = client.recheck_turn(is_cache) {
         if turn.await.is_err() {
             break;
         }

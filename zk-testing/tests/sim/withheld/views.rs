@@ -10,7 +10,7 @@ use zk_proto::{
 };
 use zk_testing::server::Version;
 
-use super::{BOUND, MOMENT, bench::Bench};
+use super::{BOUND, MOMENT, TURN, bench::Bench};
 
 /// Starts a cache with one recursive watch, or with watches on each node.
 fn tree_cache(client: &Client, watches_each: bool) -> TreeCache {
@@ -107,7 +107,7 @@ fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
     bench.hide("/app/198");
     bench.ok(owner.set_data("/app/198", b"new"));
     bench.show("/app/198");
-    bench.pass(Duration::from_secs(8 + 200 / 4));
+    bench.pass(TURN * (1 + 200));
 
     assert_eq!(cache.get("198").unwrap().data, "new");
 }
@@ -205,10 +205,11 @@ fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
         let cache = tree_cache(&reader, watches_each);
         assert_eq!(bench.ok(cache.synced()).len(), 1, "the first view is complete");
 
-        (0..5).for_each(|_| bench.server.throttle_request(OpCode::GetData));
+        (0..7).for_each(|_| bench.server.throttle_request(OpCode::GetData));
         bench.ok(owner.set_data("/app", b"new"));
-        bench.pass(Duration::from_secs(3));
+        bench.pass(Duration::from_secs(1));
         assert!(cache.snapshot().is_stale());
+        bench.pass(Duration::from_secs(3));
         bench.ok(cache.synced());
 
         assert_current(&cache, &bench);

@@ -6,11 +6,9 @@ use super::{Mirror, reads::ReadKind};
 use crate::{client::Error, code::ErrorCode, recipes::Revision, record::Stat};
 
 impl Mirror {
-    /// Returns the paths of up to `count` nodes that follow `last`. Without `last`, the first is
-    /// the root, whether or not it exists.
-    pub(in super::super) fn paths_after(&self, last: Option<&str>, count: usize) -> Vec<Arc<str>> {
-        let root = last.is_none().then_some(&self.scope.root);
-        root.into_iter().chain(self.nodes.paths_after(last.unwrap_or(&self.scope.root))).take(count).cloned().collect()
+    /// Returns the path of the node that follows `last`.
+    pub(in super::super) fn path_after(&self, last: &str) -> Option<Arc<str>> {
+        self.nodes.paths_after(last).next().cloned()
     }
 
     /// Requests the reads that follow from the reply to an `exists`. The reply itself changes no

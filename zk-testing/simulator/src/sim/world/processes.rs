@@ -91,7 +91,8 @@ impl World {
         let timeout = Duration::from_secs(self.rng.choose(&[5, 8, 12]));
         let builder = Builder::new(&servers.join(",")).expect("the names are fine").session_timeout(timeout);
         // Where no event is withheld, the checks would only hide that a recipe has missed one.
-        let builder = if self.refusals.may_withhold() { builder } else { builder.recheck_interval(None) };
+        // At the default rate, a cache would not check all its nodes before the run ends.
+        let builder = builder.recheck_interval(self.refusals.may_withhold().then_some(Duration::from_secs(8)));
         let (client, driver) = self.application.configure(&process, builder).build(self.rng.seed());
         {
             let mut net = self.net.borrow_mut();
