@@ -3,7 +3,14 @@
 //!
 //! A feature is one function, which returns how to make a call in both ways.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicI32, Ordering},
+    },
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep, timeout};
 use zk_testing::{sim::Rng, tokio::Cluster};
@@ -95,6 +102,22 @@ fn atomic_number(client: Client, way: Way) -> Caller {
             Ok(Some(client.set_data("/number", after.to_string().as_bytes()).await?.version.into()))
         };
         added.await.map_err(|error| error.to_string())
+    })
+}
+
+/// A read must show all earlier writes, and no later one.
+fn small_reads(client: Client, way: Way) -> Caller {
+    let client = if way == Way::Combined { client.with_small_nodes(1) } else { client };
+    let writes = Arc::new(AtomicI32::new(0));
+    caller((client, writes), |(client, writes), call| async move {
+        let path = if call.fails { "/missing" } else { "/number" };
+        let before = writes.fetch_add((call.is_write && !call.fails).into(), Ordering::Relaxed);
+        if call.is_write {
+            let written = client.set_data(path, b"1").await;
+            return written.map(|stat| Some(stat.version.into())).map_err(|error| error.to_string());
+        }
+        let (_, stat) = client.get_data(path).await.map_err(|error| error.to_string())?;
+        if stat.version == before { Ok(None) } else { Err(format!("version {} after {before} writes", stat.version)) }
     })
 }
 
@@ -195,4 +218,9 @@ async fn a_write_batcher_keeps_up_with_plain_calls() {
 #[tokio::test(start_paused = true)]
 async fn additions_keep_up_with_plain_calls() {
     compare_with_plain_calls(atomic_number).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_of_small_nodes_keep_up_with_plain_calls() {
+    compare_with_plain_calls(small_reads).await;
 }

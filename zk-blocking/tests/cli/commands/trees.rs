@@ -100,7 +100,7 @@ fn a_node_that_is_created_while_its_tree_is_deleted_is_deleted_too() {
     create_nodes(&zk);
     server.delay_replies(Duration::from_millis(500));
     let mut removing = zk.start("--json rm -r /t");
-    wait_until(|| server.requests().contains_key(&OpCode::GetChildren));
+    wait_until(|| server.requests().contains_key(&OpCode::GetChildren2));
     // The list of the root was already sent, and does not contain the new node.
     zk.run_with("multi", "create /t/late\ncreate /t/late/child\n").ok();
 

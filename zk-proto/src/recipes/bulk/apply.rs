@@ -95,18 +95,18 @@ impl Writer {
     }
 }
 
-/// Returns the indices of the throttled operations that can be sent again: those that would not
-/// follow a later operation on a related node.
+/// Returns the indices of the operations to send again: the throttled ones, and those that may have
+/// failed for lack of them. Leaves out each that would follow a later write to a related node.
 fn to_resend(ops: &[Op<'_>], outcomes: &[Outcome]) -> Vec<usize> {
-    let (mut due, mut later) = (Vec::new(), Vec::<&str>::new());
-    for (index, (op, outcome)) in ops.iter().zip(outcomes).enumerate().rev() {
-        match outcome {
-            Err(error) if is_busy(error) && !later.iter().any(|later| are_related(node(op), later)) => due.push(index),
-            Err(error) if error.is_certainly_not_applied() => {}
-            Ok(_) | Err(_) => later.push(node(op)),
+    let is_refused = |index: usize| outcomes[index].as_ref().is_err_and(Error::is_certainly_not_applied);
+    let mut due: Vec<usize> = Vec::new();
+    for index in (0..ops.len()).filter(|index| is_refused(*index)) {
+        let is_related = |other: usize| are_related(node(&ops[index]), node(&ops[other]));
+        let is_wanted = outcomes[index].as_ref().is_err_and(is_busy) || due.iter().copied().any(is_related);
+        if is_wanted && !(index + 1..ops.len()).any(|later| !is_refused(later) && is_related(later)) {
+            due.push(index);
         }
     }
-    due.reverse();
     due
 }
 

@@ -65,10 +65,9 @@ const UNKNOWN_IDS_BYTES: usize = 4 << 10;
 ///   follows on the next connection. Because the size may have been the reason, the client sends
 ///   single requests for a minute after it has lost a transaction
 /// * **the server throttles**: the operations are sent again after a back-off, until the
-///   [time limit](Self::request_timeout) if there is one. Single requests then behave as pipelined
-///   calls: a throttled one may follow later ones, and one that needs it fails. It is not sent
-///   again, and fails with `ThrottledOp`, if a later one was applied to the same node or a node
-///   above or below it
+///   [time limit](Self::request_timeout) if there is one. A throttled single request may then
+///   follow later ones, together with those that needed it. If a later one was applied to the same
+///   node or a node above or below it, it fails with `ThrottledOp` instead
 /// * **session expired**: [`Error::Ended`] for the operations in flight; the rest follows in the
 ///   next session
 /// * **the stream is dropped**: up to 1,000 operations may have been applied without a result

@@ -9,7 +9,7 @@ use core::{
 use std::collections::VecDeque;
 
 use super::{
-    super::session::ErrorClass,
+    super::{pause::after_throttling, session::ErrorClass},
     contents::{Contents, Parts},
 };
 use crate::{
@@ -18,9 +18,6 @@ use crate::{
     record::{Acl, Stat},
     request::{Children, GetChildren, GetData, NodeData, Request},
 };
-
-/// The delay before a read is repeated because the send queue was full or the session had ended.
-const PAUSE: Duration = Duration::from_millis(10);
 
 /// Data that is promised to have at most this size is read only for its `Stat`. Such reads share
 /// requests; a request for the `Stat` alone costs a server about as much as sending so many bytes.
@@ -258,7 +255,7 @@ impl Replies {
             if self.refused.is_empty() || had_pause {
                 return Ok(count);
             }
-            self.pause = Some(self.client.sleep(PAUSE));
+            self.pause = Some(after_throttling(&self.client));
         }
     }
 

@@ -111,6 +111,10 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     assert_eq!(written[0].1, Err(Error::Server(ErrorCode::ThrottledOp)), "it would undo a later write");
     assert!(written[1..3].iter().all(|(_, result)| result.is_ok()), "{written:?}");
     assert_eq!(client.get_data("/a").await.unwrap().0, "last");
+
+    server.throttle_request(OpCode::Multi);
+    let written = write(&client, ["/d", "/d/e", "invalid"].map(|path| Op::create(path, b"")).into()).await;
+    assert!(written[..2].iter().all(|(_, result)| result.is_ok()), "the child follows its parent: {written:?}");
 }
 
 pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them(context: TestContext) {
