@@ -1,6 +1,12 @@
 //! Deletes a node and all nodes below it.
 
-use super::{bulk::BulkWrites, session::recover, walk::TreeWalk};
+use core::future::ready;
+
+use super::{
+    bulk::BulkWrites,
+    session::{latest, recover, repeat},
+    walk::TreeWalk,
+};
 use crate::{
     client::{Client, Error},
     code::ErrorCode,
@@ -27,8 +33,13 @@ const MAX_ATTEMPTS: usize = 64;
 /// * Those of the server, when it [refuses](crate::recipes#when-the-server-refuses).
 pub async fn delete_recursive(client: &Client, path: &str) -> Result<usize, Error> {
     let mut deleted = 0;
-    for _ in 0..MAX_ATTEMPTS {
-        let nodes = list(client, path).await?;
+    for attempt in 0..MAX_ATTEMPTS {
+        let mut nodes = list(client, path).await?;
+        if nodes.is_empty() && attempt == 0 {
+            // The server may be behind. In later attempts, the deletes have made it catch up.
+            client.limit_call(repeat(client, || latest(client.sync(path), ready(Ok(()))))).await?;
+            nodes = list(client, path).await?;
+        }
         if nodes.is_empty() {
             return Ok(deleted);
         }

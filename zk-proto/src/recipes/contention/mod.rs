@@ -20,7 +20,7 @@ use super::{
     guid::Guid,
     orphans::tagged_name,
     protected::{self, OwnNode, Plan},
-    session::{ErrorClass, repeat_in_session, session},
+    session::{ErrorClass, repeat, repeat_in_session, session},
 };
 use crate::{
     SessionId,
@@ -179,7 +179,10 @@ impl ContenderQueue {
     /// As [`wait`](Self::wait), but returns `None` when another contender is in the way. Looks
     /// before it creates a node.
     pub(crate) async fn try_now(&self) -> Result<Option<Turn>, Error> {
-        let attempt = async { if self.is_busy().await? { Ok(None) } else { self.contend(WhenBusy::Return).await } };
+        let attempt = async {
+            let is_busy = repeat(&self.client, || self.is_busy()).await?;
+            if is_busy { Ok(None) } else { self.contend(WhenBusy::Return).await }
+        };
         self.client.limit_call(attempt).await
     }
 

@@ -199,7 +199,9 @@ impl Lock {
         Ok(LockGuard::new(self.0.wait().await?, self.0.names))
     }
 
-    /// Takes the lock if no other contender holds it or waits for it. `None` otherwise.
+    /// Takes the lock if no other contender holds it or waits for it. `None` otherwise, by
+    /// what the client's server knows: call [`Client::sync`] first if another process has reported
+    /// its release.
     ///
     /// # Errors
     ///
