@@ -27,9 +27,12 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> MetadataStore<T> {
         Self { client: client.clone(), codec: Json::new() }
     }
 
-    /// Returns a document and its version, or `None` when it does not exist.
+    /// Returns a document and its version, or `None` when it does not exist. The result includes
+    /// every earlier write, also one whose reply was lost.
     pub(crate) async fn get(&self, name: &str) -> Result<Option<(T, i32)>, zk_tokio::Error> {
-        match self.client.get_data(&path::join("/documents", name)).await {
+        let path = path::join("/documents", name);
+        self.client.sync(&path).await?;
+        match self.client.get_data(&path).await {
             Ok((data, stat)) => Ok(Some((self.codec.read(&data)?, stat.version))),
             Err(error) if error.code() == Some(ErrorCode::NoNode) => Ok(None),
             Err(error) => Err(error),
