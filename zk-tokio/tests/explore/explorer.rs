@@ -1,12 +1,11 @@
-//! Which runs `explore` makes, and what each fault does.
+//! Which runs `explore` makes.
 
 use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
-use tokio::time::Instant;
 use zk_testing::tokio::{Cluster, Explorer, Fault, explore};
-use zk_tokio::{Client, Error, ErrorCode, recipes::Lock};
+use zk_tokio::{ErrorCode, State, recipes::Lock};
 
-use crate::support::{Outcome, count, ensure, pass};
+use crate::support::{Outcome, count, ensure, pass, prepare, with_only};
 
 /// The first run, and its repetition.
 const WITHOUT_FAULTS: usize = 2;
@@ -21,82 +20,40 @@ async fn creates(cluster: Cluster, nodes: usize) -> Outcome {
 }
 
 #[test]
-fn a_job_is_submitted_once_whatever_happens() {
-    async fn submit(client: &Client) -> Result<(), Error> {
-        ensure(client, "/jobs").await?;
-        ensure(client, "/jobs/a").await
+fn each_write_meets_ten_faults_unless_some_are_left_out() {
+    let summary = Explorer::new().run(|cluster| creates(cluster, 3));
+    assert_eq!((summary.runs, summary.skipped, summary.differing), (WITHOUT_FAULTS + 30, 0, 0));
+
+    let explorer = Explorer::new().without(Fault::Throttled).without(Fault::Slow);
+    assert_eq!(explorer.run(|cluster| creates(cluster, 1)).runs, WITHOUT_FAULTS + 7);
+}
+
+#[test]
+fn an_exploration_without_a_fault_fails() {
+    let reliable = Explorer::new().try_run(|cluster: Cluster| creates(cluster.reliable(), 3));
+    let unconnected = Explorer::new().try_run(async |_| {});
+
+    for failure in [reliable, unconnected] {
+        let report = failure.unwrap_err().to_string();
+        assert!(report.starts_with("no fault was injected") && report.contains("cluster.connect_with"), "{report}");
     }
-
-    explore(|cluster: Cluster| async move {
-        submit(&cluster.connect().await?).await?;
-        assert_eq!(cluster.children("/jobs").map_or(0, |names| names.len()), 1);
-        Ok::<_, Box<dyn std::error::Error>>(())
-    });
 }
 
 #[test]
-fn each_fault_has_its_effect_on_a_create_and_then_heals() {
-    let seen = RefCell::new(Vec::new());
-
-    explore(async |cluster: Cluster| {
-        let client = cluster.connect().await.unwrap();
-        let (session, start) = (client.session().unwrap(), Instant::now());
-        let result = client.create("/node", b"").await.map(drop);
-        let is_alive = cluster.sessions().iter().any(|info| info.id == session);
-        seen.borrow_mut().push((result, cluster.get("/node").is_some(), is_alive, start.elapsed().as_secs()));
-        if seen.borrow().len() % 6 != 1 {
-            ensure(&client, "/healed").await.unwrap();
+fn the_server_follows_the_rules_of_an_unconfigured_real_one() {
+    Explorer::new().only("none").run(async |cluster: Cluster| -> Outcome {
+        for (asked, granted) in [(1, 4), (60, 40)] {
+            let builder = zk_tokio::builder("zk")?.session_timeout(Duration::from_secs(asked));
+            let state = cluster.connect_with(builder).await?.state();
+            assert!(matches!(state, State::Connected { timeout, .. } if timeout.as_secs() == granted));
         }
-    });
-
-    let expected = [
-        (Ok(()), true, true, 0),
-        (Err(Error::Lost), false, true, 0),
-        (Err(Error::Lost), true, true, 0),
-        (Err(Error::Lost), false, false, 0),
-        (Ok(()), true, false, 10),
-        (Err(Error::Server(ErrorCode::ThrottledOp)), false, true, 0),
-        (Ok(()), true, true, 0),
-    ];
-    assert_eq!(seen.into_inner(), expected);
-}
-
-#[test]
-fn another_client_takes_the_lock_while_the_holder_is_paused() {
-    Explorer::new().only("c2r1-paused").run(async |cluster: Cluster| -> Outcome {
-        let (rival, holder) = (cluster.reliable().connect().await?, cluster.connect().await?);
-        let successor = tokio::spawn(async move {
-            pass(3).await;
-            rival.create("/lock", b"").ephemeral().await.map(|_| rival)
-        });
-
-        holder.create("/lock", b"").ephemeral().await?;
-
-        assert!(successor.is_finished(), "the reply comes after the other client has moved on");
-        successor.await??;
+        let client = prepare(&cluster, &[("/list/a", ""), ("/list/b", ""), ("/list/c", "")]).await?;
+        let refused = client.create("/brief", b"").ttl(Duration::from_secs(5)).await.unwrap_err();
+        assert_eq!(refused.code(), Some(ErrorCode::Unimplemented));
+        let (names, _) = client.get_children("/list").await?;
+        assert!(names.iter().zip(["a", "b", "c"]).all(|(listed, sorted)| listed != sorted));
         Ok(())
     });
-}
-
-#[test]
-fn a_test_of_fifty_requests_takes_five_runs_for_each() {
-    let summary = Explorer::new().run(|cluster| creates(cluster, 50));
-
-    assert_eq!((summary.runs, summary.skipped, summary.differing), (WITHOUT_FAULTS + 250, 0, 0));
-}
-
-#[test]
-fn faults_can_be_left_out() {
-    let explorer = Explorer::new().without(Fault::Throttled).without(Fault::Paused);
-
-    assert_eq!(explorer.run(|cluster| creates(cluster, 2)).runs, WITHOUT_FAULTS + 6);
-}
-
-#[test]
-fn clients_of_a_reliable_handle_meet_no_faults() {
-    let summary = Explorer::new().run(|cluster: Cluster| creates(cluster.reliable(), 3));
-
-    assert_eq!(summary.runs, WITHOUT_FAULTS);
 }
 
 #[test]
@@ -120,7 +77,7 @@ fn a_budget_limits_the_runs_and_spreads_them_over_the_test() {
 
         assert_eq!((runs, summary.runs), (budget, budget));
         if budget == 30 {
-            assert_eq!((summary.skipped, hit.into_inner().len()), (100 - 28, 4));
+            assert_eq!((summary.skipped, hit.into_inner().len()), (200 - 28, 4));
         }
     }
 }
@@ -130,7 +87,7 @@ fn pairs_find_what_single_faults_do_not() {
     let tries_twice = async |cluster: Cluster| -> Outcome {
         let client = cluster.connect().await?;
         if client.set_data("/", b"").await.is_err() {
-            pass(1).await;
+            client.connected().await?;
             client.set_data("/", b"").await?;
         }
         Ok(())
@@ -144,17 +101,13 @@ fn pairs_find_what_single_faults_do_not() {
 }
 
 #[test]
-fn a_session_also_expires_while_its_client_is_idle() {
-    let explorer = Explorer::new().without(Fault::Paused);
-
-    let failure = explorer.try_run(async |cluster: Cluster| {
-        let client = cluster.connect().await.unwrap();
-        _ = crate::support::retry(|| client.create("/worker", b"").ephemeral()).await;
-        pass(60).await;
-        assert!(cluster.get("/worker").is_some());
+fn a_loop_may_poll_through_the_outage_of_another_client() {
+    with_only(Fault::Isolated).run(async |cluster: Cluster| -> Outcome {
+        let (poller, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
+        tokio::spawn(async move { ensure(&client, "/ready").await });
+        while poller.exists("/ready").await?.is_none() {}
+        Ok(())
     });
-
-    assert_eq!(failure.unwrap_err().name(), "c1i1-expired");
 }
 
 #[test]
@@ -165,7 +118,7 @@ fn a_second_cluster_is_explored_with_the_first() {
         Ok(ensure(&target, "/a").await?)
     });
 
-    assert_eq!(summary.runs, WITHOUT_FAULTS + 10);
+    assert_eq!(summary.runs, WITHOUT_FAULTS + 20);
 }
 
 #[test]
@@ -175,7 +128,7 @@ fn the_names_that_recipes_make_are_the_same_in_each_run() {
     Explorer::new().run(async |cluster: Cluster| -> Outcome {
         let held = Lock::new(&cluster.reliable().connect().await?, "/lock")?.acquire().await?;
         names.borrow_mut().insert(held.path().to_owned());
-        Ok(())
+        Ok(ensure(&cluster.connect().await?, "/a").await?)
     });
 
     assert_eq!(names.into_inner().len(), 1);

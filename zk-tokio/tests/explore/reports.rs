@@ -1,6 +1,11 @@
 //! What counts as a failure, and how `explore` reports it.
 
-use std::{env, future::pending, process::Command};
+use std::{
+    env,
+    future::pending,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use zk_testing::tokio::{Cluster, Explorer, Outcome as TestOutcome, explore};
 use zk_tokio::{AuthInfo, recipes::Lock};
@@ -27,7 +32,7 @@ fn a_report_has_the_fault_the_steps_the_failure_and_a_command() {
 
     let lines: Vec<_> = report.lines().filter(|line| !line.starts_with("  at ")).collect();
     let expected = [
-        "failed in run 8 of 12: the reply to request 2 of client 1 was lost",
+        "failed in run 13 of 22: the reply to request 2 of client 1 was lost",
         "  0.000 s  client 1  create /jobs                  /jobs",
         "> 0.000 s  client 1  create /jobs/a (sequential)   applied as /jobs/a0000000000, reply lost",
         "  0.080 s  client 1  reconnect                     the session continues",
@@ -58,7 +63,7 @@ fn the_variable_chooses_the_only_run() {
         ("c1r2-lost", "failed in run 1 of 1: the reply to request 2"),
         ("c1r2-cut", "passed: the connection was cut before request 2 of client 1\n  0.000 s  client 1  create /jobs"),
         ("none", "passed: without any fault"),
-        ("", "failed in run 8 of 12"),
+        ("", "failed in run 13 of 22"),
         ("c1r9-cut", "this test has no request 9 of client 1"),
         ("c1r2-drop", "\"c1r2-drop\" is not the name of a run"),
     ] {
@@ -106,24 +111,45 @@ fn a_test_that_waits_for_ever_is_a_failure() {
     });
 
     assert!(report.contains("c1r1-cut") && report.contains("did not end within 3600 s of virtual time"));
+    assert!(report.contains("does not wait for a thread"));
 }
 
 #[test]
-#[ignore = "takes 20 s: .ci/nightly runs it"]
-fn loops_that_never_end_are_failures() {
+fn a_report_names_the_process() {
+    let report = report(async |cluster: Cluster| {
+        let mut starts = 0;
+        let installer = cluster.process("installer", move |process| {
+            starts += 1;
+            async move {
+                ensure(&process.connect().await?, "/app").await?;
+                assert_eq!(starts, 1);
+                Ok::<_, zk_tokio::Error>(())
+            }
+        });
+        installer.await.unwrap()
+    });
+
+    assert!(report.contains(": the process crashed before request 1 of client 1 (installer)\n"));
+    assert!(report.contains("  1.000 s  client 2 (installer)  connect "));
+}
+
+#[test]
+#[ignore = "takes 10 s: .ci/nightly runs it"]
+fn tests_that_never_end_are_reported_with_the_likely_cause() {
     let retrying = report(async |cluster: Cluster| {
         let client = cluster.connect().await.unwrap();
         while client.create("/a", b"").await.is_err() {}
     });
-    let yielding = report(async |cluster: Cluster| {
-        while cluster.get("/never").is_none() {
-            tokio::task::yield_now().await;
+    let in_real_time = report(async |_| {
+        let start = Instant::now();
+        while start.elapsed() < Duration::from_secs(60) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     });
 
-    assert!(retrying.contains("c1r1-lost") && retrying.contains("within 100000 requests and events"));
+    assert!(retrying.contains("c1r1-lost") && retrying.contains("a loop may retry or poll for ever"));
     assert!(retrying.lines().count() < 50);
-    assert!(yielding.contains("no client sent anything in 10 s of real time"));
+    assert!(in_real_time.contains("in 3 s of real time") && in_real_time.contains("a deadline by std::time::Instant"));
 }
 
 #[test]
@@ -137,10 +163,10 @@ fn a_run_that_differs_before_its_fault_is_reported_or_counted() {
     let report = report(&mut changes_its_path);
     let summary = Explorer::new().allow_differences().run(&mut changes_its_path);
 
-    let start = "run 2 of 7 differs from the first run, so the test is not repeatable\n  request 1 of client 1\n    \
+    let start = "run 2 of 12 differs from the first run, so the test is not repeatable\n  request 1 of client 1\n    \
                  before: create /run-1\n    now:    create /run-2\n";
     assert!(report.starts_with(start));
-    assert_eq!((summary.runs, summary.differing), (7, 6));
+    assert_eq!((summary.runs, summary.differing), (12, 11));
 }
 
 #[test]

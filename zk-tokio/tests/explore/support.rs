@@ -1,11 +1,44 @@
 //! Parts of the programs under test.
 
-use std::{error::Error, time::Duration};
+use std::{env, error::Error, time::Duration};
 
-use zk_testing::tokio::Cluster;
+use zk_testing::tokio::{Cluster, Explorer, Fault};
 use zk_tokio::{Client, ErrorCode};
 
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Version {
+    Buggy,
+    Corrected,
+}
+
+/// Returns an explorer of one fault.
+pub(crate) fn with_only(fault: Fault) -> Explorer {
+    use Fault::{Crashed, Cut, Expired, Isolated, Lagging, LateCommit, Leftover, Lost, Paused, Slow, Throttled};
+    let all = [Cut, Lost, Expired, Paused, Throttled, Isolated, Slow, LateCommit, Lagging, Leftover, Crashed];
+    all.into_iter().filter(|other| *other != fault).fold(Explorer::new(), Explorer::without)
+}
+
+/// Checks that this fault exposes a bug by this message, that the failing run repeats, and that the
+/// corrected twin passes all faults.
+pub(crate) fn check<F: Future<Output = Outcome>>(test: impl Fn(Cluster, Version) -> F, fault: Fault, message: &str) {
+    let buggy = |cluster| test(cluster, Version::Buggy);
+    let failure = with_only(fault).try_run(buggy).expect_err(message);
+    assert!(failure.name() != "none" && failure.to_string().contains(message), "{failure}");
+    let again = Explorer::new().only(failure.name()).try_run(buggy);
+    assert!(again.expect_err("the run repeats").to_string().contains(message));
+
+    explore_some(usize::MAX, |cluster| test(cluster, Version::Corrected));
+}
+
+/// Explores a test with at most this many runs. The nightly run makes 1,000, with pairs.
+pub(crate) fn explore_some<F: Future<Output = Outcome>>(runs: usize, test: impl FnMut(Cluster) -> F) {
+    match env::var_os("ZK_TEST_ROTATION") {
+        Some(_) => Explorer::new().pairs().budget(1000).run(test),
+        None => Explorer::new().budget(runs).run(test),
+    };
+}
 
 /// Lets virtual time pass.
 pub(crate) async fn pass(seconds: u64) {
@@ -14,8 +47,9 @@ pub(crate) async fn pass(seconds: u64) {
 
 /// Returns whether a fault has caused an error, and not the state of the nodes.
 pub(crate) fn is_fault(error: &zk_tokio::Error) -> bool {
-    use zk_tokio::Error::{Ended, Lost, SessionChanged};
-    matches!(error, Lost | Ended { .. } | SessionChanged) || error.code() == Some(ErrorCode::ThrottledOp)
+    use zk_tokio::Error::{Ended, Lost, SessionChanged, TimedOut};
+    matches!(error, Lost | Ended { .. } | SessionChanged | TimedOut { .. })
+        || error.code() == Some(ErrorCode::ThrottledOp)
 }
 
 /// Repeats a call until it meets no fault.
@@ -29,6 +63,15 @@ where
             result => return result,
         }
     }
+}
+
+/// Returns the children that a node has now, including those of this client's lost writes.
+pub(crate) async fn list_now(client: &Client, path: &str) -> Result<Vec<String>, zk_tokio::Error> {
+    let list = async || {
+        client.sync(path).await?;
+        client.get_children(path).await
+    };
+    Ok(retry(list).await?.0.iter().map(str::to_owned).collect())
 }
 
 /// Creates a node unless it exists, whatever happens.

@@ -3,7 +3,7 @@
 
 use zk_proto::{Instant, code::OpCode};
 
-use super::{ConnectionId, Phase, Server, from_ms};
+use super::{ConnectionId, Phase, Server};
 
 #[doc(hidden)]
 impl Server {
@@ -11,13 +11,7 @@ impl Server {
     /// cannot find any, which are most timeouts of an idle server. A caller that sleeps until this
     /// time has to handle a timeout that has passed before it handles input.
     pub fn poll_next_change(&self) -> Option<Instant> {
-        if self.may_have_overdue_nodes() {
-            return self.poll_timeout();
-        }
-        match (self.sessions.next_expiry_ms().map(from_ms), self.connections.next_deadline()) {
-            (Some(expiry), Some(deadline)) => Some(expiry.min(deadline)),
-            (expiry, deadline) => expiry.or(deadline),
-        }
+        if self.may_have_overdue_nodes() { self.poll_timeout() } else { self.next_deadline() }
     }
 
     /// Returns whether an access control list may have kept an event from a client.

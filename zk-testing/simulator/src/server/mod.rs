@@ -65,6 +65,7 @@ mod connections;
 mod idle;
 mod inspect;
 mod java;
+mod lag;
 mod leader;
 mod options;
 mod peaks;
@@ -129,6 +130,7 @@ pub struct Server {
     faults: RequestFaults,
     /// The state of a server that is part of an ensemble.
     replica: Option<Box<Replica>>,
+    history: Option<Box<lag::History>>,
 }
 
 impl Server {
@@ -149,6 +151,7 @@ impl Server {
             nonces: 0,
             faults: RequestFaults::default(),
             replica: None,
+            history: None,
             options,
         };
         server.sessions.count_from(server.options.server_id, server.wall_ms());
@@ -207,6 +210,9 @@ impl Server {
     /// that make no progress.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.advance(now);
+        while let Some((_, session)) = self.next_end_of_lag().filter(|(due, _)| *due <= self.now) {
+            self.end_lag(session);
+        }
         while let Some(session) = self.sessions.overdue(self.now_ms()) {
             self.expire(session);
         }
@@ -222,8 +228,7 @@ impl Server {
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let expiry = self.sessions.next_expiry_ms().map(from_ms);
-        [expiry, self.connections.next_deadline(), self.reaping_due()].into_iter().flatten().min()
+        earlier(self.next_deadline(), self.reaping_due())
     }
 
     /// Returns a connection for which [`poll_transmit`](Self::poll_transmit) or
@@ -267,6 +272,12 @@ impl Server {
     pub fn wants_drop(&self, connection: ConnectionId) -> bool {
         let connection = self.connections.slot(connection).and_then(|slot| self.connections.get(slot));
         connection.is_none_or(|connection| connection.phase == Phase::Closed)
+    }
+
+    /// Returns the next timeout other than the check for overdue nodes.
+    fn next_deadline(&self) -> Option<Instant> {
+        let deadline = earlier(self.sessions.next_expiry_ms().map(from_ms), self.connections.next_deadline());
+        earlier(deadline, self.next_end_of_lag().map(|(due, _)| due))
     }
 
     /// Advances the time, which never goes back.
@@ -316,6 +327,9 @@ impl Server {
     /// Removes session and watches from a connection.
     fn detach(&mut self, slot: Slot) {
         self.watches.forget_connection(slot);
+        if let Some(history) = &mut self.history {
+            history.forget_connection(slot);
+        }
         let session = self.connections.get(slot).and_then(|connection| connection.session());
         let session = session.and_then(|session| self.sessions.get_mut(session));
         if let Some(session) = session.filter(|session| session.connection == Some(slot)) {
@@ -343,6 +357,13 @@ impl Server {
                 self.sessions.touch(session, timeout_ms, now_ms);
             }
         }
+    }
+}
+
+fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        (one, other) => one.or(other),
     }
 }
 

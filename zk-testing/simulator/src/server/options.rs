@@ -90,6 +90,8 @@ pub enum Order {
     Sorted,
     /// A different order each time, from the server's seed.
     Shuffled,
+    /// No name has the place that it has by name. The same list has the same order each time.
+    Unsorted,
 }
 
 /// Settings of a [`Server`](super::Server).

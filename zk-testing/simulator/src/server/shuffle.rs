@@ -22,6 +22,13 @@ impl Shuffle {
                     items.swap(end, self.rng.below(end + 1));
                 }
             }
+            Order::Unsorted => {
+                // Sattolo's algorithm, which moves every item.
+                let mut rng = Rng::new(items.len() as u64);
+                for end in (1..items.len()).rev() {
+                    items.swap(end, rng.below(end));
+                }
+            }
         }
     }
 }

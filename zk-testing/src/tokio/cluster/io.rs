@@ -1,7 +1,7 @@
 //! A client's side of a cluster: connections in memory, and tokio's timer.
 
 use std::{
-    future::poll_fn,
+    future::{pending, poll_fn},
     io::{self, IoSlice},
     net::{Ipv4Addr, SocketAddr},
     pin::{Pin, pin},
@@ -23,6 +23,10 @@ use zk_proto::{
 use super::{link::Peer, world::Shared};
 use crate::server::ConnectionId;
 
+/// How much later than the other tasks of a process its clients continue after a pause. The tasks
+/// act on what they knew before it.
+const WAKE_DELAY: Duration = Duration::from_millis(1);
+
 /// Drives a client, except while a fault has paused it.
 pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
     driver.set_origin(shared.clock.origin());
@@ -33,23 +37,17 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
         clock.now()
     });
     let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), clock_of_callers };
-    let mut driving = pin!(client::drive(driver, io));
-    let mut pause = pin!(sleep(Duration::ZERO));
-    poll_fn(|cx| {
+    let driving = pin!(client::drive(driver, io));
+    let mut living = pin!(peer.life.run(driving, WAKE_DELAY));
+    let ended = poll_fn(|cx| {
         shared.lock().resume_heartbeats(peer.number);
-        loop {
-            if let Some(end) = peer.paused_until() {
-                ready!(clock.poll_until(pause.as_mut(), cx, end));
-                peer.resume();
-                shared.lock().note_end_of_pause(peer.number);
-            }
-            let polled = driving.as_mut().poll(cx);
-            if polled.is_ready() || peer.paused_until().is_none() {
-                return polled;
-            }
-        }
-    })
-    .await;
+        living.as_mut().poll(cx)
+    });
+    if ended.await.is_none() {
+        shared.lock().kill(peer.number);
+        // Dropping the driver would fail the calls of tasks that have outlived their process.
+        pending::<()>().await;
+    }
 }
 
 struct ClusterIo {
@@ -88,13 +86,21 @@ impl Io for ClusterIo {
     }
 
     async fn connect(&self, _: SocketAddr) -> io::Result<Stream> {
+        let outage = self.peer.network().outage;
+        if let Some(outage) = outage.filter(|outage| self.now() < outage.until) {
+            if !outage.is_silent {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            sleep(outage.until.saturating_since(self.now())).await;
+        }
         let id = self.shared.lock().accept(&self.peer)?;
         Ok(Stream { shared: self.shared.clone(), client: self.peer.number, id })
     }
 
     fn poll_read(&self, stream: &mut Stream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
-        // A pause begins with a write, in the middle of a poll. `drive` polls again at its end.
-        if self.peer.paused_until().is_some() {
+        // A pause or a crash begins with a write, in the middle of a poll.
+        if self.peer.life.is_halted() {
+            cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         self.shared.lock().read(stream.id, cx, input).map(Ok)

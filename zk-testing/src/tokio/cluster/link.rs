@@ -3,16 +3,15 @@
 use std::{
     collections::VecDeque,
     io::{self, IoSlice},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
-use zk_proto::{Instant, client::Idling};
+use zk_proto::{Instant, SessionId, Zxid, client::Idling};
+
+use super::process::Life;
 
 /// How many writes in a row are answered at once. A paused clock only advances while all tasks
 /// wait, so without a limit a loop that polls the server would stop time.
@@ -21,7 +20,11 @@ const INSTANT_WRITES: u32 = 100;
 /// How long later replies take.
 const BUSY_DELAY: Duration = Duration::from_millis(1);
 
-/// The longest time between writes in a row.
+/// How long they take in a run of `explore`, if as many requests were [polls](Link::polls). A loop
+/// that polls through an outage of another client then costs few requests.
+const POLLING_DELAY: Duration = Duration::from_millis(50);
+
+/// The longest time from a reply to the next write in a row.
 const BUSY_GAP: Duration = Duration::from_millis(2);
 
 /// The first byte of a TLS handshake. No connect request is long enough to begin with it.
@@ -34,29 +37,32 @@ pub(super) struct Peer {
     /// Whether `explore` gives it no faults.
     pub(super) is_reliable: bool,
     pub(super) idling: Idling,
-    /// The end of its pause in nanoseconds, or 0.
-    paused_until: AtomicU64,
+    pub(super) life: Arc<Life>,
+    pub(super) network: Mutex<Network>,
 }
 
 impl Peer {
-    pub(super) fn new(number: usize, is_reliable: bool, idling: Idling) -> Arc<Self> {
-        Arc::new(Self { number, is_reliable, idling, paused_until: AtomicU64::new(0) })
+    pub(super) fn network(&self) -> MutexGuard<'_, Network> {
+        self.network.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
-    pub(super) fn pause(&self, until: Instant) {
-        self.paused_until.store(until.as_nanos(), Ordering::Relaxed);
-    }
+/// What faults need to know of a client across its connections.
+#[derive(Default)]
+pub(super) struct Network {
+    /// The newest transaction that it may have seen.
+    pub(super) seen: Zxid,
+    pub(super) outage: Option<Outage>,
+    /// A session that it cannot resume, although it exists.
+    pub(super) leftover: Option<SessionId>,
+}
 
-    pub(super) fn resume(&self) {
-        self.paused_until.store(0, Ordering::Relaxed);
-    }
-
-    pub(super) fn paused_until(&self) -> Option<Instant> {
-        match self.paused_until.load(Ordering::Relaxed) {
-            0 => None,
-            nanos => Some(Instant::from_nanos(nanos)),
-        }
-    }
+/// A time in which a client gets no new connection.
+#[derive(Clone, Copy)]
+pub(super) struct Outage {
+    pub(super) until: Instant,
+    /// Whether its attempts get no answer, instead of a refusal.
+    pub(super) is_silent: bool,
 }
 
 /// The bytes between a client and the server.
@@ -68,6 +74,14 @@ pub(super) struct Link {
     pub(super) is_closed: bool,
     /// Whether the client has finished with it.
     pub(super) is_hung_up: bool,
+    /// Whether the client does not learn that it is closed.
+    pub(super) is_silent: bool,
+    /// How many requests in a row have repeated a recent one and changed nothing.
+    pub(super) polls: u32,
+    /// When the client has last heard from the server, or will.
+    pub(super) last_heard: Instant,
+    /// No bytes of the server that are sent from now on arrive earlier.
+    pub(super) slow_until: Instant,
     /// Bytes of the server, and when they arrive.
     outgoing: VecDeque<(Instant, Bytes)>,
     reader: Option<Waker>,
@@ -86,7 +100,9 @@ impl Link {
             None if self.input.first() == Some(&TLS_HANDSHAKE) => {
                 return Err(io::Error::other("a Cluster has no TLS: leave it out of the builder, or use a TestServer"));
             }
-            Some(last) if now <= last + BUSY_GAP => self.writes_in_a_row = self.writes_in_a_row.saturating_add(1),
+            Some(last) if now <= last + BUSY_GAP + self.polling_delay() => {
+                self.writes_in_a_row = self.writes_in_a_row.saturating_add(1)
+            }
             Some(_) | None => self.writes_in_a_row = 0,
         }
         Ok(self.input.len() - before)
@@ -94,14 +110,26 @@ impl Link {
 
     /// Queues bytes for the client. Returns when they arrive, if that is not now.
     pub(super) fn send(&mut self, bytes: Bytes, delay: Duration, now: Instant) -> Option<Instant> {
-        let delay = if self.writes_in_a_row > INSTANT_WRITES { delay.max(BUSY_DELAY) } else { delay };
-        if delay.is_zero() {
-            self.outgoing.push_back((now, bytes));
-            self.wake();
+        if bytes.is_empty() {
             return None;
         }
-        self.outgoing.push_back((now + delay, bytes));
-        Some(now + delay)
+        let delay = if self.writes_in_a_row > INSTANT_WRITES { delay.max(BUSY_DELAY) } else { delay };
+        let due = self.slow_until.max(now + delay.max(self.polling_delay()));
+        self.outgoing.push_back((due, bytes));
+        self.last_heard = due;
+        if due == now {
+            self.wake();
+        }
+        (due > now).then_some(due)
+    }
+
+    /// Keeps the server silent for this long since the client has last heard from it.
+    pub(super) fn slow_down(&mut self, silence: Duration) {
+        self.slow_until = self.last_heard + silence;
+    }
+
+    fn polling_delay(&self) -> Duration {
+        if self.polls.min(self.writes_in_a_row) > INSTANT_WRITES { POLLING_DELAY } else { Duration::ZERO }
     }
 
     /// Appends the next bytes that have arrived to `input`. Returns their number, or 0 at the end.
@@ -118,7 +146,7 @@ impl Link {
                 self.outgoing.pop_front();
                 Poll::Ready(count)
             }
-            None if self.is_closed => Poll::Ready(0),
+            None if self.is_closed && !self.is_silent => Poll::Ready(0),
             Some(_) | None => {
                 if !self.reader.as_ref().is_some_and(|reader| reader.will_wake(cx.waker())) {
                     self.reader = Some(cx.waker().clone());

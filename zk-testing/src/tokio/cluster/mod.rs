@@ -2,13 +2,19 @@
 //!
 //! `io` connects a client's driver to the `world`, which has the server and a `link` for each
 //! connection. In a run of `explore`, a `tap` on each link records its frames and injects faults.
+//! Some of these halt a whole `process`.
 
 mod io;
 mod link;
+mod process;
 mod tap;
 mod world;
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tokio::runtime::Handle;
 use zk_proto::client::{Builder, Client, Driver, Error, Runtime};
@@ -16,7 +22,7 @@ use zk_proto::client::{Builder, Client, Driver, Error, Runtime};
 use self::world::{Shared, World};
 use super::recording::Recording;
 use crate::{
-    server::{Options, Server},
+    server::{Options, Order, Server},
     sim::Rng,
     test_server::{self, hooks::hooks},
 };
@@ -24,8 +30,8 @@ use crate::{
 /// A ZooKeeper server in memory inside the runtime of a test. See the [module](super).
 ///
 /// It has the methods of [`TestServer`](crate::TestServer) to inspect nodes and to cause faults.
-/// Clones are handles of the same server, which runs as long as a handle or a client exists. To
-/// clients it looks like one server, so a read is never behind a write of another client.
+/// Clones are handles of the same server, which runs as long as a handle or a client exists. A
+/// read is never behind a write of another client, except by a fault of `explore`.
 ///
 /// Requests take no time. Only when a client has sent 100 in a row, each reply takes a millisecond,
 /// so that time passes for a loop that polls. Heartbeats of idle clients are counted instead of
@@ -37,20 +43,30 @@ pub struct Cluster {
     runtime: Handle,
     /// Whether `explore` leaves the clients of this handle alone.
     is_reliable: bool,
+    /// The process to which the clients and tasks of this handle belong.
+    process: Option<Arc<process::Life>>,
 }
 
 impl Cluster {
     /// Starts a server with the [default settings](Options).
     ///
     /// A cluster that a test starts under [`explore`](super::explore()) is explored too, together
-    /// with the one that the test was given.
+    /// with the one that the test was given. Both then follow the rules of an unconfigured real
+    /// server instead: a tick of 2 s, session timeouts of 4 to 40 s, and no nodes with a TTL.
     ///
     /// # Panics
     ///
     /// Outside a tokio runtime with a timer.
     #[track_caller]
     pub fn new() -> Self {
-        Self::serve(Server::new(Options::default(), 0))
+        let mut options = Options::default();
+        if Recording::current().is_some() {
+            options.tick_time = Duration::from_secs(2);
+            options.max_session_timeout = None;
+            options.extended_types = false;
+        }
+        unsort_if_explored(&mut options);
+        Self::serve(Server::new(options, 0))
     }
 
     /// Starts a server with the settings of [`TestServer::builder`](crate::TestServer::builder),
@@ -65,15 +81,19 @@ impl Cluster {
     /// Outside a tokio runtime with a timer.
     #[track_caller]
     pub fn from_builder(builder: test_server::Builder) -> std::io::Result<Self> {
-        Ok(Self::serve(builder.server()?))
+        Ok(Self::serve(builder.options(unsort_if_explored).server()?))
     }
 
     #[track_caller]
-    fn serve(server: Server) -> Self {
+    fn serve(mut server: Server) -> Self {
         let Ok(runtime) = Handle::try_current() else {
             panic!("a Cluster needs a tokio runtime: make it in a #[tokio::test(start_paused = true)]");
         };
-        Self { shared: Shared::start(server, Recording::current()), runtime, is_reliable: false }
+        let recording = Recording::current();
+        if recording.is_some() {
+            server.keep_history();
+        }
+        Self { shared: Shared::start(server, recording), runtime, is_reliable: false, process: None }
     }
 
     /// Connects a client with default options, as `zk_tokio::connect` does.
@@ -132,6 +152,13 @@ impl Cluster {
 
 hooks!(Cluster);
 
+/// Real servers list children in the order of a hash table.
+fn unsort_if_explored(options: &mut Options) {
+    if Recording::current().is_some() && options.order == Order::Sorted {
+        options.order = Order::Unsorted;
+    }
+}
+
 impl Default for Cluster {
     fn default() -> Self {
         Self::new()
@@ -145,9 +172,11 @@ impl Runtime for Cluster {
     }
 
     fn start(&self, driver: Driver) {
-        let number = self.shared.lock().add_client(driver.idling());
-        let peer = link::Peer::new(number, self.is_reliable, driver.idling());
-        self.runtime.spawn(io::drive(driver, self.shared.clone(), peer));
+        let life = self.life().unwrap_or_default();
+        let number = self.shared.lock().add_client(driver.idling(), life.name.clone());
+        let network = Mutex::default();
+        let peer = link::Peer { number, is_reliable: self.is_reliable, idling: driver.idling(), life, network };
+        self.runtime.spawn(io::drive(driver, self.shared.clone(), Arc::new(peer)));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Records the frames of a connection in a run of `explore`, and injects the run's faults.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
 use zk_proto::{
@@ -10,122 +10,227 @@ use zk_proto::{
     wire::Decoder,
 };
 
-use super::link::Peer;
+use super::link::{Link, Outage, Peer};
 use crate::{
     server::{ConnectionId, Server},
-    tokio::recording::{Fault, Recording, StepId},
+    tokio::recording::{Fault, Injection, Recording, Situation, StepId},
 };
 
 /// The length field of a frame.
 const LENGTH_BYTES: usize = 4;
 
+/// Where the password begins in the frame of a connect request.
+const PASSWORD_OFFSET: usize = LENGTH_BYTES + 28;
+
 const EVENT_XID: i32 = -1;
 
-/// What a fault does to a connection, once the server's output for it was looked at.
-#[derive(Clone, Copy)]
-pub(super) enum Break {
-    Cut,
-    Expire(SessionId),
-}
+/// The most requests in one turn of a loop that polls.
+const POLL_REQUESTS: usize = 8;
+
+/// How many session timeouts a client is isolated.
+const ISOLATED_TIMEOUTS: u32 = 4;
+
+/// How many session timeouts a pause takes. A session expires at most a tick after its timeout, and
+/// a timeout has at least two ticks.
+const PAUSED_TIMEOUTS: u32 = 2;
+
+/// For which share of the session timeout a slow server is silent. Clients leave at two thirds.
+const SLOW_SHARE: f64 = 0.6;
 
 pub(super) struct Tap {
     recording: Arc<Recording>,
-    peer: Arc<Peer>,
+    pub(super) peer: Arc<Peer>,
+    id: ConnectionId,
     /// The session that the client has asked for, once it has.
     asked: Option<SessionId>,
     /// The session and its timeout, once the server has answered.
     granted: Option<(SessionId, Duration)>,
     /// The request whose reply comes next. The server answers each before it gets another.
     pending: Option<(i32, OpCode, StepId)>,
+    /// A slow request, and when it arrives.
+    slow: Option<(Instant, BytesMut)>,
+    /// The last requests, without their xids.
+    recent: VecDeque<Bytes>,
     /// The beginning of the server's next frame.
     output: BytesMut,
-    /// Whether the server's frames no longer reach the client.
-    is_severed: bool,
-    pub(super) due_break: Option<Break>,
+    /// Whether a fault has ended the connection, so that the server's frames are lost.
+    pub(super) is_severed: bool,
 }
 
 impl Tap {
-    pub(super) fn new(recording: Arc<Recording>, peer: Arc<Peer>) -> Self {
+    pub(super) fn new(recording: Arc<Recording>, peer: Arc<Peer>, id: ConnectionId) -> Self {
         Self {
             recording,
             peer,
+            id,
             asked: None,
             granted: None,
             pending: None,
+            slow: None,
+            recent: VecDeque::new(),
             output: BytesMut::new(),
             is_severed: false,
-            due_break: None,
         }
     }
 
-    /// Passes the next frame of the client to the server, unless a fault prevents that.
-    pub(super) fn handle_input(&mut self, server: &mut Server, id: ConnectionId, input: &mut BytesMut, now: Instant) {
-        let Some(mut frame) = take_frame(input) else { return };
-        let mut body = Decoder::new(Bytes::copy_from_slice(&frame[LENGTH_BYTES..]));
-        let Some((session, timeout)) = self.granted else {
-            self.asked = body.get::<ConnectRequest>().ok().map(|request| request.session_id);
-            return server.handle_input(id, &mut frame, now);
-        };
-        let Ok(RequestHeader { xid, op }) = body.get() else { return server.handle_input(id, &mut frame, now) };
-        let step = self.recording.request(self.peer.number, self.peer.is_reliable, op, body);
-        self.pending = step.filter(|_| op != OpCode::Ping).map(|(step, _)| (xid, op, step));
-        match step.and_then(|(_, fault)| fault) {
-            None => {}
-            Some(Fault::Cut) => return self.sever(Break::Cut),
-            Some(Fault::Expired) => return self.sever(Break::Expire(session)),
-            Some(Fault::Lost) => self.sever(Break::Cut),
-            Some(Fault::Paused) => {
-                self.peer.pause(now + timeout);
-                self.due_break = Some(Break::Expire(session));
-            }
-            Some(Fault::Throttled) => server.throttle_request(op),
-        }
-        server.handle_input(id, &mut frame, now);
+    /// Returns when a slow request arrives. Later ones wait behind it.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.slow.as_ref().map(|(due, _)| *due)
     }
 
-    /// Looks at bytes of the server. Returns those that reach the client.
-    pub(super) fn handle_output(&mut self, bytes: &[u8]) -> Bytes {
+    /// Passes the next frame of the client to the server, unless a fault prevents that. Returns
+    /// whether there was one.
+    pub(super) fn handle_input(&mut self, server: &mut Server, link: &mut Link, now: Instant) -> bool {
+        if let Some((_, mut frame)) = self.slow.take_if(|(due, _)| *due <= now) {
+            self.pending = self.pending.and_then(|(xid, op, step)| Some((xid, op, self.recording.arrival(step)?)));
+            server.handle_input(self.id, &mut frame, now);
+            return true;
+        }
+        let Some(mut frame) = self.slow.is_none().then(|| take_frame(&mut link.input)).flatten() else { return false };
+        let request = Bytes::copy_from_slice(&frame[LENGTH_BYTES..]);
+        let is_repeated = self.is_repeated(&request);
+        let fault = self.note_request(server, &mut frame, Decoder::new(request));
+        let before = server.zxid();
+        if let Some(injection) = fault {
+            self.inject(injection, server, link, now);
+        }
+        match fault {
+            Some(Injection { fault: Fault::Slow, is_after: false, .. }) => self.slow = Some((link.slow_until, frame)),
+            Some(injection) if !injection.passes_request() => {}
+            Some(_) | None => server.handle_input(self.id, &mut frame, now),
+        }
+        if let (Some(Injection { fault: Fault::LateCommit, .. }), Some((session, _))) = (fault, self.granted) {
+            server.fall_behind(session, before);
+        }
+        link.polls = if is_repeated && !server.has_news(before) { link.polls.saturating_add(1) } else { 0 };
+        true
+    }
+
+    /// Passes bytes of the server to the client, unless a fault prevents that. Returns when they
+    /// arrive, if that is not now.
+    pub(super) fn handle_output(
+        &mut self,
+        bytes: &[u8],
+        server: &mut Server,
+        link: &mut Link,
+        delay: Duration,
+        now: Instant,
+    ) -> Option<Instant> {
         self.output.extend_from_slice(bytes);
         let mut passed = BytesMut::new();
+        let mut last = None;
         while let Some(frame) = take_frame(&mut self.output) {
             let frame = frame.freeze();
-            self.note(frame.slice(LENGTH_BYTES..));
+            if let Some(injection) = self.note_output(server, frame.slice(LENGTH_BYTES..), now) {
+                last = last.max(link.send(passed.split().freeze(), delay, now));
+                self.inject(injection, server, link, now);
+            }
             if !self.is_severed {
                 passed.extend_from_slice(&frame);
             }
         }
-        passed.freeze()
+        last.max(link.send(passed.freeze(), delay, now))
     }
 
-    fn note(&mut self, frame: Bytes) {
-        let Some((session, _)) = self.granted else { return self.note_handshake(frame) };
-        let Ok(xid) = (&frame[..]).try_get_i32() else { return };
-        if xid == EVENT_XID && !self.is_severed {
-            match self.recording.event(self.peer.number, self.peer.is_reliable, Decoder::new(frame)) {
-                None => {}
-                Some(Fault::Expired) => self.sever(Break::Expire(session)),
-                Some(_) => self.sever(Break::Cut),
+    fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
+        let Some((session, timeout)) = self.granted else { return };
+        let expired = now + timeout + server.options().tick_time;
+        let mut network = self.peer.network();
+        match injection.fault {
+            Fault::Paused => return self.peer.life.pause(timeout * PAUSED_TIMEOUTS),
+            Fault::Throttled => return self.pending.iter().for_each(|(_, op, _)| server.throttle_request(*op)),
+            Fault::Slow => return link.slow_down(timeout.mul_f64(SLOW_SHARE)),
+            Fault::Lagging => return server.fall_behind(session, network.seen),
+            Fault::Cut | Fault::Lost | Fault::LateCommit => {}
+            Fault::Expired => network.outage = Some(Outage { until: expired, is_silent: false }),
+            Fault::Isolated => {
+                network.outage = Some(Outage { until: now + timeout * ISOLATED_TIMEOUTS, is_silent: true });
+                link.is_silent = true;
             }
-        } else if let Some((_, op, step)) = self.pending.take_if(|(asked, ..)| *asked == xid) {
-            self.recording.reply(step, op, Decoder::new(frame), self.is_severed);
+            Fault::Leftover => {
+                network.outage = Some(Outage { until: expired, is_silent: false });
+                network.leftover = Some(session);
+                // Leaves time for the back-off. The client's next session renews it again.
+                server.renew_session(session, expired + timeout);
+            }
+            Fault::Crashed => self.peer.life.end(),
+        }
+        self.is_severed = true;
+    }
+
+    fn situation(&self, server: &Server, op: Option<OpCode>) -> Situation {
+        use OpCode::{Create, Create2, CreateContainer, CreateTtl, Delete, Multi, Ping, SetAcl, SetData, Sync};
+        let is_write =
+            matches!(op, Some(Create | Create2 | CreateContainer | CreateTtl | Delete | Multi | SetAcl | SetData));
+        let is_read = !is_write && !matches!(op, None | Some(Ping | Sync));
+        Situation {
+            is_reliable: self.peer.is_reliable,
+            is_in_process: self.peer.life.name.is_some(),
+            is_closing: op == Some(OpCode::CloseSession),
+            is_write,
+            can_lag: is_read && server.has_news(self.peer.network().seen),
+            has_ephemerals: self.granted.is_some_and(|(session, _)| server.has_ephemerals(session)),
         }
     }
 
-    fn note_handshake(&mut self, frame: Bytes) {
+    fn is_repeated(&mut self, request: &Bytes) -> bool {
+        let request = request.slice(size_of::<i32>().min(request.len())..);
+        let is_repeated = self.recent.contains(&request);
+        self.recent.push_front(request);
+        self.recent.truncate(POLL_REQUESTS);
+        is_repeated
+    }
+
+    fn note_request(&mut self, server: &Server, frame: &mut BytesMut, mut body: Decoder) -> Option<Injection> {
+        if self.granted.is_none() {
+            self.asked = Some(body.get::<ConnectRequest>().ok()?.session_id);
+            if self.asked == self.peer.network().leftover {
+                // A server answers a wrong password as it does an expired session, and keeps it.
+                *frame.get_mut(PASSWORD_OFFSET)? ^= 1;
+            }
+            return None;
+        }
+        let RequestHeader { xid, op } = body.get().ok()?;
+        let step = self.recording.request(self.peer.number, self.situation(server, Some(op)), op, body);
+        self.pending = step.filter(|_| op != OpCode::Ping).map(|(step, _)| (xid, op, step));
+        step?.1
+    }
+
+    fn note_output(&mut self, server: &mut Server, frame: Bytes, now: Instant) -> Option<Injection> {
+        if self.granted.is_none() {
+            self.note_handshake(server, frame, now);
+            return None;
+        }
+        let xid = (&frame[..]).try_get_i32().ok()?;
+        if !self.is_severed {
+            self.peer.network().seen = server.zxid();
+        }
+        if xid == EVENT_XID && !self.is_severed {
+            return self.recording.event(self.peer.number, self.situation(server, None), Decoder::new(frame));
+        }
+        let (_, op, step) = self.pending.take_if(|(asked, ..)| *asked == xid)?;
+        self.recording.reply(step, op, Decoder::new(frame), self.is_severed);
+        None
+    }
+
+    fn note_handshake(&mut self, server: &mut Server, frame: Bytes, now: Instant) {
         let Ok(response) = Decoder::new(frame).get::<ConnectResponse>() else { return };
         let timeout = Duration::from_millis(u64::try_from(response.timeout_ms).unwrap_or(0));
         self.granted = Some((response.session_id, timeout));
         let outcome = match response.session_id {
             SessionId(0) => "the session has expired",
             session if Some(session) == self.asked => "the session continues",
-            _ => "a new session",
+            _ => {
+                let mut network = self.peer.network();
+                // A session begins with a transaction, which its server has applied.
+                network.seen = server.zxid();
+                if let Some(former) = network.leftover.take() {
+                    server.renew_session(former, now);
+                }
+                "a new session"
+            }
         };
         self.recording.handshake(self.peer.number, outcome);
-    }
-
-    fn sever(&mut self, how: Break) {
-        self.is_severed = true;
-        self.due_break.get_or_insert(how);
     }
 }
 

@@ -20,7 +20,7 @@ use zk_proto::{Instant, client::Idling};
 
 use super::{
     link::{Link, Peer},
-    tap::{Break, Tap},
+    tap::Tap,
 };
 use crate::{
     server::{ConnectionId, Server},
@@ -93,7 +93,7 @@ pub(super) struct World {
     connections: BTreeMap<ConnectionId, Connection>,
     /// The clients by their numbers, as long as they have a connection.
     clients: BTreeMap<usize, Client>,
-    /// Connections with bytes that arrive later.
+    /// Connections with bytes that arrive later, in either direction.
     delayed: BTreeSet<(Instant, ConnectionId)>,
     timer_task: Option<Waker>,
     /// When the timer task wakes by itself.
@@ -113,10 +113,13 @@ struct Client {
 }
 
 impl Client {
-    fn resume_heartbeats(&mut self, server: &mut Server, now: Instant) {
+    fn resume_heartbeats(&mut self, server: &mut Server, link: Option<&mut Link>, now: Instant) {
         self.is_skipping_heartbeats = false;
         let (count, last) = self.peer.idling.resume_heartbeats(now).unwrap_or((0, now));
         server.resume_heartbeats(self.connection, count, last);
+        if let Some(link) = link {
+            link.last_heard = link.last_heard.max(last);
+        }
     }
 }
 
@@ -155,16 +158,17 @@ impl World {
     }
 
     /// Returns the number of a new client. A run of `explore` counts those of all its clusters.
-    pub(super) fn add_client(&mut self, idling: Idling) -> usize {
+    pub(super) fn add_client(&mut self, idling: Idling, process: Option<String>) -> usize {
         idling.hold_rechecks(true);
         self.without_rechecks.push(idling);
         self.client_count += 1;
-        self.recording.as_ref().map_or(self.client_count, |recording| recording.add_client())
+        self.recording.as_ref().map_or(self.client_count, |recording| recording.add_client(process))
     }
 
-    pub(super) fn note_end_of_pause(&self, client: usize) {
-        if let Some(recording) = &self.recording {
-            recording.end_of_pause(client);
+    /// Closes the connection of a client whose process has ended.
+    pub(super) fn kill(&mut self, client: usize) {
+        if let Some(id) = self.clients.get(&client).map(|client| client.connection) {
+            self.hang_up(client, id);
         }
     }
 
@@ -174,7 +178,7 @@ impl World {
         }
         let now = self.now();
         let id = self.server.connect((Ipv4Addr::LOCALHOST, CLIENT_PORT).into(), now);
-        let tap = self.recording.clone().map(|recording| Tap::new(recording, peer.clone()));
+        let tap = self.recording.clone().map(|recording| Tap::new(recording, peer.clone(), id));
         self.connections.insert(id, Connection { link: Link::default(), tap });
         self.clients.insert(peer.number, Client { peer: peer.clone(), connection: id, is_skipping_heartbeats: false });
         self.flush(now);
@@ -218,7 +222,7 @@ impl World {
         clock: &Arc<dyn Fn() -> Instant + Send + Sync>,
     ) -> Option<Option<Instant>> {
         let client = self.clients.get_mut(&peer.number)?;
-        let is_healthy = !self.is_paused && self.delay.is_zero();
+        let is_healthy = !self.is_paused && !peer.life.is_halted() && self.delay.is_zero();
         let is_recorded = self.recording.as_ref().is_some_and(|recording| recording.awaits_heartbeat(peer.number));
         if !is_healthy || is_recorded || !self.connections.get(&client.connection)?.link.is_idle() {
             return None;
@@ -235,16 +239,16 @@ impl World {
     /// Tells client and server of the heartbeats that a client has skipped until now.
     pub(super) fn resume_heartbeats(&mut self, client: usize) {
         let Some(client) = self.clients.get_mut(&client).filter(|client| client.is_skipping_heartbeats) else { return };
-        client.resume_heartbeats(&mut self.server, self.clock.now());
+        let link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
+        client.resume_heartbeats(&mut self.server, link, self.clock.now());
     }
 
     /// Makes all clients send their heartbeats, because the server may stop answering them.
     pub(super) fn resume_all_heartbeats(&mut self, now: Instant) {
         for client in self.clients.values_mut().filter(|client| client.is_skipping_heartbeats) {
-            client.resume_heartbeats(&mut self.server, now);
-            if let Some(connection) = self.connections.get_mut(&client.connection) {
-                connection.link.wake();
-            }
+            let mut link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
+            link.iter_mut().for_each(|link| link.wake());
+            client.resume_heartbeats(&mut self.server, link, now);
         }
     }
 
@@ -288,13 +292,14 @@ impl World {
     fn handle_timer(&mut self, waker: &Waker) -> Option<Instant> {
         self.timer_task = None;
         let now = self.now();
+        self.catch_up(now);
         while let Some((_, id)) = self.delayed.first().copied().filter(|(due, _)| *due <= now) {
             self.delayed.pop_first();
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.link.wake();
             }
+            self.serve(id, now);
         }
-        self.catch_up(now);
         self.flush(now);
         self.timer_task = Some(waker.clone());
         self.armed = self.deadline();
@@ -320,14 +325,21 @@ impl World {
         while !self.is_paused {
             let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
             let before = link.input.len();
-            match tap {
-                _ if link.is_closed => link.input.clear(),
-                Some(tap) => tap.handle_input(&mut self.server, id, &mut link.input, now),
-                None => self.server.handle_input(id, &mut link.input, now),
-            }
-            let is_done = link.input.is_empty() || link.input.len() == before;
+            let may_have_more = match tap {
+                _ if link.is_closed => {
+                    link.input.clear();
+                    false
+                }
+                Some(tap) => tap.handle_input(&mut self.server, link, now),
+                None => {
+                    self.server.handle_input(id, &mut link.input, now);
+                    link.input.len() < before
+                }
+            };
+            let is_done = link.input.is_empty() || !may_have_more;
+            self.delayed.extend(tap.as_ref().and_then(Tap::due).map(|due| (due, id)));
             // A request that a fault has kept from the server does not make the connection ready.
-            if tap.as_ref().is_some_and(|tap| tap.due_break.is_some()) {
+            if tap.as_ref().is_some_and(|tap| tap.is_severed) {
                 self.transmit(id, now);
             }
             self.flush(now);
@@ -339,28 +351,33 @@ impl World {
 
     /// Moves the server's output for a connection to its link, and closes it if that is due.
     fn transmit(&mut self, id: ConnectionId, now: Instant) {
+        // A fault at an event needs the time of an idle client's session to run.
+        if let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) {
+            if let Some(client) = self.clients.get_mut(&tap.peer.number).filter(|client| client.is_skipping_heartbeats)
+            {
+                link.wake();
+                client.resume_heartbeats(&mut self.server, Some(link), now);
+            }
+        }
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
         if link.is_closed {
             return;
         }
         while !self.is_paused {
-            let Some(mut bytes) = self.server.poll_transmit(id) else { break };
-            if let Some(tap) = tap {
-                bytes = tap.handle_output(&bytes);
-            }
-            if bytes.is_empty() {
-                continue;
-            }
-            if let Some(due) = link.send(bytes, self.delay, now) {
-                self.delayed.insert((due, id));
-            }
+            let Some(bytes) = self.server.poll_transmit(id) else { break };
+            let due = match tap {
+                Some(tap) => tap.handle_output(&bytes, &mut self.server, link, self.delay, now),
+                None => link.send(bytes, self.delay, now),
+            };
+            self.delayed.extend(due.map(|due| (due, id)));
         }
-        match tap.as_mut().and_then(|tap| tap.due_break.take()) {
-            Some(Break::Cut) => {}
-            Some(Break::Expire(session)) => _ = self.server.expire(session),
-            None if !self.server.wants_close(id) => return,
-            None if self.server.wants_drop(id) => link.lose_delayed(now),
-            None => {}
+        if !tap.as_ref().is_some_and(|tap| tap.is_severed) {
+            if !self.server.wants_close(id) {
+                return;
+            }
+            if self.server.wants_drop(id) {
+                link.lose_delayed(now);
+            }
         }
         self.close(id);
     }

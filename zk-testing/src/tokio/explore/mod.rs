@@ -20,7 +20,7 @@ use self::{
 };
 use super::{
     Cluster,
-    recording::{Fault, Injection, Plan, Recording, count},
+    recording::{Fault, Injection, Plan, Recording, STEP_LIMIT, count},
 };
 use crate::sim::Rng;
 
@@ -28,6 +28,14 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// The time limit of the first run, which lets a test sleep for a day.
 const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
+
+/// How many requests and events that can meet faults end the first run. Exploring so many would take
+/// days. Other runs may have that many more than twice the first run's.
+const MOMENT_LIMIT: usize = 8_000;
+
+/// After how much real time almost without requests a run ends: by default, and with a time limit.
+const STALL_LIMIT: Duration = Duration::from_secs(3);
+const LONG_STALL_LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs a test once without faults, and then once for each request of its clients and each
 /// [`Fault`]. Each run has a new [`Cluster`], and a new runtime with a paused clock.
@@ -50,7 +58,8 @@ const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
 ///
 /// With the variable `ZK_EXPLORE`, it makes only the run of this name, and prints all its steps.
 /// `c1r3-lost` means that the reply to request 3 of client 1 is lost; `e` counts watch events and
-/// `i` idle periods; `none` is the run without faults. Clients count in the order of their start.
+/// `i` idle periods; `-after` moves a fault behind its request; `none` is the run without faults.
+/// Clients count in the order of their start.
 ///
 /// # Repeatable tests
 ///
@@ -63,8 +72,8 @@ const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
 ///
 /// # Panics
 ///
-/// With a report, at the first run that fails or differs. Also inside a runtime: call it from a
-/// `#[test]`, not from a `#[tokio::test]`.
+/// With a report, at the first run that fails or differs, and when the test has no request that can
+/// meet a fault. Also inside a runtime: call it from a `#[test]`, not from a `#[tokio::test]`.
 #[track_caller]
 pub fn explore<F: Future<Output: Outcome>>(test: impl FnMut(Cluster) -> F) {
     Explorer::new().run(test);
@@ -148,7 +157,7 @@ impl Explorer {
     }
 
     /// Also runs each fault together with each later one, including those that hit the recovery
-    /// from the first. A test of 10 requests then takes about 1,500 runs instead of 50.
+    /// from the first. A test of 10 requests then takes about 6,000 runs instead of 100.
     pub fn pairs(mut self) -> Self {
         self.has_pairs = true;
         self
@@ -176,8 +185,9 @@ impl Explorer {
     /// Sets the virtual time within which each run must end. By default the first run has 25 hours,
     /// and the others an hour more than twice what the first took.
     ///
-    /// A run also fails after 100,000 requests and watch events, and when no client sends anything
-    /// for 10 s of real time.
+    /// The first run also fails after 8,000 requests and watch events that can meet faults, and the
+    /// others after 8,000 more than twice the first run's. Any run fails after 3 s of real time with
+    /// hardly a request. With a time limit, these limits are 100,000 and 10 s.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = Some(limit);
         self
@@ -221,7 +231,7 @@ impl Explorer {
     ///
     /// # Errors
     ///
-    /// The first run that fails or differs.
+    /// The first run that fails or differs, and a test without a request that can meet a fault.
     ///
     /// # Panics
     ///
@@ -244,7 +254,8 @@ impl Explorer {
                 let running = test(cluster);
                 Box::pin(async move { running.await.failure().map_or(Ok(()), Err) })
             },
-            watchdog: Watchdog::start(),
+            watchdog: Watchdog::start(self.time_limit.map_or(STALL_LIMIT, |_| LONG_STALL_LIMIT)),
+            moment_limit: self.time_limit.map_or(MOMENT_LIMIT, |_| STEP_LIMIT),
             time_limit: self.time_limit.unwrap_or(FIRST_TIME_LIMIT),
             total: 1,
             summary: Summary::default(),
@@ -262,7 +273,8 @@ fn parse(name: &str) -> Plan {
     let Some(plan) = Plan::parse(name) else {
         panic!(
             "{name:?} is not the name of a run: {VARIABLE} and `only` take names like c1r3-lost, \
-             c1r3-cut,c2e1-expired or none; the faults are cut, lost, expired, paused and throttled"
+             c1r3-cut,c2e1-expired or none; the faults are {}",
+            Fault::ALL.map(Fault::name).join(", ")
         );
     };
     plan
@@ -273,6 +285,7 @@ struct Exploration<'a, 'f> {
     options: &'a Explorer,
     test: &'a mut Test<'a, 'f>,
     watchdog: Watchdog,
+    moment_limit: usize,
     time_limit: Duration,
     /// The runs that are known to be due. Pairs are known when all single faults have run.
     total: usize,
@@ -289,14 +302,18 @@ impl Exploration<'_, '_> {
         if let Some(missed) = run.missed() {
             return Err(report.missed(missed));
         }
-        println!("passed: {}\n{}", run.plan, report.steps().join("\n"));
+        println!("passed: {}\n{}", report.faults(), report.steps().join("\n"));
         Ok(())
     }
 
     fn run_all(&mut self) -> Result<(), Failure> {
         let first = self.check(Plan::default(), None)?;
         self.time_limit = self.options.time_limit.unwrap_or(first.elapsed * 2 + HOUR);
+        self.moment_limit += first.steps.len() * 2;
         let first = [self.model(first)];
+        if first[0].next.is_empty() {
+            return Err(Failure::without_faults());
+        }
         // With a budget of two runs, a fault is worth more than the repetition.
         let repeats = self.options.budget.is_none_or(|budget| budget > 2);
         self.total += usize::from(repeats);
@@ -354,7 +371,7 @@ impl Exploration<'_, '_> {
     }
 
     fn perform(&mut self, plan: Plan, prints_panics: bool) -> Run {
-        let recording = Recording::new(plan, prints_panics);
+        let recording = Recording::new(plan, self.moment_limit, prints_panics);
         self.watchdog.watch(&recording);
         self.summary.runs += 1;
         Run::perform(self.test, &recording, self.time_limit)

@@ -24,14 +24,16 @@ pub(super) fn install_hook() {
         let _alive = &alive;
         let Some(recording) = Recording::current() else { return previous(info) };
         // The report contains only the first failure, and a second panic may abort the process.
-        if recording.prints_panics || recording.cause().is_some() {
-            previous(info);
-        }
+        let prints = recording.prints_panics || recording.cause().is_some();
         recording.fail(Cause::Panic {
             message: message(info.payload()),
             location: info.location().map(ToString::to_string),
             is_in_task: tokio::task::try_id().is_some(),
         });
+        // Last, because the watchdog would take a slow backtrace for the cause.
+        if prints {
+            previous(info);
+        }
     }));
 }
 

@@ -3,10 +3,18 @@
 use std::{error::Error, fmt, thread, time::Duration};
 
 use super::run::{Difference, Run};
-use crate::tokio::recording::{Cause, Fault, Injection, MomentKind, STEP_LIMIT, Step, count};
+use crate::tokio::recording::{Cause, Fault, Injection, Moment, MomentKind, Step, count};
 
 /// The variable that names the only run to make.
 pub(super) const VARIABLE: &str = "ZK_EXPLORE";
+
+/// The likely causes of a run that takes real time.
+pub(super) const REAL_TIME: &str = "usual causes: a deadline by std::time::Instant or SystemTime, which do not follow \
+    virtual time\n(use tokio::time), thread::sleep, and a loop with yield_now, which keeps virtual time from passing";
+
+const HOW_TO_CONNECT: &str = "only clients of the cluster meet faults: pass the program a client of cluster.connect(), \
+    or its builder\nto cluster.connect_with(builder); zk_tokio::connect uses the real network, and cluster.reliable() \
+    has no faults";
 
 /// How many steps a report shows before and after each fault, and at the end.
 const CONTEXT: usize = 12;
@@ -32,6 +40,12 @@ impl Failure {
     /// [`Explorer::only`](super::Explorer::only).
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    pub(super) fn without_faults() -> Self {
+        let report =
+            format!("no fault was injected, because the test has no request that can meet one\n{HOW_TO_CONNECT}");
+        Self { name: "none".to_owned(), report }
     }
 }
 
@@ -62,9 +76,14 @@ impl Report<'_> {
     pub(super) fn failed(&self, cause: &Cause, difference: Option<&Difference>) -> Failure {
         let plan = &self.run.plan;
         let mut lines = vec![match self.run.missed() {
-            None => format!("failed in run {} of {}: {plan}", self.number, self.total),
+            None => format!("failed in run {} of {}: {}", self.number, self.total, self.faults()),
             Some(missed) => {
-                format!("failed in run {} of {}, before its fault at {}", self.number, self.total, missed.moment)
+                format!(
+                    "failed in run {} of {}, before its fault at {}",
+                    self.number,
+                    self.total,
+                    self.moment(missed.moment)
+                )
             }
         }];
         lines.extend(self.steps());
@@ -72,11 +91,17 @@ impl Report<'_> {
         if let Some(difference) = difference {
             lines.push("the run also differs from an earlier one before its fault, so it may not repeat:".to_owned());
             lines.extend(compare(difference));
+        } else if self.run.processes.is_empty() {
+            lines.push(format!("no client has connected to the cluster\n{HOW_TO_CONNECT}"));
         } else if matches!(cause, Cause::Error(_)) && !plan.0.is_empty() {
             lines.push(
                 "a client that only prepares or checks the test needs no faults: cluster.reliable().connect()"
                     .to_owned(),
             );
+        }
+        let halts = |injection: &Injection| matches!(injection.fault, Fault::Paused | Fault::Crashed);
+        if plan.0.iter().any(|injection| halts(injection) && !self.process(injection.moment.client).is_empty()) {
+            lines.push("tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned());
         }
         // The test harness names the thread of a test after it.
         let test = thread::current().name().filter(|name| *name != "main").map(|name| format!(" {name}"));
@@ -110,6 +135,22 @@ impl Report<'_> {
         self.failure(&lines)
     }
 
+    /// Says which faults the run was to meet.
+    pub(super) fn faults(&self) -> String {
+        let faults = self.run.plan.0.iter().map(|injection| injection.describe(&self.moment(injection.moment)));
+        faults.reduce(|earlier, fault| format!("{earlier}; then {fault}")).unwrap_or("without any fault".to_owned())
+    }
+
+    fn moment(&self, moment: Moment) -> String {
+        format!("{moment}{}", self.process(moment.client))
+    }
+
+    /// Returns what follows the number of a client: the name of its process, if it has one.
+    fn process(&self, client: usize) -> String {
+        let name = self.run.processes.get(client.wrapping_sub(1)).and_then(Option::as_deref);
+        name.map(|name| format!(" ({})", readable(name))).unwrap_or_default()
+    }
+
     fn failure(&self, lines: &[String]) -> Failure {
         Failure { name: self.run.plan.name(), report: lines.join("\n") }
     }
@@ -128,6 +169,8 @@ impl Report<'_> {
         let widths = shown.iter().map(|(.., what)| what.chars().count());
         let width = widths.filter(|width| *width <= COLUMN_LIMIT).max().unwrap_or(0);
         let time_width = steps.last().map_or(0, |step| seconds(step.at).len());
+        let client = |step: &Step| format!("client {}{}", step.client, self.process(step.client));
+        let client_width = shown.iter().map(|(_, step, _)| client(step).chars().count()).max().unwrap_or(0);
         let mut lines = Vec::new();
         let mut next = 0;
         for (index, step, what) in shown {
@@ -136,8 +179,8 @@ impl Report<'_> {
             }
             next = index + 1;
             let mark = if step.fault.is_some() { '>' } else { ' ' };
-            let (time, client, outcome) = (seconds(step.at), step.client, readable(&outcome(step)));
-            let line = format!("{mark} {time:>time_width$} s  client {client}  {what:width$}   {outcome}");
+            let (time, client, outcome) = (seconds(step.at), client(step), readable(&outcome(step)));
+            let line = format!("{mark} {time:>time_width$} s  {client:client_width$}  {what:width$}   {outcome}");
             lines.push(line.trim_end().to_owned());
         }
         lines
@@ -149,16 +192,25 @@ fn seconds(time: Duration) -> String {
 }
 
 fn outcome(step: &Step) -> String {
-    let effect = match step.moment.map(|moment| moment.kind) {
-        Some(MomentKind::Request) => "not applied, ",
-        Some(MomentKind::Event) => "not delivered, ",
-        Some(MomentKind::Idle) | None => "",
+    let Some(injection) = step.fault else { return step.outcome.clone() };
+    let effect = match injection.fault {
+        Fault::Lost | Fault::Throttled => return step.outcome.clone(),
+        Fault::Slow if injection.is_after => "the reply is delayed",
+        Fault::Slow => return "delayed".to_owned(),
+        Fault::Cut => "connection cut",
+        Fault::Expired => "cut off until the session has expired",
+        Fault::Paused => "paused beyond the end of the session",
+        Fault::Isolated => "isolated",
+        Fault::LateCommit => "the next server applies it late",
+        Fault::Lagging => "from a server that is behind",
+        Fault::Leftover => "cut off; the session expires, but its nodes stay a while",
+        Fault::Crashed => "the process crashes",
     };
-    match step.fault {
-        Some(Fault::Cut) => format!("{effect}connection cut"),
-        Some(Fault::Expired) => format!("{effect}session expired"),
-        Some(Fault::Paused) => format!("{}; client paused, session expired", step.outcome),
-        Some(Fault::Lost | Fault::Throttled) | None => step.outcome.clone(),
+    match injection.moment.kind {
+        MomentKind::Request if injection.passes_request() => format!("{}; {effect}", step.outcome),
+        MomentKind::Request => format!("not applied, {effect}"),
+        MomentKind::Event if injection.fault != Fault::Paused => format!("not delivered, {effect}"),
+        MomentKind::Event | MomentKind::Idle => effect.to_owned(),
     }
 }
 
@@ -201,17 +253,17 @@ fn explain(cause: &Cause) -> String {
         Cause::Error(error) => format!("the test returned an error: {error}"),
         Cause::TimeLimit(limit) => format!(
             "the test did not end within {} s of virtual time: it waits for something that does not happen,\n\
-             or needs a longer Explorer::time_limit",
+             or needs a longer Explorer::time_limit\n\
+             virtual time does not wait for a thread (use tokio::task::spawn_blocking), real IO or std::time::Instant",
             limit.as_secs_f64()
         ),
-        Cause::StepLimit => {
-            format!("the test did not end within {STEP_LIMIT} requests and events: a loop may retry or poll for ever")
-        }
-        Cause::Stalled(real) => format!(
-            "the test did not end, and no client sent anything in {} s of real time: a loop may wait for\n\
-             something that does not happen, or keep virtual time from passing, as one with yield_now does",
-            real.as_secs()
+        Cause::StepLimit(limit) => format!(
+            "the test did not end within {limit} requests and events: a loop may retry or poll for ever, or until\n\
+             a deadline by std::time::Instant (use tokio::time); Explorer::time_limit allows longer tests"
         ),
+        Cause::Stalled(real) => {
+            format!("the test did not end, and hardly sent anything in {} s of real time\n{REAL_TIME}", real.as_secs())
+        }
     }
 }
 

@@ -25,6 +25,8 @@ pub(super) type Test<'a, 'f> = dyn FnMut(Cluster) -> Pin<Box<dyn Future<Output =
 pub(super) struct Run {
     pub(super) plan: Plan,
     pub(super) steps: Vec<Step>,
+    /// The name of each client's process.
+    pub(super) processes: Vec<Option<String>>,
     pub(super) cause: Option<Cause>,
     /// How much virtual time it took.
     pub(super) elapsed: Duration,
@@ -52,6 +54,7 @@ impl Run {
         Self {
             plan: recording.plan().clone(),
             steps: recording.take_steps(),
+            processes: recording.processes(),
             cause: recording.cause().cloned(),
             elapsed,
         }
@@ -59,10 +62,7 @@ impl Run {
 
     /// Returns a fault of the plan whose moment did not come.
     pub(super) fn missed(&self) -> Option<Injection> {
-        let has_met = |injection: &Injection| {
-            self.steps.iter().any(|step| step.moment == Some(injection.moment) && step.fault == Some(injection.fault))
-        };
-        self.plan.0.iter().copied().find(|injection| !has_met(injection))
+        self.plan.0.iter().copied().find(|injection| self.steps.iter().all(|step| step.fault != Some(*injection)))
     }
 
     /// Returns how many steps lead up to the last fault, including its own.
@@ -113,8 +113,9 @@ pub(super) struct Difference {
 
 impl Model {
     pub(super) fn new(run: Run, is_wanted: impl Fn(&Injection) -> bool) -> Self {
-        let later = run.steps[run.steps_to_last_fault()..].iter().filter_map(|step| Some((step.moment?, step.faults)));
-        let next = later.flat_map(|(moment, faults)| faults.iter().map(move |&fault| Injection { moment, fault }));
+        let later =
+            run.steps[run.steps_to_last_fault()..].iter().filter_map(|step| Some((step.moment?, step.situation)));
+        let next = later.flat_map(|(moment, situation)| Injection::all(moment, situation));
         let next = next.filter(is_wanted).collect();
         let keys = run.steps.into_iter().filter_map(|step| Some((step.moment?, step.what.key))).collect();
         Self { plan: run.plan, next, keys }

@@ -1,7 +1,8 @@
-//! Ends a run in which virtual time stands still, because a task is always ready.
+//! Ends a run that takes real time without making requests.
 
 use std::{
     io::{self, Write},
+    mem,
     sync::{
         Arc, Mutex, PoisonError, Weak,
         mpsc::{self, RecvTimeoutError, Sender},
@@ -10,13 +11,17 @@ use std::{
     time::Duration,
 };
 
+use super::report::REAL_TIME;
 use crate::tokio::recording::{Cause, Recording};
 
-const TICK: Duration = Duration::from_secs(1);
+/// Ticks are counted, so that the time in a debugger is not.
+const TICK: Duration = Duration::from_millis(500);
 
-/// How many ticks without a request or a heartbeat end a run. Ticks are counted, so that the time
-/// in a debugger is not.
-const STALLED_TICKS: u32 = 10;
+/// The fewest steps in a tick that count as progress. A debug build makes a thousand.
+const PROGRESS_STEPS: u64 = 5;
+
+/// After how much time without progress the first such run gets a warning.
+const WARNING_TIME: Duration = Duration::from_secs(1);
 
 /// A thread that watches the runs of one exploration. It ends when this is dropped.
 pub(super) struct Watchdog {
@@ -25,25 +30,26 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    pub(super) fn start() -> Self {
+    pub(super) fn start(limit: Duration) -> Self {
         let watched = Arc::new(Mutex::new(Weak::<Recording>::new()));
         let (stop, stopped) = mpsc::channel();
         let current = watched.clone();
         thread::spawn(move || {
-            let (mut seen, mut frames, mut ticks) = (Weak::new(), 0, 0);
+            let (mut seen, mut steps, mut stalled) = (Weak::new(), 0, Duration::ZERO);
+            let mut has_warned = false;
             while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
                 let current = current.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 let Some(recording) = current.upgrade() else { continue };
-                ticks = if current.ptr_eq(&seen) && recording.frames() == frames { ticks + 1 } else { 0 };
+                let is_stalled = current.ptr_eq(&seen) && recording.step_count() < steps + PROGRESS_STEPS;
+                stalled = if is_stalled { stalled + TICK } else { Duration::ZERO };
                 seen = current;
-                frames = recording.frames();
-                if ticks == STALLED_TICKS {
-                    recording.fail(Cause::Stalled(TICK * ticks));
-                } else if ticks == 2 * STALLED_TICKS {
-                    // Nothing can end such a task. `eprintln!` would be captured until the test
-                    // ends.
-                    let name = recording.plan().name();
-                    _ = writeln!(io::stderr(), "explore: a task blocks or loops without an await in the run {name}");
+                steps = recording.step_count();
+                if stalled == WARNING_TIME && !mem::replace(&mut has_warned, true) {
+                    warn(&recording, "takes real time without requests");
+                } else if stalled == limit {
+                    recording.fail(Cause::Stalled(limit));
+                } else if stalled == limit + WARNING_TIME {
+                    warn(&recording, "cannot be ended, because a task blocks or loops without an await");
                 }
             }
         });
@@ -53,4 +59,9 @@ impl Watchdog {
     pub(super) fn watch(&self, recording: &Arc<Recording>) {
         *self.watched.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(recording);
     }
+}
+
+fn warn(recording: &Recording, what: &str) {
+    // `eprintln!` would be captured until the test ends.
+    _ = writeln!(io::stderr(), "explore: the run {} {what}\n{REAL_TIME}", recording.plan().name());
 }

@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-/// What [`explore`](crate::tokio::explore()) lets go wrong. Each fault happens once: afterwards,
-/// the client can connect again and the server serves it.
+/// What [`explore`](crate::tokio::explore()) lets go wrong. Each fault happens once and heals. No
+/// session expires before its timeout has passed.
 ///
-/// Each request meets each fault. [`Cut`](Self::Cut) and [`Expired`](Self::Expired) also happen
-/// before each watch event, and at the first heartbeat of a client that has become idle. The
-/// request that closes a session is only cut.
+/// Faults happen at requests. Those that need no request also happen before each watch event, and
+/// at the first heartbeat of a client that has become idle. The request that closes a session is
+/// only cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Fault {
@@ -16,29 +16,66 @@ pub enum Fault {
     /// The server applies the request, and the connection is cut before the reply. The session
     /// stays.
     Lost,
-    /// The session expires before the request reaches the server.
+    /// The connection is cut before the request reaches the server, and new ones are refused until
+    /// the session has expired.
     Expired,
-    /// The server applies the request, and then the session expires. The client stands still for
-    /// one session timeout while other clients move on, and then gets the reply. This is what a
-    /// paused process sees. Tasks that do not wait for the client keep running.
+    /// The server applies the request, and the client stands still for two session timeouts. It
+    /// gets the reply when its session has expired and other clients have moved on. A
+    /// [process](crate::tokio::Cluster::process) stands still as a whole, also at events and when
+    /// it is idle. Outside a process, tasks that do not wait for the client keep running.
     Paused,
     /// The server refuses the request with `ThrottledOp`, as an overloaded one does.
     Throttled,
+    /// The network drops all packets of the client for four session timeouts, while other clients
+    /// go on. It begins before a request, or after a write was applied.
+    Isolated,
+    /// A request, its reply or an event is as late as it can be without a reconnect: by 27 to 60 %
+    /// of the session timeout. Nothing is lost, and the order stays.
+    Slow,
+    /// The connection is cut before the reply to a write, and the client's next server applies the
+    /// write only after the client is back: when it syncs or writes, or after 3 s.
+    LateCommit,
+    /// A read goes to a server that lacks what other clients have written in the last 3 s, as far
+    /// as this client has not seen it. The server catches up when the client syncs or writes, or
+    /// after 3 s.
+    Lagging,
+    /// As [`Expired`](Self::Expired), but the session's ephemeral nodes stay for another session
+    /// timeout, while the client has its next session. That happens when a leader expires a session
+    /// just before it loses its quorum.
+    Leftover,
+    /// A [process](crate::tokio::Cluster::process) is killed, before a request or after a write was
+    /// applied. It starts again a second later, while its former sessions still exist.
+    Crashed,
 }
 
 impl Fault {
-    pub(crate) const ALL: &[Self] = &[Self::Cut, Self::Lost, Self::Expired, Self::Paused, Self::Throttled];
+    pub(crate) const ALL: [Self; 11] = [
+        Self::Cut,
+        Self::Lost,
+        Self::Expired,
+        Self::Paused,
+        Self::Throttled,
+        Self::Isolated,
+        Self::Slow,
+        Self::LateCommit,
+        Self::Lagging,
+        Self::Leftover,
+        Self::Crashed,
+    ];
 
-    /// The faults that need no request.
-    pub(crate) const OF_SESSIONS: &[Self] = &[Self::Cut, Self::Expired];
-
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Cut => "cut",
             Self::Lost => "lost",
             Self::Expired => "expired",
             Self::Paused => "paused",
             Self::Throttled => "throttled",
+            Self::Isolated => "isolated",
+            Self::Slow => "slow",
+            Self::LateCommit => "late-commit",
+            Self::Lagging => "lagging",
+            Self::Leftover => "leftover",
+            Self::Crashed => "crashed",
         }
     }
 }
@@ -82,39 +119,95 @@ impl fmt::Display for Moment {
     }
 }
 
+/// The facts that decide which faults a moment can meet.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Situation {
+    pub(crate) is_reliable: bool,
+    pub(crate) is_in_process: bool,
+    pub(crate) is_closing: bool,
+    pub(crate) is_write: bool,
+    /// Whether it is a read to which another server may give an older answer.
+    pub(crate) can_lag: bool,
+    pub(crate) has_ephemerals: bool,
+}
+
 /// A fault at a moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Injection {
     pub(crate) moment: Moment,
     pub(crate) fault: Fault,
+    /// Whether a fault that usually comes before a request comes after it was applied.
+    pub(crate) is_after: bool,
 }
 
+/// The end of the name of an injection that [comes after](Injection::is_after) its request.
+const AFTER: &str = "-after";
+
 impl Injection {
+    /// Returns all that can happen at a moment.
+    pub(crate) fn all(moment: Moment, situation: Situation) -> impl Iterator<Item = Self> {
+        let both = move |fault| [false, true].map(|is_after| Self { moment, fault, is_after });
+        Fault::ALL.into_iter().flat_map(both).filter(move |injection| injection.fits(situation))
+    }
+
+    pub(super) fn fits(self, situation: Situation) -> bool {
+        let is_request = self.moment.kind == MomentKind::Request;
+        match (self.fault, self.is_after) {
+            _ if situation.is_reliable => false,
+            (Fault::Cut, false) => true,
+            _ if situation.is_closing => false,
+            (Fault::Expired | Fault::Isolated, false) => true,
+            (Fault::Lost | Fault::Throttled, false) | (Fault::Slow, true) => is_request,
+            (Fault::Paused, false) => is_request || situation.is_in_process,
+            (Fault::Slow, false) => self.moment.kind != MomentKind::Idle,
+            (Fault::LateCommit, false) | (Fault::Isolated, true) => situation.is_write,
+            (Fault::Lagging, false) => situation.can_lag,
+            (Fault::Leftover, false) => situation.has_ephemerals,
+            (Fault::Crashed, is_after) => situation.is_in_process && (situation.is_write || !is_after),
+            (_, true) => false,
+        }
+    }
+
+    /// Returns whether the server gets the request at once.
+    pub(crate) fn passes_request(self) -> bool {
+        use Fault::{Lagging, LateCommit, Lost, Paused, Throttled};
+        self.is_after || matches!(self.fault, Lost | Paused | Throttled | LateCommit | Lagging)
+    }
+
     fn name(self) -> String {
         let Moment { client, kind, number } = self.moment;
-        format!("c{client}{}{number}-{}", kind.letter(), self.fault.name())
+        format!("c{client}{}{number}-{}{}", kind.letter(), self.fault.name(), if self.is_after { AFTER } else { "" })
     }
 
     fn parse(name: &str) -> Option<Self> {
-        let (moment, fault) = name.trim().strip_prefix('c')?.split_once('-')?;
-        let fault = *Fault::ALL.iter().find(|known| known.name() == fault)?;
+        let (moment, rest) = name.trim().strip_prefix('c')?.split_once('-')?;
+        let fault = Fault::ALL.into_iter().find(|known| known.name() == rest.strip_suffix(AFTER).unwrap_or(rest))?;
         let kind = MomentKind::ALL.into_iter().find(|kind| moment.contains(kind.letter()))?;
         let (client, number) = moment.split_once(kind.letter())?;
         let moment = Moment { client: client.parse().ok()?, kind, number: number.parse().ok()? };
-        (kind == MomentKind::Request || Fault::OF_SESSIONS.contains(&fault)).then_some(Self { moment, fault })
+        Some(Self { moment, fault, is_after: rest.ends_with(AFTER) })
     }
-}
 
-impl fmt::Display for Injection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let moment = self.moment;
-        let when = if moment.kind == MomentKind::Idle { "in" } else { "before" };
+    /// Says what has happened. `moment` is the moment in words.
+    pub(crate) fn describe(self, moment: &str) -> String {
+        let when = match self.moment.kind {
+            MomentKind::Idle => "in",
+            MomentKind::Request if self.passes_request() => "after",
+            MomentKind::Request | MomentKind::Event => "before",
+        };
         match self.fault {
-            Fault::Cut => write!(f, "the connection was cut {when} {moment}"),
-            Fault::Lost => write!(f, "the reply to {moment} was lost"),
-            Fault::Expired => write!(f, "the session expired {when} {moment}"),
-            Fault::Paused => write!(f, "the session expired after {moment}, and the reply came late"),
-            Fault::Throttled => write!(f, "{moment} was throttled"),
+            Fault::Cut => format!("the connection was cut {when} {moment}"),
+            Fault::Lost => format!("the reply to {moment} was lost"),
+            Fault::Expired => format!("the session expired {when} {moment}"),
+            Fault::Paused => format!("a pause {when} {moment} outlasted the session"),
+            Fault::Throttled => format!("{moment} was throttled"),
+            Fault::Isolated => format!("the client was isolated {when} {moment}"),
+            Fault::Slow if self.is_after => format!("the reply to {moment} was slow"),
+            Fault::Slow => format!("{moment} was slow"),
+            Fault::LateCommit => format!("the reply to {moment} was lost, and the next server applied it late"),
+            Fault::Lagging => format!("{moment} went to a server that was behind"),
+            Fault::Leftover => format!("the session expired {when} {moment}, and its nodes outlived it"),
+            Fault::Crashed => format!("the process crashed {when} {moment}"),
         }
     }
 }
@@ -141,13 +234,5 @@ impl Plan {
 
     pub(crate) fn and(&self, injection: Injection) -> Self {
         Self(self.0.iter().copied().chain([injection]).collect())
-    }
-}
-
-impl fmt::Display for Plan {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some((first, rest)) = self.0.split_first() else { return f.write_str("without any fault") };
-        write!(f, "{first}")?;
-        rest.iter().try_for_each(|injection| write!(f, "; then {injection}"))
     }
 }

@@ -20,9 +20,9 @@ use zk_proto::{code::OpCode, wire::Decoder};
 
 pub(super) use describe::{Description, count};
 pub use fault::Fault;
-pub(super) use fault::{Injection, Moment, MomentKind, Plan};
+pub(super) use fault::{Injection, Moment, MomentKind, Plan, Situation};
 
-/// The most steps of a run. A loop that retries for ever reaches this long before the time limit.
+/// The most steps of any run.
 pub(super) const STEP_LIMIT: usize = 100_000;
 
 thread_local! {
@@ -39,8 +39,8 @@ pub(super) enum Cause {
     },
     Error(String),
     TimeLimit(Duration),
-    StepLimit,
-    /// Virtual time stood still for this much real time.
+    StepLimit(usize),
+    /// The clients were almost silent for this much real time.
     Stalled(Duration),
 }
 
@@ -51,10 +51,9 @@ pub(super) struct Step {
     pub(super) client: usize,
     /// `None` for a note.
     pub(super) moment: Option<Moment>,
-    /// The faults that it can meet.
-    pub(super) faults: &'static [Fault],
-    /// The one that it has met.
-    pub(super) fault: Option<Fault>,
+    pub(super) situation: Situation,
+    /// The fault that it has met.
+    pub(super) fault: Option<Injection>,
     pub(super) what: Description,
     pub(super) outcome: String,
 }
@@ -64,12 +63,14 @@ pub(super) struct StepId(usize);
 
 pub(super) struct Recording {
     plan: Plan,
+    /// The most moments. A loop that retries for ever reaches this long before the time limit.
+    moment_limit: usize,
     /// Whether panics are printed as usual, with their backtraces.
     pub(super) prints_panics: bool,
     /// Outside the mutex, because the panic hook sets it.
     cause: OnceLock<Cause>,
     failed: Notify,
-    frames: AtomicU64,
+    steps: AtomicU64,
     origin: OnceLock<Instant>,
     log: Mutex<Log>,
 }
@@ -78,10 +79,14 @@ pub(super) struct Recording {
 struct Log {
     clients: Vec<Counts>,
     steps: Vec<Step>,
+    /// How many of them are moments. Without faults, reliable clients may prepare many nodes, so
+    /// theirs do not count.
+    moments: usize,
 }
 
 #[derive(Default)]
 struct Counts {
+    process: Option<String>,
     /// The moments so far, by their kind.
     moments: [usize; MomentKind::ALL.len()],
     has_connected: bool,
@@ -90,13 +95,14 @@ struct Counts {
 }
 
 impl Recording {
-    pub(super) fn new(plan: Plan, prints_panics: bool) -> Arc<Self> {
+    pub(super) fn new(plan: Plan, moment_limit: usize, prints_panics: bool) -> Arc<Self> {
         Arc::new(Self {
             plan,
+            moment_limit,
             prints_panics,
             cause: OnceLock::new(),
             failed: Notify::new(),
-            frames: AtomicU64::new(0),
+            steps: AtomicU64::new(0),
             origin: OnceLock::new(),
             log: Mutex::default(),
         })
@@ -135,58 +141,67 @@ impl Recording {
         self.cause.get()
     }
 
-    /// Returns how many requests and heartbeats there were.
-    pub(super) fn frames(&self) -> u64 {
-        self.frames.load(Ordering::Relaxed)
+    /// Returns how many steps there were.
+    pub(super) fn step_count(&self) -> u64 {
+        self.steps.load(Ordering::Relaxed)
     }
 
     pub(super) fn take_steps(&self) -> Vec<Step> {
         mem::take(&mut self.log().steps)
     }
 
+    /// Returns the name of each client's process.
+    pub(super) fn processes(&self) -> Vec<Option<String>> {
+        self.log().clients.iter().map(|client| client.process.clone()).collect()
+    }
+
     /// Returns the number of a new client.
-    pub(super) fn add_client(&self) -> usize {
+    pub(super) fn add_client(&self, process: Option<String>) -> usize {
         let mut log = self.log();
-        log.clients.push(Counts::default());
+        log.clients.push(Counts { process, ..Counts::default() });
         log.clients.len()
     }
 
-    /// Notes the server's answer to a connect request, unless it is the client's first.
+    /// Notes the server's answer to a connect request, unless it is the first of a client outside a
+    /// process.
     pub(super) fn handshake(&self, client: usize, outcome: &str) {
         let mut log = self.log();
-        if mem::replace(&mut log.clients[client - 1].has_connected, true) {
-            self.add_note(&mut log, client, "reconnect", outcome);
+        let counts = &mut log.clients[client - 1];
+        let is_again = mem::replace(&mut counts.has_connected, true);
+        if is_again || counts.process.is_some() {
+            self.add_note(&mut log, client, if is_again { "reconnect" } else { "connect" }, outcome);
         }
     }
 
-    pub(super) fn end_of_pause(&self, client: usize) {
-        self.add_note(&mut self.log(), client, "end of the pause", "the reply arrives");
+    /// Notes that a slow request has reached the server. Returns the step for its reply.
+    pub(super) fn arrival(&self, sent: StepId) -> Option<StepId> {
+        let mut log = self.log();
+        let (client, what) = log.steps.get(sent.0).map(|step| (step.client, step.what.text.clone()))?;
+        self.add_note(&mut log, client, &what, "")
     }
 
     /// Notes a frame of a client. Returns its step and its fault, if it is a moment.
     pub(super) fn request(
         &self,
         client: usize,
-        is_reliable: bool,
+        situation: Situation,
         op: OpCode,
         body: Decoder,
-    ) -> Option<(StepId, Option<Fault>)> {
-        self.frames.fetch_add(1, Ordering::Relaxed);
+    ) -> Option<(StepId, Option<Injection>)> {
         let mut log = self.log();
         let last_request = &mut log.clients[client - 1].last_request;
-        let (kind, faults, what) = match op {
+        let (kind, what) = match op {
             OpCode::Auth | OpCode::Sasl => return None,
             OpCode::Ping => {
                 last_request.take_if(|at| *at < self.elapsed())?;
-                (MomentKind::Idle, Fault::OF_SESSIONS, Description::of("idle"))
+                (MomentKind::Idle, Description::of("idle"))
             }
-            OpCode::CloseSession => (MomentKind::Request, &[Fault::Cut][..], describe::request(op, body)),
             _ => {
                 *last_request = Some(self.elapsed());
-                (MomentKind::Request, Fault::ALL, describe::request(op, body))
+                (MomentKind::Request, describe::request(op, body))
             }
         };
-        self.add_moment(&mut log, client, kind, if is_reliable { &[] } else { faults }, what)
+        self.add_moment(&mut log, client, kind, situation, what)
     }
 
     /// Returns whether the next heartbeat of a client is a moment.
@@ -195,9 +210,8 @@ impl Recording {
     }
 
     /// Notes a watch event. Returns its fault.
-    pub(super) fn event(&self, client: usize, is_reliable: bool, frame: Decoder) -> Option<Fault> {
-        let faults = if is_reliable { &[] } else { Fault::OF_SESSIONS };
-        self.add_moment(&mut self.log(), client, MomentKind::Event, faults, describe::event(frame))?.1
+    pub(super) fn event(&self, client: usize, situation: Situation, frame: Decoder) -> Option<Injection> {
+        self.add_moment(&mut self.log(), client, MomentKind::Event, situation, describe::event(frame))?.1
     }
 
     pub(super) fn reply(&self, step: StepId, op: OpCode, frame: Decoder, is_lost: bool) {
@@ -206,9 +220,9 @@ impl Recording {
         }
     }
 
-    fn add_note(&self, log: &mut Log, client: usize, what: &str, outcome: &str) {
-        let (what, outcome) = (Description::of(what), outcome.to_owned());
-        self.push(log, Step { at: self.elapsed(), client, moment: None, faults: &[], fault: None, what, outcome });
+    fn add_note(&self, log: &mut Log, client: usize, what: &str, outcome: &str) -> Option<StepId> {
+        let (what, outcome, situation) = (Description::of(what), outcome.to_owned(), Situation::default());
+        self.push(log, Step { at: self.elapsed(), client, moment: None, situation, fault: None, what, outcome })
     }
 
     fn add_moment(
@@ -216,22 +230,25 @@ impl Recording {
         log: &mut Log,
         client: usize,
         kind: MomentKind,
-        faults: &'static [Fault],
+        situation: Situation,
         what: Description,
-    ) -> Option<(StepId, Option<Fault>)> {
+    ) -> Option<(StepId, Option<Injection>)> {
+        log.moments += usize::from(!situation.is_reliable || !self.plan.0.is_empty());
         let number = &mut log.clients[client - 1].moments[kind as usize];
         *number += 1;
-        let moment = Moment { client, kind, number: *number };
-        let planned = self.plan.0.iter().find(|injection| injection.moment == moment);
-        let fault = planned.map(|injection| injection.fault).filter(|fault| faults.contains(fault));
-        let step =
-            Step { at: self.elapsed(), client, moment: Some(moment), faults, fault, what, outcome: String::new() };
+        let moment = Some(Moment { client, kind, number: *number });
+        let fault =
+            self.plan.0.iter().copied().find(|planned| Some(planned.moment) == moment && planned.fits(situation));
+        let step = Step { at: self.elapsed(), client, moment, situation, fault, what, outcome: String::new() };
         Some((self.push(log, step)?, fault))
     }
 
     fn push(&self, log: &mut Log, step: Step) -> Option<StepId> {
+        self.steps.fetch_add(1, Ordering::Relaxed);
         if log.steps.len() == STEP_LIMIT {
-            self.fail(Cause::StepLimit);
+            self.fail(Cause::StepLimit(STEP_LIMIT));
+        } else if log.moments > self.moment_limit {
+            self.fail(Cause::StepLimit(self.moment_limit));
         }
         if self.cause().is_some() {
             return None;

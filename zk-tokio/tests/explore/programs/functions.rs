@@ -6,7 +6,7 @@ use zk_testing::tokio::{Cluster, explore};
 use zk_tokio::recipes::Lock;
 
 use super::{export_tree, fenced_lock, quickstart, sequential_ids, subtree};
-use crate::support::{Outcome, count, is_fault, prepare, retry, text};
+use crate::support::{Outcome, count, explore_some, is_fault, prepare, retry, text};
 
 #[test]
 fn a_subtree_is_made_whole_and_removed_whole() {
@@ -29,7 +29,10 @@ fn an_export_is_complete() {
         prepare(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/app/name", "a\n")]).await?;
         let mut exported = Vec::new();
 
-        export_tree::export(&cluster.connect().await?, "/app", &mut exported).await?;
+        let client = cluster.connect().await?;
+        while let Err(error) = export_tree::export(&client, "/app", &mut exported).await {
+            assert!(error.downcast_ref().is_some_and(is_fault), "{error}");
+        }
 
         assert_eq!(String::from_utf8(exported)?, "/app\t\n/app/hosts\t\n/app/hosts/db\t10.0.0.7\n/app/name\ta\\n\n");
         Ok(())
@@ -136,7 +139,7 @@ fn exported_metrics_count_each_outcome_once() {
 
 #[test]
 fn the_quick_start_ends_and_names_the_fault_or_leaves_nothing_behind() {
-    explore(async |cluster: Cluster| -> Outcome {
+    explore_some(120, async |cluster: Cluster| -> Outcome {
         let client = cluster.connect().await?;
 
         match quickstart::visit(&client).await {

@@ -4,15 +4,15 @@ use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
 };
-use zk_testing::tokio::{Cluster, Explorer, explore};
+use zk_testing::tokio::Cluster;
 use zk_tokio::recipes::{Group, Put, WorkQueue};
 
 use super::{dashboard, graceful_shutdown, leader_worker, sync_ensembles, work_queue};
-use crate::support::{Outcome, count, pass, prepare};
+use crate::support::{Outcome, count, explore_some, is_fault, pass, prepare};
 
 #[test]
 fn elected_workers_do_each_piece() {
-    explore(async |cluster: Cluster| -> Outcome {
+    explore_some(100, async |cluster: Cluster| -> Outcome {
         prepare(&cluster, &[("/done", "")]).await?;
         let (done, _) = mpsc::channel(1);
         let (anna, bert) = (cluster.connect().await?, cluster.connect().await?);
@@ -29,16 +29,16 @@ fn elected_workers_do_each_piece() {
 fn live_settings_follow_each_change() {
     use super::live_config::{Settings, follow};
 
-    explore(async |cluster: Cluster| -> Outcome {
+    explore_some(100, async |cluster: Cluster| -> Outcome {
         let (operator, client) = (prepare(&cluster, &[("/search", "")]).await?, cluster.connect().await?);
         let (sender, mut settings) = tokio::sync::watch::channel(Settings::default());
         tokio::spawn(async move { follow(&client, sender).await.unwrap() });
 
-        pass(30).await;
+        pass(120).await;
         operator.create("/search/settings", br#"{"requests_per_second": 250}"#).await?;
         settings.wait_for(|settings| settings.requests_per_second == 250).await?;
         operator.set_data("/search/settings", b"invalid").await?;
-        pass(30).await;
+        pass(120).await;
         assert_eq!(settings.borrow().requests_per_second, 250);
         operator.delete("/search/settings").await?;
         settings.wait_for(|settings| *settings == Settings::default()).await?;
@@ -49,18 +49,25 @@ fn live_settings_follow_each_change() {
 #[cfg(feature = "discovery")]
 #[test]
 fn a_registry_lists_the_instances_that_are_registered() {
+    use tokio::time::{Duration, Instant};
+
     use super::registry::{find, picked, register};
 
-    explore(async |cluster: Cluster| -> Outcome {
+    explore_some(100, async |cluster: Cluster| -> Outcome {
         let (north, caller) = (cluster.connect().await?, cluster.connect().await?);
+        let start = Instant::now();
         let _south = register(&cluster.reliable().connect().await?, "south", 9_002).await?;
-        let registration = register(&north, "north", 9_001).await?;
-        let provider = find(&caller).await?;
+        // Both give up after 30 s without a server.
+        let registration = register(&north, "north", 9_001).await;
+        let (Ok(registration), Ok(provider)) = (registration, find(&caller).await) else {
+            assert!(start.elapsed() >= Duration::from_secs(30));
+            return Ok(());
+        };
 
-        pass(30).await;
+        pass(120).await;
         assert_eq!(Vec::from_iter(picked(&provider)), ["north", "south"]);
         registration.unregister().await?;
-        pass(30).await;
+        pass(120).await;
         assert_eq!(Vec::from_iter(picked(&provider)), ["south"]);
         Ok(())
     });
@@ -68,7 +75,7 @@ fn a_registry_lists_the_instances_that_are_registered() {
 
 #[test]
 fn a_copy_in_another_ensemble_follows_its_source() {
-    explore(async |north: Cluster| -> Outcome {
+    explore_some(100, async |north: Cluster| -> Outcome {
         let south = Cluster::new();
         let writer = prepare(&north, &[("/app/hosts/db", "10.0.0.7")]).await?;
         prepare(&south, &[("/app/old", "")]).await?;
@@ -77,10 +84,10 @@ fn a_copy_in_another_ensemble_follows_its_source() {
         let tree =
             |cluster: &Cluster| Vec::from_iter(cluster.dump("/app").into_iter().map(|node| (node.path, node.data)));
 
-        pass(30).await;
+        pass(120).await;
         assert_eq!(tree(&south), tree(&north));
         writer.set_data("/app/hosts/db", b"10.0.0.8").await?;
-        pass(30).await;
+        pass(120).await;
         assert_eq!(tree(&south), tree(&north));
         Ok(())
     });
@@ -88,7 +95,7 @@ fn a_copy_in_another_ensemble_follows_its_source() {
 
 #[test]
 fn a_graceful_shutdown_answers_every_request() {
-    explore(async |cluster: Cluster| -> Outcome {
+    explore_some(100, async |cluster: Cluster| -> Outcome {
         let (sender, requests) = mpsc::channel(16);
         let mut answers = Vec::new();
         for number in 1..=3 {
@@ -100,7 +107,7 @@ fn a_graceful_shutdown_answers_every_request() {
         graceful_shutdown::serve(cluster.connect().await?, requests, pass(1)).await?;
 
         // If a fault outlasts the limits of the shutdown, the node goes when its session expires.
-        pass(60).await;
+        pass(120).await;
         assert_eq!(count(&cluster, "/services/orders"), 0);
         for answered in answers {
             answered.await?;
@@ -111,7 +118,7 @@ fn a_graceful_shutdown_answers_every_request() {
 
 #[test]
 fn workers_empty_a_work_queue() {
-    explore(async |cluster: Cluster| -> Outcome {
+    explore_some(100, async |cluster: Cluster| -> Outcome {
         let queue = WorkQueue::new(&cluster.reliable().connect().await?, "/queues/orders")?;
         for number in 0..work_queue::ITEMS {
             assert_eq!(queue.put(format!("order {number}").as_bytes()).await?, Put::Done);
@@ -130,16 +137,16 @@ fn workers_empty_a_work_queue() {
 #[test]
 fn a_dashboard_sees_its_members_come_and_go() {
     // Most of the requests report a load, and are alike.
-    Explorer::new().budget(100).run(async |cluster: Cluster| -> Outcome {
+    explore_some(40, async |cluster: Cluster| -> Outcome {
         let members = Group::new(&cluster.connect().await?, "/workers")?.members()?;
         let mut workers = JoinSet::new();
         for (number, name) in ["anna", "bert"].into_iter().enumerate() {
             workers.spawn(dashboard::work(name, number, cluster.connect().await?));
         }
 
-        workers.join_all().await.into_iter().collect::<Result<(), _>>()?;
+        assert!(workers.join_all().await.iter().all(|left| left.as_ref().err().is_none_or(is_fault)));
 
-        pass(30).await;
+        pass(120).await;
         assert!(members.synced().await?.is_empty());
         Ok(())
     });

@@ -22,6 +22,9 @@ impl Server {
         if self.faults.take_throttling(op) {
             return self.refuse(slot, xid, op, self.zxid, ErrorCode::ThrottledOp);
         }
+        if self.serve_behind(slot, session, xid, op, &body) {
+            return;
+        }
         let outcome = match op {
             OpCode::Ping => {
                 return self.reply(slot, PING_XID, op, self.zxid, ErrorCode::Ok, &Answer::Nothing);

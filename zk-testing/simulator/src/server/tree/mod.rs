@@ -57,6 +57,7 @@ pub(super) fn parent(path: &str) -> Option<&str> {
     path.rsplit_once('/').map(|(parent, _)| parent)
 }
 
+#[derive(Clone)]
 pub(super) struct Tree {
     nodes: FixedMap<Arc<str>, Box<Node>>,
     /// The access control lists in use, by their encoding.

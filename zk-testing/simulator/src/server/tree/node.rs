@@ -32,7 +32,7 @@ impl Owner {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) data: Option<Box<[u8]>>,
     pub(crate) acl: AclList,
@@ -101,7 +101,7 @@ impl Node {
 
 /// The children of a node, by full path. The strings are shared with the tree's index, so each
 /// child takes only a pointer.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Children(BTreeSet<Arc<str>>);
 
 impl Children {

@@ -17,7 +17,7 @@ const COUNT_HARD_LIMIT: &str = "countHardLimit";
 const BYTE_HARD_LIMIT: &str = "byteHardLimit";
 
 /// The paths that have a quota.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Quotas(BTreeSet<String>);
 
 impl Quotas {

@@ -29,6 +29,9 @@ impl Server {
     /// Applies the next transaction. Returns the answer.
     pub(super) fn carry_out(&mut self, txn: Txn) -> Result<Answer<'static>, ErrorCode> {
         self.statistics.largest_transaction = self.statistics.largest_transaction.max(txn.logged_bytes());
+        if let Some(history) = &mut self.history {
+            history.push(&txn, self.now);
+        }
         let Txn { zxid, wall_ms, session, action } = txn;
         self.zxid = zxid;
         match action {

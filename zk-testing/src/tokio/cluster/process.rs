@@ -1,0 +1,146 @@
+//! Parts of a test that `explore` crashes and pauses as a whole.
+
+use std::{
+    future::{pending, poll_fn},
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Poll, Waker, ready},
+    time::Duration,
+};
+
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::Cluster;
+
+/// The time from a crash to the next start.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    /// The process that a task belongs to.
+    static PROCESS: Arc<Life>;
+}
+
+impl Cluster {
+    /// Spawns a part of the test as a program of its own. [`explore`](crate::tokio::explore()) also
+    /// [crashes](crate::tokio::Fault::Crashed) it and calls `program` again, and
+    /// [pauses](crate::tokio::Fault::Paused) it as a whole. Reports show its name.
+    ///
+    /// `program` gets a handle of this cluster. The clients and [tasks](Self::spawn) that it starts
+    /// by this handle or any other belong to the process. Tasks of `tokio::spawn` do not: they run
+    /// on in a pause and after a crash, until they wait for one of the process's clients.
+    ///
+    /// A crash drops the process's futures, but its clients send nothing more, so its sessions stay
+    /// until their timeouts. The same happens when `program` returns or its task is aborted: await
+    /// [`Client::close`](zk_proto::client::Client::close) to end a session at once. What `program`
+    /// has captured outlives a crash, as a disk does.
+    pub fn process<F>(&self, name: &str, mut program: impl FnMut(Self) -> F + Send + 'static) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let (cluster, name) = (self.clone(), name.to_owned());
+        self.runtime.spawn(async move {
+            loop {
+                let life = Arc::new(Life { name: Some(name.clone()), ..Life::default() });
+                let _exit = Exit(&life);
+                let running = async { program(Self { process: Some(life.clone()), ..cluster.clone() }).await };
+                if let Some(output) = PROCESS.scope(life.clone(), life.run(running, Duration::ZERO)).await {
+                    return output;
+                }
+                sleep(RESTART_DELAY).await;
+            }
+        })
+    }
+
+    /// Spawns a task that is paused and ends with the [process](Self::process) of this handle.
+    /// Outside a process, it is an ordinary task.
+    pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let Some(life) = self.life() else { return self.runtime.spawn(task) };
+        self.runtime.spawn(PROCESS.scope(life.clone(), async move {
+            let Some(output) = life.run(task, Duration::ZERO).await else { return pending().await };
+            output
+        }))
+    }
+
+    /// Returns the process of this handle, or else that of the calling task.
+    pub(super) fn life(&self) -> Option<Arc<Life>> {
+        self.process.clone().or_else(|| PROCESS.try_with(Arc::clone).ok())
+    }
+}
+
+/// One start of a process, or a client outside a process.
+#[derive(Default)]
+pub(super) struct Life {
+    pub(super) name: Option<String>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    paused_until: Option<Instant>,
+    has_ended: bool,
+    tasks: Vec<Waker>,
+}
+
+impl Life {
+    pub(super) fn pause(&self, time: Duration) {
+        let mut state = self.state();
+        state.paused_until = Some(Instant::now() + time);
+        // Idle clients must stop skipping heartbeats, which keeps their sessions alive.
+        state.tasks.iter().for_each(Waker::wake_by_ref);
+    }
+
+    pub(super) fn end(&self) {
+        let mut state = self.state();
+        state.has_ended = true;
+        state.tasks.drain(..).for_each(Waker::wake);
+    }
+
+    pub(super) fn is_halted(&self) -> bool {
+        let state = self.state();
+        state.has_ended || state.paused_until.is_some_and(|end| Instant::now() < end)
+    }
+
+    /// Polls the future of a task, except in a pause and for `delay` after it. Returns `None` when
+    /// the life ends first.
+    pub(super) async fn run<F: Future>(&self, future: F, delay: Duration) -> Option<F::Output> {
+        let (mut future, mut pause) = (pin!(future), pin!(sleep_until(Instant::now())));
+        let mut is_registered = false;
+        poll_fn(|cx| {
+            let mut state = self.state();
+            if state.has_ended {
+                return Poll::Ready(None);
+            }
+            if !is_registered {
+                is_registered = true;
+                state.tasks.push(cx.waker().clone());
+            }
+            let end = state.paused_until.map(|end| end + delay);
+            drop(state);
+            if let Some(end) = end.filter(|end| Instant::now() < *end) {
+                pause.as_mut().reset(end);
+                ready!(pause.as_mut().poll(cx));
+            }
+            future.as_mut().poll(cx).map(Some)
+        })
+        .await
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Ends a life when it is dropped.
+struct Exit<'a>(&'a Life);
+
+impl Drop for Exit<'_> {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
