@@ -34,11 +34,11 @@ const MAX_ATTEMPTS: usize = 64;
 pub async fn delete_recursive(client: &Client, path: &str) -> Result<usize, Error> {
     let mut deleted = 0;
     for attempt in 0..MAX_ATTEMPTS {
-        let mut nodes = list(client, path).await?;
+        let nodes = list(client, path).await?;
         if nodes.is_empty() && attempt == 0 {
             // The server may be behind. In later attempts, the deletes have made it catch up.
-            client.limit_call(repeat(client, || latest(client.sync(path), ready(Ok(()))))).await?;
-            nodes = list(client, path).await?;
+            Box::pin(catch_up(client, path)).await?;
+            continue;
         }
         if nodes.is_empty() {
             return Ok(deleted);
@@ -53,6 +53,11 @@ pub async fn delete_recursive(client: &Client, path: &str) -> Result<usize, Erro
         }
     }
     Err(Error::Server(ErrorCode::NotEmpty))
+}
+
+/// Syncs, unless the server is read-only.
+async fn catch_up(client: &Client, path: &str) -> Result<(), Error> {
+    client.limit_call(repeat(client, || latest(client.sync(path), ready(Ok(()))))).await
 }
 
 /// Lists a node and all nodes below it. Each node follows its children. Returns an empty list if
