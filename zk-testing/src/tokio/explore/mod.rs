@@ -102,7 +102,7 @@ impl<T, E: fmt::Debug> Outcome for Result<T, E> {
 /// ```
 /// use zk_testing::tokio::{Cluster, Explorer, Fault};
 ///
-/// let explorer = Explorer::new().pairs().without(Fault::Throttled).budget(500);
+/// let explorer = Explorer::new().pairs().without(Fault::Throttled).budget(1000);
 /// let summary = explorer.run(|cluster: Cluster| async move {
 ///     let client = cluster.connect().await?;
 ///     while !matches!(client.exists("/ready").await, Ok(Some(_))) {
