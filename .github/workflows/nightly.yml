@@ -13,13 +13,13 @@ jobs:
       fail-fast: false
       matrix:
         stages:
-          - rotation scenarios newer-server old-servers kerberos comparison
+          - rotation scenarios newer-server old-servers kerberos aws-lc-rs comparison
           - sessions commands simulator server-memory
           - mistakes interleavings chaos-mistakes
           - blocked-runtime losses soak chaos
           - fuzz
           - mutants
-          - features instructions miri platforms newest released mixed-releases api dependencies
+          - features instructions miri platforms newest released mixed-releases api packages dependencies
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:

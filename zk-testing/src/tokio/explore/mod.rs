@@ -29,8 +29,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// The time limit of the first run, which lets a test sleep for a day.
 const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
 
-/// How many requests and events that can meet faults end the first run. Exploring so many would take
-/// days. Other runs may have that many more than twice the first run's.
+/// How many requests and events that can meet faults end the first run. Exploring so many would
+/// take days. Other runs may have that many more than twice the first run's.
 const MOMENT_LIMIT: usize = 8_000;
 
 /// After how much real time almost without requests a run ends: by default, and with a time limit.
@@ -186,8 +186,8 @@ impl Explorer {
     /// and the others an hour more than twice what the first took.
     ///
     /// The first run also fails after 8,000 requests and watch events that can meet faults, and the
-    /// others after 8,000 more than twice the first run's. Any run fails after 3 s of real time with
-    /// hardly a request. With a time limit, these limits are 100,000 and 10 s.
+    /// others after 8,000 more than twice the first run's. Any run fails after 3 s of real time
+    /// with hardly a request. With a time limit, these limits are 100,000 and 10 s.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = Some(limit);
         self
