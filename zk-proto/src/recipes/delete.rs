@@ -1,6 +1,12 @@
 //! Deletes a node and all nodes below it.
 
-use super::{bulk::BulkWrites, session::recover, walk::TreeWalk};
+use core::future::ready;
+
+use super::{
+    bulk::BulkWrites,
+    session::{latest, recover, repeat},
+    walk::TreeWalk,
+};
 use crate::{
     client::{Client, Error},
     code::ErrorCode,
@@ -27,8 +33,13 @@ const MAX_ATTEMPTS: usize = 64;
 /// * Those of the server, when it [refuses](crate::recipes#when-the-server-refuses).
 pub async fn delete_recursive(client: &Client, path: &str) -> Result<usize, Error> {
     let mut deleted = 0;
-    for _ in 0..MAX_ATTEMPTS {
+    for attempt in 0..MAX_ATTEMPTS {
         let nodes = list(client, path).await?;
+        if nodes.is_empty() && attempt == 0 {
+            // The server may be behind. In later attempts, the deletes have made it catch up.
+            Box::pin(catch_up(client, path)).await?;
+            continue;
+        }
         if nodes.is_empty() {
             return Ok(deleted);
         }
@@ -42,6 +53,11 @@ pub async fn delete_recursive(client: &Client, path: &str) -> Result<usize, Erro
         }
     }
     Err(Error::Server(ErrorCode::NotEmpty))
+}
+
+/// Syncs, unless the server is read-only.
+async fn catch_up(client: &Client, path: &str) -> Result<(), Error> {
+    client.limit_call(repeat(client, || latest(client.sync(path), ready(Ok(()))))).await
 }
 
 /// Lists a node and all nodes below it. Each node follows its children. Returns an empty list if
