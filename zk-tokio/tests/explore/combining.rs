@@ -165,6 +165,8 @@ async fn run(feature: Feature, way: Way, seed: u64) -> (Duration, Vec<Seen>) {
     let client = cluster.connect_with(builder).await.unwrap();
     client.create("/log", b"").await.unwrap();
     client.create("/number", b"1").await.unwrap();
+    // The first request with several reads is a trial, which other requests wait for.
+    client.multi_read().get_data("/number").await.unwrap();
     let network = tokio::spawn(vary_latency(cluster.clone(), round_trip, jitter, Rng::new(seed)));
     let (caller, began, mut seen) = (feature(client, way), Instant::now(), Vec::new());
     for round in rounds {
