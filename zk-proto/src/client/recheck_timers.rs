@@ -20,14 +20,15 @@ struct Rate {
 
 impl Client {
     /// Returns the pause before a recipe's next check, or `None` if checks are turned off. It is
-    /// random, so that clients which one event has woken do not check together.
-    pub(crate) fn recheck_pause(&self) -> Option<Sleep> {
+    /// random, so that clients which one event has woken do not check together. A test cluster
+    /// holds it back if `may_be_held`, until its server can withhold an event.
+    pub(crate) fn recheck_pause(&self, may_be_held: bool) -> Option<Sleep> {
         let half = self.recheck_rate()?.pause / 2;
         let mut random = [0];
         self.fill_random(&mut random);
         let pause = half + half / 256 * u32::from(random[0]);
         let shared = &self.session_ref.shared;
-        let is_held = shared.lock().holds_rechecks;
+        let is_held = may_be_held && shared.lock().holds_rechecks;
         Some(Sleep::new(shared, if is_held { When::Held(pause) } else { When::In(pause) }))
     }
 

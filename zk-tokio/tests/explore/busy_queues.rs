@@ -272,24 +272,3 @@ async fn cost_while_idle(layout: WorkLayout, workers: usize) -> (u64, i64) {
     assert_eq!(producer.len().await, Ok(0));
     cost
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_worker_does_not_wait_behind_those_of_another_queue() {
-    let cluster = cluster();
-    let client = cluster.connect().await.unwrap();
-    let new = |path, layout| WorkQueue::new(&client, path).unwrap().layout(layout);
-    let same_claims = |path| new(path, WorkLayout::Curator).claims_below("/claims").unwrap();
-    let same_path = [new("/q", WorkLayout::Native), new("/q", WorkLayout::Kazoo)];
-
-    for [theirs, ours] in [same_path, [same_claims("/a"), same_claims("/b")]] {
-        let _first = tokio::spawn(async move { theirs.take().await });
-        pass(1).await;
-        let worker = ours.clone();
-        let second = tokio::spawn(async move { worker.take_timeout(Duration::from_secs(2)).await });
-        pass(1).await;
-
-        assert_eq!(ours.put(b"item").await, Ok(Put::Done));
-
-        assert!(second.await.unwrap().unwrap().is_some());
-    }
-}

@@ -13,4 +13,5 @@ mod recipes;
 mod reported;
 mod reports;
 mod support;
+mod waiting_workers;
 mod write_batcher;

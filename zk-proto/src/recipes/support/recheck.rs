@@ -149,7 +149,14 @@ pub(crate) async fn next_check(client: &Client, path: &str) -> Result<Option<Sta
 
 /// Waits for the pause between a recipe's checks; for ever if they are turned off.
 pub(crate) async fn pause(client: &Client) {
-    let Some(pause) = client.recheck_pause() else { return pending().await };
+    let Some(pause) = client.recheck_pause(true) else { return pending().await };
+    _ = pause.await;
+}
+
+/// As [`pause`], for checks that find more than withheld events, so that a test cluster must not
+/// hold them back.
+pub(crate) async fn pause_unheld(client: &Client) {
+    let Some(pause) = client.recheck_pause(false) else { return pending().await };
     _ = pause.await;
 }
 

@@ -36,7 +36,8 @@ use crate::{
 /// Requests take no time. Only when a client has sent 100 in a row, each reply takes a millisecond,
 /// so that time passes for a loop that polls. Heartbeats of idle clients are counted instead of
 /// sent, and recipes check for withheld events only once an ACL denies a read. So a test pays for
-/// its requests and not for its hours.
+/// its requests and not for its hours, unless several workers wait at one `WorkQueue`: they always
+/// check whether the first of them hangs.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,

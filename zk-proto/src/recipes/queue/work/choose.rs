@@ -12,7 +12,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
 };
 
 use super::{
@@ -40,13 +40,19 @@ use crate::{
 /// The most entries in a flight. Servers log the transactions that fail too.
 const MAX_WIDTH: usize = 8;
 
-/// What a worker remembers for the two rules. Clones of a queue share it.
+/// What a worker remembers for the two rules, and for [waiting](super::wait). Clones of a queue
+/// share it.
 #[derive(Debug, Default)]
 pub(super) struct Contention {
     /// The number of claims in the last list.
     claims: AtomicUsize,
     /// A flight has two to the power of this entries.
     doublings: AtomicU32,
+    /// Whether the last list of claims had other names too.
+    pub(super) has_other_children: AtomicBool,
+    pub(super) has_read_quotas: AtomicBool,
+    /// Whether a hard quota covers the line, or has refused a waiting worker.
+    pub(super) has_met_quota: AtomicBool,
 }
 
 /// The result of looking for an entry to claim.
@@ -155,6 +161,7 @@ impl WorkQueue {
     fn claimed<'a>(&self, claims: &'a Children) -> BTreeSet<&'a str> {
         let claimed: BTreeSet<_> = claims.iter().filter(|name| self.store.form.entry(name).is_some()).collect();
         self.contention.claims.store(claimed.len(), Relaxed);
+        self.contention.has_other_children.store(claimed.len() < claims.len(), Relaxed);
         claimed
     }
 

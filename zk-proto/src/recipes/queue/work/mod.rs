@@ -127,17 +127,35 @@ pub use finish::Settled;
 ///
 /// # Waiting workers
 ///
-/// Workers that find no free item wait in line, and only the first watches the queue. So an item
-/// costs about twenty requests, however many workers wait.
+/// Workers that find no free item wait in line, and only the first watches the queue. So an item in
+/// an idle queue costs about 20 requests, however many workers wait; about 35 with an item every
+/// 20 ms.
 ///
-/// * Each has an ephemeral node, which counts toward a quota, below `<path>/waiting` (kazoo's
-///   layout: `waiting-kazoo`; Curator's: `waiting<path>` among the claims, with `_` for `/`). A
-///   worker whose node the server refuses watches the queue itself.
+/// * Each has an ephemeral node below `<path>/waiting` (kazoo's layout: `waiting-kazoo`; Curator's:
+///   `waiting-<kind><escaped path>` among the claims). A worker whose node the server refuses
+///   watches the queue itself.
 /// * After a burst of items, the waiting workers start one after the other, four round trips apart.
-/// * If the first worker has crashed or hangs, the others find the item at their next
-///   [check](crate::recipes#when-events-are-withheld). With checks turned off, they wait until its
-///   session ends.
-/// * Joining and leaving the line are two writes, so prefer one long wait to many short ones.
+/// * **Prefer [`take`](Self::take) to a loop of short [`take_timeout`](Self::take_timeout)s.** Each
+///   wait costs two writes: 100 workers with a limit of 1 s make some 220 transactions a second.
+///
+/// **If the first worker has crashed or is not polled**, another one finds the item by its
+/// [checks](crate::recipes#when-events-are-withheld), and deletes the first one's node.
+///
+/// * The item waits up to four turns after the last change of the claims: 6.7 s with a session
+///   timeout of 10 s. Each other node that the checking client watches adds up to two turns, and
+///   each further worker that hangs can add that time again. With checks turned off, the item waits
+///   until the first worker is polled or dropped, or its session ends.
+/// * The checks compare the numbers of entries and claims, so the claim of a deleted item hides one
+///   free item until that claim ends.
+/// * In Curator's layouts, or with [`claims_below`](Self::claims_below), the numbers prove nothing.
+///   While there are items, each waiting worker then lists the queue at most once in a round of
+///   checks, if the entries or the claims have changed.
+///
+/// **Below a hard quota of nodes, workers do not stand in line.** All watch the queue, and each
+/// item makes all of them list it. A queue and its clones read `/zookeeper/quota` once, at their
+/// first wait. They learn of a later or unreadable quota only when it refuses a waiting worker's
+/// node or claim: that worker leaves the line, and tries once more. Until then, idle workers can
+/// fill the quota so that puts fail. So restart the workers after setting a quota.
 #[derive(Clone, Debug)]
 pub struct WorkQueue {
     pub(super) store: Store,
@@ -214,6 +232,7 @@ impl WorkQueue {
             self.claims = claims;
         }
         self.layout = layout;
+        self.contention = Arc::default();
         self.store = self.store.with_entries(entries, layout.form());
         self
     }
@@ -227,6 +246,7 @@ impl WorkQueue {
     pub fn claims_below(mut self, path: &str) -> Result<Self, Error> {
         path::validate(path)?;
         self.claims = path.into();
+        self.contention = Arc::default();
         Ok(self)
     }
 
@@ -320,12 +340,12 @@ impl WorkQueue {
     pub async fn take(&self) -> Result<Delivery, Error> {
         match self.claim_free().await? {
             Some(delivery) => Ok(delivery),
-            None => self.wait_in_line().await,
+            None => self.wait_for_entry().await,
         }
     }
 
     /// Takes the first item that no worker has claimed, and waits up to `limit` for one. Returns
-    /// `None` when there was none.
+    /// `None` when there was none. Each [wait](Self#waiting-workers) costs two writes.
     ///
     /// # Errors
     ///

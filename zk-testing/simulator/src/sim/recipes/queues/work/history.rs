@@ -164,7 +164,7 @@ impl History {
                 let what = format!("client P{process} waits at {queue}, where {text} is: {path}");
                 return Err(Violation::new("liveness", what));
             }
-            let is_claim = |name: &str| name != FOREIGN_CHILD && !name.starts_with("waiting_");
+            let is_claim = |name: &str| name != FOREIGN_CHILD && !name.starts_with("waiting-");
             let claims = oracle.children(&paths.claims).filter(|claim| is_claim(path::name(claim)));
             check_none_left(claims, "no client works")?;
             for (text, item) in self.items.iter().filter(|(_, item)| item.queue == queue) {
