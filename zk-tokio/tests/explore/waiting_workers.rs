@@ -6,19 +6,20 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use zk_testing::tokio::Cluster;
+use zk_testing::{TestServer, tokio::Cluster};
 use zk_tokio::{
     Client,
     code::OpCode,
     recipes::{IdQueue, Put, Settled, WorkLayout, WorkQueue},
+    record::Acl,
 };
 
 use crate::support::{count, pass};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Four turns of the checks.
-const LONGEST_WAIT: Duration = Duration::from_millis(6_700);
+/// Five turns of the checks.
+const LONGEST_WAIT: Duration = Duration::from_millis(8_340);
 
 fn queue(client: &Client) -> WorkQueue {
     WorkQueue::new(client, "/q").unwrap()
@@ -40,6 +41,10 @@ async fn start(queues: impl IntoIterator<Item = WorkQueue>, job: u64) -> JoinSet
     workers
 }
 
+fn enforcing_quotas() -> Cluster {
+    Cluster::from_builder(TestServer::builder().options(|options| options.enforce_quota = true)).unwrap()
+}
+
 async fn set_quota(client: &Client, path: &str, hard_limit: i32) {
     let limits = format!("count=5,bytes=-1=;byteHardLimit=-1;countHardLimit={hard_limit}");
     client.create(&format!("/zookeeper/quota{path}/zookeeper_limits"), &limits).parents().await.unwrap();
@@ -49,7 +54,7 @@ async fn set_quota(client: &Client, path: &str, hard_limit: i32) {
 #[tokio::test(start_paused = true)]
 async fn workers_do_not_stand_in_line_below_a_hard_quota() {
     for (path, hard_limit, in_line) in [("/app", 20, 0), ("/app/q", 20, 0), ("/app/q", -1, 20)] {
-        let cluster = Cluster::new();
+        let cluster = enforcing_quotas();
         let admin = cluster.connect().await.unwrap();
         admin.create("/app/q", b"").parents().await.unwrap();
         set_quota(&admin, path, hard_limit).await;
@@ -69,7 +74,7 @@ async fn workers_do_not_stand_in_line_below_a_hard_quota() {
 #[tokio::test(start_paused = true)]
 async fn a_worker_leaves_the_line_when_a_later_quota_refuses_its_node_or_claim() {
     for refuses_claim in [false, true] {
-        let cluster = Cluster::new();
+        let cluster = enforcing_quotas();
         let client = cluster.connect().await.unwrap();
         let mut workers = start([queue(&client)], 2).await;
         let put = async || assert_eq!(queue(&client).put(b"item").await, Ok(Put::Done));
@@ -93,6 +98,23 @@ async fn a_worker_leaves_the_line_when_a_later_quota_refuses_its_node_or_claim()
         assert_eq!((count(&cluster, "/q/entries"), count(&cluster, "/q/waiting")), (0, 0));
         assert!(workers.try_join_next().is_none(), "the worker has failed");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_take_fails_when_the_line_leaves_room_for_an_item_but_not_for_its_claim() {
+    let cluster = enforcing_quotas();
+    let client = cluster.connect().await.unwrap();
+    let mut workers = start((0..15).map(|_| queue(&client)), 0).await;
+    set_quota(&client, "/q", 20).await;
+    cluster.delay_replies(SECOND / 100);
+
+    for _ in 0..3 {
+        assert_eq!(queue(&client).put(b"item").await, Ok(Put::Done));
+        pass(1).await;
+        assert_eq!(count(&cluster, "/q/entries"), 0);
+    }
+
+    assert!(workers.try_join_next().is_none(), "a worker has failed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,18 +147,25 @@ async fn waiting_workers_only_check_while_a_job_runs() {
 
 #[tokio::test(start_paused = true)]
 async fn the_line_moves_on_without_a_first_worker_that_hangs() {
-    let cluster = Cluster::new();
-    let (theirs, client) = (queue(&cluster.connect().await.unwrap()), cluster.connect().await.unwrap());
-    let mut hanging = pin!(theirs.take());
-    assert!(timeout(SECOND, hanging.as_mut()).await.is_err());
-    let _workers = start((0..50).map(|_| queue(&client)), 3_600).await;
+    // The cluster holds the checks of watched nodes back until an ACL denies a read.
+    for (tasks, has_all_checks) in [(50, false), (1, true)] {
+        let cluster = Cluster::new();
+        let (theirs, client) = (queue(&cluster.connect().await.unwrap()), cluster.connect().await.unwrap());
+        if has_all_checks {
+            client.create("/secret", b"").acl(&Acl::parse_list("world:anyone:a").unwrap()).await.unwrap();
+            assert!(client.get_data("/secret").await.is_err());
+        }
+        let mut hanging = pin!(theirs.take());
+        assert!(timeout(SECOND, hanging.as_mut()).await.is_err());
+        let _workers = start((0..tasks).map(|_| queue(&client)), 3_600).await;
 
-    assert_eq!(theirs.put_all(&[&b"item"[..]; 50]).await, Ok(Put::Done));
-    sleep(LONGEST_WAIT).await;
+        assert_eq!(theirs.put_all(&vec![&b"item"[..]; tasks]).await, Ok(Put::Done));
+        sleep(LONGEST_WAIT).await;
 
-    assert_eq!((count(&cluster, "/q/taken"), count(&cluster, "/q/waiting")), (50, 0));
-    assert_eq!(theirs.put(b"last").await, Ok(Put::Done));
-    assert_eq!(timeout(SECOND, hanging).await.unwrap().unwrap().item().data(), "last");
+        assert_eq!((count(&cluster, "/q/taken"), count(&cluster, "/q/waiting")), (tasks, 0));
+        assert_eq!(theirs.put(b"last").await, Ok(Put::Done));
+        assert_eq!(timeout(SECOND, hanging).await.unwrap().unwrap().item().data(), "last");
+    }
 }
 
 #[tokio::test(start_paused = true)]

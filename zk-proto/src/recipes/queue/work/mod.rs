@@ -141,7 +141,7 @@ pub use finish::Settled;
 /// **If the first worker has crashed or is not polled**, another one finds the item by its
 /// [checks](crate::recipes#when-events-are-withheld), and deletes the first one's node.
 ///
-/// * The item waits up to four turns after the last change of the claims: 6.7 s with a session
+/// * The item waits up to five turns after the last change of the claims: 8.3 s with a session
 ///   timeout of 10 s. Each other node that the checking client watches adds up to two turns, and
 ///   each further worker that hangs can add that time again. With checks turned off, the item waits
 ///   until the first worker is polled or dropped, or its session ends.
