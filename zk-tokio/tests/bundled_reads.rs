@@ -176,6 +176,20 @@ async fn long_lists_have_a_reply_each() {
 }
 
 #[tokio::test]
+async fn long_names_do_not_break_the_promise_about_data() {
+    let server = TestServer::start().unwrap();
+    let paths = create(&server, &[0; 2]).await;
+    let client = connect(&server.connect_string()).await.with_small_nodes(0);
+    client.create(&format!("{}/{:020000}", paths[0], 1), b"").await.unwrap();
+    walked(TreeWalk::new(&client, "/t").unwrap()).await;
+    let before = server.requests()[&OpCode::MultiRead];
+
+    read(&client, &paths).await;
+
+    assert_eq!((server.requests()[&OpCode::MultiRead] - before, client.metrics().oversized_node_bytes), (1, 0));
+}
+
+#[tokio::test]
 async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
     const LIMIT: usize = 4 << 20;
     let too_large = Err(Error::ReplyTooLarge { bytes: 5_000_088, limit: LIMIT });

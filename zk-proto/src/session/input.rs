@@ -155,7 +155,7 @@ impl<T, W: Clone> Session<T, W> {
             return Err(too_long());
         }
 
-        let (reads, promise) = (usize::from(oldest.bundled), oldest.promise);
+        let (reads, op, promise) = (usize::from(oldest.bundled), oldest.op, oldest.promise);
         // The reads of a bundle are sent again one by one if nothing is in flight behind them.
         let goes_again = reads > 1 && ready.in_flight.len() == reads;
         // Report an error as it is: what follows it has no meaning.
@@ -164,7 +164,7 @@ impl<T, W: Clone> Session<T, W> {
             abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
         }
         // At least one of the results is so large.
-        self.check_promise(promise, len.saturating_sub(ReplyHeader::MIN_BYTES) / reads);
+        self.check_promise(op, promise, len.saturating_sub(ReplyHeader::MIN_BYTES) / reads);
         self.take_reply(&header, Bytes::new())?;
         Ok(self.begin_skipping(input, len))
     }

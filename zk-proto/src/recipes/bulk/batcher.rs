@@ -39,7 +39,9 @@ const HAND_OVER: Duration = Duration::from_millis(2);
 /// ```
 ///
 /// A lone write goes at once. Writes that come while a transaction is in flight share the next one,
-/// so they take up to one round trip more than a single call. Transactions have the limits of
+/// so they take up to one round trip more than a single call, if they fit into it. A batcher writes
+/// at most 1,000 operations or 512 KiB in a round trip: send large values, or far more writes to a
+/// distant server, by plain calls. Transactions have the limits of
 /// [`BulkWrites`](super::BulkWrites), and the same
 /// [cost](super::BulkWrites#what-it-costs-the-servers): in particular, they can pass a hard quota.
 ///

@@ -67,9 +67,11 @@ impl Promise {
 /// What earlier bundles mean for the next ones.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Bundling {
-    /// The largest result that has broken its promise, without overhead. Lower promises are void.
+    /// The largest data that has broken its promise. Lower promises are void.
     pub(in crate::session) oversized_bytes: usize,
-    /// The part of that which the client has warned of.
+    /// The same for lists of children, whose promises are mostly the client's own.
+    oversized_list_bytes: usize,
+    /// The part of `oversized_bytes` which the client has warned of.
     #[cfg(all(feature = "tracing", feature = "client"))]
     pub(in crate::session) warned_bytes: usize,
     /// The number of new reads since a bundle was lost, if one was.
@@ -77,6 +79,11 @@ pub(in crate::session) struct Bundling {
 }
 
 impl Bundling {
+    /// Returns the largest result of this operation that has broken its promise.
+    pub(super) fn oversized(&mut self, op: OpCode) -> &mut usize {
+        if op == OpCode::GetChildren { &mut self.oversized_list_bytes } else { &mut self.oversized_bytes }
+    }
+
     /// Notes that a bundle got no usable reply. Its size may have been the reason.
     pub(in crate::session) fn note_lost_bundle(&mut self) {
         self.reads_since_loss = Some(0);
@@ -85,14 +92,14 @@ impl Bundling {
 
 impl<T, W: Clone> Session<T, W> {
     /// Compares the size of a result with its promise. If that is broken, the waiting and later
-    /// reads that promise less than this result has are sent singly.
+    /// reads of its kind that promise less than this result has are sent singly.
     #[inline]
-    pub(in crate::session) fn check_promise(&mut self, promise: Option<Promise>, result_bytes: usize) {
-        let bytes = result_bytes.saturating_sub(RESULT_OVERHEAD);
-        if promise.is_some_and(|promise| promise.bytes() < result_bytes) && bytes > self.bundling.oversized_bytes {
-            self.bundling.oversized_bytes = bytes;
+    pub(in crate::session) fn check_promise(&mut self, op: OpCode, promise: Option<Promise>, result_bytes: usize) {
+        let is_broken = |promise: Option<Promise>| promise.is_some_and(|promise| promise.bytes() < result_bytes);
+        if is_broken(promise) && result_bytes - RESULT_OVERHEAD > *self.bundling.oversized(op) {
+            *self.bundling.oversized(op) = result_bytes - RESULT_OVERHEAD;
             for entry in &mut self.send_queue.entries {
-                entry.goes_singly |= entry.promise.is_some_and(|promise| promise.bytes() < result_bytes);
+                entry.goes_singly |= entry.op == op && is_broken(entry.promise);
             }
         }
     }

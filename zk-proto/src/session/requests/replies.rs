@@ -162,7 +162,7 @@ impl<T, W: Clone> Session<T, W> {
             if !bundle::is_read(entry.op) {
                 self.ephemerals.note_reply(entry.id, entry.op, header.err, &body, self.watches.key);
             } else if is_ok {
-                self.check_promise(entry.promise, body.len());
+                self.check_promise(entry.op, entry.promise, body.len());
             }
         }
         match entry.owner {

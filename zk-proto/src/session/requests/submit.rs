@@ -78,7 +78,8 @@ impl<T, W: Clone> Session<T, W> {
     ///
     /// A false promise can exhaust a server's heap, because it builds the reply in one piece. After
     /// a result that is larger than promised, the session ignores promises of less than that size,
-    /// and [`oversized_node_bytes`](crate::metrics::Metrics::oversized_node_bytes) says so.
+    /// for data and lists separately. For data,
+    /// [`oversized_node_bytes`](crate::metrics::Metrics::oversized_node_bytes) says so.
     ///
     /// # Errors
     ///
@@ -98,7 +99,7 @@ impl<T, W: Clone> Session<T, W> {
         match checked.and_then(|()| self.draft(request.op(), &root, false, |out| request.encode(out))) {
             Ok(mut draft) => {
                 draft.latest = request.latest_op();
-                draft.promise = promise.filter(|_| bytes >= self.bundling.oversized_bytes);
+                draft.promise = promise.filter(|_| bytes >= *self.bundling.oversized(request.op()));
                 self.ephemerals.note_request(RequestId(self.next_request + 1), request, &root, self.watches.key);
                 Ok(self.accept(draft, root, tag, None, request.inner_ops(), &options))
             }
