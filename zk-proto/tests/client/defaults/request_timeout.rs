@@ -216,8 +216,7 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
             assert!(results.iter().all(|result| matches!(result, Err(Error::TimedOut { .. }))), "{results:?}");
             scene.sleep(2_000).await;
         };
-        // Boxed, because an unoptimized build would fill the stack with copies of it.
-        scene.offline(Box::pin(shutdown)).await;
+        scene.offline(shutdown).await;
         scene.settle().await;
 
         assert_eq!((scene.ephemerals(), client.session()), (Vec::new(), session));

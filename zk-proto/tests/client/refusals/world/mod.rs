@@ -114,12 +114,16 @@ impl Scene {
     }
 
     /// Runs `meanwhile` while the first client has no connection.
-    pub(crate) async fn offline<T>(&self, meanwhile: impl IntoFuture<Output = T>) -> T {
-        self.shared.is_cut_off.set(true);
-        self.sleep(1).await;
-        let result = meanwhile.await;
-        self.shared.is_cut_off.set(false);
-        result
+    pub(crate) fn offline<T>(&self, meanwhile: impl IntoFuture<Output = T>) -> impl Future<Output = T> {
+        // Boxed, because an unoptimized build would fill the stack with copies of it.
+        let meanwhile = Box::pin(meanwhile.into_future());
+        async move {
+            self.shared.is_cut_off.set(true);
+            self.sleep(1).await;
+            let result = meanwhile.await;
+            self.shared.is_cut_off.set(false);
+            result
+        }
     }
 
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
