@@ -185,9 +185,9 @@ impl<T, W: Clone> Session<T, W> {
             self.bundling.note_lost_bundle();
         }
         let watches = ready.in_flight.front().filter(|oldest| oldest.xid == xid::SET_WATCHES);
-        if let Some(frame) = watches.filter(|frame| frame.bytes > SMALL_FRAME_BYTES) {
+        if let Some(frame) = watches.filter(|frame| frame.bytes() > SMALL_FRAME_BYTES) {
             let chunk_bytes = &mut Arc::make_mut(&mut self.config).limits.watch_chunk_bytes;
-            *chunk_bytes = (*chunk_bytes).min(frame.bytes / 2);
+            *chunk_bytes = (*chunk_bytes).min(frame.bytes() / 2);
         }
     }
 

@@ -31,8 +31,8 @@ pub(in crate::session) struct Entry<T> {
     pub(in crate::session) xid: i32,
     pub(in crate::session) op: OpCode,
     pub(in crate::session) owner: Owner<T>,
-    /// The size of the whole frame with its length field.
-    pub(in crate::session) bytes: usize,
+    /// A `usize` would make the entry too large to be moved quickly.
+    pub(super) frame_bytes: u32,
     /// When it was last sent.
     pub(in crate::session) sent: Option<Instant>,
     /// Whether to send it again if the link is lost before the reply.
@@ -163,7 +163,7 @@ impl<T> Entry<T> {
             xid,
             op,
             owner,
-            bytes: frame.iter().map(Bytes::len).sum(),
+            frame_bytes: frame.iter().map(Bytes::len).sum::<usize>().try_into().unwrap_or(u32::MAX),
             sent: Some(now),
             resend: false,
             suspect: false,
@@ -175,6 +175,11 @@ impl<T> Entry<T> {
             result: 0,
             frame: Frame::Extra(frame),
         }
+    }
+
+    /// Returns the size of the whole frame with its length field.
+    pub(in crate::session) fn bytes(&self) -> usize {
+        self.frame_bytes as usize
     }
 
     /// Returns whether the frame was kept, so that it can be sent again.

@@ -169,7 +169,7 @@ impl<T> SendQueue<T> {
             xid: draft.xid,
             op: draft.op,
             owner,
-            bytes: draft.bytes,
+            frame_bytes: draft.bytes.try_into().unwrap_or(u32::MAX),
             sent: None,
             resend,
             suspect: false,
@@ -224,7 +224,7 @@ impl<T> SendQueue<T> {
     /// Subtracts a kept frame, because its reply has arrived.
     pub(in crate::session) fn release(&mut self, entry: &Entry<T>) {
         if entry.keeps_frame() {
-            self.bytes -= entry.bytes;
+            self.bytes -= entry.bytes();
         }
     }
 
@@ -242,7 +242,8 @@ impl<T> SendQueue<T> {
     /// Removes an entry.
     pub(in crate::session) fn remove(&mut self, id: RequestId) -> Option<Removed<T>> {
         let entry = self.get_mut(id)?;
-        let (op, watch, timed, sent, bytes) = (entry.op, entry.watch(), entry.timed, entry.sent.is_some(), entry.bytes);
+        let (op, watch, timed, sent, bytes) =
+            (entry.op, entry.watch(), entry.timed, entry.sent.is_some(), entry.bytes());
         let owner = core::mem::replace(&mut entry.owner, Owner::Orphan { watch: None });
         self.bytes -= bytes;
         self.dead += 1;
@@ -282,7 +283,7 @@ impl<T> SendQueue<T> {
         while let Some(entry) = self.entries.back().filter(|entry| entry.is_dead()) {
             self.buffer.truncate(self.buffer.len() - entry.frame.buffered());
             self.dead -= 1;
-            self.dead_bytes -= entry.bytes;
+            self.dead_bytes -= entry.bytes();
             self.entries.pop_back();
         }
     }
@@ -298,7 +299,7 @@ impl<T> SendQueue<T> {
             if entry.is_dead() {
                 continue;
             }
-            let bytes = entry.bytes;
+            let bytes = entry.bytes();
             match keep(entry) {
                 Some(entry) => {
                     self.buffer.extend_from_slice(&frame);

@@ -220,7 +220,7 @@ impl<T, W: Clone> Session<T, W> {
         encode: impl FnOnce(&mut Encoder<'_>),
     ) -> Result<Draft, SubmitErrorKind> {
         let draft = self.send_queue.draft(self.next_xid, op, root, self.config.default_acl.as_deref(), watch, encode);
-        let (bytes, limit) = (draft.bytes - 4, self.config.limits.send_frame_bytes);
+        let (bytes, limit) = (draft.bytes - 4, self.config.limits.send_frame_bytes.min(i32::MAX as usize));
         let waiting = self.send_queue.bytes();
         let refused = if bytes > limit {
             SubmitErrorKind::TooLarge { bytes, limit }

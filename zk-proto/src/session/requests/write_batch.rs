@@ -119,7 +119,7 @@ impl<T> SendQueue<T> {
         let mut at = 0;
         for _ in 0..run.count {
             let Some(entry) = self.entries.pop_front() else { break };
-            let bytes = entry.bytes;
+            let bytes = entry.bytes();
             let frame = if is_kept(&entry, gate) {
                 Frame::OnePiece(piece.slice(at..at + bytes))
             } else {
@@ -154,13 +154,13 @@ impl<T> SendQueue<T> {
         };
         if matches!(entry.owner, Owner::Orphan { watch: None }) {
             self.dead -= 1;
-            self.dead_bytes -= entry.bytes;
+            self.dead_bytes -= entry.bytes();
             return;
         }
         if batch_limits.unsupported.concerns(entry.op) {
             let adapted = batch_limits.unsupported.adapt(entry.op, chunks.into_vec());
             let Some(Adapted { op, frame, plain }) = adapted else {
-                self.bytes -= entry.bytes;
+                self.bytes -= entry.bytes();
                 batch.add(0, 1);
                 return refused(entry);
             };
@@ -170,11 +170,11 @@ impl<T> SendQueue<T> {
         }
         entry.sent = Some(batch_limits.now);
         chunks.iter().for_each(|chunk| transmit.push(chunk.clone()));
-        batch.add(entry.bytes, 1);
+        batch.add(entry.bytes(), 1);
         if is_kept(&entry, gate) {
             entry.frame = Frame::Whole(chunks);
         } else {
-            self.bytes -= entry.bytes;
+            self.bytes -= entry.bytes();
         }
         sent(entry);
     }

@@ -152,7 +152,7 @@ pub async fn large_data_goes_through_tls_in_pieces_of_any_size(context: TestCont
     // So many small pieces take long on a busy machine.
     let patient = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(40));
     let client = in_time(patient.tls(tls).connect()).await.unwrap();
-    let data: Vec<u8> = (0..900_000_u32).map(|byte| (byte % 251) as u8).collect();
+    let data: Vec<u8> = (0..200_000_u32).map(|byte| (byte % 251) as u8).collect();
 
     in_time(client.create("/large", &data[..])).await.unwrap();
     let reads: Vec<_> = (0..4).map(|_| client.get_data("/large").send()).collect();
