@@ -32,11 +32,34 @@ fn each_write_meets_ten_faults_unless_some_are_left_out() {
 fn an_exploration_without_a_fault_fails() {
     let reliable = Explorer::new().try_run(|cluster: Cluster| creates(cluster.reliable(), 3));
     let unconnected = Explorer::new().try_run(async |_| {});
+    let unused = Explorer::new().try_run(async |cluster: Cluster| _ = cluster.connect().await.unwrap().close().await);
 
-    for failure in [reliable, unconnected] {
+    for failure in [reliable, unconnected, unused] {
         let report = failure.unwrap_err().to_string();
         assert!(report.starts_with("no fault was injected") && report.contains("cluster.connect_with"), "{report}");
     }
+}
+
+#[test]
+fn an_exploration_fails_when_all_its_faults_are_left_out() {
+    let failure = with_only(Fault::Crashed).try_run(|cluster| creates(cluster, 1)).unwrap_err();
+
+    assert!(failure.to_string().contains("Explorer::without leaves out each one"), "{failure}");
+}
+
+#[test]
+fn a_process_without_a_client_of_its_own_fails() {
+    let failure = Explorer::new().try_run(async |cluster: Cluster| -> Outcome {
+        let captured = cluster.connect().await?;
+        let installer = cluster.process("installer", move |_| {
+            let client = captured.clone();
+            async move { ensure(&client, "/app").await }
+        });
+        Ok(installer.await??)
+    });
+
+    let report = failure.unwrap_err().to_string();
+    assert!(report.contains("\"installer\" is never crashed") && report.contains("process.connect()"), "{report}");
 }
 
 #[test]
@@ -106,6 +129,21 @@ fn a_loop_may_poll_through_the_outage_of_another_client() {
         let (poller, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
         tokio::spawn(async move { ensure(&client, "/ready").await });
         while poller.exists("/ready").await?.is_none() {}
+        Ok(())
+    });
+}
+
+#[test]
+fn polls_do_not_count_while_a_fault_lasts() {
+    Explorer::new().only("c2r1-isolated").run(async |cluster: Cluster| -> Outcome {
+        let (poller, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
+        tokio::spawn(async move { ensure(&client, "/ready").await });
+        let mut polls = 0;
+        while poller.exists("/ready").await?.is_none() {
+            polls += 1;
+            tokio::time::sleep(Duration::from_millis(4)).await;
+        }
+        assert!(polls > 8_000, "{polls}");
         Ok(())
     });
 }

@@ -6,10 +6,10 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep},
 };
-use zk_testing::tokio::{Cluster, Explorer};
+use zk_testing::tokio::{Cluster, Explorer, Fault};
 use zk_tokio::{AddWatchMode, Error, ErrorCode, WatchedEventKind};
 
-use crate::support::{Outcome, pass, prepare, retry};
+use crate::support::{Outcome, pass, prepare, retry, with_only};
 
 fn run<F: Future<Output = Outcome>>(name: &str, test: impl FnMut(Cluster) -> F) {
     Explorer::new().only(name).run(test);
@@ -87,6 +87,43 @@ fn a_slow_event_costs_no_connection() {
         assert_eq!(client.metrics().links_lost, 0);
         Ok(())
     });
+}
+
+#[test]
+fn a_slow_request_is_lost_with_its_connection() {
+    run("c2r2-slow,c2e1-isolated", async |cluster: Cluster| {
+        let (writer, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
+        let _watcher = client.exists("/news").watch().await?;
+
+        let (slow, news) = tokio::join!(async { client.create("/slow", b"").await }, async {
+            pass(1).await;
+            writer.create("/news", b"").await
+        });
+
+        news?;
+        pass(60).await;
+        assert_eq!((slow.err(), cluster.get("/slow")), (Some(Error::Lost), None));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
+    let mut versions = Vec::new();
+
+    with_only(Fault::Lagging).run(|cluster: Cluster| {
+        let (sender, version) = std::sync::mpsc::channel();
+        versions.push(version);
+        async move {
+            let (writer, client) = (prepare(&cluster, &[("/a", "")]).await?, cluster.connect().await?);
+            for _ in 0..3 {
+                writer.set_data("/a", b"").await?;
+            }
+            Outcome::Ok(sender.send(client.get_data("/a").await?.1.version)?)
+        }
+    });
+
+    assert_eq!(Vec::from_iter(versions.iter().flatten()), [3, 0, 2, 3]);
 }
 
 #[test]

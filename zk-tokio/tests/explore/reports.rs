@@ -3,8 +3,8 @@
 use std::{
     env,
     future::pending,
-    process::Command,
-    time::{Duration, Instant},
+    io::{self, BufRead, BufReader},
+    process::{Command, Stdio},
 };
 
 use zk_testing::tokio::{Cluster, Explorer, Outcome as TestOutcome, explore};
@@ -134,22 +134,40 @@ fn a_report_names_the_process() {
 }
 
 #[test]
-#[ignore = "takes 10 s: .ci/nightly runs it"]
+#[ignore = "takes 5 s: .ci/nightly runs it"]
 fn tests_that_never_end_are_reported_with_the_likely_cause() {
     let retrying = report(async |cluster: Cluster| {
         let client = cluster.connect().await.unwrap();
         while client.create("/a", b"").await.is_err() {}
     });
-    let in_real_time = report(async |_| {
-        let start = Instant::now();
-        while start.elapsed() < Duration::from_secs(60) {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    });
 
     assert!(retrying.contains("c1r1-lost") && retrying.contains("a loop may retry or poll for ever"));
     assert!(retrying.lines().count() < 50);
-    assert!(in_real_time.contains("in 3 s of real time") && in_real_time.contains("a deadline by std::time::Instant"));
+}
+
+#[test]
+fn a_run_that_never_yields_is_reported_while_it_lasts() {
+    const IS_CHILD: &str = "ZK_TEST_STUCK";
+    const NAME: &str = "reports::a_run_that_never_yields_is_reported_while_it_lasts";
+    if env::var_os(IS_CHILD).is_some() {
+        Explorer::new().only("c1r1-lost").run(async |cluster: Cluster| {
+            _ = cluster.connect().await.unwrap().create("/a", b"").await;
+            // Blocks until the parent closes the pipe.
+            io::stdin().lines().count();
+        });
+        return;
+    }
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", NAME]).env(IS_CHILD, "1").env_remove("ZK_EXPLORE");
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+
+    let mut lines = BufReader::new(child.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
+    let parts = ["the run c1r1-lost seems stuck", "applied as /a, reply lost", "returns at once", "std::time::Instant"];
+    for part in parts.into_iter().chain(["spawn_blocking", "ZK_EXPLORE=c1r1-lost cargo test"]) {
+        assert!(lines.any(|line| line.contains(part)), "{part}");
+    }
+
+    assert!(child.wait().unwrap().success(), "a run that was only slow passes");
 }
 
 #[test]

@@ -58,15 +58,16 @@ impl Server {
         self.history = Some(Box::new(history));
     }
 
-    /// Returns whether nodes have changed after this transaction, so recently that a follower may
-    /// not know it.
-    pub fn has_news(&self, seen: Zxid) -> bool {
-        let Some(history) = &self.history else { return false };
-        history.txns[history.known(seen, self.now)..].iter().any(|(_, txn)| match &txn.action {
+    /// Returns the transactions after this one that have changed nodes, so recently that a follower
+    /// may not know them. The newest comes first.
+    pub fn news(&self, seen: Zxid) -> impl Iterator<Item = Zxid> {
+        let recent = self.history.as_ref().map_or(&[][..], |history| &history.txns[history.known(seen, self.now)..]);
+        let changes = recent.iter().rev().filter(|(_, txn)| match &txn.action {
             Action::Change(_) | Action::Multi(_) => true,
             Action::End { ephemerals } => !ephemerals.is_empty(),
             Action::Begin { .. } | Action::Failure(_) | Action::FailedMulti { .. } => false,
-        })
+        });
+        changes.map(|(_, txn)| txn.zxid)
     }
 
     /// Moves a session to a follower that has no recent transaction after this one.

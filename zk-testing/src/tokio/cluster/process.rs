@@ -14,6 +14,7 @@ use tokio::{
 };
 
 use super::Cluster;
+use crate::tokio::recording::Recording;
 
 /// The time from a crash to the next start.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -30,7 +31,8 @@ impl Cluster {
     ///
     /// `program` gets a handle of this cluster. The clients and [tasks](Self::spawn) that it starts
     /// by this handle or any other belong to the process. Tasks of `tokio::spawn` do not: they run
-    /// on in a pause and after a crash, until they wait for one of the process's clients.
+    /// on in a pause and after a crash, until they wait for one of the process's clients. Faults
+    /// reach a process through these clients, so `explore` fails when it starts none.
     ///
     /// A crash drops the process's futures, but its clients send nothing more, so its sessions stay
     /// until their timeouts. The same happens when `program` returns or its task is aborted: await
@@ -40,6 +42,9 @@ impl Cluster {
     where
         F: Future<Output: Send> + Send + 'static,
     {
+        if let Some(recording) = Recording::current() {
+            recording.add_process(name);
+        }
         let (cluster, name) = (self.clone(), name.to_owned());
         self.runtime.spawn(async move {
             loop {

@@ -34,6 +34,9 @@ const ISOLATED_TIMEOUTS: u32 = 4;
 /// a timeout has at least two ticks.
 const PAUSED_TIMEOUTS: u32 = 2;
 
+/// Within how many session timeouts a client has recovered from any fault.
+const HEALING_TIMEOUTS: u32 = 6;
+
 /// For which share of the session timeout a slow server is silent. Clients leave at two thirds.
 const SLOW_SHARE: f64 = 0.6;
 
@@ -89,7 +92,7 @@ impl Tap {
         let Some(mut frame) = self.slow.is_none().then(|| take_frame(&mut link.input)).flatten() else { return false };
         let request = Bytes::copy_from_slice(&frame[LENGTH_BYTES..]);
         let is_repeated = self.is_repeated(&request);
-        let fault = self.note_request(server, &mut frame, Decoder::new(request));
+        let fault = self.note_request(server, &mut frame, Decoder::new(request), is_repeated);
         let before = server.zxid();
         if let Some(injection) = fault {
             self.inject(injection, server, link, now);
@@ -102,7 +105,7 @@ impl Tap {
         if let (Some(Injection { fault: Fault::LateCommit, .. }), Some((session, _))) = (fault, self.granted) {
             server.fall_behind(session, before);
         }
-        link.polls = if is_repeated && !server.has_news(before) { link.polls.saturating_add(1) } else { 0 };
+        link.polls = if is_repeated && server.news(before).next().is_none() { link.polls.saturating_add(1) } else { 0 };
         true
     }
 
@@ -135,12 +138,16 @@ impl Tap {
     fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
         let Some((session, timeout)) = self.granted else { return };
         let expired = now + timeout + server.options().tick_time;
+        self.recording.heals_within(timeout * HEALING_TIMEOUTS);
         let mut network = self.peer.network();
         match injection.fault {
             Fault::Paused => return self.peer.life.pause(timeout * PAUSED_TIMEOUTS),
             Fault::Throttled => return self.pending.iter().for_each(|(_, op, _)| server.throttle_request(*op)),
             Fault::Slow => return link.slow_down(timeout.mul_f64(SLOW_SHARE)),
-            Fault::Lagging => return server.fall_behind(session, network.seen),
+            Fault::Lagging => {
+                let last_but_one = server.news(network.seen).nth(1).filter(|_| injection.is_after);
+                return server.fall_behind(session, last_but_one.unwrap_or(network.seen));
+            }
             Fault::Cut | Fault::Lost | Fault::LateCommit => {}
             Fault::Expired => network.outage = Some(Outage { until: expired, is_silent: false }),
             Fault::Isolated => {
@@ -158,7 +165,7 @@ impl Tap {
         self.is_severed = true;
     }
 
-    fn situation(&self, server: &Server, op: Option<OpCode>) -> Situation {
+    fn situation(&self, server: &Server, op: Option<OpCode>, is_repeated: bool) -> Situation {
         use OpCode::{Create, Create2, CreateContainer, CreateTtl, Delete, Multi, Ping, SetAcl, SetData, Sync};
         let is_write =
             matches!(op, Some(Create | Create2 | CreateContainer | CreateTtl | Delete | Multi | SetAcl | SetData));
@@ -168,7 +175,8 @@ impl Tap {
             is_in_process: self.peer.life.name.is_some(),
             is_closing: op == Some(OpCode::CloseSession),
             is_write,
-            can_lag: is_read && server.has_news(self.peer.network().seen),
+            is_poll: is_repeated && !is_write,
+            news: if is_read { server.news(self.peer.network().seen).take(2).count() } else { 0 },
             has_ephemerals: self.granted.is_some_and(|(session, _)| server.has_ephemerals(session)),
         }
     }
@@ -181,7 +189,13 @@ impl Tap {
         is_repeated
     }
 
-    fn note_request(&mut self, server: &Server, frame: &mut BytesMut, mut body: Decoder) -> Option<Injection> {
+    fn note_request(
+        &mut self,
+        server: &Server,
+        frame: &mut BytesMut,
+        mut body: Decoder,
+        is_repeated: bool,
+    ) -> Option<Injection> {
         if self.granted.is_none() {
             self.asked = Some(body.get::<ConnectRequest>().ok()?.session_id);
             if self.asked == self.peer.network().leftover {
@@ -191,7 +205,7 @@ impl Tap {
             return None;
         }
         let RequestHeader { xid, op } = body.get().ok()?;
-        let step = self.recording.request(self.peer.number, self.situation(server, Some(op)), op, body);
+        let step = self.recording.request(self.peer.number, self.situation(server, Some(op), is_repeated), op, body);
         self.pending = step.filter(|_| op != OpCode::Ping).map(|(step, _)| (xid, op, step));
         step?.1
     }
@@ -206,7 +220,7 @@ impl Tap {
             self.peer.network().seen = server.zxid();
         }
         if xid == EVENT_XID && !self.is_severed {
-            return self.recording.event(self.peer.number, self.situation(server, None), Decoder::new(frame));
+            return self.recording.event(self.peer.number, self.situation(server, None, false), Decoder::new(frame));
         }
         let (_, op, step) = self.pending.take_if(|(asked, ..)| *asked == xid)?;
         self.recording.reply(step, op, Decoder::new(frame), self.is_severed);

@@ -337,7 +337,8 @@ impl World {
                 }
             };
             let is_done = link.input.is_empty() || !may_have_more;
-            self.delayed.extend(tap.as_ref().and_then(Tap::due).map(|due| (due, id)));
+            // A slow request is lost with its connection.
+            self.delayed.extend(tap.as_ref().filter(|_| !link.is_closed).and_then(Tap::due).map(|due| (due, id)));
             // A request that a fault has kept from the server does not make the connection ready.
             if tap.as_ref().is_some_and(|tap| tap.is_severed) {
                 self.transmit(id, now);

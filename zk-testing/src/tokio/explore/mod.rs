@@ -33,9 +33,9 @@ const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
 /// take days. Other runs may have that many more than twice the first run's.
 const MOMENT_LIMIT: usize = 8_000;
 
-/// After how much real time almost without requests a run ends: by default, and with a time limit.
-const STALL_LIMIT: Duration = Duration::from_secs(3);
-const LONG_STALL_LIMIT: Duration = Duration::from_secs(10);
+/// After how much processor time without requests a run fails: by default, and with a time limit.
+const STALL_LIMIT: Duration = Duration::from_secs(30);
+const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 
 /// Runs a test once without faults, and then once for each request of its clients and each
 /// [`Fault`]. Each run has a new [`Cluster`], and a new runtime with a paused clock.
@@ -58,8 +58,8 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(10);
 ///
 /// With the variable `ZK_EXPLORE`, it makes only the run of this name, and prints all its steps.
 /// `c1r3-lost` means that the reply to request 3 of client 1 is lost; `e` counts watch events and
-/// `i` idle periods; `-after` moves a fault behind its request; `none` is the run without faults.
-/// Clients count in the order of their start.
+/// `i` idle periods; `-after` moves a fault behind its request, and `lagging-after` misses only the
+/// newest change; `none` is the run without faults. Clients count in the order of their start.
 ///
 /// # Repeatable tests
 ///
@@ -72,8 +72,9 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(10);
 ///
 /// # Panics
 ///
-/// With a report, at the first run that fails or differs, and when the test has no request that can
-/// meet a fault. Also inside a runtime: call it from a `#[test]`, not from a `#[tokio::test]`.
+/// With a report, at the first run that fails or differs, when the test has no request that can
+/// meet a fault, and when a [process](Cluster::process) starts no client. Also inside a runtime:
+/// call it from a `#[test]`, not from a `#[tokio::test]`.
 #[track_caller]
 pub fn explore<F: Future<Output: Outcome>>(test: impl FnMut(Cluster) -> F) {
     Explorer::new().run(test);
@@ -164,7 +165,8 @@ impl Explorer {
     }
 
     /// Makes at most this many runs. Single faults go before pairs. If not all fit, they are drawn
-    /// from the whole test, the same ones each time.
+    /// from the whole test, the same ones each time. The first run counts, so a budget of 1 leaves
+    /// out every fault.
     ///
     /// # Panics
     ///
@@ -186,8 +188,13 @@ impl Explorer {
     /// and the others an hour more than twice what the first took.
     ///
     /// The first run also fails after 8,000 requests and watch events that can meet faults, and the
-    /// others after 8,000 more than twice the first run's. Any run fails after 3 s of real time
-    /// with hardly a request. With a time limit, these limits are 100,000 and 10 s.
+    /// others after 8,000 more than twice the first run's. Repeated reads do not count while
+    /// a fault lasts, but no run has more than 100,000 steps. With a time limit, only that holds.
+    ///
+    /// A run without a request for 3 s of real time is reported on stderr, and goes on. It fails
+    /// after 30 s of processor time without one (measured on Linux only), or 10 minutes of real
+    /// time. If it never yields, **the process exits** after as much again. With a time limit, the
+    /// run has ten times as long.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = Some(limit);
         self
@@ -231,7 +238,8 @@ impl Explorer {
     ///
     /// # Errors
     ///
-    /// The first run that fails or differs, and a test without a request that can meet a fault.
+    /// The first run that fails or differs, a test without a request that can meet a fault, and a
+    /// process without a client.
     ///
     /// # Panics
     ///
@@ -310,9 +318,15 @@ impl Exploration<'_, '_> {
         let first = self.check(Plan::default(), None)?;
         self.time_limit = self.options.time_limit.unwrap_or(first.elapsed * 2 + HOUR);
         self.moment_limit += first.steps.len() * 2;
+        if !first.has_targets() {
+            return Err(Failure::without_faults());
+        }
+        if let Some(name) = &first.clientless_process {
+            return Err(Failure::without_client(name));
+        }
         let first = [self.model(first)];
         if first[0].next.is_empty() {
-            return Err(Failure::without_faults());
+            return Err(Failure::all_left_out());
         }
         // With a budget of two runs, a fault is worth more than the repetition.
         let repeats = self.options.budget.is_none_or(|budget| budget > 2);

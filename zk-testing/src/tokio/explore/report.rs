@@ -9,8 +9,12 @@ use crate::tokio::recording::{Cause, Fault, Injection, Moment, MomentKind, Step,
 pub(super) const VARIABLE: &str = "ZK_EXPLORE";
 
 /// The likely causes of a run that takes real time.
-pub(super) const REAL_TIME: &str = "usual causes: a deadline by std::time::Instant or SystemTime, which do not follow \
-    virtual time\n(use tokio::time), thread::sleep, and a loop with yield_now, which keeps virtual time from passing";
+const REAL_TIME: &str = "usual causes:
+- a loop that retries an error which returns at once, as that of an ended session or a lost lock does
+- a deadline by std::time::Instant or SystemTime, which do not follow virtual time (use tokio::time)
+- a task of spawn_blocking that waits for a client or a channel: virtual time stands still while it lives
+- a task that blocks, as in thread::sleep or join, or loops with yield_now
+- a test that only computes for long: Explorer::time_limit allows that";
 
 const HOW_TO_CONNECT: &str = "only clients of the cluster meet faults: pass the program a client of cluster.connect(), \
     or its builder\nto cluster.connect_with(builder); zk_tokio::connect uses the real network, and cluster.reliable() \
@@ -45,6 +49,19 @@ impl Failure {
     pub(super) fn without_faults() -> Self {
         let report =
             format!("no fault was injected, because the test has no request that can meet one\n{HOW_TO_CONNECT}");
+        Self { name: "none".to_owned(), report }
+    }
+
+    pub(super) fn all_left_out() -> Self {
+        let report = "no fault was injected, because Explorer::without leaves out each one that this test can meet";
+        Self { name: "none".to_owned(), report: report.to_owned() }
+    }
+
+    pub(super) fn without_client(process: &str) -> Self {
+        let report = format!(
+            "the process {process:?} is never crashed or paused, because it has started no client\n\
+             call process.connect() or process.connect_with(builder) inside it: a captured client is not its own"
+        );
         Self { name: "none".to_owned(), report }
     }
 }
@@ -103,10 +120,23 @@ impl Report<'_> {
         if plan.0.iter().any(|injection| halts(injection) && !self.process(injection.moment.client).is_empty()) {
             lines.push("tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned());
         }
+        lines.push(self.command());
+        self.failure(&lines)
+    }
+
+    /// Reports a run that has not ended.
+    pub(super) fn stalled(&self, real: Duration, consequence: &str) -> Failure {
+        let mut lines = vec![format!("explore: the run {} seems stuck: {}", self.run.plan.name(), self.faults())];
+        lines.extend(self.steps());
+        lines.extend(self.run.cause.iter().filter(|cause| !matches!(cause, Cause::Stalled(_))).map(explain));
+        lines.extend([explain(&Cause::Stalled(real)), consequence.to_owned(), self.command()]);
+        self.failure(&lines)
+    }
+
+    fn command(&self) -> String {
         // The test harness names the thread of a test after it.
         let test = thread::current().name().filter(|name| *name != "main").map(|name| format!(" {name}"));
-        lines.push(format!("to run only this one: {VARIABLE}={} cargo test{}", plan.name(), test.unwrap_or_default()));
-        self.failure(&lines)
+        format!("to run only this one: {VARIABLE}={} cargo test{}", self.run.plan.name(), test.unwrap_or_default())
     }
 
     pub(super) fn differs(&self, difference: &Difference) -> Failure {
@@ -254,7 +284,7 @@ fn explain(cause: &Cause) -> String {
         Cause::TimeLimit(limit) => format!(
             "the test did not end within {} s of virtual time: it waits for something that does not happen,\n\
              or needs a longer Explorer::time_limit\n\
-             virtual time does not wait for a thread (use tokio::task::spawn_blocking), real IO or std::time::Instant",
+             virtual time does not wait for a thread, real IO or std::time::Instant",
             limit.as_secs_f64()
         ),
         Cause::StepLimit(limit) => format!(
@@ -262,7 +292,7 @@ fn explain(cause: &Cause) -> String {
              a deadline by std::time::Instant (use tokio::time); Explorer::time_limit allows longer tests"
         ),
         Cause::Stalled(real) => {
-            format!("the test did not end, and hardly sent anything in {} s of real time\n{REAL_TIME}", real.as_secs())
+            format!("the test did not end, and sent nothing in {} s of real time\n{REAL_TIME}", real.as_secs())
         }
     }
 }

@@ -27,6 +27,7 @@ pub(super) struct Run {
     pub(super) steps: Vec<Step>,
     /// The name of each client's process.
     pub(super) processes: Vec<Option<String>>,
+    pub(super) clientless_process: Option<String>,
     pub(super) cause: Option<Cause>,
     /// How much virtual time it took.
     pub(super) elapsed: Duration,
@@ -51,13 +52,23 @@ impl Run {
         // Drops the tasks, without waiting for blocking ones.
         runtime.shutdown_background();
         Recording::set_current(None);
+        Self::new(recording, recording.take_steps(), elapsed)
+    }
+
+    pub(super) fn new(recording: &Recording, steps: Vec<Step>, elapsed: Duration) -> Self {
         Self {
             plan: recording.plan().clone(),
-            steps: recording.take_steps(),
+            steps,
             processes: recording.processes(),
+            clientless_process: recording.clientless_process(),
             cause: recording.cause().cloned(),
             elapsed,
         }
+    }
+
+    /// Returns whether a client that meets faults has done more than close its session.
+    pub(super) fn has_targets(&self) -> bool {
+        self.steps.iter().any(|step| step.moment.is_some() && !step.situation.is_reliable && !step.situation.is_closing)
     }
 
     /// Returns a fault of the plan whose moment did not come.

@@ -1,8 +1,12 @@
-//! Ends a run that takes real time without making requests.
+//! Notices a run that takes real time without making requests.
+//!
+//! A slow run looks like one that never ends, so the report comes early and the verdict late.
 
 use std::{
+    fs,
     io::{self, Write},
-    mem,
+    path::Path,
+    process,
     sync::{
         Arc, Mutex, PoisonError, Weak,
         mpsc::{self, RecvTimeoutError, Sender},
@@ -11,17 +15,21 @@ use std::{
     time::Duration,
 };
 
-use super::report::REAL_TIME;
+use super::{report::Report, run::Run};
 use crate::tokio::recording::{Cause, Recording};
 
 /// Ticks are counted, so that the time in a debugger is not.
 const TICK: Duration = Duration::from_millis(500);
 
-/// The fewest steps in a tick that count as progress. A debug build makes a thousand.
-const PROGRESS_STEPS: u64 = 5;
+/// After how much real time without a step a run is reported. It doubles with each report, so that
+/// a slow test gets few.
+const REPORT_TIME: Duration = Duration::from_secs(3);
 
-/// After how much time without progress the first such run gets a warning.
-const WARNING_TIME: Duration = Duration::from_secs(1);
+/// How much less real time counts than processor time, since it depends on the machine's load.
+const REAL_TIME_DISCOUNT: u32 = 20;
+
+/// The exit code of a test program that has failed.
+const FAILED: i32 = 101;
 
 /// A thread that watches the runs of one exploration. It ends when this is dropped.
 pub(super) struct Watchdog {
@@ -30,29 +38,43 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
+    /// Watches the calling thread. A run fails after `limit` of processor time without a step. If
+    /// that does not end it, the process exits after as much again.
     pub(super) fn start(limit: Duration) -> Self {
         let watched = Arc::new(Mutex::new(Weak::<Recording>::new()));
         let (stop, stopped) = mpsc::channel();
         let current = watched.clone();
-        thread::spawn(move || {
-            let (mut seen, mut steps, mut stalled) = (Weak::new(), 0, Duration::ZERO);
-            let mut has_warned = false;
+        let task = fs::canonicalize("/proc/thread-self").ok();
+        let used = move || task.as_deref().and_then(processor_time).unwrap_or_default();
+        let watch = move || {
+            let (mut seen, mut steps) = (Weak::new(), 0);
+            let (mut stalled, mut used_before, mut report_time) = (Duration::ZERO, Duration::ZERO, REPORT_TIME);
             while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
                 let current = current.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 let Some(recording) = current.upgrade() else { continue };
-                let is_stalled = current.ptr_eq(&seen) && recording.step_count() < steps + PROGRESS_STEPS;
-                stalled = if is_stalled { stalled + TICK } else { Duration::ZERO };
-                seen = current;
-                steps = recording.step_count();
-                if stalled == WARNING_TIME && !mem::replace(&mut has_warned, true) {
-                    warn(&recording, "takes real time without requests");
-                } else if stalled == limit {
-                    recording.fail(Cause::Stalled(limit));
-                } else if stalled == limit + WARNING_TIME {
-                    warn(&recording, "cannot be ended, because a task blocks or loops without an await");
+                if !current.ptr_eq(&seen) || recording.step_count() != steps {
+                    seen = current;
+                    steps = recording.step_count();
+                    stalled = Duration::ZERO;
+                    used_before = used();
+                    continue;
+                }
+                stalled += TICK;
+                let spent = used().saturating_sub(used_before).max(stalled / REAL_TIME_DISCOUNT);
+                if spent >= limit * 2 {
+                    print(&recording, stalled, "it cannot be stopped, so the process exits");
+                    process::exit(FAILED);
+                } else if spent >= limit {
+                    recording.fail(Cause::Stalled(stalled));
+                } else if stalled == report_time {
+                    print(&recording, stalled, "it goes on, since it may only be slow");
+                    report_time *= 2;
                 }
             }
-        });
+        };
+        // Reports take the name of the test from their thread.
+        let name = thread::current().name().unwrap_or("main").to_owned();
+        thread::Builder::new().name(name).spawn(watch).expect("the system has the resources for a thread");
         Self { watched, _stop: stop }
     }
 
@@ -61,7 +83,18 @@ impl Watchdog {
     }
 }
 
-fn warn(recording: &Recording, what: &str) {
+/// Returns the processor time of a thread on Linux: fields 14 and 15 of `proc_pid_stat(5)`, in
+/// hundredths of a second. Field 2 is a name in parentheses.
+fn processor_time(task: &Path) -> Option<Duration> {
+    let stat = fs::read(task.join("stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    let fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+    fields.map(|field| Some(Duration::from_millis(10) * field.parse::<u32>().ok()?)).sum()
+}
+
+fn print(recording: &Recording, stalled: Duration, consequence: &str) {
+    let run = Run::new(recording, recording.copy_steps(), Duration::ZERO);
+    let report = Report { run: &run, number: 1, total: 1, is_whole: false }.stalled(stalled, consequence);
     // `eprintln!` would be captured until the test ends.
-    _ = writeln!(io::stderr(), "explore: the run {} {what}\n{REAL_TIME}", recording.plan().name());
+    _ = writeln!(io::stderr(), "{report}");
 }

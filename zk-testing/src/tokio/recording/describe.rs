@@ -13,7 +13,7 @@ use zk_proto::{
 const OPERATIONS_SHOWN: usize = 3;
 
 /// A request or an event in words.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(crate) struct Description {
     pub(crate) text: String,
     /// Operations and paths alone. Runs are compared by it, so data may contain the time of day.

@@ -36,8 +36,8 @@ pub enum Fault {
     /// write only after the client is back: when it syncs or writes, or after 3 s.
     LateCommit,
     /// A read goes to a server that lacks what other clients have written in the last 3 s, as far
-    /// as this client has not seen it. The server catches up when the client syncs or writes, or
-    /// after 3 s.
+    /// as this client has not seen it. If that is several changes, the server lacks only the newest
+    /// in a second run. It catches up when the client syncs or writes, or after 3 s.
     Lagging,
     /// As [`Expired`](Self::Expired), but the session's ephemeral nodes stay for another session
     /// timeout, while the client has its next session. That happens when a leader expires a session
@@ -126,8 +126,10 @@ pub(crate) struct Situation {
     pub(crate) is_in_process: bool,
     pub(crate) is_closing: bool,
     pub(crate) is_write: bool,
-    /// Whether it is a read to which another server may give an older answer.
-    pub(crate) can_lag: bool,
+    /// Whether it repeats a recent request, and is no write.
+    pub(crate) is_poll: bool,
+    /// For a read, how many changes another server may lack, up to two.
+    pub(crate) news: usize,
     pub(crate) has_ephemerals: bool,
 }
 
@@ -136,7 +138,8 @@ pub(crate) struct Situation {
 pub(crate) struct Injection {
     pub(crate) moment: Moment,
     pub(crate) fault: Fault,
-    /// Whether a fault that usually comes before a request comes after it was applied.
+    /// Whether a fault that usually comes before a request comes after it was applied. For
+    /// [`Fault::Lagging`], whether it comes after all changes but the newest.
     pub(crate) is_after: bool,
 }
 
@@ -161,7 +164,7 @@ impl Injection {
             (Fault::Paused, false) => is_request || situation.is_in_process,
             (Fault::Slow, false) => self.moment.kind != MomentKind::Idle,
             (Fault::LateCommit, false) | (Fault::Isolated, true) => situation.is_write,
-            (Fault::Lagging, false) => situation.can_lag,
+            (Fault::Lagging, is_after) => situation.news > usize::from(is_after),
             (Fault::Leftover, false) => situation.has_ephemerals,
             (Fault::Crashed, is_after) => situation.is_in_process && (situation.is_write || !is_after),
             (_, true) => false,
@@ -205,6 +208,7 @@ impl Injection {
             Fault::Slow if self.is_after => format!("the reply to {moment} was slow"),
             Fault::Slow => format!("{moment} was slow"),
             Fault::LateCommit => format!("the reply to {moment} was lost, and the next server applied it late"),
+            Fault::Lagging if self.is_after => format!("{moment} went to a server that was one change behind"),
             Fault::Lagging => format!("{moment} went to a server that was behind"),
             Fault::Leftover => format!("the session expired {when} {moment}, and its nodes outlived it"),
             Fault::Crashed => format!("the process crashed {when} {moment}"),

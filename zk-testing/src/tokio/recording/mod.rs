@@ -40,11 +40,12 @@ pub(super) enum Cause {
     Error(String),
     TimeLimit(Duration),
     StepLimit(usize),
-    /// The clients were almost silent for this much real time.
+    /// The clients were silent for this much real time.
     Stalled(Duration),
 }
 
 /// A request, an event, an idle period, or a note such as a reconnect.
+#[derive(Clone)]
 pub(super) struct Step {
     /// The virtual time since the start of the run.
     pub(super) at: Duration,
@@ -80,8 +81,12 @@ struct Log {
     clients: Vec<Counts>,
     steps: Vec<Step>,
     /// How many of them are moments. Without faults, reliable clients may prepare many nodes, so
-    /// theirs do not count.
+    /// theirs do not count. Nor do polls while a fault lasts.
     moments: usize,
+    /// When the faults so far have healed.
+    healed: Duration,
+    /// The names of the processes.
+    processes: Vec<String>,
 }
 
 #[derive(Default)]
@@ -148,6 +153,27 @@ impl Recording {
 
     pub(super) fn take_steps(&self) -> Vec<Step> {
         mem::take(&mut self.log().steps)
+    }
+
+    pub(super) fn copy_steps(&self) -> Vec<Step> {
+        self.log().steps.clone()
+    }
+
+    /// Notes how long a fault that begins now may last.
+    pub(super) fn heals_within(&self, time: Duration) {
+        let mut log = self.log();
+        log.healed = log.healed.max(self.elapsed()) + time;
+    }
+
+    pub(super) fn add_process(&self, name: &str) {
+        self.log().processes.push(name.to_owned());
+    }
+
+    /// Returns the name of a process that has started no client.
+    pub(super) fn clientless_process(&self) -> Option<String> {
+        let log = self.log();
+        let has_client = |name: &String| log.clients.iter().any(|client| client.process.as_ref() == Some(name));
+        log.processes.iter().find(|name| !has_client(name)).cloned()
     }
 
     /// Returns the name of each client's process.
@@ -233,7 +259,8 @@ impl Recording {
         situation: Situation,
         what: Description,
     ) -> Option<(StepId, Option<Injection>)> {
-        log.moments += usize::from(!situation.is_reliable || !self.plan.0.is_empty());
+        let is_waiting = situation.is_poll && self.elapsed() < log.healed;
+        log.moments += usize::from(!is_waiting && (!situation.is_reliable || !self.plan.0.is_empty()));
         let number = &mut log.clients[client - 1].moments[kind as usize];
         *number += 1;
         let moment = Some(Moment { client, kind, number: *number });
