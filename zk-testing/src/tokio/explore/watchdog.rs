@@ -47,7 +47,7 @@ impl Watchdog {
         let task = fs::canonicalize("/proc/thread-self").ok();
         let used = move || task.as_deref().and_then(processor_time).unwrap_or_default();
         let watch = move || {
-            let (mut seen, mut steps) = (Weak::new(), 0);
+            let (mut seen, mut steps, mut is_reported) = (Weak::new(), 0, false);
             let (mut stalled, mut used_before, mut report_time) = (Duration::ZERO, Duration::ZERO, REPORT_TIME);
             while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
                 let current = current.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -57,6 +57,7 @@ impl Watchdog {
                     steps = recording.step_count();
                     stalled = Duration::ZERO;
                     used_before = used();
+                    is_reported = false;
                     continue;
                 }
                 stalled += TICK;
@@ -66,8 +67,9 @@ impl Watchdog {
                     process::exit(FAILED);
                 } else if spent >= limit {
                     recording.fail(Cause::Stalled(stalled));
-                } else if stalled == report_time {
+                } else if stalled == report_time && !is_reported {
                     print(&recording, stalled, "it goes on, since it may only be slow");
+                    is_reported = true;
                     report_time *= 2;
                 }
             }
