@@ -78,7 +78,7 @@ fn a_walk_that_times_out_ends_the_command_before_lists_are_requested() {
     // The data of so many children travels together, after the walk has returned their parent.
     server.swallow_reply(OpCode::MultiRead);
 
-    zk.run("--timeout 300ms cp -r /t /u").fails(6, &["zk: /t", "no reply in time"]);
+    zk.run("--timeout 300ms --small-nodes 1K cp -r /t /u").fails(6, &["zk: /t", "no reply in time"]);
 
     assert_eq!(server.requests().get(&OpCode::GetAcl), None);
 }
