@@ -119,8 +119,7 @@ async fn no_take_fails_when_the_line_leaves_room_for_an_item_but_not_for_its_cla
 
 #[tokio::test(start_paused = true)]
 async fn waiting_workers_only_check_while_a_job_runs() {
-    // In Curator's layout, each worker lists the entries and the claims once.
-    for (layout, most) in [(WorkLayout::Native, 30), (WorkLayout::Curator, 230)] {
+    for layout in [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator] {
         let cluster = Cluster::new();
         let mut queues = Vec::new();
         for _ in 0..100 {
@@ -140,7 +139,7 @@ async fn waiting_workers_only_check_while_a_job_runs() {
         let (checks, others) = (requests().0 - before.0, requests().1 - before.1);
         println!("{layout:?}: {checks} checks, {others} other requests");
         // 40 s are 24 turns.
-        assert!(checks <= 100 * 24 && others <= most, "{layout:?}: {checks} checks, {others} other requests");
+        assert!(checks <= 100 * 24 && others <= 30, "{layout:?}: {checks} checks, {others} other requests");
         assert_eq!(queues[0].len().await, Ok(0));
     }
 }

@@ -48,8 +48,8 @@ pub(super) struct Contention {
     claims: AtomicUsize,
     /// A flight has two to the power of this entries.
     doublings: AtomicU32,
-    /// Whether the last list of claims had other names too.
-    pub(super) has_other_children: AtomicBool,
+    /// How many other names the last list of claims had.
+    pub(super) other_children: AtomicUsize,
     pub(super) has_read_quotas: AtomicBool,
     /// Whether a hard quota covers the line, or has refused a waiting worker.
     pub(super) has_met_quota: AtomicBool,
@@ -161,7 +161,7 @@ impl WorkQueue {
     fn claimed<'a>(&self, claims: &'a Children) -> BTreeSet<&'a str> {
         let claimed: BTreeSet<_> = claims.iter().filter(|name| self.store.form.entry(name).is_some()).collect();
         self.contention.claims.store(claimed.len(), Relaxed);
-        self.contention.has_other_children.store(claimed.len() < claims.len(), Relaxed);
+        self.contention.other_children.store(claims.len() - claimed.len(), Relaxed);
         claimed
     }
 

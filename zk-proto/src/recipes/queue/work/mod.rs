@@ -147,7 +147,7 @@ pub use finish::Settled;
 ///   until the first worker is polled or dropped, or its session ends.
 /// * The checks compare the numbers of entries and claims, so the claim of a deleted item hides one
 ///   free item until that claim ends.
-/// * In Curator's layouts, or with [`claims_below`](Self::claims_below), the numbers prove nothing.
+/// * With [`claims_below`](Self::claims_below), the numbers prove nothing.
 ///   While there are items, each waiting worker then lists the queue at most once in a round of
 ///   checks, if the entries or the claims have changed.
 ///

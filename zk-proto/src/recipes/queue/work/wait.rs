@@ -78,8 +78,10 @@ impl WorkQueue {
             let (Ok(Some(entries)), Ok(claims)) = (entries, claims) else { continue };
 
             let is_quiet = is_shared || claims.is_none_or(|claims| claims.pzxid <= then);
-            let has_others = is_shared || has_line_among_claims || self.contention.has_other_children.load(Relaxed);
-            let claimed = claims.filter(|_| !has_others).map_or(0, |claims| claims.num_children);
+            let others = self.contention.other_children.load(Relaxed).max(has_line_among_claims.into());
+            let others = i32::try_from(others).unwrap_or(i32::MAX);
+            let claimed =
+                claims.filter(|_| !is_shared).map_or(0, |claims| claims.num_children.saturating_sub(others).max(0));
             let stats = Some((entries, claims));
             if is_quiet && entries.num_children > claimed && *listed != stats {
                 *listed = stats;
