@@ -5,6 +5,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.LinkedBlockingQueue;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
@@ -94,8 +95,12 @@ final class Worker extends Thread {
     private static Object open(Worker worker, String... words) throws Exception {
         int timeoutMs = Integer.parseInt(words[1]);
         worker.client = CuratorFrameworkFactory.newClient(words[0], timeoutMs, 30_000, new RetryNTimes(3, 100));
+        // `blockUntilConnected` returns before listeners are told. A service that is registered in
+        // between is then deleted and created again.
+        CountDownLatch connected = new CountDownLatch(1);
+        worker.client.getConnectionStateListenable().addListener((client, state) -> connected.countDown());
         worker.client.start();
-        worker.client.blockUntilConnected();
+        connected.await();
         return "";
     }
 
