@@ -80,7 +80,7 @@ fn session<R: Request>(iterations: usize, window: usize, request: &R, reply: &[u
 
 fn connected() -> (Session<usize>, LinkId) {
     let servers: ConnectString = "server".parse().expect("a good name");
-    let mut config = Config::from(servers);
+    let config = Config::from(servers);
     let mut session = Session::new(config, [7; 32]);
     let link = handshake(&mut session);
     while session.poll_event().is_some() {}
