@@ -112,7 +112,8 @@ fn tour(client: &Client) -> Result<(), Error> {
     for event in tree.events() {
         let event = event?;
         println!("watched       {:?} {}", event.kind, event.path);
-        if event.path == "/jobs/five" {
+        // A resync stands for events that were missed without a connection.
+        if event.path == "/jobs/five" || event.kind == zk_blocking::WatchedEventKind::Resync {
             break;
         }
     }

@@ -105,7 +105,8 @@ async fn tour(client: &Client) -> Result<(), Error> {
     // An event arrives before the reply to any later request, so all events have arrived by now.
     while let Some(event) = tree.next().await.transpose()? {
         println!("watched       {:?} {}", event.kind, event.path);
-        if event.path == "/jobs/five" {
+        // A resync stands for events that were missed without a connection.
+        if event.path == "/jobs/five" || event.kind == zk_tokio::WatchedEventKind::Resync {
             break;
         }
     }
