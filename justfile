@@ -27,7 +27,7 @@ simulate workload seeds="0..1000":
 
 # Clients on real servers under faults: `just chaos 10`, in minutes
 chaos minutes="2":
-    cargo run --release -p zk-testing --example chaos -- --minutes {{minutes}}
+    cargo run --release -p zk-tests --bin chaos -- --minutes {{minutes}}
 
 # Fuzz targets, for some seconds each
 fuzz seconds="60":

@@ -1,4 +1,4 @@
-//! What each fuzz target checks, apart from the fuzzer: `zk-proto/tests/fuzz_seeds` runs the same
+//! What each fuzz target checks, apart from the fuzzer: `zk-proto/tests/protocol/fuzz_seeds` runs the same
 //! on the seeds.
 
 pub mod admin;

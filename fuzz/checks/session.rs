@@ -4,7 +4,7 @@
 //! The first byte of the input says whether servers are honest; the others take the place of random
 //! numbers.
 
-#[path = "../../zk-proto/tests/session_random/worlds/mod.rs"]
+#[path = "../../zk-proto/tests/protocol/session_random/worlds/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "the tests use other parts of it")]
 mod worlds;
 

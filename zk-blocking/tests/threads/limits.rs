@@ -119,14 +119,8 @@ fn a_limit_strikes_when_the_server_reads_nothing() {
 #[cfg(unix)]
 #[test]
 fn connect_fails_with_the_error_of_the_system_without_file_descriptors() {
-    const CHILD: &str = "ZK_TEST_WITHOUT_DESCRIPTORS";
-    if std::env::var_os(CHILD).is_none() {
-        let mut child = std::process::Command::new("sh");
-        child
-            .args(["-c", "ulimit -n 64 && exec \"$0\" without_file_descriptors"])
-            .arg(std::env::current_exe().unwrap());
-        let output = child.env(CHILD, "1").output().unwrap();
-        return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+    if !crate::is_own_process("without_file_descriptors", "ulimit -n 64") {
+        return;
     }
     let server = TestServer::start().unwrap();
     let _files: Vec<_> = std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()).collect();

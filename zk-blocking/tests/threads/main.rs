@@ -3,11 +3,16 @@
 //! A heartbeat would hide a lost wake-up. So sessions have long timeouts, and every test must end
 //! before the next heartbeat.
 
+mod connector;
+mod dependencies;
+mod leaving;
 mod limits;
 mod lost;
 mod nested;
+mod own_loop;
 mod sharing;
 mod smoke;
+mod system_calls;
 
 use std::{
     future::IntoFuture,
@@ -45,4 +50,19 @@ fn eventually(is_so: impl Fn() -> bool) {
         // Inspecting the server delays its thread, which must make progress.
         std::thread::sleep(Duration::from_millis(1));
     }
+}
+
+/// Returns whether this process is only for the calling test. If it is not, runs the test in one
+/// that is, after a command of the shell.
+#[cfg(unix)]
+fn is_own_process(test: &str, prepare: &str) -> bool {
+    const CHILD: &str = "ZK_TEST_OWN_PROCESS";
+    if std::env::var_os(CHILD).is_some() {
+        return true;
+    }
+    let mut child = std::process::Command::new("sh");
+    child.args(["-c", &format!("{prepare} && exec \"$0\" {test}")]).arg(std::env::current_exe().unwrap());
+    let output = child.env(CHILD, "1").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+    false
 }

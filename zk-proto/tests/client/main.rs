@@ -26,4 +26,5 @@ mod sessions;
 mod spawn;
 mod support;
 mod threads;
+mod tracing;
 mod watchers;

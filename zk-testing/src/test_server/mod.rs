@@ -24,7 +24,7 @@
 //!
 //! # Capacity
 //!
-//! Measured by `cargo run --release -p zk-testing --example measure`, on two virtual processors of
+//! Measured by `cargo run --release -p zk-tests --example measure`, on two virtual processors of
 //! which the client had one, over the loopback interface:
 //!
 //! | | time | memory of the process |

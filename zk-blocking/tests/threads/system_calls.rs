@@ -1,0 +1,100 @@
+//! Counts the system calls of a request with strace.
+
+#![cfg(target_os = "linux")]
+
+use std::{
+    collections::BTreeMap,
+    env, fs,
+    process::{self, Command},
+};
+
+use zk_testing::TestServer;
+
+#[path = "../../examples/ping_pong.rs"]
+#[expect(dead_code, reason = "the test calls what `main` calls")]
+mod ping_pong;
+
+const REQUESTS: usize = 10_000;
+
+/// The shortest interval at which the background thread checks whether it must drive the client
+/// again. A check is one system call.
+const LOOK_SECONDS: f64 = 0.002;
+
+/// The number of calls of each system call, and the seconds in which they were made.
+#[derive(Debug, Default)]
+struct Calls {
+    counts: BTreeMap<String, usize>,
+    seconds: f64,
+}
+
+/// Names the server to this program when it runs under strace.
+const SERVERS: &str = "ZK_BLOCKING_TRACED";
+
+/// How often to measure. On a busy machine, threads may be interrupted in the middle of a request,
+/// which then costs more, but not in every measurement.
+const ATTEMPTS: usize = 10;
+
+#[test]
+fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
+    let attempts: Vec<_> = (0..ATTEMPTS).map(|_| trace_ping_pong()).take_while(|calls| !is_plain(calls)).collect();
+
+    assert!(attempts.len() < ATTEMPTS, "{REQUESTS} requests cost {attempts:?}");
+}
+
+/// Returns whether nearly all calls were for writing requests, waiting for replies and reading
+/// them, so that no thread had to wake another, and whether most requests needed no poll.
+fn is_plain(calls: &Calls) -> bool {
+    let [writes, polls, reads] =
+        ["sendto", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
+    let others = calls.counts.values().sum::<usize>().saturating_sub(2 * REQUESTS + polls);
+    // On a slower machine, there are more of these checks for each request.
+    let looks = (calls.seconds / LOOK_SECONDS) as usize;
+    // The thread polls for a while after each reply that was late. There may be a few heartbeats.
+    writes >= REQUESTS && reads >= REQUESTS && polls <= REQUESTS / 2 && others <= looks + REQUESTS / 50
+}
+
+#[test]
+#[ignore = "is what the other test runs under strace"]
+fn the_example() {
+    if let Ok(servers) = env::var(SERVERS) {
+        ping_pong::ping_pong(&servers, REQUESTS as u32).unwrap();
+    }
+}
+
+/// Runs the example under strace, and counts the system calls of all its threads between its marks.
+fn trace_ping_pong() -> Calls {
+    let has_strace = Command::new("strace").arg("--version").output().is_ok_and(|output| output.status.success());
+    assert!(has_strace, "there is no strace; `.ci/install strace` installs it");
+    let server = TestServer::start().unwrap();
+    let trace = env::temp_dir().join(format!("zk-blocking-system-calls-{}", process::id()));
+
+    let output = Command::new("strace")
+        .args(["--follow-forks", "--quiet=all", "--signal=none", "--absolute-timestamps=unix,us", "--output"])
+        .arg(&trace)
+        .arg(env::current_exe().unwrap())
+        .args(["--ignored", "--exact", "--nocapture", "system_calls::the_example"])
+        .env(SERVERS, server.connect_string())
+        .output()
+        .unwrap();
+    let lines = fs::read_to_string(&trace).unwrap();
+    fs::remove_file(&trace).unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let marked = lines.lines().skip_while(|line| !line.contains(r#""begin\n""#)).skip(1);
+    let marked = marked.take_while(|line| !line.contains(r#""end\n""#));
+    let (mut calls, mut began) = (Calls::default(), None);
+    for line in marked {
+        // A line contains the thread's number, the time, and the call. A call that another thread
+        // has interrupted has a second line when it continues.
+        let (_, timed) = line.split_once(' ').unwrap();
+        let (time, call) = timed.trim_start().split_once(' ').unwrap();
+        let time: f64 = time.parse().unwrap_or_else(|_| panic!("{line:?}"));
+        calls.seconds = time - *began.get_or_insert(time);
+        if let Some((name, _)) = call.trim_start().split_once('(') {
+            if !name.starts_with("<...") {
+                *calls.counts.entry(name.to_string()).or_default() += 1;
+            }
+        }
+    }
+    calls
+}

@@ -1,0 +1,287 @@
+//! The events that a client emits for `tracing`.
+#![cfg(feature = "tracing")]
+
+#[cfg(feature = "recipes")]
+mod recipes;
+
+use std::{
+    fmt::{Debug, Write},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tracing::{
+    Event, Metadata, Subscriber,
+    field::{Field, Visit},
+    span,
+    subscriber::NoSubscriber,
+};
+use zk_proto::{
+    AuthInfo, Machine, Wants,
+    client::{Builder, Client},
+    code::ErrorCode,
+    record::{Create2Response, Stat},
+};
+
+use crate::support::{Nothing, SESSION, Task, World, config, data};
+
+/// Runs a test with a subscriber for its thread.
+fn with_default(listener: Listener, test: impl FnOnce()) {
+    // While there is only one subscriber, a thread without one that reaches an event first turns it
+    // off for all threads.
+    let _second = tracing::Dispatch::new(NoSubscriber::new());
+    tracing::subscriber::with_default(listener, test);
+}
+
+/// Records each event as a line, and calls the client in between.
+#[derive(Clone, Default)]
+struct Listener {
+    reported: Arc<Mutex<Vec<String>>>,
+    spans: Arc<Mutex<Vec<String>>>,
+    client: Arc<Mutex<Option<Client>>>,
+    /// Whether it listens to `zk::recipes` instead of the other targets.
+    is_for_recipes: bool,
+}
+
+impl Listener {
+    fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.reported.lock().unwrap())
+    }
+
+    fn look_at_client(&self) {
+        if let Some(client) = &*self.client.lock().unwrap() {
+            assert!(client.metrics().dials > 0);
+        }
+    }
+}
+
+impl Subscriber for Listener {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        let targets: &[&str] =
+            if self.is_for_recipes { &["zk::recipes"] } else { &["zk", "zk::request", "zk::cleanup"] };
+        targets.contains(&metadata.target())
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        self.look_at_client();
+        let mut line = Line(event.metadata().level().to_string());
+        event.record(&mut line);
+        self.reported.lock().unwrap().push(line.0);
+    }
+
+    fn new_span(&self, attributes: &span::Attributes<'_>) -> span::Id {
+        self.look_at_client();
+        let mut line = Line(attributes.metadata().name().to_string());
+        attributes.record(&mut line);
+        let mut spans = self.spans.lock().unwrap();
+        spans.push(line.0);
+        span::Id::from_u64(spans.len() as u64)
+    }
+
+    fn record(&self, id: &span::Id, values: &span::Record<'_>) {
+        let mut line = Line(String::new());
+        values.record(&mut line);
+        self.spans.lock().unwrap()[id.into_u64() as usize - 1].push_str(&line.0);
+    }
+
+    fn try_close(&self, id: span::Id) -> bool {
+        self.look_at_client();
+        self.spans.lock().unwrap()[id.into_u64() as usize - 1].push_str(" closed");
+        true
+    }
+
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+
+    fn enter(&self, _: &span::Id) {}
+
+    fn exit(&self, _: &span::Id) {}
+}
+
+struct Line(String);
+
+impl Visit for Line {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        match field.name() {
+            "message" => write!(self.0, " {value:?}").unwrap(),
+            name => write!(self.0, " {name}={value:?}").unwrap(),
+        }
+    }
+}
+
+#[test]
+fn each_change_of_a_session_is_traced_once_and_without_secrets() {
+    let listener = Listener::default();
+    with_default(listener.clone(), || {
+        let builder = Builder::from_config(config()).auth(AuthInfo::digest("user", "swordfish"));
+        let (mut world, client) = World::of(builder);
+        *listener.client.lock().unwrap() = Some(client.clone());
+        world.dial();
+        world.cut();
+        world.handshake = None;
+        assert_eq!(
+            listener.take(),
+            ["WARN could not connect session=0x0 server=h1:2181 cause=\"connection closed or refused\""]
+        );
+        world.dial();
+        world.accept_session(SESSION, Duration::from_secs(9));
+        world.answer(&Nothing);
+        assert_eq!(
+            listener.take(),
+            ["INFO connected session=0x77 server=h1:2181 timeout_ms=9000 resumed=false read_only=false"]
+        );
+
+        let mut read = Task::new(client.get_data("/secret/path"));
+        assert!(read.is_pending());
+        world.turn();
+        world.now = world.now + Duration::from_millis(1_500);
+        world.answer(&data("secret data"));
+        assert!(read.result().is_ok());
+        drop(read);
+        assert_eq!(listener.take(), ["WARN slow reply session=0x77 op=getData took_ms=1500"]);
+
+        let mut refused = Task::new(client.get_data("/none"));
+        assert!(refused.is_pending());
+        world.turn();
+        world.refuse(ErrorCode::NoNode);
+        assert!(refused.result().is_err());
+        drop(refused);
+        assert_eq!(listener.take(), [""; 0], "what goes as it should is not told");
+
+        drop(client.exists("/secret/path").send());
+        let mut sent = Task::new(client.delete("/secret/path").send());
+        assert!(sent.is_pending());
+        world.turn();
+        world.cut();
+        assert!(sent.result().is_err());
+        drop(sent);
+        assert_eq!(
+            *listener.spans.lock().unwrap(),
+            [
+                "request operation=getData closed",
+                "request operation=getData error=no such node closed",
+                "request operation=exists closed",
+                "request operation=delete error=connection lost before the reply; the request may have been applied closed",
+            ]
+        );
+
+        world.advance(Duration::from_secs(9));
+        let reported = listener.take();
+        assert!(
+            reported[0]
+                .starts_with("WARN connection lost session=0x77 cause=connection closed or refused valid_for_ms=")
+        );
+        let in_doubt = "WARN the session may have expired session=0x77 loss=connection lost: ";
+        assert!(reported.iter().any(|line| line.starts_with(in_doubt)), "{reported:?}");
+        *listener.client.lock().unwrap() = None;
+        drop((client, world));
+        assert_eq!(listener.take().last().map(String::as_str), Some("INFO session closed session=0x77"));
+
+        #[cfg(feature = "recipes")]
+        an_undeleted_node_is_traced_once_and_again_when_it_is_gone(&listener);
+    });
+}
+
+#[cfg(feature = "recipes")]
+fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone(listener: &Listener) {
+    use zk_proto::{
+        recipes::KeptNode,
+        record::{Create2Response, ExistsResponse, Stat},
+    };
+
+    let (mut world, client) = World::connected();
+    *listener.client.lock().unwrap() = Some(client.clone());
+    let kept = KeptNode::new(&client, "/node").unwrap().keep();
+    let stat = Stat { ephemeral_owner: SESSION, ..Stat::default() };
+    world.turn();
+    world.answer(&Create2Response { path: Some("/node".into()), stat });
+    world.answer(&ExistsResponse { stat });
+    listener.take();
+
+    drop(kept);
+    for _ in 0..3 {
+        world.advance(Duration::from_millis(500));
+        while !world.asked.is_empty() {
+            world.refuse(ErrorCode::ThrottledOp);
+        }
+    }
+    let warning = "WARN could not delete a node; retrying path=\"/node\" error=throttled, not executed";
+    assert_eq!(listener.take(), [warning]);
+
+    world.expire();
+    world.advance(Duration::from_secs(1));
+    world.connect(zk_proto::SessionId(0x78));
+    assert!(listener.take().contains(&"INFO the node is gone path=\"/node\"".to_string()));
+    *listener.client.lock().unwrap() = None;
+}
+
+#[test]
+fn too_many_ephemeral_nodes_are_traced_once() {
+    let listener = Listener::default();
+    with_default(listener.clone(), || {
+        let (mut world, client) = World::connected();
+        listener.take();
+
+        for (number, expected) in [0, 0, 1, 0].into_iter().enumerate() {
+            let path = format!("/{number}{}", "x".repeat(200_000));
+            let mut create = Task::pending(client.create(&path, b"").ephemeral());
+            world.turn();
+            world.answer(&Create2Response { path: Some(path.as_str().into()), stat: Stat::default() });
+            create.result().unwrap();
+
+            let traced = listener.take();
+            assert_eq!(traced.len(), expected, "{traced:?}");
+            assert!(traced.iter().all(|line| line.starts_with("WARN too many ephemeral nodes")), "{traced:?}");
+        }
+        assert_eq!(client.metrics().ephemeral_bytes, 4 * 200_006);
+    });
+}
+
+#[test]
+fn a_node_that_is_larger_than_promised_is_traced_once() {
+    let listener = Listener::default();
+    with_default(listener.clone(), || {
+        let (mut world, client) = World::connected();
+        let client = client.with_small_nodes(10);
+        listener.take();
+
+        for (bytes, expected) in [(10, 0), (11, 1), (11, 0)] {
+            let mut read = Task::pending(client.get_data("/a"));
+            world.turn();
+            let data = Some(vec![0; bytes].into());
+            world.answer(&zk_proto::record::GetDataResponse { data, stat: Stat::default() });
+            read.result().unwrap();
+
+            let traced = listener.take();
+            assert_eq!(traced.len(), expected, "{traced:?}");
+            assert!(traced.iter().all(|line| line.starts_with("WARN a node is larger than promised")), "{traced:?}");
+        }
+    });
+}
+
+#[test]
+fn the_cause_of_a_loss_is_traced_and_a_move_is_no_warning() {
+    let listener = Listener::default();
+    with_default(listener.clone(), || {
+        let (mut world, client) = World::connected();
+        listener.take();
+
+        client.move_to_another_server();
+        world.connect(SESSION);
+        let reported = listener.take();
+        assert!(reported.iter().all(|line| line.starts_with("INFO") && !line.contains("loss")), "{reported:?}");
+
+        let Wants::Link { id, .. } = world.driver.wants() else { panic!("it is connected") };
+        world.driver.handle_failure(id, &"Connection reset by peer", world.now);
+        assert!(listener.take()[0].ends_with(r#"error="Connection reset by peer""#));
+
+        world.now = world.now + Duration::from_secs(20);
+        world.dial();
+        world.accept_session(SESSION, Duration::ZERO);
+        let reported = listener.take();
+        let ended = "WARN session ended session=0x77 end=expired loss=session lost: the program did not run the client";
+        assert!(reported.iter().any(|line| line.starts_with(ended)), "{reported:?}");
+
+        drop(world);
+        assert!(listener.take()[0].ends_with("the program dropped the client's driver"));
+    });
+}

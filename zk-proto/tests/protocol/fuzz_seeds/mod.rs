@@ -1,0 +1,141 @@
+//! The fuzz targets' corpora, replayed without a fuzzer.
+//!
+//! `seeds.rs` generates most seeds, and `WRITE_SEEDS=1 cargo test -p zk-proto --test fuzz_seeds`
+//! writes them into the corpora. Only the others are committed, such as `regression-….seed` for an
+//! input that once caused a crash.
+#![allow(clippy::duplicate_mod, reason = "both crates of fuzz targets have the worlds of sessions")]
+
+use std::{
+    collections::BTreeMap,
+    env, fs, panic,
+    path::{Path, PathBuf},
+};
+
+use zk_proto::record::RECORDS;
+
+mod changed;
+#[path = "../../../../fuzz/checks/mod.rs"]
+#[expect(unreachable_pub, reason = "a library in its own crate")]
+mod checks;
+mod seeds;
+#[path = "../../../../fuzz/servers/checks/mod.rs"]
+#[expect(unreachable_pub, reason = "a library in its own crate")]
+mod server_checks;
+
+use changed::Changes;
+use checks::decode::{CLIENT, SERVER};
+use seeds::seeds;
+
+const FUZZ: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz");
+
+/// The targets in a crate of their own, because their dependencies take minutes to build.
+const WITH_SERVERS: [&str; 8] =
+    ["client_server", "documents", "key_stores", "recipe_values", "recipes", "server", "settings", "tls_link"];
+
+/// The name of a target and its check.
+type Target = (&'static str, fn(&[u8]));
+
+const TARGETS: &[Target] = &[
+    ("admin", checks::admin::check),
+    ("client_server", server_checks::client_server::check),
+    ("decode_reply", |data| checks::decode::check(SERVER, data)),
+    ("decode_request", |data| checks::decode::check(CLIENT, data)),
+    ("documents", server_checks::documents::check),
+    ("frame", checks::frame::check),
+    ("key_stores", server_checks::key_stores::check),
+    ("path_and_chroot", checks::path_and_chroot::check),
+    ("recipe_values", server_checks::recipe_values::check),
+    ("recipes", server_checks::recipes::check),
+    ("request", checks::request::check),
+    ("roundtrip", checks::roundtrip::check),
+    ("sasl", checks::sasl::check),
+    ("server", server_checks::server::check),
+    ("session", checks::session::check),
+    ("settings", server_checks::settings::check),
+    ("storage", checks::storage::check),
+    ("text", checks::text::check),
+    ("tls_link", server_checks::tls_link::check),
+];
+
+/// The number of changed seeds for each target.
+const CHANGED: usize = 300;
+
+#[test]
+fn every_seed_passes_its_target() {
+    let writes = env::var_os("WRITE_SEEDS").is_some();
+    for (target, check) in TARGETS {
+        let seeds = corpus(target);
+        assert!(seeds.len() >= 5, "{} seeds for {target}", seeds.len());
+        for (path, data) in seeds {
+            if writes && !fs::read(&path).is_ok_and(|found| found == data) {
+                fs::create_dir_all(corpus_folder(target)).unwrap();
+                fs::write(&path, &data).unwrap();
+            }
+            assert!(panic::catch_unwind(|| check(&data)).is_ok(), "{target} fails on {}", path.display());
+        }
+    }
+}
+
+#[test]
+fn changed_seeds_pass_their_target() {
+    let rotation = changed::rotation();
+    println!("the changes are those of ZK_TEST_ROTATION={rotation}");
+    for (target, check) in TARGETS {
+        let seeds: Vec<_> = corpus(target).into_values().collect();
+        let mut changes = Changes(rotation);
+        for seed in seeds.iter().cycle().take(CHANGED) {
+            let mut data = seed.clone();
+            changes.change(&mut data);
+            assert!(panic::catch_unwind(|| check(&data)).is_ok(), "{target} fails on {data:02x?}");
+        }
+    }
+}
+
+#[test]
+fn no_watch_is_lost_among_many_on_one_path() {
+    let mut rng = zk_testing::sim::Rng::new(1);
+    for _ in 0..5_000 {
+        let data: Vec<_> = (0..rng.between(30, 120)).map(|_| u8::try_from(rng.between(0, 255)).unwrap()).collect();
+        let outcome = panic::catch_unwind(|| server_checks::client_server::check_one_path(&data));
+        assert!(outcome.is_ok(), "client_server fails on {data:02x?}");
+    }
+}
+
+#[test]
+fn every_target_is_replayed() {
+    let folders = ["fuzz_targets", "servers/fuzz_targets"].map(|folder| Path::new(FUZZ).join(folder));
+    let files = folders.iter().flat_map(|folder| fs::read_dir(folder).unwrap()).map(|entry| entry.unwrap().path());
+    let mut names: Vec<_> = files.map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned()).collect();
+    names.sort();
+    assert_eq!(names, TARGETS.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+}
+
+#[test]
+fn every_record_is_fuzzed() {
+    for record in RECORDS {
+        assert!(CLIENT.contains(&record.name) || SERVER.contains(&record.name), "{} is not decoded", record.name);
+        let is_alias = record.name.ends_with("Pre34");
+        let is_built = checks::roundtrip::RECORDS.iter().any(|(name, _)| *name == record.name);
+        assert!(is_built || is_alias, "{} does not go round", record.name);
+    }
+}
+
+/// Returns the folder with the seeds of a target.
+fn corpus_folder(target: &str) -> PathBuf {
+    let folder = if WITH_SERVERS.contains(&target) { "servers/corpus" } else { "corpus" };
+    Path::new(FUZZ).join(folder).join(target)
+}
+
+/// Returns the seeds of a target by their paths: the generated ones, and the files in its folder.
+fn corpus(target: &str) -> BTreeMap<PathBuf, Vec<u8>> {
+    let folder = corpus_folder(target);
+    let mut seeds = seeds();
+    seeds.retain(|path, _| path.starts_with(&folder));
+    if folder.exists() {
+        for entry in fs::read_dir(folder).expect("the folder can be listed") {
+            let path = entry.expect("the folder can be listed").path();
+            seeds.entry(path).or_insert_with_key(|path| fs::read(path).expect("a readable file"));
+        }
+    }
+    seeds
+}

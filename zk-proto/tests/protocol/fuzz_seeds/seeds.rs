@@ -1,0 +1,312 @@
+//! The generated seeds of the fuzz targets.
+
+use std::{collections::BTreeMap, fs, path::PathBuf};
+
+use zk_proto::admin::Word;
+
+use super::{
+    checks::{
+        self,
+        decode::{CLIENT, SERVER},
+    },
+    corpus_folder,
+};
+use crate::samples::{Sample, frames, samples};
+
+/// Files with few iterations, in each format. Some have no MAC, so that changes reach their bags.
+const KEY_STORES: [&str; 9] = [
+    "generated-ec.pem",
+    "keytool.jks",
+    "trust.jks",
+    "keytool-sha512.p12",
+    "openssl-plain.p12",
+    "openssl-no-mac.p12",
+    "openssl-legacy-no-mac.p12",
+    "pkcs8-md5-des.key",
+    "traditional-aes256.key",
+];
+
+/// Makes all seeds, by their paths.
+pub(crate) fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut seeds = BTreeMap::new();
+    let mut add = |target: &str, name: &str, data: Vec<u8>| {
+        seeds.insert(corpus_folder(target).join(name).with_extension("generated"), data);
+    };
+    for (target, records) in [("decode_request", CLIENT), ("decode_reply", SERVER)] {
+        for (name, data) in decode_seeds(records) {
+            add(target, &name, data);
+        }
+    }
+    for (name, data) in frame_seeds() {
+        add("frame", name, data);
+    }
+    for (index, (name, _)) in checks::roundtrip::RECORDS.iter().enumerate() {
+        add("roundtrip", name, [vec![index_byte(index)], noise(index, 160)].concat());
+    }
+    for (index, answer) in ADMIN.iter().enumerate() {
+        let (word, text) = answer.split_once(' ').expect("a word and its answer");
+        let choice = Word::ALL.iter().position(|known| known.as_str() == word).expect("a word");
+        add("admin", &format!("{index:02}-{word}"), [&[index_byte(choice)], text.as_bytes()].concat());
+    }
+    for (index, text) in PATHS.iter().enumerate() {
+        add("path_and_chroot", &format!("{index:02}"), text.as_bytes().to_vec());
+    }
+    for (index, tokens) in TOKENS.iter().enumerate() {
+        add("sasl", &format!("{index:02}"), tokens.iter().flat_map(|token| piece(&[], token.as_bytes())).collect());
+    }
+    for (index, len) in [40, 100, 200, 400, 800, 1600].into_iter().enumerate() {
+        add("session", &format!("chance-{len}"), chance(index, len));
+        add("client_server", &format!("chance-{len}"), chance(index + 100, len));
+    }
+    for (index, (choice, text)) in DOCUMENTS.iter().enumerate() {
+        add("documents", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
+    }
+    // `printf '[1,1,1,1,1,1]' | gzip -n`
+    add("documents", "gzip", [&[2], &b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\x8b\x36\xd4\x81\xc3\x58\x00\x27\x2d\xe3\x21\x0d\x00\x00\x00"[..]].concat());
+    for name in KEY_STORES {
+        let path = format!("{}/tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"));
+        add("key_stores", &name.replace('.', "-"), fs::read(path).expect("the store is committed"));
+    }
+    for recipe in 0..8 {
+        add("recipe_values", &format!("{recipe}"), [vec![index_byte(recipe)], noise(recipe + 100, 100)].concat());
+    }
+    for recipe in 0..28 {
+        add("recipes", &format!("{recipe:02}"), [vec![index_byte(recipe)], chance(recipe + 200, 160)].concat());
+    }
+    for (name, data) in server_seeds() {
+        add("server", &name, data);
+    }
+    for (name, data) in tls_seeds() {
+        add("tls_link", name, data);
+    }
+    for (index, text) in TEXTS.iter().enumerate() {
+        add("text", &format!("{index:02}"), text.as_bytes().to_vec());
+    }
+    for (index, len) in [20, 40, 80, 160, 320].into_iter().enumerate() {
+        add("request", &format!("noise-{len}"), noise(index + 200, len));
+    }
+    seeds
+}
+
+/// Connect strings, and other texts that are parsed.
+const TEXTS: &[&str] = &[
+    "localhost",
+    "zk1:2181,zk2:2182,zk3:65535/app/prod",
+    " zk1 , zk2:1 /",
+    "10.0.0.1,[::1],[2001:db8::7]:2181/a",
+    "::1",
+    "ZK1,zk1:2181,zk1:02181",
+    "tls://zk1:2181",
+    "zk1,,zk2:0,zk3:65536/a//b/",
+    "хост:2181/путь/中",
+    "[fe80::1%eth0]:2181,[::ffff:1.2.3.4]",
+    "/app/prod",
+    "cdrwa+0x40",
+    "mntr",
+];
+
+/// Four-letter words and answers to them.
+const ADMIN: &[&str] = &[
+    "ruok imok",
+    "isro rw",
+    "srvr Zookeeper version: 3.8.0-5a02a05eddb59aee6ac762f7ea82e92a68eb9c0f, built on 2022-02-25 08:49 UTC\nLatency \
+     min/avg/max: 0/0.5/12\nReceived: 8\nSent: 7\nConnections: 1\nOutstanding: 0\nZxid: 0x100000003\nMode: leader\n\
+     Node count: 5\nProposal sizes last/min/max: 36/32/48\n",
+    "stat Zookeeper version: 3.9.3\nREAD-ONLY mode; serving only read-only clients\nClients:\n \
+     /127.0.0.1:50000[1](queued=0,recved=3,sent=3)\n\nLatency min/avg/max: 0/0/0\nMode: read-only\nNode count: 5\n",
+    "cons  /[0:0:0:0:0:0:0:1]:50000[1](queued=0,recved=3,sent=3,sid=0x1000000,lop=PING,est=17,to=9000,lzxid=0x2)\n",
+    "mntr zk_version\t3.8.0\nzk_server_state\tfollower\nzk_write_batch{quantile=\"0.5\"}\t-1\n",
+    "conf clientPort=2181\nmembership: \nserver.1=a:1:2:participant\nversion=0\n",
+    "dirs datadir_size: 67108880\nlogdir_size: 4\n",
+    "wchs 1 connections watching 2 paths\nTotal watches:2\n",
+    "wchc 0x1000000\n\t/a\n\t/b\n",
+    "wchp /a\n\t0x1000000\n\t0x1000001\n",
+    "dump SessionTracker dump:\nSession Sets (1):\nephemeral nodes dump:\nSessions with Ephemerals (1):\n0x1:\n\t/e\n",
+    "wchp wchp is not executed because it is not in the whitelist.\n",
+    "mntr This ZooKeeper instance is not currently serving requests\n",
+];
+
+/// Paths and chroots.
+const PATHS: &[&str] = &[
+    "/\0/app",
+    "/a/b\0/app",
+    "/zookeeper/config\0/zookeeper",
+    "/apple\0/app",
+    "/a//b\0",
+    "/a/../b\0/a/./b",
+    "/a/\0/",
+    "/путь/中\0/\u{1F600}",
+    "/\u{e000}\0/\u{7f}",
+];
+
+/// Instances of services, templates of URIs, JSON and PEM, each with the number of its kind.
+const DOCUMENTS: &[(u8, &str)] = &[
+    (
+        0,
+        r#"{"name":"svc","id":"id1","address":"10.0.0.7","port":80,"sslPort":null,"payload":{"@class":"a.B","x":1.5e93},
+        "registrationTimeUTC":1,"serviceType":"DYNAMIC","uriSpec":{"parts":[{"value":"scheme","variable":true},{"value":
+        "://{","variable":false}]},"enabled":true}"#,
+    ),
+    (0, r#"{"name":"","id":"","serviceType":"ETERNAL","uriSpec":{"parts":[{}]}}"#),
+    (1, "{scheme}://{ address }:{port}/{[}a{]}{ }"),
+    (
+        2,
+        r#"{"czxid":7,"mzxid":0,"ctime":0,"mtime":0,"version":3,"cversion":0,"aversion":0,"ephemeral_owner":9,"data_length":5,
+        "num_children":0,"pzxid":0}"#,
+    ),
+    (2, r#"[{"perms":"cdrwa","id":{"scheme":"digest","id":"bob:hash"}}]"#),
+    (2, r#"{"auth_scheme":"ip","user":null}"#),
+    (2, r#"{"scheme":"digest","secret":"bob:swordfish"}"#),
+    (2, r#""zk1:2181,[::1]:2182/app""#),
+    (2, "[1,-1.5e93]"),
+    // A certificate and its key, which the tests of TLS use too.
+    (
+        3,
+        "-----BEGIN CERTIFICATE-----
+MIIBGDCBvwIUAsDkrZ+UBoonX9SAQ/sC8XQH1H4wCgYIKoZIzj0EAwIwDjEMMAoG
+A1UEAwwDemsxMCAXDTI2MTIxOTAyMjQyOVoYDzIxMjYxMTI1MDIyNDI5WjAOMQww
+CgYDVQQDDAN6azEwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAAR4u+L7qEewuTJs
+gO7z/dJKr/AWZUNv3gyLBnvgBZiuIRyGUqetaPpcNZyJUIlElLnb2wK5GIS2mqEY
+J738CMSHMAoGCCqGSM49BAMCA0gAMEUCIQCOzpG9ee6X53q9D5f/q86A+mI/54/Y
+VhagWvOkt470fgIgFe7hDZcZJKuLMA/sSMUT+982ApOTu7zOOYPt0XlNYRg=
+-----END CERTIFICATE-----
+-----BEGIN EC PRIVATE KEY-----
+MHcCAQEEIDQeTwmj+pgNQWkUnCTjmfiQ8q5PUzNGgpSNO+7sI4eZoAoGCCqGSM49
+AwEHoUQDQgAEeLvi+6hHsLkybIDu8/3SSq/wFmVDb94MiwZ74AWYriEchlKnrWj6
+XDWciVCJRJS529sCuRiEtpqhGCe9/AjEhw==
+-----END EC PRIVATE KEY-----
+",
+    ),
+    (3, "-----BEGIN CERTIFICATE-----\nMIIB\\nAAAA\n-----END CERTIFICATE-----\n"),
+    (
+        3,
+        "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f\n-----END PRIVATE KEY-----",
+    ),
+];
+
+/// Tokens that a server sends during an exchange.
+const TOKENS: &[&[&str]] = &[
+    &[
+        "realm=\"zk-sasl-md5\",nonce=\"q0/gl8C2aFpXVQ4d\",charset=utf-8,algorithm=md5-sess",
+        "rspauth=b8ee3d2dd1c0a94b07f0b0f3dc3b7a0e",
+    ],
+    &["realm=\"a\\\"b\",realm=c,nonce=\"1\",qop=\"auth,auth-int\",algorithm=md5-sess,maxbuf=2048"],
+    &["nonce=\"1\",nonce=\"2\",algorithm=md5-sess"],
+    &["nonce=\"1\",qop=\"auth-conf\",algorithm=md5-sess"],
+    &[" , ,nonce = \"1\" ,, charset=utf-8,algorithm=md5"],
+    &["", "rspauth="],
+];
+
+/// Makes up to two seeds for every record: the longest captured one, and one with a changed length.
+/// For a record that is a string, also strings that are not UTF-8.
+fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
+    let mut seeds = Vec::new();
+    let samples = samples();
+    for (index, name) in records.iter().enumerate() {
+        let mut found: Vec<&Sample> = samples.iter().filter(|sample| sample.record.name == *name).collect();
+        found.sort_by_key(|sample| std::cmp::Reverse(sample.bytes.len()));
+        let choice = [index_byte(index)];
+        for (number, sample) in found.iter().take(2).enumerate() {
+            seeds.push((format!("{name}-{number}"), [&choice, &sample.bytes[..]].concat()));
+        }
+        let longest = &found.first().expect("every record was captured").bytes;
+        let (kind, length) = [("null", -1), ("negative", -2), ("claim", i32::MAX)][index % 3];
+        let place = longest.windows(4).position(|field| field[..3] == [0; 3] && field[3] > 0).unwrap_or(0);
+        let data = [&choice, &longest[..place], &i32::to_be_bytes(length), &longest[place + 4..]].concat();
+        seeds.push((format!("{name}-{kind}"), data));
+        if name.starts_with("Sync") {
+            seeds.push((format!("{name}-cesu-8"), [&choice, &b"\0\0\0\x08/\xED\xA0\xBD\xED\xB8\x80!"[..]].concat()));
+            seeds.push((format!("{name}-no-text"), [&choice, &b"\0\0\0\x04\xFF/\xED\xA0"[..]].concat()));
+        }
+    }
+    seeds
+}
+
+fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
+    let limit = |bytes: u32| bytes.to_be_bytes().to_vec();
+    let read = |bytes: &[u8]| [&[index_byte(bytes.len())], bytes].concat();
+    let captured = frames().into_iter().take(12).flat_map(|(_, frame, _)| {
+        let len = u32::try_from(frame.len()).expect("a short frame").to_be_bytes();
+        [&len[..], &frame].concat()
+    });
+    let captured: Vec<u8> = captured.collect();
+    let in_reads_of = |len| captured.chunks(len).flat_map(read).collect::<Vec<_>>();
+    vec![
+        ("captured-7", [limit(4096), in_reads_of(7)].concat()),
+        ("captured-100", [limit(4096), in_reads_of(100)].concat()),
+        ("empty-frames", [limit(0), read(&[0; 13])].concat()),
+        ("negative", [limit(100), read(&[0, 0, 0, 1, 9, 0xFF, 0xFF, 0xFF, 0xFF, 0])].concat()),
+        ("above-limit", [limit(100), read(&[0, 0, 0, 101, 9])].concat()),
+        ("claim", [limit(1 << 19), read(&[0, 7, 0xFF, 0xFF]), vec![0x80, 0x80]].concat()),
+        ("giant", [limit(10 << 16), read(&[0, 10, 0, 0]), vec![0xFF; 5]].concat()),
+        ("giant-then-small", [limit(1 << 19), read(&[0, 8, 0, 0]), vec![0xFF; 4], read(&[0, 0, 0, 1, 7])].concat()),
+        ("earned", [limit(1 << 19), read(&[0, 8, 0, 0]), vec![0x9F; 3], read(b"x")].concat()),
+    ]
+}
+
+/// Captured conversations, as frames and in pieces, and four-letter words.
+fn server_seeds() -> Vec<(String, Vec<u8>)> {
+    let requests: Vec<_> = frames().into_iter().filter(|(name, ..)| name.ends_with("_request")).collect();
+    let mut seeds = Vec::new();
+    for (index, chunk) in requests.chunks(12).enumerate() {
+        let pieces = chunk.iter().filter(|(_, frame, _)| frame.len() < 256);
+        let pieces: Vec<u8> = pieces.flat_map(|(_, frame, _)| piece(&[0], frame)).collect();
+        seeds.push((format!("captured-{index}"), [vec![index_byte(index)], pieces].concat()));
+    }
+    let in_halves = [&[1][..], &piece(&[0x84], &[0, 0, 0, 9]), &[0xFF, 0], &piece(&[0x84], &[7; 9])].concat();
+    seeds.push(("in-halves".into(), in_halves));
+    seeds.push(("negative".into(), [&[0][..], &piece(&[0x80], &[0xFF; 4])].concat()));
+    seeds.push(("word".into(), [&[1][..], &piece(&[0x84], b"mntr")].concat()));
+    seeds.push(("hang-up".into(), [&[1][..], &piece(&[0], &[0; 8]), &[0, 0]].concat()));
+    seeds
+}
+
+/// Plain text instead of TLS, invalid TLS, and TLS with changed bytes.
+fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
+    const CARRY: u8 = 0x86;
+    let handshake =
+        [&[0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0x13, 0x88, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 16][..], &[7; 17]].concat();
+    let honest = [&[0, CARRY, CARRY][..], &piece(&[], &handshake), &[CARRY]].concat();
+    let alert = piece(&[], &[21, 3, 3, 0, 2, 2, 40]);
+    vec![
+        ("honest", honest.clone()),
+        ("nonsense", [&[0, CARRY, CARRY][..], &piece(&[], &chance(1, 100)), &[CARRY]].concat()),
+        ("spoilt", [&[0, 0x8A, CARRY, CARRY][..], &honest[3..], &[0x93, CARRY]].concat()),
+        ("slow", [&[0, 0x89, 0x89, 0xF9, CARRY][..], &honest[3..]].concat()),
+        ("plain", [&[1][..], &piece(&[], &handshake)].concat()),
+        ("alert", [&[1][..], &alert, &[0x88], &alert].concat()),
+        ("handshake", [&[1][..], &piece(&[], &[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
+        ("claim", [&[1][..], &piece(&[], &[22, 3, 3, 0xFF, 0xFF])].concat()),
+    ]
+}
+
+/// Returns bytes after their prefix and length.
+fn piece(before: &[u8], bytes: &[u8]) -> Vec<u8> {
+    let len = u8::try_from(bytes.len()).ok().filter(|len| *len < 255).expect("a short piece");
+    [before, &[len], bytes].concat()
+}
+
+fn index_byte(index: usize) -> u8 {
+    u8::try_from(index).expect("fewer than 256")
+}
+
+/// Returns bytes that look random but are always the same.
+fn chance(seed: usize, len: usize) -> Vec<u8> {
+    let mut state = u32::try_from(seed).expect("a small number") + 1;
+    let byte = || {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        state.to_be_bytes()[0]
+    };
+    std::iter::repeat_with(byte).take(len).collect()
+}
+
+/// Returns bytes that look random but are always the same, to make arbitrary records from.
+fn noise(seed: usize, len: usize) -> Vec<u8> {
+    let mut state = u32::try_from(seed).expect("a small number") + 1;
+    let byte = || {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        // Include many small numbers, because they become lengths.
+        state.to_be_bytes()[0] & state.to_be_bytes()[1]
+    };
+    std::iter::repeat_with(byte).take(len).collect()
+}

@@ -1,0 +1,188 @@
+//! Credentials, which come before any request.
+
+use bytes::Bytes;
+use zk_proto::{
+    AuthInfo,
+    code::{ErrorCode, OpCode},
+    record::AuthPacket,
+    request::GetData,
+    session::{AuthFailure, SubmitErrorKind},
+};
+
+use crate::session::support::{Handshake, Pair, ReceivedRequest, data, reply, settings};
+
+/// Returns the answer of a server that accepts credentials.
+pub(super) fn accepted() -> Bytes {
+    reply(-4, 0, ErrorCode::Ok, &[])
+}
+
+#[test]
+fn credentials_are_sent_in_order_before_any_request() {
+    let mut config = settings();
+    config.auth = vec![AuthInfo::digest("a", "1"), AuthInfo::new("ip", b"")];
+    let mut pair = Pair::new(config);
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+    pair.connect(&Handshake::default());
+
+    let packets: Vec<AuthPacket> = pair.asked().iter().map(ReceivedRequest::record).collect();
+
+    let secrets: Vec<_> = packets.iter().map(|packet| packet.auth.as_bytes()).collect();
+    assert_eq!(secrets, [&b"a:1"[..], b"", b"b:2"]);
+    (0..3).for_each(|_| pair.send(&accepted()));
+    assert_eq!(pair.reported(), ["b: Ok", "Connected new"]);
+    assert_eq!(pair.ops(), [OpCode::GetData]);
+}
+
+#[test]
+fn credentials_added_later_keep_their_place_and_their_answer_may_overtake() {
+    let mut pair = Pair::connected();
+    pair.submit(&GetData::new("/1"), '1');
+    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+    pair.submit(&GetData::new("/2"), '2');
+    let asked = pair.asked();
+    let ops: Vec<_> = asked.iter().map(|asked| (asked.op, asked.xid)).collect();
+    assert_eq!(ops, [(OpCode::GetData, 1), (OpCode::Auth, -4), (OpCode::GetData, 2)]);
+
+    pair.send(&accepted());
+    pair.answer(&asked[0], &data(b""));
+    pair.answer(&asked[2], &data(b""));
+
+    assert_eq!(pair.reported(), ["b: Ok", "1: Ok", "2: Ok"]);
+}
+
+#[test]
+fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
+    let mut pair = Pair::connected();
+    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+    for reported in
+        [&["Suspended(Hangup)", "b: Ok", "Connected resumed"][..], &["Suspended(Hangup)", "Connected resumed"]]
+    {
+        pair.flush();
+        pair.reconnect();
+        assert_eq!(pair.ops(), [OpCode::Auth]);
+        pair.send(&accepted());
+        assert_eq!(pair.reported(), reported);
+    }
+    assert_eq!(pair.session().config().auth.len(), 1);
+}
+
+#[test]
+fn credentials_that_are_added_twice_are_sent_once() {
+    let mut pair = Pair::connected();
+    let bob = || AuthInfo::digest("b", "2");
+    pair.app(|session| session.add_auth(bob(), '1').unwrap());
+    assert_eq!(pair.ops(), [OpCode::Auth]);
+    pair.send(&accepted());
+    pair.app(|session| session.add_auth(bob(), '2').unwrap());
+    assert_eq!(pair.ops(), [], "the server has them");
+    assert_eq!(pair.reported(), ["1: Ok", "2: Ok"]);
+
+    pair.cut();
+    pair.app(|session| session.add_auth(bob(), '3').unwrap());
+    assert_eq!(pair.reported(), ["Suspended(Hangup)"], "no server has them now");
+    pair.connect(&Handshake::default());
+    assert_eq!(pair.ops(), [OpCode::Auth]);
+    pair.send(&accepted());
+
+    assert_eq!(pair.reported(), ["3: Ok", "Connected resumed"]);
+    assert_eq!(pair.session().config().auth.len(), 1);
+}
+
+#[test]
+fn credentials_that_are_added_again_and_refused_end_the_session_for_both() {
+    let mut pair = Pair::connected();
+    for tag in ['1', '2'] {
+        pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), tag).unwrap());
+    }
+    assert_eq!(pair.ops(), [OpCode::Auth; 2], "nothing is known of the first yet");
+    pair.send(&reply(-4, 0, ErrorCode::AuthFailed, &[]));
+    let ended = |tag| format!("{tag}: Ended {{ end: AuthFailed, sent: Perhaps }}");
+    assert_eq!(pair.reported()[1..], [ended('1'), ended('2'), "Ended(AuthFailed)".to_owned()]);
+}
+
+#[test]
+fn there_is_a_limit_to_credentials() {
+    let mut pair = Pair::connected();
+    for number in 0..256 {
+        pair.app(|session| session.add_auth(AuthInfo::digest("b", &number.to_string()), 'x').unwrap());
+    }
+    let refused = pair.app(|session| session.add_auth(AuthInfo::digest("b", "more"), 'y')).unwrap_err();
+    assert_eq!((refused.reason, refused.tag), (SubmitErrorKind::Full, 'y'));
+}
+
+#[test]
+fn credentials_that_are_refused_end_the_session_for_good() {
+    for later in [false, true] {
+        let mut config = settings();
+        if !later {
+            config.auth.push(AuthInfo::digest("b", "2"));
+        }
+        let mut pair = Pair::new(config);
+        pair.connect(&Handshake::default());
+        pair.reported();
+        pair.submit(&GetData::new("/a"), 'a');
+        if later {
+            pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+        }
+        pair.flush();
+
+        pair.send(&reply(-4, 0, ErrorCode::AuthFailed, &[]));
+
+        let reported = pair.reported();
+        assert_eq!(reported.last().map(String::as_str), Some("Ended(AuthFailed)"), "{reported:?}");
+        assert_eq!(reported.len(), if later { 4 } else { 3 });
+        let failure = AuthFailure::Credentials { scheme: "digest".into(), error: ErrorCode::AuthFailed };
+        assert_eq!(pair.session().auth_failure(), Some(&failure));
+        assert!(!pair.app(|session| session.renew()), "never renewed");
+    }
+}
+
+#[test]
+fn credentials_larger_than_a_frame_are_refused() {
+    let mut pair = Pair::connected();
+    let refused = pair.app(|session| session.add_auth(AuthInfo::new("digest", &vec![0; 2 << 20]), 'x')).unwrap_err();
+    assert!(matches!(refused.reason, SubmitErrorKind::TooLarge { .. }) && refused.tag == 'x');
+}
+
+#[test]
+fn an_answer_to_credentials_that_were_not_presented_costs_the_link() {
+    let mut config = settings();
+    config.auth.push(AuthInfo::digest("b", "2"));
+    for (handed_out, xid) in [(false, -4), (true, -2), (true, 1)] {
+        let mut pair = Pair::new(config.clone());
+        pair.connect(&Handshake::default());
+        if handed_out {
+            pair.flush();
+        }
+        pair.send(&reply(xid, 0, ErrorCode::Ok, &[]));
+        assert_eq!(pair.reported(), [format!("LinkFailed a:2181 Violation(Unasked({xid}))")]);
+    }
+}
+
+#[test]
+fn credentials_may_fill_a_frame_to_the_last_byte() {
+    let mut pair = Pair::connected();
+    let limit = pair.session().config().limits.send_frame_bytes;
+    // The header, the type, two lengths and the scheme take 26 bytes.
+    let secret = vec![0; limit - 26];
+
+    pair.app(|session| session.add_auth(AuthInfo::new("digest", &secret), 'x').unwrap());
+
+    assert_eq!(pair.next_frame().map(|frame| frame.len()), Some(limit));
+}
+
+#[test]
+fn known_credentials_count_as_accepted_only_when_the_next_server_has_answered() {
+    let mut config = settings();
+    config.auth.push(AuthInfo::digest("b", "2"));
+    let mut pair = Pair::new(config);
+    pair.connect(&Handshake::default());
+    pair.flush();
+
+    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+
+    pair.assert_quiet();
+    pair.send(&accepted());
+    assert_eq!(pair.reported(), ["b: Ok", "Connected new"]);
+}

@@ -1,0 +1,172 @@
+//! Sessions that only one server knows (`localSessionsEnabled`).
+
+use std::time::Duration;
+
+use zk_proto::{
+    Config, Machine, Preference, Server, SessionId,
+    code::OpCode,
+    request::Exists,
+    session::{End, State},
+};
+
+use super::read_only::next_probe;
+use crate::session::support::{Act, Handshake, Pair, servers, settings_with};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn three_servers() -> Config {
+    settings_with(|config| config.servers = servers("a,b,c"))
+}
+
+/// Returns a session that has been connected for a while, and its server.
+fn settled() -> (Pair, Server) {
+    let mut pair = Pair::connected_with(three_servers());
+    pair.idle(SECOND * 15);
+    let home = pair.session().server().unwrap().clone();
+    (pair, home)
+}
+
+fn ask_to_move(pair: &mut Pair) {
+    pair.app(|session| session.move_to_another_server());
+}
+
+/// Lets the next server, which must not be `home`, refuse the session.
+fn refuse_elsewhere(pair: &mut Pair, home: &Server) {
+    assert!(!pair.dial().same_place(home));
+    pair.connect(&Handshake::refused());
+}
+
+fn cause(pair: &Pair) -> Option<(&'static str, bool)> {
+    pair.session().last_loss().map(|loss| (loss.cause.name(), loss.is_certain))
+}
+
+#[test]
+fn a_local_session_returns_to_its_server_with_its_watches() {
+    for (leave, expected) in [(ask_to_move as Act, None), (Pair::cut, Some("server-closed"))] {
+        let (mut pair, home) = settled();
+        pair.watch(&Exists::new("/config"), 'e', "w");
+        let asked = pair.ask();
+        pair.refuse(&asked, zk_proto::code::ErrorCode::NoNode);
+        leave(&mut pair);
+
+        refuse_elsewhere(&mut pair, &home);
+
+        assert!(pair.dial().same_place(&home));
+        assert_eq!(pair.connect(&Handshake::default()).session_id, SessionId(0x5E55));
+        assert_eq!(pair.reported().last().unwrap(), "Connected resumed");
+        assert_eq!(pair.ops(), [OpCode::SetWatches]);
+        assert_eq!(cause(&pair).map(|(name, _)| name), expected);
+    }
+}
+
+#[test]
+fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
+    let refuse: Act = |pair| _ = pair.connect(&Handshake::refused());
+    let read_only: Act = |pair| _ = pair.connect(&Handshake::read_only());
+    let silent: Act = |pair| pair.pass(SECOND * 12);
+    for (answer, expected) in [
+        (refuse, "ended-by-server"),
+        (read_only, "ended-by-server"),
+        (Pair::cut, "local-session"),
+        (silent, "local-session"),
+    ] {
+        let mut pair = Pair::connected_with(settings_with(|config| {
+            config.servers = servers("a,b,c");
+            config.read_only = true;
+        }));
+        let home = pair.session().server().unwrap().clone();
+        ask_to_move(&mut pair);
+        refuse_elsewhere(&mut pair, &home);
+        assert!(pair.dial().same_place(&home));
+
+        answer(&mut pair);
+
+        assert_eq!(pair.session().state(), &State::Ended(End::Expired));
+        assert_eq!(cause(&pair), Some((expected, false)));
+    }
+}
+
+#[test]
+fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
+    let silent: Act = |pair| pair.pass(SECOND * 16);
+    let removed: Act = |pair| {
+        pair.app(|session| session.set_servers(servers("x,y")));
+        pair.tick();
+    };
+    let cut_and_late: Act = |pair| {
+        pair.cut();
+        pair.pause(SECOND * 31);
+        pair.tick();
+    };
+    for leave in [cut_and_late, silent, removed] {
+        let (mut pair, home) = settled();
+        leave(&mut pair);
+
+        refuse_elsewhere(&mut pair, &home);
+
+        assert_eq!(pair.session().state(), &State::Ended(End::Expired));
+    }
+}
+
+#[test]
+fn a_move_is_no_loss_unless_it_is_slow() {
+    for (took, expected) in [(SECOND, None), (SECOND * 4, Some(("moved", true)))] {
+        let mut pair = Pair::new(settings_with(|config| {
+            config.servers = servers("a,b");
+            config.link_timeout = Some(SECOND * 5);
+        }));
+        let handshake = Handshake { timeout_ms: 9_000, ..Handshake::default() };
+        pair.connect(&handshake);
+        ask_to_move(&mut pair);
+        pair.knock();
+        assert_eq!(cause(&pair), None);
+
+        pair.pass(took);
+        pair.send(&handshake.frame());
+
+        assert_eq!(cause(&pair), expected);
+        assert_eq!(pair.session().metrics().losses.len(), usize::from(expected.is_some()));
+    }
+}
+
+/// Returns a session at another server than the preferred one, `c`, which has just refused it.
+fn refused_by_the_preferred_server() -> Pair {
+    let mut config = three_servers();
+    config.preferred = Some(Preference::new(|server| &*server.host == "c"));
+    let mut pair = Pair::new(config);
+    pair.dial();
+    pair.cut();
+    pair.connect(&Handshake::default());
+    let (probe, _) = next_probe(&mut pair);
+    pair.open_link(probe);
+    pair.flush_once(probe);
+    pair.send_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
+    assert_eq!(&*pair.dial().host, "c");
+    pair.connect(&Handshake::refused());
+    pair
+}
+
+#[test]
+fn a_local_session_tries_a_preferred_server_once_and_settles() {
+    let mut pair = refused_by_the_preferred_server();
+    pair.connect(&Handshake::default());
+    let dials = pair.session().metrics().dials;
+
+    for _ in 0..600 {
+        pair.idle(SECOND / 2);
+        assert_eq!(pair.session().wants_probe(), None);
+    }
+
+    let metrics = pair.session().metrics();
+    assert_eq!((metrics.sessions, metrics.expired, metrics.dials), (1, 0, dials));
+}
+
+#[test]
+fn the_next_session_begins_at_a_preferred_server() {
+    let mut pair = refused_by_the_preferred_server();
+    pair.connect(&Handshake::refused());
+
+    assert!(pair.app(|session| session.renew()));
+
+    assert_eq!(&*pair.dial().host, "c");
+}

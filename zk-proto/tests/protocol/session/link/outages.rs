@@ -1,0 +1,255 @@
+//! Outages that end while the session is still alive: every client must reconnect in time, and not
+//! all at the same moment.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::BytesMut;
+use zk_proto::{Backoff, Config, Instant, LinkId, Machine, Server, Session, Wants, session::State};
+
+use crate::session::support::{Handshake, servers};
+
+/// How a server behaves when it is dialled during the outage.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Behavior {
+    /// Refuses connections, or serves once the outage is over.
+    Refuses,
+    /// Accepts connections and never sends anything.
+    IsSilent,
+    /// Never answers a packet.
+    IsGone,
+}
+
+/// An outage of all servers that could serve the session.
+struct Outage {
+    list: &'static str,
+    /// The behaviour by the server's name. The others refuse connections.
+    behaviors: BTreeMap<&'static str, Behavior>,
+    timeout: Duration,
+    config: fn(&mut Config),
+}
+
+impl Outage {
+    fn new(list: &'static str, timeout_ms: u64) -> Self {
+        Self { list, behaviors: BTreeMap::new(), timeout: Duration::from_millis(timeout_ms), config: |_| {} }
+    }
+
+    fn with(mut self, name: &'static str, behavior: Behavior) -> Self {
+        self.behaviors.insert(name, behavior);
+        self
+    }
+
+    fn behavior(&self, server: &Server) -> Behavior {
+        self.behaviors.get(&*server.host).copied().unwrap_or(Behavior::Refuses)
+    }
+
+    /// Connects a client with this seed to a server that refuses connections later. The client is
+    /// idle since its last heartbeat.
+    fn connected(&self, seed: u32) -> Client<'_> {
+        let mut config = Config::new(servers(self.list));
+        config.session_timeout = self.timeout;
+        (self.config)(&mut config);
+        let mut bytes = [0; 32];
+        bytes[..4].copy_from_slice(&seed.to_le_bytes());
+        let mut client =
+            Client { outage: self, session: Session::new(config, bytes), now: Instant::ORIGIN, link: None };
+        while !matches!(client.session.state(), State::Connected { .. }) {
+            client.step(Some(Instant::ORIGIN));
+        }
+        client
+    }
+
+    /// Cuts the connection of a client at the time `cut`, while the servers are back at `back`.
+    /// Returns when the client is served again. All times count from the last heartbeat.
+    fn served(&self, seed: u32, cut: Duration, back: Duration) -> Duration {
+        let mut client = self.connected(seed);
+        let last_confirmed = client.now;
+        client.now = last_confirmed + cut;
+        let link = client.link.expect("it is connected");
+        client.session.handle_disconnected(link, client.now);
+        while !matches!(client.session.state(), State::Connected { .. }) {
+            client.step(Some(last_confirmed + back));
+        }
+        client.now.saturating_since(last_confirmed)
+    }
+}
+
+struct Client<'a> {
+    outage: &'a Outage,
+    session: Session<(), ()>,
+    now: Instant,
+    /// The link that was dialled last.
+    link: Option<LinkId>,
+}
+
+impl Client<'_> {
+    /// Does what the client wants next, or lets time pass until its deadline. Servers serve from
+    /// `back` on.
+    fn step(&mut self, back: Option<Instant>) {
+        while self.session.poll_event().is_some() {}
+        if let Wants::Link { id, server } = self.session.wants() {
+            if self.link != Some(id) {
+                self.link = Some(id);
+                return self.dial(id, &server, back.is_some_and(|back| back <= self.now));
+            }
+        }
+        let due = self.session.poll_timeout().expect("it goes on");
+        self.now = self.now.max(due);
+        self.session.handle_timeout(self.now);
+    }
+
+    fn dial(&mut self, link: LinkId, server: &Server, is_back: bool) {
+        let behavior = self.outage.behavior(server);
+        if behavior == Behavior::IsGone {
+            return;
+        }
+        if behavior == Behavior::Refuses && !is_back {
+            return self.session.handle_disconnected(link, self.now);
+        }
+        self.session.handle_connected(link, self.now);
+        assert!(self.session.poll_transmit(link, self.now).is_some(), "it greets");
+        if behavior == Behavior::Refuses {
+            let timeout_ms = i32::try_from(self.outage.timeout.as_millis()).unwrap();
+            let handshake = Handshake { timeout_ms, ..Handshake::default() }.frame();
+            self.session.handle_input(link, &mut BytesMut::from(&handshake[..]), self.now);
+        }
+    }
+}
+
+#[test]
+fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
+    use Behavior::{IsGone, IsSilent};
+    for timeout_ms in [2_000, 10_000, 30_000] {
+        let outages = [
+            Outage::new("a", timeout_ms),
+            Outage::new("a,b,c", timeout_ms),
+            Outage::new("a,b", timeout_ms).with("a", IsSilent),
+            Outage::new("a,b,c", timeout_ms).with("a", IsSilent).with("b", IsGone),
+            Outage::new("a,b,c,d,e", timeout_ms).with("a", IsSilent).with("c", IsGone).with("e", IsGone),
+        ];
+        for outage in &outages {
+            let tenth = outage.timeout / 10;
+            for seed in 0..300 {
+                // The last heartbeat was sent up to a third of the timeout ago.
+                let cut = outage.timeout * (seed % 33) / 100;
+                // The servers are back early, late, or just in time.
+                let back = cut + (outage.timeout * 9 / 10 - cut) * (seed % 7 + 1) / 7;
+                let served = outage.served(seed, cut, back);
+                let least = outage.timeout - tenth / 10;
+                assert!(served <= least, "{}, seed {seed}: cut {cut:?}, back {back:?}, served {served:?}", outage.list);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_session_is_saved_whenever_within_its_last_ticks_the_server_expires_it() {
+    // The server may have heard from the client later than the client knows, and expires sessions
+    // at the end of a tick.
+    let outage = Outage::new("a,b,c", 10_000);
+    for seed in 0..300 {
+        let back = Duration::from_millis(9_000 + u64::from(seed) * 15);
+        let served = outage.served(seed, Duration::from_secs(1), back);
+        assert!(served <= back + Duration::from_millis(900), "seed {seed}: back {back:?}, served {served:?}");
+    }
+}
+
+#[test]
+fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
+    // A restarted server refuses connections at first, and then misses some of the many that all of
+    // its clients open at once.
+    let outage = Outage::new("a", 30_000);
+    for refused in 0..8 {
+        let mut client = outage.connected(refused);
+        client.session.handle_disconnected(client.link.expect("it is connected"), client.now);
+        let mut dials = 0;
+        let mut hangs_since = client.now;
+        while dials < refused + 2 {
+            while client.session.poll_event().is_some() {}
+            match client.session.wants() {
+                Wants::Link { id, .. } if client.link != Some(id) => {
+                    client.link = Some(id);
+                    dials += 1;
+                    match dials {
+                        dials if dials <= refused => client.session.handle_disconnected(id, client.now),
+                        dials if dials == refused + 1 => hangs_since = client.now,
+                        _ => {}
+                    }
+                }
+                _ => client.step(None),
+            }
+        }
+        let hung = client.now.saturating_since(hangs_since);
+        assert!(hung <= Duration::from_secs(10), "after {refused} refused connections, one hung for {hung:?}");
+    }
+}
+
+#[test]
+fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
+    let outage = Outage::new("a,b,c", 10_000);
+    // The length of the outage, and the time within which all clients are back: with 9, 6 and 3 s
+    // left, and when only a restart of the ensemble could save the session.
+    for (seconds, window_ms) in [(1, 1_000), (4, 2_800), (7, 1_300), (60, 5_300)] {
+        let back = Duration::from_secs(seconds);
+        let mut arrivals = [0; 10];
+        for seed in 0..4_000 {
+            let served = outage.served(seed, Duration::ZERO, back).saturating_sub(back).as_millis() as usize;
+            assert!(served <= window_ms, "an outage of {back:?}, seed {seed}: back after {served} ms");
+            arrivals[(served * 10 / window_ms).min(9)] += 1;
+        }
+        println!("an outage of {back:?}: 4000 clients in tenths of {window_ms} ms: {arrivals:?}");
+        assert!(arrivals.iter().all(|count| *count <= 1_000), "an outage of {back:?}: {arrivals:?}");
+    }
+}
+
+#[test]
+fn dials_become_rare_when_the_session_cannot_be_alive_any_more() {
+    let mut client_dials = Vec::new();
+    let outage = Outage::new("a", 10_000);
+    let mut client = outage.connected(1);
+    client.session.handle_disconnected(client.link.unwrap(), client.now);
+    let begin = client.now;
+    while client.now < begin + Duration::from_secs(60) {
+        let before = client.link;
+        client.step(None);
+        if client.link != before {
+            client_dials.push(client.now.saturating_since(begin).as_secs());
+        }
+    }
+    let between = |from, to| client_dials.iter().filter(|at| (from..to).contains(*at)).count();
+
+    assert!((5..=9).contains(&between(0, 5)), "{client_dials:?}");
+    assert!(between(10, 15) >= 10, "the session may end at any moment: {client_dials:?}");
+    assert!(between(20, 60) <= 16, "every 2.5 to 5 s: {client_dials:?}");
+}
+
+#[test]
+fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
+    // The ensemble keeps old sessions for one timeout, however long it was down.
+    for timeout_ms in [2_000, 4_000, 10_000] {
+        let mut outage = Outage::new("a,b,c", timeout_ms);
+        outage.config = |config| config.backoff = Backoff { max: Duration::from_secs(60), ..Backoff::default() };
+        for seed in 0..100 {
+            let back = Duration::from_secs(300);
+            let served = outage.served(seed, Duration::ZERO, back);
+            assert!(served <= back + outage.timeout * 3 / 4, "{timeout_ms} ms, seed {seed}: served {served:?}");
+        }
+    }
+}
+
+#[test]
+fn configured_pauses_that_are_short_enough_are_kept() {
+    let mut outage = Outage::new("a", 10_000);
+    outage.config = |config| config.backoff = Backoff { initial: Duration::ZERO, ..Backoff::default() };
+    let back = Duration::from_secs(3);
+
+    // Without pauses, a refused client dials again at once. Time has to pass between the dials.
+    let mut client = outage.connected(1);
+    client.session.handle_disconnected(client.link.unwrap(), client.now);
+    for _ in 0..100 {
+        client.step(None);
+    }
+
+    assert_eq!(client.now, Instant::ORIGIN);
+    client.now = Instant::ORIGIN + back;
+    client.step(Some(Instant::ORIGIN + back));
+}

@@ -1,0 +1,90 @@
+//! Servers that a client prefers.
+
+use std::time::Duration;
+
+use zk_proto::{Config, Machine, Preference};
+
+use super::read_only::{bytes_of, next_probe};
+use crate::session::support::{Handshake, Pair, servers};
+
+fn prefers(list: &str, preferred: &'static str) -> Config {
+    let mut config = Config::new(servers(list));
+    config.preferred = Some(Preference::new(move |server| preferred.contains(&*server.host)));
+    config
+}
+
+/// Creates a session with the preferred server `c`, which has failed, so that the session is
+/// connected to another one.
+fn away() -> Pair {
+    let mut pair = Pair::new(prefers("a,b,c", "c"));
+    assert_eq!(&*pair.dial().host, "c");
+    pair.cut();
+    pair.connect(&Handshake::default());
+    assert_ne!(&*pair.session().server().unwrap().host, "c");
+    pair.reported();
+    pair
+}
+
+#[test]
+fn preferred_servers_are_dialled_before_the_others() {
+    for seed in 0..20 {
+        let mut pair = Pair::seeded(prefers("a,b,c,d", "bd"), seed);
+        let mut hosts = Vec::new();
+        for _ in 0..4 {
+            hosts.push(pair.dial().host);
+            pair.cut();
+        }
+        hosts[..2].sort();
+        hosts[2..].sort();
+        assert_eq!(hosts.iter().map(|host| &**host).collect::<String>(), "bdac");
+    }
+}
+
+#[test]
+fn a_session_returns_to_a_preferred_server_that_serves_again() {
+    let mut pair = away();
+    let before = pair.now;
+    let (probe, server) = next_probe(&mut pair);
+    assert_eq!(&*server.host, "c");
+    assert!(pair.now.saturating_since(before) >= Duration::from_secs(10));
+    pair.open_link(probe);
+    let word = pair.app(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
+    assert_eq!(word.as_deref(), Some(&b"srvr"[..]));
+
+    pair.send_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
+
+    assert_eq!(pair.reported(), ["Suspended(Left)"]);
+    assert_eq!(&*pair.dial().host, "c");
+    pair.connect(&Handshake::default());
+    pair.idle(Duration::from_secs(100));
+    assert_eq!(pair.session().wants_probe(), None, "it is where it wants to be");
+}
+
+#[test]
+fn a_session_stays_while_no_preferred_server_serves() {
+    let mut pair = away();
+    for answer in ["This ZooKeeper instance is not currently serving requests\n", "Zxid: 0x1\nMode: read-only\n"] {
+        let (probe, _) = next_probe(&mut pair);
+        pair.open_link(probe);
+        pair.flush_once(probe);
+        pair.send_on(probe, answer.as_bytes());
+        pair.cut_link(probe);
+        assert_eq!(pair.reported(), [""; 0]);
+    }
+}
+
+#[test]
+fn a_new_list_is_no_reason_to_leave_a_preferred_server() {
+    for seed in 0..20 {
+        let mut pair = Pair::seeded(prefers("a,b", "a"), seed);
+        pair.connect(&Handshake::default());
+        pair.reported();
+
+        pair.app(|session| session.set_servers(servers("a,b,c,d,e,f")));
+        assert_eq!(pair.reported(), [""; 0]);
+        pair.app(|session| session.set_servers(servers("b,c,d,a")));
+        pair.cut();
+
+        assert_eq!(pair.reported(), ["Suspended(Hangup)"]);
+    }
+}

@@ -1,0 +1,210 @@
+//! Servers that are cut off from the quorum.
+
+use std::time::Duration;
+
+use zk_proto::{Config, LinkId, Machine, Server, SessionId, code::OpCode, request::GetData};
+
+use crate::session::support::{Handshake, Pair, data, servers, settings_with};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// The timeout in [`Handshake`].
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[test]
+fn a_session_of_a_read_only_server_is_not_asked_for_elsewhere() {
+    let mut pair = read_only("a,b");
+    assert_eq!(pair.session().session_ticket(), None, "nothing to hand over");
+    pair.cut();
+
+    let handshake = pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
+
+    assert_eq!(handshake.session_id, SessionId(0));
+    assert_eq!(handshake.passwd.as_bytes(), [0; 16]);
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected new"]);
+    pair.cut();
+    assert_eq!(pair.knock().session_id, SessionId(0x77), "the one of a writable server is");
+}
+
+#[test]
+fn a_session_that_a_read_only_server_resumes_stays_one_of_the_ensemble() {
+    let mut pair = Pair::connected_with(config("a,b"));
+    pair.cut();
+    pair.connect(&Handshake::read_only());
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed read-only"]);
+    pair.cut();
+
+    assert_eq!(pair.knock().session_id, SessionId(0x5E55));
+}
+
+#[test]
+fn the_search_begins_at_100_ms_and_slows_down_to_a_minute() {
+    let mut pair = read_only("a,b");
+    let mut last = pair.now;
+    let mut pause = 100;
+    for _ in 0..14 {
+        let (probe, _) = next_probe(&mut pair);
+        assert_eq!(pair.now.saturating_since(last), pause * MILLISECOND);
+        last = pair.now;
+        pair.cut_link(probe);
+        pause = (pause * 2).min(60_000);
+    }
+    assert_eq!(pause, 60_000);
+}
+
+#[test]
+fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
+    let mut pair = Pair::connected_with(config("a,b,c"));
+    let begin = pair.now;
+    pair.cut();
+    pair.connect(&Handshake::read_only());
+    let mut pauses = Vec::new();
+    while pair.now.saturating_since(begin) < 3 * TIMEOUT {
+        let before = pair.now;
+        let (probe, _) = next_probe(&mut pair);
+        pair.cut_link(probe);
+        pauses.push((pair.now.saturating_since(begin), pair.now.saturating_since(before)));
+    }
+
+    let longest = |from: Duration, to: Duration| {
+        pauses.iter().filter(|(at, _)| (from..to).contains(at)).map(|(_, pause)| *pause).max().unwrap()
+    };
+    assert!(longest(Duration::ZERO, TIMEOUT) <= TIMEOUT / 20, "{pauses:?}");
+    assert_eq!(longest(TIMEOUT * 2, TIMEOUT * 3), TIMEOUT / 2, "an ensemble that was restarted is found in time");
+}
+
+#[test]
+fn a_probe_asks_the_other_servers_in_turn() {
+    let mut pair = read_only("a,b,c");
+    let here = pair.session().server().unwrap().host.clone();
+    let mut asked = Vec::new();
+    for _ in 0..4 {
+        let (probe, server) = next_probe(&mut pair);
+        pair.open_link(probe);
+        let word = pair.app(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
+        assert_eq!(word.as_deref(), Some(&b"isro"[..]));
+        pair.send_on(probe, b"ro");
+        assert_eq!(pair.session().wants_probe(), None);
+        asked.push(server.host);
+    }
+    assert!(!asked.contains(&here), "{asked:?}");
+    assert!(asked[0] != asked[1] && asked[..2] == asked[2..], "{asked:?}");
+}
+
+#[test]
+fn the_session_moves_to_the_writable_server_that_was_found() {
+    let mut pair = read_only("a,b,c,d");
+    let (probe, found) = next_probe(&mut pair);
+    pair.open_link(probe);
+    pair.flush_once(probe);
+
+    pair.send_on(probe, b"rw");
+
+    let server = pair.dial();
+    assert!(server.same_place(&found), "{server} instead of {found}");
+    assert_eq!(server.attempt, found.attempt, "the address that answered");
+    assert_eq!(pair.reported(), ["Suspended(Left)"]);
+    pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
+    assert_eq!(pair.reported(), ["Connected new"]);
+    assert!(pair.idle(100 * Duration::from_secs(1)).is_empty());
+    assert_eq!(pair.session().wants_probe(), None, "the search is over");
+}
+
+#[test]
+fn requests_in_flight_are_answered_before_the_session_moves() {
+    let mut pair = read_only("a,b");
+    pair.submit(&GetData::new("/1"), '1');
+    let asked = pair.ask();
+    let (probe, _) = next_probe(&mut pair);
+    pair.open_link(probe);
+    pair.flush_once(probe);
+    pair.send_on(probe, b"rw");
+    pair.submit(&GetData::new("/2"), '2');
+    assert_eq!(pair.ops(), [], "nothing more goes out here");
+
+    pair.answer(&asked, &data(b""));
+
+    assert_eq!(pair.reported(), ["1: Ok", "Suspended(Left)"]);
+    pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
+    assert_eq!(pair.ask().path(), "/2");
+}
+
+#[test]
+fn an_unanswered_probe_is_given_up_after_a_second() {
+    let mut pair = read_only("a,b");
+    let (probe, _) = next_probe(&mut pair);
+    pair.open_link(probe);
+    pair.flush_once(probe);
+    pair.send_on(probe, b"r");
+
+    pair.pass(999 * MILLISECOND);
+    assert!(pair.session().wants_probe().is_some());
+    pair.pass(MILLISECOND);
+    assert_ne!(pair.session().wants_probe().map(|(id, _)| id), Some(probe));
+    pair.send_on(probe, b"w");
+    pair.assert_quiet();
+}
+
+#[test]
+fn a_probe_ends_with_its_link() {
+    let mut pair = read_only("a,b");
+    next_probe(&mut pair);
+    pair.cut();
+    assert_eq!(pair.session().wants_probe(), None);
+}
+
+#[test]
+fn a_client_with_one_ip_address_looks_for_no_other_until_the_list_has_one() {
+    let stays = |seed| {
+        let mut pair = Pair::seeded(config("10.0.0.1"), seed);
+        pair.connect(&Handshake::read_only());
+        pair.idle(Duration::from_secs(100));
+        assert_eq!(pair.session().wants_probe(), None);
+        pair.app(|session| session.set_servers(servers("10.0.0.1,b")));
+        pair.tick();
+        (pair.reported() == ["Connected new read-only"]).then_some(pair)
+    };
+    let mut pair = (0..20).find_map(stays).expect("half of the clients stay");
+
+    let (_, server) = next_probe(&mut pair);
+
+    assert_eq!(&*server.host, "b");
+}
+
+#[test]
+fn writable_servers_are_not_searched_for() {
+    let mut pair = Pair::connected_with(config("a,b"));
+    pair.idle(100 * Duration::from_secs(1));
+    assert_eq!(pair.session().wants_probe(), None);
+    assert_eq!(pair.ops(), [] as [OpCode; 0]);
+}
+
+fn config(list: &str) -> Config {
+    settings_with(|config| (config.read_only, config.servers) = (true, servers(list)))
+}
+
+/// Returns a session on a read-only server.
+fn read_only(list: &str) -> Pair {
+    let mut pair = Pair::new(config(list));
+    pair.connect(&Handshake::read_only());
+    assert_eq!(pair.reported(), ["Connected new read-only"]);
+    assert_eq!(pair.ops(), []);
+    pair
+}
+
+/// Lets time pass, on a live link, until the session wants a probe.
+pub(crate) fn next_probe(pair: &mut Pair) -> (LinkId, Server) {
+    for _ in 0..1000 {
+        if let Some(probe) = pair.session().wants_probe() {
+            return probe;
+        }
+        let due = pair.session().poll_timeout().expect("a ping at least");
+        let wait = due.saturating_since(pair.now);
+        pair.idle(wait);
+    }
+    panic!("no probe is ever wanted");
+}
+
+pub(crate) fn bytes_of(mut buffer: impl bytes::Buf) -> bytes::Bytes {
+    buffer.copy_to_bytes(buffer.remaining())
+}

@@ -1,0 +1,176 @@
+//! Ensembles in which every server closes the connection during the handshake without a response.
+//!
+//! Servers do so if they are behind what the session has seen, and also if they lack a quorum. Only
+//! the former means that the session has ended, and only such servers say so when asked.
+
+use std::time::Duration;
+
+use zk_proto::{
+    Instant, LinkId, Machine, SessionId, SessionTicket, Wants, Zxid,
+    request::Exists,
+    session::{End, LossCause},
+};
+
+use crate::session::support::{Handshake, Pair, servers, settings, settings_with, stat};
+
+const SERVING: &str = "Zookeeper version: 3.8.0\nLatency min/avg/max: 0/0.0/0\nZxid: 0x1f\nMode: follower\n";
+
+#[test]
+fn a_session_that_every_server_is_behind_of_is_rejected() {
+    let mut pair = ahead("a,b,c");
+    let begun = pair.now;
+
+    let (end, asked) = close_each_handshake(&mut pair, 200, |_| Some(SERVING));
+
+    assert_eq!(end, Some(End::Rejected));
+    assert_eq!(asked, 1 + 3, "one server was asked for the report, and then each");
+    assert!(pair.now.saturating_since(begun) >= Duration::from_secs(30), "not before the timeout has passed");
+    assert_eq!(pair.reported().last().map(String::as_str), Some("Ended(Rejected)"));
+    assert!(pair.app(|session| session.renew()));
+    assert_eq!(pair.knock().last_zxid_seen, Zxid(0), "a new session has seen nothing");
+}
+
+#[test]
+fn servers_without_a_quorum_never_end_it() {
+    let mut pair = ahead("a,b,c");
+    let words = "This ZooKeeper instance is not currently serving requests\n";
+    assert_eq!(close_each_handshake(&mut pair, 500, |_| Some(words)).0, None);
+}
+
+#[test]
+fn servers_that_do_not_answer_the_question_never_end_it() {
+    for words in [None, Some("srvr is not executed because it is not in the whitelist.\n")] {
+        let mut pair = ahead("a,b");
+        assert_eq!(close_each_handshake(&mut pair, 300, |_| words).0, None);
+    }
+}
+
+#[test]
+fn one_server_that_is_not_behind_keeps_the_session() {
+    // The server is ahead of the session, or has seen as much.
+    for not_behind in ["Zxid: 0xffff\nMode: leader\n", "Zxid: 0x100\nMode: leader\n"] {
+        let mut pair = ahead("a,b,c");
+        let words = |host: &str| Some(if host == "b" { not_behind } else { SERVING });
+        assert_eq!(close_each_handshake(&mut pair, 300, words).0, None);
+    }
+}
+
+#[test]
+fn a_read_only_server_may_be_behind() {
+    let mut pair = ahead("a");
+    assert_eq!(close_each_handshake(&mut pair, 300, |_| Some("Zxid: 0x1f\nMode: read-only\n")).0, None);
+}
+
+#[test]
+fn a_session_that_has_seen_nothing_is_never_rejected() {
+    let mut pair = Pair::new(settings());
+    assert_eq!(close_each_handshake(&mut pair, 100, |_| Some(SERVING)), (None, 1), "one question, for the report");
+}
+
+#[test]
+fn any_answer_of_a_server_resets_the_count() {
+    let mut pair = ahead("a");
+    for _ in 0..20 {
+        let (end, _) = close_each_handshake(&mut pair, 5, |_| Some(SERVING));
+        assert_eq!(end, None);
+        pair.connect(&Handshake { protocol_version: 42, ..Handshake::refused() });
+    }
+}
+
+#[test]
+fn a_server_that_cannot_be_reached_says_nothing_about_the_session() {
+    let mut pair = ahead("a,b");
+    for _ in 0..100 {
+        pair.dial();
+        pair.cut();
+        assert_eq!(pair.session().wants_probe(), None);
+    }
+}
+
+#[test]
+fn with_a_server_down_the_report_names_an_emptied_ensemble_and_the_way_out() {
+    for rounds_without_leader in [0, 10] {
+        let mut pair = Pair::connected_with(settings_with(|config| config.servers = servers("a,b,down")));
+        pair.submit(&Exists::new("/a"), 'a');
+        pair.answer_next(&stat());
+        pair.cut();
+
+        let mut questions = 0;
+        for link in 0..3 * 40 {
+            if &*pair.dial().host != "down" {
+                pair.knock();
+            }
+            pair.cut();
+            if let Some((probe, _)) = pair.session().wants_probe() {
+                questions += 1;
+                pair.open_link(probe);
+                pair.app(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
+                let has_leader = link >= 3 * rounds_without_leader;
+                pair.send_on(probe, if has_leader { b"Zxid: 0x0\nMode: leader\n" } else { b"not currently serving" });
+            }
+        }
+
+        let report = pair.session().last_loss().unwrap();
+        assert_eq!((&report.cause, report.is_certain, report.end), (&LossCause::Restored, false, None));
+        assert!(format!("{report:#}").contains("`give_up_after`"));
+        assert!(questions <= 6, "{questions}");
+    }
+}
+
+#[test]
+fn servers_that_are_not_in_the_list_any_more_do_not_count() {
+    let mut pair = ahead("a,b,c");
+    // The first question is for the report.
+    for _ in 0..2 {
+        while close_each_handshake(&mut pair, 1, |_| Some(SERVING)).1 == 0 {}
+    }
+
+    pair.app(|session| session.set_servers(servers("x,y")));
+
+    let (end, asked) = close_each_handshake(&mut pair, 200, |_| Some(SERVING));
+    assert_eq!((end, asked), (Some(End::Rejected), 2), "both of the new ones were asked");
+}
+
+/// Returns a session that has seen transaction 0x100 and is resumed.
+fn ahead(list: &str) -> Pair {
+    let credentials = SessionTicket {
+        session: SessionId(0x5E55),
+        password: b"session-password"[..].into(),
+        timeout: Duration::from_secs(30),
+        last_zxid: Zxid(0x100),
+    };
+    Pair::new(settings_with(|config| {
+        config.servers = servers(list);
+        config.credentials = Some(credentials);
+    }))
+}
+
+/// Opens `links` links. On each, the server closes the connection during the handshake, and `words`
+/// answers the probes. Returns how the session ended, and the number of probes.
+fn close_each_handshake(
+    pair: &mut Pair,
+    links: usize,
+    words: impl Fn(&str) -> Option<&'static str>,
+) -> (Option<End>, usize) {
+    let mut probes = 0;
+    let mut last: Option<LinkId> = None;
+    for _ in 0..links {
+        pair.knock();
+        pair.cut();
+        if let Some((probe, server)) = pair.session().wants_probe().filter(|(id, _)| last != Some(*id)) {
+            probes += 1;
+            last = Some(probe);
+            pair.open_link(probe);
+            let word = pair.app(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
+            assert!(word, "the probe asks");
+            if let Some(words) = words(&server.host) {
+                pair.send_on(probe, words.as_bytes());
+                pair.cut_link(probe);
+            }
+        }
+        if let Wants::Nothing(end) = pair.session().wants() {
+            return (Some(end), probes);
+        }
+    }
+    (None, probes)
+}

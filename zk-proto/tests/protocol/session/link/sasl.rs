@@ -1,0 +1,348 @@
+//! SASL, which comes before credentials and requests. A refusal ends the session.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use zk_proto::{
+    AuthInfo, Config, Server, Stage,
+    code::{ErrorCode, OpCode},
+    record::{GetSaslRequest, SetSaslResponse},
+    request::GetData,
+    sasl::{DigestMd5, Factory, Mechanism, SaslFailure, Step},
+    session::{AuthFailure, Event},
+    wire::Secret,
+};
+
+use super::credentials::accepted;
+use crate::session::support::{Handshake, Pair, ReceivedRequest, record, reply, settings};
+
+#[test]
+fn sasl_comes_before_credentials_and_requests() {
+    let mut config = with_sasl(&[Step::Send("hello".into()), Step::Send("secret".into()), Step::Done]);
+    config.auth.push(AuthInfo::digest("b", "2"));
+    let mut pair = Pair::new(config);
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.connect(&Handshake::default());
+
+    for token in ["hello", "secret"] {
+        let asked = pair.ask();
+        assert_eq!(asked.op, OpCode::Sasl);
+        assert!(asked.xid > 0);
+        assert_eq!(asked.record::<GetSaslRequest>().token.as_bytes(), token.as_bytes());
+        pair.send(&challenge(&asked, Some("go on")));
+    }
+
+    assert_eq!(pair.ops(), [OpCode::Auth]);
+    pair.send(&accepted());
+    assert_eq!(pair.ops(), [OpCode::GetData]);
+    assert_eq!(pair.reported(), ["Connected new"]);
+}
+
+#[test]
+fn each_link_has_an_exchange_of_its_own() {
+    let mut pair = Pair::new(with_sasl(&[Step::SendLast("all".into())]));
+    for reported in ["Connected new", "Connected resumed"] {
+        pair.connect(&Handshake::default());
+        let asked = pair.ask();
+        pair.send(&challenge(&asked, None));
+        assert_eq!(pair.reported().last().map(String::as_str), Some(reported));
+        pair.cut();
+    }
+}
+
+#[test]
+fn a_null_token_before_the_mechanism_is_done_is_a_failure() {
+    // A server without SASL support answers like this and continues as if nothing had happened.
+    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
+    pair.connect(&Handshake::default());
+    let asked = pair.ask();
+    pair.send(&challenge(&asked, None));
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(NoToken)", "Ended(AuthFailed)"]);
+}
+
+#[test]
+fn sasl_fails_when_the_server_or_the_mechanism_says_so() {
+    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
+    pair.connect(&Handshake::default());
+    let asked = pair.ask();
+    pair.refuse(&asked, ErrorCode::AuthFailed);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(Refused(AuthFailed))", "Ended(AuthFailed)"]);
+
+    let mut pair = Pair::new(with_sasl(&[Step::Fail(SaslFailure("no ticket".into()))]));
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.connect(&Handshake::default());
+    let no_ticket = "LinkFailed a:2181 AuthFailed(Mechanism(SaslFailure(\"no ticket\")))";
+    assert_eq!(pair.reported(), [no_ticket, "a: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"]);
+}
+
+#[test]
+fn a_deferred_step_is_reported_and_answered_later() {
+    let steps = [Step::Deferred, Step::Done];
+    let mut pair = Pair::new(with_sasl(&steps));
+    pair.connect(&Handshake::default());
+    let Some(Event::Challenge { link, token: Secret(None), .. }) = pair.event() else { panic!("a challenge") };
+    assert_eq!(pair.ops(), []);
+
+    pair.app(|session| session.answer(link, Step::Send("ticket".into())));
+    let asked = pair.ask();
+    assert_eq!(asked.record::<GetSaslRequest>().token.as_bytes(), b"ticket");
+    pair.app(|session| session.answer(link, Step::Send("twice".into())));
+    assert_eq!(pair.ops(), [], "nothing was asked");
+
+    pair.send(&challenge(&asked, Some("fine")));
+    assert_eq!(pair.reported(), ["Connected new"]);
+}
+
+#[test]
+fn the_answer_for_an_old_link_is_ignored() {
+    let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
+    pair.connect(&Handshake::default());
+    let Some(Event::Challenge { link: old, .. }) = pair.event() else { panic!("a challenge") };
+    pair.reconnect();
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Hangup", "Challenge a:2181"]);
+
+    pair.app(|session| session.answer(old, Step::Send("stale".into())));
+    pair.app(|session| session.answer(old, Step::Fail(SaslFailure("stale".into()))));
+
+    assert_eq!(pair.ops(), []);
+    pair.assert_quiet();
+}
+
+#[test]
+fn a_step_that_fails_later_ends_the_session() {
+    let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
+    pair.connect(&Handshake::default());
+    pair.reported();
+    let link = pair.link_id();
+    pair.app(|session| session.answer(link, Step::Fail(SaslFailure("no ticket".into()))));
+    assert_eq!(pair.reported().last().map(String::as_str), Some("Ended(AuthFailed)"));
+    let no_ticket = AuthFailure::Mechanism(SaslFailure("no ticket".into()));
+    assert_eq!(pair.session().auth_failure(), Some(&no_ticket));
+}
+
+#[test]
+fn a_deferred_step_may_have_any_result() {
+    let answers: [(Step, &[&str]); 3] = [
+        (Step::Done, &["Connected new"]),
+        (Step::Abort(SaslFailure("busy".into())), &["LinkFailed a:2181 Sasl(SaslFailure(\"busy\"))"]),
+        (Step::Deferred, &[]),
+    ];
+    for (answer, reported) in answers {
+        let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
+        pair.connect(&Handshake::default());
+        pair.reported();
+        let link = pair.link_id();
+
+        pair.app(|session| session.answer(link, answer.clone()));
+
+        assert_eq!(pair.reported(), reported);
+    }
+
+    // The server may answer the last token by anything, including null.
+    let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
+    pair.connect(&Handshake::default());
+    pair.reported();
+    let link = pair.link_id();
+    pair.app(|session| session.answer(link, Step::SendLast("last".into())));
+    let asked = pair.ask();
+    pair.send(&challenge(&asked, None));
+    assert_eq!(pair.reported(), ["Connected new"]);
+}
+
+#[test]
+fn an_aborted_exchange_starts_again_on_another_link() {
+    let mut pair = Pair::new(with_sasl(&[Step::Abort(SaslFailure("no key server".into()))]));
+    for _ in 0..2 {
+        pair.connect(&Handshake::default());
+        assert_eq!(pair.reported(), ["LinkFailed a:2181 Sasl(SaslFailure(\"no key server\"))"]);
+    }
+}
+
+#[test]
+fn an_unanswered_deferred_step_costs_the_link_and_is_not_blamed_on_the_server() {
+    let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
+    pair.connect(&Handshake::default());
+    pair.reported();
+    pair.pass(Duration::from_secs(15));
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Deferred"]);
+}
+
+#[test]
+fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
+    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into()), Step::Deferred]));
+    pair.connect(&Handshake::default());
+    let asked = pair.ask();
+    pair.send(&challenge(&asked, Some("abracadabra")));
+    let event = pair.event().expect("a challenge");
+    assert!(matches!(&event, Event::Challenge { token, .. } if token.as_bytes() == b"abracadabra"));
+    assert!(!format!("{event:?}").contains("abracadabra"), "{event:?}");
+}
+
+#[test]
+fn a_token_longer_than_any_honest_one_costs_the_link() {
+    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
+    pair.connect(&Handshake::default());
+    let asked = pair.ask();
+    let token = Secret::from(vec![b'x'; 200 << 10]);
+    pair.send(&reply(asked.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token })));
+    let reported = pair.reported();
+    assert!(reported.len() == 1 && reported[0].starts_with("LinkFailed a:2181 Violation(Frame("), "{reported:?}");
+}
+
+#[test]
+fn a_server_that_is_silent_during_sasl_is_noticed() {
+    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
+    pair.connect(&Handshake::default());
+    pair.flush();
+    pair.pass(Duration::from_secs(15));
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Silence"]);
+    assert_eq!(pair.session().stalled_at(), Some(Stage::Sasl));
+}
+
+/// What a dishonest server sends instead of its next token, and the result.
+#[test]
+fn a_dishonest_server_is_detected_during_digest_md5_and_costs_at_most_the_session() {
+    const CHALLENGE: &[u8] = b"realm=\"r\",nonce=\"n\",algorithm=md5-sess";
+    let long = [CHALLENGE, b",x=\"", &[b'y'; 8000], b"\""].concat();
+    let table: [(&[&[u8]], &str); 8] = [
+        (&[b"\0\xff garbage"], "the challenge is malformed"),
+        (&[b""], "no nonce"),
+        (&[&long], "the challenge is malformed"),
+        (&[CHALLENGE, CHALLENGE], "does not prove that it knows the password"),
+        (&[CHALLENGE, b"rspauth=00000000000000000000000000000000"], "its proof (rspauth) is wrong"),
+        (&[CHALLENGE, b""], "does not prove that it knows the password"),
+        (&[CHALLENGE, &[0xFF; 5000]], "the server's proof is malformed"),
+        (&[b"nonce=\"n\",algorithm=md5-sess,qop=\"auth-conf\""], "signing or encryption"),
+    ];
+    for (tokens, reason) in table {
+        let mut config = settings();
+        config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")));
+        let mut pair = Pair::new(config);
+        pair.connect(&Handshake::default());
+
+        for token in tokens {
+            let asked = pair.ask();
+            let answer = SetSaslResponse { token: Secret::from(token.to_vec()) };
+            for byte in &reply(asked.xid, 0, ErrorCode::Ok, &record(&answer)) {
+                pair.send(&[*byte]);
+            }
+        }
+
+        let failure = pair.session().auth_failure().expect("it was found out").to_string();
+        assert!(failure.contains(reason) && !failure.contains("secret"), "{reason}: {failure}");
+    }
+}
+
+#[test]
+fn an_unexpected_token_costs_the_link() {
+    let mut config = settings();
+    config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")));
+    let mut pair = Pair::new(config);
+    pair.connect(&Handshake::default());
+
+    // Before the client has sent anything.
+    pair.send(&reply(1, 0, ErrorCode::Ok, &record(&SetSaslResponse { token: Secret::from(Vec::new()) })));
+
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 Violation(Unasked(1))"]);
+}
+
+fn challenge(asked: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
+    let token = Secret(token.map(|token| token.as_bytes().into()));
+    reply(asked.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token }))
+}
+
+fn with_sasl(steps: &[Step]) -> Config {
+    let mut config = settings();
+    config.sasl = Some(Arc::new(Script(steps.to_vec())));
+    config
+}
+
+/// A mechanism that follows a script.
+#[derive(Clone)]
+struct Script(Vec<Step>);
+
+impl fmt::Debug for Script {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Script")
+    }
+}
+
+impl Factory for Script {
+    fn start(&self, _: &Server, _: [u8; 16]) -> Box<dyn Mechanism> {
+        Box::new(self.clone())
+    }
+}
+
+impl Mechanism for Script {
+    fn step(&mut self, _: Option<Bytes>) -> Step {
+        self.0.remove(0)
+    }
+}
+
+#[test]
+fn a_server_that_repeatedly_closes_the_connection_after_a_token_has_refused_it() {
+    // ZooKeeper 3.4 does this if the password is wrong. A single time may be an accident.
+    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
+    for _ in 0..2 {
+        pair.connect(&Handshake::default());
+        pair.ask();
+        pair.cut();
+        assert_eq!(pair.reported(), ["LinkFailed a:2181 Hangup"]);
+    }
+    pair.connect(&Handshake::default());
+    pair.ask();
+    pair.cut();
+
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(HungUp)", "Ended(AuthFailed)"]);
+    assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::HungUp));
+}
+
+#[test]
+fn connections_lost_before_a_token_was_sent_or_with_a_success_in_between_are_no_refusal() {
+    let mut pair = Pair::new(with_sasl(&[Step::SendLast("all".into())]));
+    for _ in 0..3 {
+        for _ in 0..2 {
+            pair.connect(&Handshake::default());
+            pair.ask();
+            pair.cut();
+        }
+        pair.connect(&Handshake::default());
+        pair.cut();
+        pair.connect(&Handshake::default());
+        let asked = pair.ask();
+        pair.send(&challenge(&asked, None));
+        pair.cut();
+    }
+    assert!(pair.reported().iter().all(|reported| !reported.contains("AuthFailed")));
+}
+
+#[test]
+fn a_confirmation_is_requested_and_reported_once() {
+    let mut pair = Pair::new(settings());
+    pair.app(|session| session.confirm('c').unwrap());
+    pair.connect(&Handshake::default());
+    assert_eq!(pair.ops(), [OpCode::Ping]);
+    assert_eq!(pair.reported(), ["Connected new"]);
+    pair.reconnect();
+    assert_eq!(pair.ops(), [OpCode::Ping], "the answer is still due");
+    pair.pong();
+    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed", "c: Ok"]);
+
+    pair.reconnect();
+    assert_eq!(pair.ops(), []);
+}
+
+#[test]
+fn a_server_that_requires_authentication_refuses_the_first_request() {
+    let mut pair = Pair::new(settings());
+    pair.app(|session| session.confirm('c').unwrap());
+    pair.connect(&Handshake::default());
+    pair.flush();
+
+    pair.send(&reply(-2, 0, ErrorCode::SessionClosedRequireSaslAuth, &[]));
+
+    assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::Required));
+    let reported = pair.reported();
+    assert_eq!(reported[2..], ["c: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"], "{reported:?}");
+    assert!(pair.app(|session| session.confirm('d')).is_err());
+}

@@ -1,0 +1,17 @@
+//! Deliberate mistakes that a simulator of whole clients rarely notices: a client distributes all
+//! events of one read at once, so a caller that finds the reply mostly finds the event too.
+
+use std::panic::catch_unwind;
+
+use zk_proto::mistakes::{set, was_reached};
+
+#[test]
+fn the_tests_notice_a_reply_that_overtakes_its_event() {
+    set(Some("tells a reply before the event that comes first"));
+    let noticed =
+        catch_unwind(crate::session::watches::events::an_event_comes_before_the_reply_that_shows_the_change).is_err();
+    let made = was_reached();
+    set(None);
+
+    assert!(made && noticed, "made: {made}, noticed: {noticed}");
+}

@@ -1,0 +1,554 @@
+//! Waiting reads of small nodes share a frame. Callers see no difference, but the server has less work.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use zk_proto::{
+    Chroot, Config,
+    code::{ErrorCode, OpCode},
+    record::{
+        ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiHeader, MultiOp, MultiRequest,
+        MultiResponse, MultiResult, Stat,
+    },
+    request::{Exists, GetChildren, GetChildren2, GetData, Request, SetData, Version},
+    session::{Event, SubmitOptions},
+    wire::Decoder,
+};
+
+use crate::session::support::{Handshake, Pair, ReceivedRequest, data, record, reply, settings_with, stat};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A session on a server that has answered a `multiRead`.
+fn known_with(change: impl FnOnce(&mut Config)) -> Pair {
+    let mut pair = Pair::connected_with(settings_with(change));
+    read(&mut pair, "xy");
+    let asked = pair.ask();
+    answer(&mut pair, &asked, &[Ok(b""), Ok(b"")]);
+    assert_eq!(pair.reported(), ["x: Ok", "y: Ok"]);
+    pair
+}
+
+fn known() -> Pair {
+    known_with(|_| {})
+}
+
+/// Reads a small node for each letter, by its name.
+fn read(pair: &mut Pair, tags: &str) {
+    read_promising(pair, tags, 100);
+}
+
+fn read_promising(pair: &mut Pair, tags: &str, bytes: usize) {
+    for tag in tags.chars() {
+        let path = format!("/{tag}");
+        pair.app(|session| session.submit_small(&GetData::new(&path), bytes, tag, SubmitOptions::default())).unwrap();
+    }
+}
+
+fn submit_small(pair: &mut Pair, request: &impl Request, tag: char, options: SubmitOptions) {
+    pair.app(|session| session.submit_small(request, 100, tag, options.clone())).unwrap();
+}
+
+fn write(pair: &mut Pair, tag: char) {
+    pair.submit(&SetData { path: "/w", data: Default::default(), version: Version::Any }, tag);
+}
+
+/// Returns what the server is asked, in short: `abc` for a bundle, `a` for a read by itself, `=`
+/// for a write.
+fn shape(asked: &[ReceivedRequest]) -> Vec<String> {
+    let shape = |asked: &ReceivedRequest| match asked.op {
+        OpCode::GetData => asked.path().replace('/', ""),
+        OpCode::MultiRead => format!("({})", paths(asked).concat().replace('/', "")),
+        OpCode::SetData => "=".to_owned(),
+        op => op.to_string(),
+    };
+    asked.iter().map(shape).collect()
+}
+
+fn paths(asked: &ReceivedRequest) -> Vec<String> {
+    let path = |entry: MultiEntry<MultiOp>| match entry.body {
+        MultiOp::GetData(read) => read.path.unwrap().to_string(),
+        other => panic!("{other:?}"),
+    };
+    asked.record::<MultiRequest>().entries.into_iter().map(path).collect()
+}
+
+fn result(result: &Result<&[u8], ErrorCode>) -> MultiEntry<MultiResult> {
+    match result {
+        Ok(data) => {
+            let data = Some(Bytes::copy_from_slice(data));
+            let header = MultiHeader { op: OpCode::GetData, done: false, err: ErrorCode::Ok };
+            MultiEntry { header, body: MultiResult::GetData(GetDataResponse { data, stat: Stat::default() }) }
+        }
+        Err(err) => {
+            let header = MultiHeader { op: OpCode::Error, done: false, err: *err };
+            MultiEntry { header, body: MultiResult::Error(ErrorResponse { err: *err }) }
+        }
+    }
+}
+
+fn results(results: &[Result<&[u8], ErrorCode>]) -> Bytes {
+    record(&MultiResponse { entries: results.iter().map(result).collect(), end: MultiHeader::END })
+}
+
+fn answer(pair: &mut Pair, asked: &ReceivedRequest, with: &[Result<&[u8], ErrorCode>]) {
+    pair.answer(asked, &results(with));
+}
+
+/// What became of reads: their data, or the error.
+fn outcomes(pair: &mut Pair) -> Vec<(char, String)> {
+    let outcome = |event| match event {
+        Event::Reply { tag, result: Ok(reply) } => {
+            let node = reply.decode::<GetData<'_>>().unwrap();
+            Some((tag, node.data.map_or("null".to_owned(), |data| String::from_utf8_lossy(&data).into_owned())))
+        }
+        Event::Reply { tag, result: Err(error) } => Some((tag, format!("{error:?}"))),
+        _ => None,
+    };
+    pair.events().into_iter().filter_map(outcome).collect()
+}
+
+/// Returns how many reads of data were answered well, and how many by an error.
+fn reads_of(pair: &Pair) -> (u64, u64) {
+    let operations = pair.session().metrics().operations;
+    let reads = operations.iter().find(|tally| tally.op == OpCode::GetData).unwrap();
+    (reads.ok, reads.errors)
+}
+
+#[test]
+fn each_read_of_a_bundle_gets_its_own_result() {
+    let mut pair = known();
+    let before = reads_of(&pair);
+    read(&mut pair, "abcd");
+    let asked = pair.ask();
+    assert_eq!(paths(&asked), ["/a", "/b", "/c", "/d"]);
+
+    let all = [Ok(&b"first"[..]), Err(ErrorCode::NoNode), Ok(b""), Err(ErrorCode::NoAuth)];
+    answer(&mut pair, &asked, &all);
+
+    let expected = [('a', "first"), ('b', "Server(NoNode)"), ('c', ""), ('d', "Server(NoAuth)")];
+    assert_eq!(outcomes(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
+    assert_eq!(pair.session().last_zxid().0, pair.zxid);
+    assert_eq!(reads_of(&pair), (before.0 + 2, before.1 + 2));
+    let metrics = pair.session().metrics();
+    assert_eq!(metrics.operations.len(), 1, "they count as what the callers asked for");
+    assert_eq!((metrics.in_flight, metrics.queued, metrics.queued_bytes), (0, 0, 0));
+}
+
+#[test]
+fn a_read_that_waits_for_nothing_is_sent_as_it_is() {
+    let mut pair = known();
+    for tag in ['a', 'b'] {
+        read(&mut pair, &tag.to_string());
+        assert_eq!(shape(&pair.asked()), [tag.to_string()]);
+    }
+}
+
+#[test]
+fn only_plain_reads_that_follow_each_other_share_a_frame() {
+    let mut pair = known();
+    read(&mut pair, "ab");
+    write(&mut pair, 'w');
+    read(&mut pair, "c");
+    pair.submit(&Exists::new("/e"), 'e');
+    read(&mut pair, "de");
+    pair.watch(&GetData::new("/watched"), 'f', "w");
+    read(&mut pair, "ghi");
+    pair.submit(&GetChildren2::new("/"), 'j');
+
+    let shapes = shape(&pair.asked());
+
+    assert_eq!(shapes, ["(ab)", "=", "c", "exists", "(de)", "watched", "(ghi)", "getChildren2"]);
+}
+
+#[test]
+fn lists_of_children_share_a_frame_with_data() {
+    let mut pair = known();
+    read(&mut pair, "a");
+    submit_small(&mut pair, &GetChildren::new("/b"), 'b', SubmitOptions::default());
+    submit_small(&mut pair, &GetChildren::new("/c"), 'c', SubmitOptions::default());
+    read(&mut pair, "d");
+    let asked = pair.ask();
+    let ops: Vec<OpCode> = asked.record::<MultiRequest>().entries.iter().map(|entry| entry.header.op).collect();
+    assert_eq!(ops, [OpCode::GetData, OpCode::GetChildren, OpCode::GetChildren, OpCode::GetData]);
+
+    let children = |names: &[&str]| {
+        let children = Some(names.iter().map(|name| Some((*name).into())).collect());
+        let header = MultiHeader { op: OpCode::GetChildren, done: false, err: ErrorCode::Ok };
+        MultiEntry { header, body: MultiResult::GetChildren(GetChildrenResponse { children }) }
+    };
+    let [first, last] = [b"1", b"4"].map(|data| result(&Ok(&data[..])));
+    let entries = vec![first, children(&["x", "yz"]), children(&[]), last];
+    pair.answer(&asked, &record(&MultiResponse { entries, end: MultiHeader::END }));
+
+    let mut reported = Vec::new();
+    for event in pair.events() {
+        let Event::Reply { tag, result: Ok(reply) } = event else { panic!("{event:?}") };
+        reported.push(match tag {
+            'b' | 'c' => reply.decode::<GetChildren<'_>>().unwrap().to_sorted().join(" "),
+            _ => String::from_utf8_lossy(&reply.decode::<GetData<'_>>().unwrap().data.unwrap()).into_owned(),
+        });
+    }
+    assert_eq!(reported, ["1", "x yz", "", "4"]);
+}
+
+#[test]
+fn one_setting_turns_it_off() {
+    for reads in [0, 1] {
+        let mut pair = Pair::connected_with(settings_with(|config| config.limits.bundled_reads = reads));
+        read(&mut pair, "abc");
+        assert_eq!(shape(&pair.asked()), ["a", "b", "c"]);
+    }
+}
+
+#[test]
+fn a_bundle_is_bounded_in_reads() {
+    let mut pair = known_with(|config| config.limits.bundled_reads = 3);
+    read(&mut pair, "abcdefgh");
+    assert_eq!(shape(&pair.asked()), ["(abc)", "(def)", "(gh)"]);
+}
+
+#[test]
+fn without_a_promise_each_read_is_a_request_and_none_waits() {
+    let mut pair = Pair::connected();
+    for _ in 0..1000 {
+        pair.submit_with(&GetData::new("/a"), 'a', SubmitOptions { resend: true, ..SubmitOptions::default() }).unwrap();
+    }
+    write(&mut pair, 'w');
+
+    assert_eq!(shape(&pair.asked()).concat(), "a".repeat(1000) + "=");
+}
+
+#[test]
+fn the_promises_of_a_bundle_add_up_to_one_large_node() {
+    let table: [(usize, &[&str]); 4] = [
+        (0, &["(abcde)"]),
+        (300_000, &["(abc)", "(de)"]),
+        (500_000, &["(ab)", "(cd)", "e"]),
+        (600_000, &["a", "b", "c", "d", "e"]),
+    ];
+    for (bytes, expected) in table {
+        let mut pair = known();
+        read_promising(&mut pair, "abcde", bytes);
+        assert_eq!(shape(&pair.asked()), expected, "{bytes}");
+    }
+}
+
+#[test]
+fn a_node_that_is_larger_than_promised_ends_the_bundles_of_lower_promises() {
+    let mut pair = known_with(|config| config.limits.in_flight_requests = 2);
+    read(&mut pair, "abcd");
+    let asked = pair.ask();
+
+    answer(&mut pair, &asked, &[Ok(&[0; 100]), Ok(&[0; 101])]);
+
+    assert_eq!(pair.reported(), ["a: Ok", "b: Ok"]);
+    assert_eq!(pair.session().metrics().oversized_node_bytes, 101);
+    read(&mut pair, "ef");
+    read_promising(&mut pair, "gh", 101);
+    for expected in [&["c", "d"][..], &["e", "f"]] {
+        let asked = pair.asked();
+        assert_eq!(shape(&asked), expected);
+        asked.iter().for_each(|asked| pair.answer(asked, &data(b"")));
+    }
+    assert_eq!(shape(&pair.asked()), ["(gh)"]);
+}
+
+#[test]
+fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
+    let mut pair = known();
+    read(&mut pair, "ab");
+    pair.flush();
+    pair.reconnect();
+    read(&mut pair, &"cdefgh".repeat(12)[..67]);
+
+    let shapes = shape(&pair.asked());
+
+    let reads: Vec<_> = shapes.iter().map(|shape| shape.trim_matches(['(', ')']).len()).collect();
+    assert_eq!(reads, [vec![1; 2 + 32], vec![2; 16], vec![3]].concat());
+}
+
+#[test]
+fn each_read_has_its_own_chroot_and_a_reply_that_knows_it() {
+    let mut pair = known();
+    for (root, tag) in [("/one", 'a'), ("/two", 'b')] {
+        let options = SubmitOptions { root: Some(Chroot::new(root).unwrap()), ..SubmitOptions::default() };
+        submit_small(&mut pair, &GetData::new("/n"), tag, options);
+    }
+    assert_eq!(paths(&pair.ask()), ["/one/n", "/two/n"]);
+}
+
+#[test]
+fn each_read_keeps_its_time_limit() {
+    let mut pair = known();
+    read(&mut pair, "a");
+    let limit = SubmitOptions { timeout: Some(SECOND), ..SubmitOptions::default() };
+    submit_small(&mut pair, &GetData::new("/b"), 'b', limit);
+    read(&mut pair, "c");
+    let asked = pair.ask();
+
+    pair.pass(2 * SECOND);
+    assert_eq!(pair.reported(), ["b: TimedOut { sent: Perhaps }"]);
+    answer(&mut pair, &asked, &[Ok(b"1"), Ok(b"2"), Ok(b"3")]);
+
+    assert_eq!(outcomes(&mut pair), [('a', "1".to_owned()), ('c', "3".to_owned())]);
+}
+
+#[test]
+fn a_read_that_was_taken_back_is_not_in_the_bundle() {
+    let mut pair = known();
+    read(&mut pair, "a");
+    let taken_back = pair.submit(&GetData::new("/b"), 'b');
+    read(&mut pair, "cd");
+    assert_eq!(pair.app(|session| session.withdraw(taken_back)), Some('b'));
+
+    let shapes = shape(&pair.asked()).concat();
+
+    assert!(["a(cd)", "(acd)"].contains(&shapes.as_str()), "{shapes}");
+}
+
+#[test]
+fn the_reads_of_a_lost_bundle_go_again_one_by_one_in_their_place_and_others_are_lost() {
+    let mut pair = known();
+    read(&mut pair, "ab");
+    pair.submit(&GetData::new("/c"), 'c');
+    write(&mut pair, 'w');
+    read(&mut pair, "d");
+    assert_eq!(shape(&pair.asked()), ["(ab)", "c", "=", "d"]);
+    read(&mut pair, "e");
+
+    pair.reconnect();
+
+    assert_eq!(pair.reported(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
+    let asked = pair.asked();
+    assert_eq!(shape(&asked), ["a", "b", "d", "e"]);
+    asked.iter().for_each(|asked| pair.answer(asked, &data(b"")));
+    assert_eq!(pair.reported(), ["a: Ok", "b: Ok", "d: Ok", "e: Ok"]);
+    assert_eq!(pair.session().metrics().queued_bytes, 0);
+}
+
+#[test]
+fn nothing_follows_the_first_bundle_for_a_server_before_its_reply() {
+    let mut pair = Pair::connected();
+    read(&mut pair, "ab");
+    pair.submit(&Exists::new("/e"), 'e');
+
+    assert_eq!(shape(&pair.asked()), ["(ab)"]);
+}
+
+#[test]
+fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
+    let mut pair = Pair::connected();
+    read(&mut pair, "ab");
+    write(&mut pair, 'w');
+    read(&mut pair, "cd");
+    let asked = pair.ask();
+    assert_eq!(shape(std::slice::from_ref(&asked)), ["(ab)"]);
+    pair.assert_quiet();
+    pair.pass(10 * SECOND);
+    assert_eq!(pair.ops(), [OpCode::Ping]);
+    pair.pong();
+
+    answer(&mut pair, &asked, &[Ok(b""), Ok(b"")]);
+
+    assert_eq!(shape(&pair.asked()), ["=", "(cd)"]);
+}
+
+#[test]
+fn the_first_bundle_for_a_server_waits_for_writes_that_could_be_lost() {
+    let mut pair = Pair::connected();
+    write(&mut pair, 'w');
+    read(&mut pair, "ab");
+    let asked = pair.asked();
+    assert_eq!(shape(&asked), ["="]);
+
+    pair.answer(&asked[0], &stat());
+
+    let asked = pair.ask();
+    assert_eq!(shape(std::slice::from_ref(&asked)), ["(ab)"]);
+    answer(&mut pair, &asked, &[Ok(b""), Ok(b"")]);
+
+    write(&mut pair, 'w');
+    read(&mut pair, "cd");
+    assert_eq!(shape(&pair.asked()), ["=", "(cd)"], "later ones wait for nothing");
+}
+
+#[test]
+fn an_old_server_costs_the_connection_once_and_no_request() {
+    let mut pair = Pair::connected();
+    read(&mut pair, "a");
+    assert_eq!(shape(&pair.asked()), ["a"]);
+    read(&mut pair, "bc");
+    write(&mut pair, 'w');
+    let asked = pair.ask();
+
+    // It does so while it still works on what came before.
+    pair.refuse_unknown(&asked);
+    pair.connect(&Handshake::default());
+
+    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed"]);
+    assert_eq!(shape(&pair.asked()), ["a", "b", "c", "="]);
+    pair.reconnect();
+    read(&mut pair, "de");
+    assert_eq!(shape(&pair.asked()), ["a", "b", "c", "d", "e"], "it is known of this server");
+}
+
+#[test]
+fn a_server_that_refuses_bundles_or_answers_them_with_nonsense_is_asked_for_each_node() {
+    let refusals: [(ErrorCode, Bytes); 4] = [
+        (ErrorCode::MarshallingError, Bytes::new()),
+        (ErrorCode::Ok, Bytes::new()),
+        (ErrorCode::Ok, data(b"as if it were one read")),
+        (ErrorCode::Ok, results(&[])),
+    ];
+    for (err, body) in refusals {
+        let mut pair = Pair::connected();
+        read(&mut pair, "abc");
+        let asked = pair.ask();
+
+        pair.send(&reply(asked.xid, 200, err, &body));
+
+        let again = pair.asked();
+        assert_eq!(shape(&again), ["a", "b", "c"], "{err} {body:?}");
+        again.iter().for_each(|asked| pair.answer(asked, &data(b"")));
+        assert_eq!(pair.reported(), ["a: Ok", "b: Ok", "c: Ok"]);
+        assert_eq!(pair.session().metrics().queued_bytes, 0);
+    }
+}
+
+#[test]
+fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
+    let mut pair = known();
+    read(&mut pair, "abc");
+    let asked = pair.ask();
+
+    answer(&mut pair, &asked, &[Ok(b"1")]);
+
+    assert_eq!(pair.reported(), ["a: Ok"]);
+    assert_eq!(shape(&pair.asked()), ["b", "c"]);
+}
+
+#[test]
+fn an_error_of_the_whole_request_is_that_of_each_read() {
+    let mut pair = known();
+    read(&mut pair, "ab");
+    let asked = pair.ask();
+    pair.refuse(&asked, ErrorCode::ThrottledOp);
+    assert_eq!(pair.reported(), ["a: Server(ThrottledOp)", "b: Server(ThrottledOp)"]);
+}
+
+#[test]
+fn what_a_server_cannot_do_at_once_it_is_asked_for_one_by_one() {
+    let mut pair = known();
+    read(&mut pair, "abcd");
+    for shapes in [&["(abcd)"][..], &["a", "b", "c", "d"]] {
+        let asked = pair.asked();
+        assert_eq!(shape(&asked), shapes);
+        asked.iter().for_each(|asked| pair.refuse(asked, ErrorCode::SystemError));
+    }
+    assert_eq!(pair.reported().len(), 4, "what a node alone is refused with is its outcome");
+}
+
+#[test]
+fn reads_are_never_repeated_behind_a_later_request() {
+    for (err, body) in [(ErrorCode::SystemError, Bytes::new()), (ErrorCode::Ok, results(&[]))] {
+        let mut pair = known();
+        read(&mut pair, "ab");
+        write(&mut pair, 'w');
+        let asked = pair.asked();
+
+        pair.send(&reply(asked[0].xid, 200, err, &body));
+
+        let is_failed = |event: &Event<_, _>| match event {
+            Event::Reply { result, .. } => result.clone().map_or(true, |reply| reply.decode::<GetData<'_>>().is_err()),
+            _ => false,
+        };
+        assert_eq!(pair.events().iter().filter(|event| is_failed(event)).count(), 2, "{err}");
+        pair.answer(&asked[1], &stat());
+        assert_eq!(pair.ops(), [], "{err}");
+    }
+}
+
+#[test]
+fn a_result_with_an_error_in_its_header_is_no_data() {
+    let mut pair = known();
+    read(&mut pair, "abc");
+    let asked = pair.ask();
+    let failed = record(&MultiHeader { op: OpCode::GetData, done: false, err: ErrorCode::NoNode });
+    // As ClickHouse Keeper writes it: the read's own operation, and no body.
+    let body = [failed, results(&[Ok(b"2"), Ok(b"3")])].concat();
+
+    pair.answer(&asked, &body);
+
+    let expected = [('a', "Server(NoNode)"), ('b', "2"), ('c', "3")];
+    assert_eq!(outcomes(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
+    let decoded: MultiResponse = Decoder::new(body.clone().into()).get().unwrap();
+    assert_eq!(decoded.entries[0].body, MultiResult::Error(ErrorResponse { err: ErrorCode::NoNode }));
+    assert_eq!(record(&decoded), body);
+}
+
+#[test]
+fn equal_reads_share_a_result() {
+    let mut pair = known();
+    read(&mut pair, "abaab");
+    let asked = pair.ask();
+    assert_eq!(paths(&asked), ["/a", "/b"]);
+
+    answer(&mut pair, &asked, &[Ok(b"1"), Err(ErrorCode::NoNode)]);
+
+    let (a, b) = (('a', "1".to_owned()), ('b', "Server(NoNode)".to_owned()));
+    assert_eq!(outcomes(&mut pair), [a.clone(), b.clone(), a.clone(), a, b]);
+}
+
+#[test]
+fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol() {
+    let mut pair = known();
+    read(&mut pair, "abc");
+    pair.flush();
+
+    pair.send(&(-1_i32).to_be_bytes());
+    pair.connect(&Handshake::default());
+
+    assert_eq!(shape(&pair.asked()), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_bundle_keeps_to_the_limit_of_frames() {
+    let mut pair = known_with(|config| config.limits.send_frame_bytes = 60);
+
+    read(&mut pair, "abcdef");
+
+    let sizes: Vec<_> = std::iter::from_fn(|| pair.next_frame()).map(|frame| frame.len()).collect();
+    assert!(sizes.len() < 6 && sizes.iter().all(|size| *size <= 60), "{sizes:?}");
+}
+
+#[test]
+fn a_request_that_is_refused_as_too_large_leaves_the_queue_intact() {
+    let mut pair = known();
+    read(&mut pair, "a");
+    let large = vec![7; 2 << 20];
+    let request = SetData { path: "/w", data: large[..].into(), version: Version::Any };
+
+    assert!(pair.submit_with(&request, 'w', SubmitOptions::default()).is_err());
+
+    assert_eq!(shape(&pair.asked()), ["a"]);
+}
+
+#[test]
+fn a_bundle_behind_other_requests_keeps_to_the_limit_of_requests_in_flight() {
+    let mut pair = known_with(|config| config.limits.in_flight_requests = 4);
+    write(&mut pair, 'w');
+    read(&mut pair, "abcdef");
+
+    assert_eq!(shape(&pair.asked()), ["=", "(abc)"]);
+}
+
+#[test]
+fn the_last_place_in_flight_goes_to_a_single_read() {
+    let mut pair = known_with(|config| config.limits.in_flight_requests = 2);
+    write(&mut pair, 'w');
+    read(&mut pair, "abc");
+
+    assert_eq!(shape(&pair.asked()), ["=", "a"]);
+    assert!(!pair.session().has_output());
+}

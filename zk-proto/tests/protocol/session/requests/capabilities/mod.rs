@@ -1,0 +1,57 @@
+//! Servers that do not support every operation: old releases of ZooKeeper, and ClickHouse Keeper.
+//!
+//! ZooKeeper answers an operation that it does not know at once, and closes the connection. The
+//! session learns from that, and does without the operation. Begin with `creates`, which shows the
+//! whole course. `first_use` checks that no other request is lost by it, and `known` what the
+//! session remembers. `multis` and `watches` have cases of their own, as has `keeper`.
+
+mod creates;
+mod first_use;
+mod keeper;
+mod known;
+mod multis;
+mod watches;
+
+use bytes::Bytes;
+use zk_proto::{
+    Config,
+    record::{Create2Response, CreateResponse, Stat},
+    request::{Create2, GetData, SetData, Version},
+    session::SubmitOptions,
+};
+
+use crate::session::support::{Handshake, Pair, record};
+
+/// Returns the body of a reply to a plain create.
+fn path(path: &str) -> Bytes {
+    record(&CreateResponse { path: Some(path.into()) })
+}
+
+/// Returns the body of a reply to a create that asked for a `Stat`.
+fn created(path: &str) -> Bytes {
+    record(&Create2Response { path: Some(path.into()), stat: Stat::default() })
+}
+
+fn set(path: &str) -> SetData<'_> {
+    SetData { path, data: b"2"[..].into(), version: Version::Any }
+}
+
+impl Pair {
+    /// Submits a read as clients do: it is sent again if the link is lost.
+    fn read(&mut self, path: &str, tag: char) {
+        let options = SubmitOptions { resend: true, ..SubmitOptions::default() };
+        self.submit_with(&GetData::new(path), tag, options).unwrap();
+    }
+}
+
+/// Returns a session on a server that has shown that it is older than 3.5.
+fn on_an_old_server(config: Config) -> Pair {
+    let mut pair = Pair::connected_with(config);
+    pair.submit(&Create2::new("/first", b""), 'f');
+    let asked = pair.ask();
+    pair.refuse_unknown(&asked);
+    pair.connect(&Handshake::default());
+    pair.answer_next(&path("/first"));
+    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed", "f: Ok"]);
+    pair
+}

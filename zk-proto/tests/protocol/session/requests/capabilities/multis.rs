@@ -1,0 +1,95 @@
+//! Multis with operations that an old server cannot decode.
+
+use std::time::Duration;
+
+use zk_proto::{
+    code::{CreateMode, ErrorCode, OpCode},
+    record::{MultiRequest, Stat},
+    request::{Create2, Multi, Op, Version},
+    session::SubmitOptions,
+};
+
+use super::{on_an_old_server, set};
+use crate::session::support::{Pair, record, settings};
+
+#[test]
+fn plain_creates_replace_create2_in_a_multi_too() {
+    let ops = vec![Op::Create(Create2::new("/a", b"1")), Op::Check { path: "/b", version: Version::Any }];
+    let mut pair = on_an_old_server(settings());
+
+    pair.submit(&Multi { ops }, 'm');
+
+    let asked = pair.ask();
+    let codes: Vec<_> = asked.record::<MultiRequest>().entries.iter().map(|entry| entry.header.op).collect();
+    assert_eq!((asked.op, codes), (OpCode::Multi, vec![OpCode::Create, OpCode::Check]));
+
+    let ops = vec![Op::Create(Create2::new("/c", b"").mode(CreateMode::Container))];
+    pair.submit(&Multi { ops }, 'c');
+    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.reported(), ["c: Server(Unimplemented)"]);
+}
+
+#[test]
+fn a_multi_that_an_old_server_cannot_read_goes_again_ahead_of_everything_behind_it() {
+    let mut pair = Pair::connected();
+    pair.submit(&set("/before"), 's');
+    pair.submit(&Multi { ops: vec![Op::Create(Create2::new("/a", b"1"))] }, 'm');
+    pair.read("/a", 'r');
+    let asked = pair.asked();
+    assert_eq!(asked.iter().map(|asked| asked.op).collect::<Vec<_>>(), [OpCode::SetData, OpCode::Multi]);
+    pair.answer(&asked[0], &record(&Stat::default()));
+
+    pair.refuse(&asked[1], ErrorCode::MarshallingError);
+
+    let again = pair.asked();
+    assert_eq!(again[0].record::<MultiRequest>().entries[0].header.op, OpCode::Create);
+    assert_eq!(again[1].path(), "/a");
+    pair.refuse(&again[0], ErrorCode::MarshallingError);
+    assert_eq!(pair.reported(), ["s: Ok", "m: Server(MarshallingError)"], "then it was for another reason");
+    pair.submit(&Create2::new("/b", b""), 'c');
+    assert_eq!(pair.ops(), [OpCode::Create], "in any case it is known now");
+}
+
+#[test]
+fn a_multi_with_a_ttl_that_an_old_server_cannot_read_is_refused() {
+    let ttl = Some(Duration::from_secs(1));
+    let create = Create2 { ttl, ..Create2::new("/a", b"1").mode(CreateMode::PersistentWithTtl) };
+    let mut pair = Pair::connected();
+    pair.submit(&Multi { ops: vec![Op::Create(create.clone())] }, 'm');
+    let asked = pair.ask();
+
+    pair.refuse(&asked, ErrorCode::MarshallingError);
+
+    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.reported(), ["m: Server(Unimplemented)"]);
+    pair.submit(&create, 'c');
+    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.reported(), ["c: Server(Unimplemented)"]);
+}
+
+#[test]
+fn a_multi_of_old_operations_says_nothing_about_the_server() {
+    let ops = vec![Op::Check { path: "/a", version: Version::Any }];
+    let mut pair = Pair::connected();
+    pair.submit(&Multi { ops }, 'm');
+    let asked = pair.ask();
+
+    pair.refuse(&asked, ErrorCode::MarshallingError);
+
+    assert_eq!(pair.reported(), ["m: Server(MarshallingError)"]);
+    pair.submit(&Create2::new("/b", b""), 'c');
+    assert_eq!(pair.ops(), [OpCode::Create2]);
+}
+
+#[test]
+fn a_multi_that_may_be_resent_fails_if_the_server_cannot_read_it() {
+    let mut pair = Pair::connected();
+    let options = SubmitOptions { resend: true, ..SubmitOptions::default() };
+    pair.submit_with(&Multi { ops: vec![Op::Check { path: "/a", version: Version::Any }] }, 'm', options).unwrap();
+    let asked = pair.ask();
+
+    pair.refuse(&asked, ErrorCode::MarshallingError);
+
+    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.reported(), ["m: Server(MarshallingError)"]);
+}

@@ -1,0 +1,308 @@
+//! Matching replies to requests, and their contents.
+
+use bytes::Bytes;
+use zk_proto::{
+    Zxid,
+    code::{ErrorCode, EventType, OpCode},
+    record::{ErrorResponse, MultiEntry, MultiHeader, MultiResponse, MultiResult},
+    request::{self, Exists, GetData, Multi, MultiFailure, MultiRead, Op, ReadOp, SetData, Version, WhoAmI},
+    session::{Event, Reply, SubmitOptions},
+    wire::DecodeErrorKind,
+};
+
+use crate::session::support::{Handshake, Pair, data, event, frame, record, reply, settings_with, stat};
+
+#[test]
+fn replies_go_to_their_requests_in_order() {
+    let mut pair = Pair::connected();
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.submit(&Exists::new("/b"), 'b');
+    pair.submit(&GetData::new("/c"), 'c');
+
+    let asked = pair.asked();
+    assert_eq!(asked.iter().map(|asked| asked.path()).collect::<Vec<_>>(), ["/a", "/b", "/c"]);
+    pair.answer(&asked[0], &data(b"1"));
+    pair.refuse(&asked[1], ErrorCode::NoNode);
+    pair.answer(&asked[2], &data(b"3"));
+
+    assert_eq!(pair.reported(), ["a: Ok", "b: Server(NoNode)", "c: Ok"]);
+}
+
+#[test]
+fn a_reply_out_of_order_costs_the_link_and_reaches_no_caller() {
+    let mut pair = Pair::connected();
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.submit(&GetData::new("/b"), 'b');
+    let asked = pair.asked();
+
+    pair.answer(&asked[1], &data(b"b"));
+
+    let reported = pair.reported();
+    assert_eq!(reported, ["a: Lost", "b: Lost", "Suspended(Violation(OutOfOrder { found: 2, expected: 1 }))"]);
+}
+
+#[test]
+fn a_reply_to_no_request_costs_the_link() {
+    for xid in [1, 0, -2, -4, -8, -3, i32::MAX, i32::MIN] {
+        let mut pair = Pair::connected();
+        pair.send(&reply(xid, 1, ErrorCode::Ok, &[]));
+        assert_eq!(pair.reported(), [format!("Suspended(Violation(Unasked({xid})))")]);
+    }
+}
+
+#[test]
+fn the_refusal_of_an_unknown_operation_overtakes_and_costs_no_read() {
+    let mut pair = Pair::connected();
+    let resend = SubmitOptions { resend: true, ..SubmitOptions::default() };
+    pair.submit_with(&GetData::new("/a"), 'a', resend).unwrap();
+    pair.submit(&WhoAmI, 'w');
+    pair.watch(&GetData::new("/b"), 'b', "watch");
+    let asked = pair.asked();
+
+    pair.refuse_unknown(&asked[1]);
+    assert_eq!(pair.reported(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
+    pair.connect(&Handshake::default());
+
+    for asked in pair.asked() {
+        pair.answer(&asked, &data(b""));
+    }
+    assert_eq!(pair.reported(), ["Connected resumed", "a: Ok", "b: Ok"]);
+}
+
+#[test]
+fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
+    let mut pair = Pair::connected_with(settings_with(|config| config.read_only = true));
+    pair.cut();
+    pair.connect(&Handshake::read_only());
+    pair.reported();
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.submit(&SetData { path: "/b", data: b""[..].into(), version: Version::Any }, 'b');
+    pair.submit(&GetData::new("/c"), 'c');
+    let asked = pair.asked();
+
+    pair.refuse(&asked[1], ErrorCode::NotReadOnly);
+    pair.answer(&asked[0], &data(b"1"));
+    pair.answer(&asked[2], &data(b"3"));
+
+    assert_eq!(pair.reported(), ["b: Server(NotReadOnly)", "a: Ok", "c: Ok"]);
+}
+
+#[test]
+fn no_other_reply_may_overtake() {
+    for (zxid, error) in
+        [(7, ErrorCode::Unimplemented), (7, ErrorCode::NotReadOnly), (-1, ErrorCode::NoNode), (-1, ErrorCode::Ok)]
+    {
+        let mut pair = Pair::connected();
+        pair.submit(&GetData::new("/a"), 'a');
+        pair.submit(&GetData::new("/b"), 'b');
+        let asked = pair.asked();
+
+        pair.send(&reply(asked[1].xid, zxid, error, &[]));
+
+        assert_eq!(pair.reported()[..2], ["a: Lost", "b: Lost"], "{error}");
+    }
+}
+
+#[test]
+fn what_follows_an_error_is_ignored() {
+    let mut pair = Pair::connected();
+    pair.submit(&GetData::new("/a"), 'a');
+    let asked = pair.ask();
+
+    pair.send(&reply(asked.xid, 7, ErrorCode::NoAuth, b"\xFF\xFF half a body"));
+
+    assert_eq!(pair.reported(), ["a: Server(NoAuth)"]);
+}
+
+#[test]
+fn an_error_without_a_name_is_an_error_of_that_request_alone() {
+    let mut pair = Pair::connected();
+    pair.submit(&GetData::new("/a"), 'a');
+    let asked = pair.ask();
+
+    pair.refuse(&asked, ErrorCode::Unknown(-4711));
+
+    assert_eq!(pair.reported(), ["a: Server(Unknown(-4711))"]);
+}
+
+#[test]
+fn a_failed_multi_is_a_good_reply_with_the_failure_inside() {
+    let mut pair = Pair::connected();
+    let check = |path| Op::Check { path, version: Version::Any };
+    pair.submit(&Multi { ops: vec![check("/a"), check("/b"), check("/c")] }, 'm');
+
+    let codes = [ErrorCode::Ok, ErrorCode::NoNode, ErrorCode::RuntimeInconsistency];
+    let entry = |err| MultiEntry {
+        header: MultiHeader { op: OpCode::Error, done: false, err },
+        body: MultiResult::Error(ErrorResponse { err }),
+    };
+    let body = record(&MultiResponse { entries: codes.map(entry).into(), end: MultiHeader::END });
+    pair.answer_next(&body);
+
+    let failure = only_reply(&mut pair).decode::<Multi<'_>>().unwrap().unwrap_err();
+    assert_eq!(failure, MultiFailure { index: 1, error: ErrorCode::NoNode, codes: codes.into() });
+}
+
+#[test]
+fn a_reply_needs_a_fitting_result_for_each_operation() {
+    use OpCode::{Check, Delete, Error, GetChildren};
+    let body = |results: &[OpCode]| {
+        let result = |op: &OpCode| {
+            let rest = match op {
+                Error => record(&ErrorCode::NoNode),
+                GetChildren => record(&0_i32),
+                OpCode::GetData => data(b""),
+                _ => Bytes::new(),
+            };
+            [record(&MultiHeader { op: *op, done: false, err: ErrorCode::Ok }), rest]
+        };
+        results.iter().flat_map(result).chain([record(&MultiHeader::END)]).flatten().collect::<Vec<u8>>()
+    };
+    let writes = Multi { ops: vec![Op::Check { path: "/a", version: Version::Any }, Op::delete("/b", None)] };
+    let reads = MultiRead {
+        ops: vec![ReadOp::GetData(GetData::new("/a")), ReadOp::GetChildren(request::GetChildren::new("/b"))],
+    };
+    let table: [(&[OpCode], &[OpCode], bool); 8] = [
+        (&[Check, Delete], &[OpCode::GetData, GetChildren], true),
+        (&[Error, Error], &[Error, GetChildren], true),
+        (&[], &[], false),
+        (&[Check], &[OpCode::GetData], false),
+        (&[Check, Delete, Delete], &[OpCode::GetData, GetChildren, GetChildren], false),
+        (&[Delete, Check], &[GetChildren, OpCode::GetData], false),
+        (&[Error], &[Error], false),
+        (&[Error, Error, Error], &[Error, Error, Error], false),
+    ];
+    for (written, read, fits) in table {
+        let mut pair = Pair::connected();
+        let expected = (!fits).then_some(DecodeErrorKind::ResultsMismatch);
+
+        pair.submit(&writes, 'w');
+        pair.answer_next(&body(written));
+        assert_eq!(only_reply(&mut pair).decode::<Multi<'_>>().err().map(|error| error.kind), expected, "{written:?}");
+
+        pair.submit(&reads, 'r');
+        pair.answer_next(&body(read));
+        assert_eq!(only_reply(&mut pair).decode::<MultiRead<'_>>().err().map(|error| error.kind), expected, "{read:?}");
+    }
+}
+
+#[test]
+fn a_body_that_cannot_be_read_is_an_error_of_its_caller_alone() {
+    let mut pair = Pair::connected();
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.submit(&GetData::new("/b"), 'b');
+    let asked = pair.asked();
+
+    pair.answer(&asked[0], &data(b"whole")[..10]);
+    assert!(only_reply(&mut pair).decode::<GetData<'_>>().is_err());
+
+    pair.answer(&asked[1], &data(b"fine"));
+    let decoded = only_reply(&mut pair).decode::<GetData<'_>>().unwrap();
+    assert_eq!(decoded.data.as_deref(), Some(&b"fine"[..]));
+}
+
+#[test]
+fn the_last_transaction_seen_comes_from_replies_alone() {
+    let mut pair = Pair::connected();
+    assert_eq!(pair.session().last_zxid(), Zxid(0));
+    pair.watch(&GetData::new("/a"), 'a', "w");
+    pair.answer_next(&data(b""));
+    let seen = pair.session().last_zxid();
+    assert_eq!(seen, Zxid(pair.zxid));
+
+    // Another event of the same transaction may still arrive.
+    pair.send(&event(EventType::NodeDataChanged, "/a", 0x500));
+    assert_eq!(pair.session().last_zxid(), seen, "a watch event");
+    pair.zxid = 0x600;
+    pair.idle(std::time::Duration::from_secs(10));
+    assert_eq!(pair.session().last_zxid(), seen, "a ping");
+
+    pair.watch(&GetData::new("/a"), 'a', "w");
+    pair.zxid = 0x700;
+    pair.answer_next(&data(b""));
+    assert_eq!(pair.session().last_zxid(), Zxid(0x701));
+    pair.reconnect();
+    assert_eq!(pair.session().last_zxid(), Zxid(0x701), "a greeting");
+    let set_watches = pair.ask();
+    pair.zxid = 0x800;
+    pair.answer(&set_watches, &[]);
+    assert_eq!(pair.session().last_zxid(), Zxid(0x701), "the answer to one frame of watches");
+
+    pair.submit(&SetData { path: "/a", data: (&[]).into(), version: 7.into() }, 's');
+    let asked = pair.ask();
+    pair.refuse(&asked, ErrorCode::BadVersion);
+    assert_eq!(pair.session().last_zxid(), Zxid(0x802), "a refused write has a transaction too");
+    pair.submit(&GetData::new("/a"), 'g');
+    let asked = pair.ask();
+    pair.send(&reply(asked.xid, 5, ErrorCode::Ok, &data(b"")));
+    assert_eq!(pair.session().last_zxid(), Zxid(0x802), "it never goes back");
+}
+
+#[test]
+fn a_header_that_cannot_be_read_leaves_the_last_transaction_alone() {
+    let mut pair = Pair::connected();
+    pair.submit(&GetData::new("/a"), 'a');
+    let asked = pair.ask();
+    let whole = reply(asked.xid, 0x999, ErrorCode::Ok, &[]);
+
+    pair.send(&frame(&whole[4..15]));
+
+    assert_eq!(pair.session().last_zxid(), Zxid(0));
+    assert_eq!(pair.reported()[0], "a: Lost");
+}
+
+#[test]
+fn xids_begin_at_one_count_up_and_are_never_one_of_the_protocols_own() {
+    // Reaching the end of the range, after which xids start at one again, would take two billion
+    // requests.
+    let mut pair = Pair::connected();
+    for round in 0..20 {
+        for _ in 0..50 {
+            pair.submit(&GetData::new("/a"), 'a');
+        }
+        for (index, asked) in pair.asked().into_iter().enumerate() {
+            assert_eq!(asked.xid, round * 50 + 1 + index as i32);
+            pair.answer(&asked, &[]);
+        }
+        pair.reconnect();
+    }
+}
+
+#[test]
+fn a_reply_tells_its_transaction_and_its_session() {
+    let mut pair = Pair::connected();
+    pair.submit(&SetData { path: "/a", data: (&[]).into(), version: Version::Any }, 's');
+    pair.zxid = 0x41;
+    pair.answer_next(&stat());
+
+    let reply = only_reply(&mut pair);
+    assert_eq!((reply.zxid.0, reply.session.0), (0x42, Handshake::default().session));
+}
+
+#[test]
+fn a_server_that_requires_authentication_ends_the_session() {
+    let error = ErrorCode::SessionClosedRequireSaslAuth;
+    let mut pair = Pair::connected();
+    pair.submit(&GetData::new("/a"), 'a');
+    let asked = pair.ask();
+    pair.refuse(&asked, error);
+    assert_eq!(
+        pair.reported(),
+        ["a: Server(SessionClosedRequireSaslAuth)", "LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]
+    );
+
+    let mut pair = Pair::connected();
+    pair.pass(std::time::Duration::from_secs(10));
+    let ping = pair.ask();
+    pair.refuse(&ping, error);
+    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);
+}
+
+fn only_reply(pair: &mut Pair) -> Reply {
+    let mut events = pair.events();
+    assert_eq!(events.len(), 1, "{events:?}");
+    match events.remove(0) {
+        Event::Reply { result: Ok(reply), .. } => reply,
+        other => panic!("not a good reply: {other:?}"),
+    }
+}

@@ -1,0 +1,382 @@
+//! Checks the causes that the session reports: the tests simulate each cause, alone and in pairs,
+//! with random durations, timeouts and numbers of servers.
+//!
+//! ```text
+//! VERDICTS=300 cargo test -p zk-proto --all-features --test session verdicts -- --nocapture
+//! ```
+//!
+//! prints how often which cause was named, in 300 worlds for each cause, and why where it was
+//! wrong.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::{Buf, BytesMut};
+use zk_proto::{
+    Config, Delivery, Instant, LinkId, Machine, Session, Stage, Wants,
+    code::ErrorCode,
+    session::{SessionReport, State},
+    wire::split_frame,
+};
+
+use crate::session::support::{Handshake, reply, servers};
+
+const MS: Duration = Duration::from_millis(1);
+
+/// Something that goes wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    /// The program does not run the client.
+    Stall,
+    /// The machine is suspended, and with it the monotonic clock.
+    Suspension,
+    /// All servers keep and accept connections, and say nothing.
+    SilentServers,
+    /// No packet comes through.
+    NoNetwork,
+    /// The servers are stopped.
+    Stopped,
+    /// The servers have no leader.
+    NoLeader,
+    /// Connections are closed, and name servers do not answer.
+    NoNames,
+    /// An operator closes the session.
+    Killed,
+    /// A load balancer closes the connection.
+    Closed,
+}
+
+impl Fault {
+    const ALL: [Self; 9] = [
+        Self::Stall,
+        Self::Suspension,
+        Self::SilentServers,
+        Self::NoNetwork,
+        Self::Stopped,
+        Self::NoLeader,
+        Self::NoNames,
+        Self::Killed,
+        Self::Closed,
+    ];
+
+    /// Returns the names of the causes that are right.
+    fn right(self) -> &'static [&'static str] {
+        match self {
+            Self::Stall => &["program-stalled"],
+            Self::Suspension => &["machine-suspended"],
+            Self::SilentServers => &["server-silent"],
+            Self::NoNetwork => &["network-lost", "server-unreachable"],
+            Self::Stopped => &["servers-down"],
+            Self::NoLeader => &["no-quorum", "election-too-long"],
+            Self::NoNames => &["step-too-slow"],
+            Self::Killed => &["ended-by-server"],
+            Self::Closed => &["server-closed"],
+        }
+    }
+
+    /// Returns whether connections that are open are closed when it begins.
+    fn closes(self) -> bool {
+        matches!(self, Self::Stopped | Self::NoLeader | Self::NoNames | Self::Killed | Self::Closed)
+    }
+}
+
+/// Numbers that depend on the seed alone.
+struct Rng(u64);
+
+impl Rng {
+    /// Returns a number from `least` up to, and not including, `end`.
+    fn between(&mut self, least: u64, end: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mut word = self.0;
+        word = (word ^ (word >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        word = (word ^ (word >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        least + (word ^ (word >> 31)) % (end - least)
+    }
+}
+
+/// A trouble from one point in time to another, by the wall clock.
+#[derive(Clone, Copy, Debug)]
+struct Window {
+    fault: Fault,
+    from: Duration,
+    to: Duration,
+}
+
+/// One client and its servers.
+struct World {
+    session: Session<(), ()>,
+    timeout: Duration,
+    windows: Vec<Window>,
+    wall: Duration,
+    /// How long the machine was suspended so far.
+    asleep: Duration,
+    link: Option<Link>,
+    /// When a server last heard the client.
+    heard: Duration,
+    is_killed: bool,
+    /// Whether the system tells which bytes were acknowledged.
+    knows_delivery: bool,
+}
+
+struct Link {
+    id: LinkId,
+    is_open: bool,
+    has_session: bool,
+    sent: BytesMut,
+}
+
+impl World {
+    fn new(faults: &[Fault], seed: u64) -> Self {
+        let mut rng = Rng(seed);
+        let timeout = MS * u32::try_from(rng.between(4_000, 30_000)).unwrap();
+        let mut config = Config::new(servers(["a,b", "a,b,c", "a,b,c,d,e"][rng.between(0, 3) as usize]));
+        config.session_timeout = timeout;
+        let mut from = timeout + timeout * u32::try_from(rng.between(0, 100)).unwrap() / 100;
+        let mut windows = Vec::new();
+        for fault in faults {
+            let length = timeout * u32::try_from(rng.between(110, 300)).unwrap() / 100;
+            windows.push(Window { fault: *fault, from, to: from + length });
+            // The next one begins in the middle of this one, or when it is over.
+            from += length * u32::try_from(rng.between(50, 101)).unwrap() / 100;
+        }
+        let mut bytes = [0; 32];
+        bytes[..8].copy_from_slice(&seed.to_le_bytes());
+        Self {
+            session: Session::new(config, bytes),
+            timeout,
+            windows,
+            wall: Duration::ZERO,
+            asleep: Duration::ZERO,
+            link: None,
+            heard: Duration::ZERO,
+            is_killed: false,
+            knows_delivery: seed % 2 == 0,
+        }
+    }
+
+    fn has(&self, fault: Fault) -> bool {
+        self.windows.iter().any(|window| window.fault == fault && (window.from..window.to).contains(&self.wall))
+    }
+
+    fn now(&self) -> Instant {
+        Instant::ORIGIN + (self.wall - self.asleep)
+    }
+
+    /// Runs until the first loss is over, and returns the report on it.
+    fn run(&mut self) -> Option<SessionReport> {
+        let end = self.windows.last()?.to + 3 * self.timeout;
+        while self.wall < end {
+            self.turn();
+            while self.session.poll_event().is_some() {}
+            let is_settled = matches!(self.session.state(), State::Connected { .. } | State::Ended(_));
+            if let Some(report) = self.session.last_loss().filter(|_| is_settled) {
+                return Some(report);
+            }
+            let next = [self.session.poll_timeout().map(|due| self.asleep + due.saturating_since(Instant::ORIGIN))];
+            let bounds = self.windows.iter().flat_map(|window| [window.from, window.to]);
+            let next = bounds.map(Some).chain(next).flatten().filter(|at| *at > self.wall).min();
+            self.advance(next.unwrap_or(end));
+        }
+        None
+    }
+
+    /// Goes on to that time, or to the end of what keeps the client from running.
+    fn advance(&mut self, to: Duration) {
+        let before = self.wall;
+        self.wall = to;
+        for window in self.windows.clone().iter().filter(|window| window.from == to) {
+            self.is_killed |= window.fault == Fault::Killed;
+            if window.fault.closes() && (self.has_session() || window.fault != Fault::Killed) {
+                self.close();
+            }
+        }
+        if self.has(Fault::NoLeader) {
+            // A new leader gives each session its whole timeout again.
+            self.heard = self.windows.iter().rfind(|window| window.fault == Fault::NoLeader).unwrap().to;
+        }
+        while let Some(window) = self.windows.iter().copied().find(|window| {
+            matches!(window.fault, Fault::Stall | Fault::Suspension) && (window.from..window.to).contains(&self.wall)
+        }) {
+            if window.fault == Fault::Suspension {
+                self.asleep += window.to - self.wall;
+            }
+            self.wall = window.to;
+        }
+        if self.has(Fault::SilentServers) || self.has(Fault::NoNetwork) || self.wall == before {
+            return;
+        }
+        if self.is_expired() && self.has_session() {
+            self.close();
+        }
+        if let Some(Link { id, is_open: true, .. }) = self.link {
+            // What was sent meanwhile is answered now.
+            self.serve(id, self.now());
+        }
+    }
+
+    fn has_session(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.has_session)
+    }
+
+    fn is_expired(&self) -> bool {
+        self.is_killed || self.wall.saturating_sub(self.heard) > self.timeout
+    }
+
+    fn close(&mut self) {
+        if let Some(link) = self.link.take_if(|link| link.is_open) {
+            self.session.handle_disconnected(link.id, self.now());
+        }
+    }
+
+    /// One turn of the loop that drives the session.
+    fn turn(&mut self) {
+        loop {
+            let now = self.now();
+            if self.session.poll_timeout().is_some_and(|due| due <= now) {
+                self.session.handle_wall_clock(self.wall, now);
+                self.session.handle_timeout(now);
+                self.report_delivery();
+            }
+            let Wants::Link { id, .. } = self.session.wants() else { return };
+            if self.link.as_ref().is_none_or(|link| link.id != id) {
+                self.link = Some(Link { id, is_open: false, has_session: false, sent: BytesMut::new() });
+                self.session.handle_wall_clock(self.wall, now);
+                self.dial(id, now);
+            }
+            let Some(mut bytes) = self.session.poll_transmit(id, now) else { return };
+            let Some(link) = &mut self.link else { return };
+            link.sent.extend_from_slice(&bytes.copy_to_bytes(bytes.remaining()));
+            self.serve(id, now);
+        }
+    }
+
+    /// Tells the session, if it has given up the connection, what became of the last bytes.
+    fn report_delivery(&mut self) {
+        let Some(Link { id, has_session: true, .. }) = self.link else { return };
+        let is_wanted = matches!(self.session.wants(), Wants::Link { id: wanted, .. } if wanted == id);
+        if is_wanted || !self.knows_delivery {
+            return;
+        }
+        // Without a network, the last heartbeat is sent again and again.
+        let count = if self.has(Fault::NoNetwork) { 3 } else { 0 };
+        let last_acknowledged = self.timeout / 3;
+        self.session
+            .handle_delivery(id, Delivery { unacknowledged: count * 12, retransmissions: count, last_acknowledged });
+    }
+
+    fn dial(&mut self, id: LinkId, now: Instant) {
+        self.session.handle_stage(id, Stage::Lookup, now);
+        if self.has(Fault::NoNames) {
+            return;
+        }
+        self.session.handle_stage(id, Stage::Connect { addresses: 1 }, now);
+        if self.has(Fault::NoNetwork) {
+            return;
+        }
+        if self.has(Fault::Stopped) {
+            return self.session.handle_disconnected(id, now);
+        }
+        self.session.handle_connected(id, now);
+        self.link.as_mut().unwrap().is_open = true;
+    }
+
+    /// The server reads what has arrived.
+    fn serve(&mut self, id: LinkId, now: Instant) {
+        let is_expired = self.is_expired();
+        if self.has(Fault::SilentServers) || self.has(Fault::NoNetwork) {
+            return;
+        }
+        if self.has(Fault::NoLeader) {
+            return self.session.handle_disconnected(id, now);
+        }
+        while let Some(link) = &mut self.link {
+            let Ok(Some(_)) = split_frame(&mut link.sent, usize::MAX) else { return };
+            let handshake = Handshake {
+                timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap(),
+                ..if is_expired && self.session.id().is_some() { Handshake::refused() } else { Handshake::default() }
+            };
+            let handshake =
+                Handshake { timeout_ms: if handshake.session == 0 { 0 } else { handshake.timeout_ms }, ..handshake };
+            let answer = if link.has_session { reply(-2, 0, ErrorCode::Ok, &[]) } else { handshake.frame() };
+            link.has_session = true;
+            self.heard = self.heard.max(self.wall);
+            self.session.handle_input(id, &mut BytesMut::from(&answer[..]), now);
+        }
+    }
+}
+
+/// How the reports on some troubles turned out.
+#[derive(Default)]
+struct Row {
+    named: BTreeMap<&'static str, u32>,
+    right: u32,
+    wrong_with_certainty: u32,
+    all: u32,
+}
+
+/// How many worlds there are for each cause. Pairs get a tenth.
+fn worlds() -> u64 {
+    std::env::var("VERDICTS").map_or(100, |worlds| worlds.parse().expect("VERDICTS is a number"))
+}
+
+fn try_out(faults: &[Fault], worlds: u64) -> Row {
+    let mut row = Row::default();
+    for seed in 0..worlds {
+        let Some(report) = World::new(faults, seed).run() else { continue };
+        let name = report.cause.name();
+        let is_right = faults.iter().any(|fault| fault.right().contains(&name));
+        row.all += 1;
+        row.right += u32::from(is_right);
+        row.wrong_with_certainty += u32::from(!is_right && report.is_certain);
+        *row.named.entry(name).or_default() += 1;
+        if !is_right {
+            println!("{faults:?}, seed {seed}: {report:#}\n");
+        }
+    }
+    row
+}
+
+fn print(faults: &[Fault], row: &Row) {
+    let names: Vec<String> = faults.iter().map(|fault| format!("{fault:?}")).collect();
+    let named: Vec<String> = row.named.iter().map(|(name, count)| format!("{name} {count}")).collect();
+    println!("| {} | {} of {} | {} |", names.join(" + "), row.right, row.all, named.join(", "));
+}
+
+#[test]
+fn verdicts_name_the_cause_that_was_made_to_happen() {
+    println!("| what went wrong | named | as |\n|---|---|---|");
+    for fault in Fault::ALL {
+        let row = try_out(&[fault], worlds());
+        print(&[fault], &row);
+        assert!(u64::from(row.all) * 100 >= worlds() * 95, "{fault:?} costs a connection: {}", row.all);
+        assert!(row.right * 100 >= row.all * 95, "{fault:?}");
+        assert_eq!(row.wrong_with_certainty, 0, "{fault:?}");
+    }
+}
+
+#[test]
+fn verdicts_name_one_of_two_causes() {
+    println!("| what went wrong | named | as |\n|---|---|---|");
+    let mut all = Row::default();
+    for first in Fault::ALL {
+        for second in Fault::ALL.into_iter().filter(|second| *second != first) {
+            let row = try_out(&[first, second], worlds().div_ceil(10));
+            print(&[first, second], &row);
+            all.all += row.all;
+            all.right += row.right;
+            all.wrong_with_certainty += row.wrong_with_certainty;
+        }
+    }
+    println!("{} of {}, {} wrong with certainty", all.right, all.all, all.wrong_with_certainty);
+    assert!(all.right * 100 >= all.all * 95);
+    assert_eq!(all.wrong_with_certainty, 0);
+}
+
+#[test]
+fn a_report_says_probably_only_if_it_is_not_certain() {
+    let mut report = World::new(&[Fault::Stopped], 0).run().unwrap();
+    for is_certain in [true, false] {
+        report.is_certain = is_certain;
+
+        assert_eq!(report.to_string().contains("probably"), !is_certain, "{report}");
+    }
+}

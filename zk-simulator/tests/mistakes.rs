@@ -1,0 +1,99 @@
+//! The simulator finds each of the deliberate mistakes in `zk-tests/mistakes`, in the same worlds
+//! that check the client in CI. `.ci/nightly mistakes` builds and runs this.
+#![cfg(zk_broken)]
+
+use std::env;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use zk_proto::mistakes::{MISTAKES, set, was_reached};
+use zk_simulator::sim::{Config, Workload, run, workload};
+
+/// The number of worlds in which a mistake must be found.
+const SEEDS: u64 = 2_000;
+
+/// Returns the number of runs of a workload in `.ci/test`.
+fn runs_in_ci(workload: &dyn Workload) -> u64 {
+    if workload.name() == "mixed" { 600 } else { 50 }
+}
+
+/// The mistakes that only an unlucky order of threads brings out, so no simulator finds them.
+/// `.ci/nightly interleavings` does.
+const HANDOVERS: &str = "handovers";
+
+/// Mistakes that an application rarely sees: the client distributes everything that one read has
+/// brought at once, so a caller that finds the reply mostly finds the event too. The tests of the
+/// session find them.
+const RARELY_VISIBLE: &[&str] = &["tells a reply before the event that comes first"];
+
+struct Outcome {
+    mistake: &'static str,
+    was_reached: bool,
+    /// The first world that finds the mistake, and the message of its failure.
+    caught: Option<(u64, String)>,
+    /// Whether `.ci/test` has that run.
+    is_found_in_ci: bool,
+}
+
+impl Outcome {
+    fn is_as_expected(&self) -> bool {
+        self.was_reached && (self.caught.is_some() || RARELY_VISIBLE.contains(&self.mistake))
+    }
+}
+
+fn try_out(mistake: &'static str, workload: &dyn Workload) -> Outcome {
+    set(Some(mistake));
+    let config = Config::default();
+    let caught = (0..SEEDS).find_map(|seed| Some((seed, run(seed, &config, workload).err()?.to_string())));
+    let was_reached = was_reached();
+    set(None);
+    let is_found_in_ci = caught.as_ref().is_some_and(|(seed, _)| *seed < runs_in_ci(workload));
+    Outcome { mistake, was_reached, caught, is_found_in_ci }
+}
+
+/// Returns the mistakes of the workloads that `ZK_MISTAKES` names, or all, each with its workload.
+fn selected() -> Vec<(&'static str, &'static dyn Workload)> {
+    let named = env::var("ZK_MISTAKES").unwrap_or_default();
+    let named: Vec<&str> = named.split_whitespace().collect();
+    for name in &named {
+        assert!(MISTAKES.iter().any(|(listed, _)| listed == name), "no mistakes are listed for a workload {name}");
+    }
+    let is_selected = |name: &str| name != HANDOVERS && (named.is_empty() || named.contains(&name));
+    let of_workload = |(name, mistakes): &(&str, &'static [&'static str])| {
+        let workload = workload(name).unwrap_or_else(|| panic!("no workload is called {name}"));
+        mistakes.iter().map(move |mistake| (*mistake, workload))
+    };
+    MISTAKES.iter().filter(|(name, _)| is_selected(name)).flat_map(of_workload).collect()
+}
+
+#[test]
+fn the_simulator_finds_every_mistake() {
+    let mistakes = selected();
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut outcomes = Vec::new();
+        while let Some((mistake, workload)) = mistakes.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let outcome = try_out(mistake, *workload);
+            let how = match &outcome.caught {
+                Some((seed, failure)) => format!("seed {seed}: {failure}"),
+                None => "NOT CAUGHT".to_owned(),
+            };
+            eprintln!("{mistake:?}: {how}{}", if outcome.was_reached { "" } else { ", NEVER MADE" });
+            outcomes.push(outcome);
+        }
+        outcomes
+    };
+    let threads = thread::available_parallelism().map_or(2, usize::from);
+    let outcomes: Vec<Outcome> = thread::scope(|scope| {
+        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("a worker does not panic")).collect()
+    });
+
+    let late = outcomes.iter().filter(|outcome| !outcome.is_found_in_ci);
+    eprintln!("not found by the runs of CI: {:#?}", late.map(|outcome| outcome.mistake).collect::<Vec<_>>());
+
+    let missed = outcomes.iter().filter(|outcome| !outcome.is_as_expected());
+    let missed: Vec<&str> = missed.map(|outcome| outcome.mistake).collect();
+    assert!(!outcomes.is_empty(), "there are mistakes to try");
+    assert!(missed.is_empty(), "not as expected within {SEEDS} seeds: {missed:?}");
+}

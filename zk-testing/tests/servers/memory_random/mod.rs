@@ -1,0 +1,118 @@
+//! Sends the same random operations to a server in memory and to a real one, and compares every
+//! field of every reply and every event.
+//!
+//! `ZOOKEEPER_CLASSPATH` selects the real server; otherwise the harness uses the one from packages.
+//! The server in memory imitates its release. A run has 40,000 operations on a few new pairs of
+//! servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` sets that of a second
+//! run, and `ZOOKEEPER_RANDOM_OPERATIONS` the length of both.
+//!
+//! At the end it prints what occurred, operation by outcome and watch by event, and fails if
+//! anything required did not occur. A shorter run uses a member of an ensemble that has lost its
+//! quorum. If the servers differ, the test looks for a short sequence that shows the difference,
+//! and prints it.
+
+#![cfg(unix)]
+
+mod acls;
+mod coverage;
+mod frame_stream;
+mod multis;
+mod normalize;
+mod paths;
+mod read_only;
+mod required;
+mod rng;
+mod server_pair;
+mod settings;
+mod shrink;
+mod step;
+mod step_generator;
+
+use std::{env, time::Duration};
+
+use coverage::Coverage;
+use server_pair::Difference;
+use settings::Settings;
+use step::Step;
+use step_generator::StepGenerator;
+use zk_testing::server::Version;
+
+/// The seed of a run, if no other is set.
+const SEED: u64 = 20_220_225;
+
+const OPERATIONS: usize = 40_000;
+
+/// How long to wait for a reply of the real server. Longer than any reply takes.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The number of steps before a difference that are printed.
+const PRINTED_STEPS: usize = 8;
+
+#[test]
+fn random_operations_have_the_same_outcome_as_on_a_real_server() {
+    let operations = number("ZOOKEEPER_RANDOM_OPERATIONS").map_or(OPERATIONS, |number| number.try_into().unwrap());
+    for seed in [Some(SEED), number("ZOOKEEPER_RANDOM_SEED")].into_iter().flatten() {
+        run(seed, operations);
+    }
+}
+
+fn run(seed: u64, operations: usize) {
+    println!("seed {seed}, {operations} operations");
+    let mut coverage = Coverage::default();
+    let mut version = Version::default();
+    let all_settings = Settings::all();
+    for (number, settings) in all_settings.iter().enumerate() {
+        let seed = seed.wrapping_add(u64::try_from(number).unwrap() << 32);
+        let start = std::time::Instant::now();
+        let (of_settings, of_server) = compare_servers(settings, seed, operations / all_settings.len());
+        println!("{settings:?}: {:?}", start.elapsed());
+        coverage.add(of_settings);
+        version = of_server;
+    }
+    println!("{coverage}");
+    let rare = required::rare(&coverage, version);
+    println!("rare: {rare:#?}");
+    let missing: Vec<_> = rare.iter().filter(|(_, count)| *count == 0).collect();
+    assert!(missing.is_empty(), "seed {seed}: did not occur: {missing:#?}");
+}
+
+/// Sends this many operations to two servers with these settings. Returns what occurred, and the
+/// release of the servers.
+fn compare_servers(settings: &Settings, seed: u64, operations: usize) -> (Coverage, Version) {
+    let (real, mut servers) = settings.start(REPLY_TIMEOUT);
+    let mut generator = StepGenerator::new(seed);
+    let mut steps: Vec<Step> = Vec::new();
+    let mut outcome = Ok(());
+    while outcome.is_ok() && steps.len() < operations {
+        let step = generator.step(&servers);
+        steps.push(step);
+        outcome = servers.perform(&steps[steps.len() - 1]);
+    }
+    let outcome = outcome.and_then(|()| servers.synchronize_all());
+    if let Err(difference) = outcome {
+        drop(real);
+        report(settings, seed, &steps, &difference);
+    }
+    (servers.coverage, servers.memory.options().version)
+}
+
+/// Panics with a description of a difference.
+fn report(settings: &Settings, seed: u64, steps: &[Step], difference: &Difference) -> ! {
+    let Difference { client, op, memory, real } = difference;
+    let step = steps.len();
+    println!("{settings:?}, seed {seed}, step {step}, client {client}, {op:?}\nmemory: {memory}\nreal:   {real}");
+    for Step { client, action, .. } in &steps[step.saturating_sub(PRINTED_STEPS)..] {
+        println!("  client {client}: {action:?}");
+    }
+    let (short, difference) = shrink::shorter(settings, steps, &difference.kind());
+    println!("a sequence of {} steps that shows it:", short.len());
+    for Step { client, action, runs_alone } in &short {
+        println!("  client {client}{}: {action:?}", if *runs_alone { ", alone" } else { "" });
+    }
+    panic!("servers differ with {settings:?}, seed {seed}, at step {step}: {difference:#?}");
+}
+
+fn number(variable: &str) -> Option<u64> {
+    let value = env::var(variable).ok()?;
+    Some(value.parse().unwrap_or_else(|_| panic!("{variable} is no number: {value}")))
+}

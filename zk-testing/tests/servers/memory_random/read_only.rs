@@ -1,0 +1,123 @@
+//! Compares a member of an ensemble that has lost its quorum with a server in memory that imitates
+//! such a member.
+
+use std::time::Duration;
+
+use zk_proto::{
+    Zxid,
+    acl::Perms,
+    code::{CreateMode, OpCode},
+    record::{Acl, DeleteRequest},
+};
+use zk_testing::{
+    Server,
+    ensemble::{Builder, Mode},
+    server::ReadOnly,
+};
+
+use crate::{
+    memory_client::{Client, acl, connect_request, create, text},
+    memory_random::{
+        REPLY_TIMEOUT, SEED,
+        coverage::{HANDSHAKES, OPERATIONS},
+        server_pair::ServerPair,
+        settings::{LONG_MS, Settings, imitated_version},
+        step::{Action, Body, Damage, Handshake, RequestedSession, Step, Version},
+        step_generator::StepGenerator,
+    },
+};
+
+/// Longer than a server takes to notice that it has no quorum.
+const QUORUM_LOSS_TIMEOUT: Duration = Duration::from_secs(30);
+
+const STEPS: usize = 3000;
+
+#[test]
+fn random_operations_have_the_same_outcome_as_on_a_real_server_without_quorum() {
+    let servers = run(ReadOnly::LocalSessions, STEPS);
+
+    println!("{}", servers.coverage);
+    let writes = ["create", "create2", "createContainer", "createTTL", "delete", "setData", "setACL", "multi", "sync"];
+    let reads = ["exists", "getData", "getACL", "getChildren", "getChildren2", "getAllChildrenNumber", "getEphemerals"];
+    let others = ["multiRead", "ping", "whoAmI", "addWatch", "setWatches", "setWatches2", "auth", "closeSession"];
+    for op in writes.into_iter().chain(["reconfig"]) {
+        assert_ne!(servers.coverage.count_of(OPERATIONS, op, "NotReadOnly"), 0, "{op}");
+    }
+    for op in reads.into_iter().chain(others) {
+        assert_ne!(servers.coverage.count_of(OPERATIONS, op, "Ok"), 0, "{op}");
+    }
+    for outcome in ["accepted", "refused", "hung up"] {
+        assert_ne!(servers.coverage.count_of(HANDSHAKES, "handshake", outcome), 0, "{outcome}");
+    }
+}
+
+#[test]
+fn a_server_without_quorum_and_local_sessions_accepts_no_client() {
+    let servers = run(ReadOnly::NoSessions, 60);
+
+    for outcome in ["not read-only", "hung up"] {
+        assert_ne!(servers.coverage.count_of(HANDSHAKES, "handshake", outcome), 0, "{outcome}");
+    }
+}
+
+/// Writes some nodes to an ensemble, kills all but one of its servers, and runs this many random
+/// steps.
+fn run(kind: ReadOnly, steps: usize) -> ServerPair {
+    let builder = Settings::Default.configure(Builder::new()).read_only();
+    let has_local_sessions = kind == ReadOnly::LocalSessions;
+    let builder = builder.property("localSessionsEnabled", has_local_sessions.to_string());
+    let ensemble = builder.start_ensemble(3).expect("an ensemble starts");
+    let real = ensemble.server(0);
+    // A failed write changes nothing, but shows the number of its transaction.
+    let mut counter =
+        Client::handshake(real.address(), &connect_request(LONG_MS)).expect("a server takes new sessions");
+    let request = DeleteRequest { path: text("/none"), version: -1 };
+    let Zxid(counted) = counter.call(OpCode::Delete, &request).header.zxid;
+    // The next session is a transaction on the server in memory, and on a real one unless it is
+    // local.
+    let base = if has_local_sessions { counted - 1 } else { counted };
+    let memory = Server::new(Settings::Default.options(imitated_version(real)), 0);
+    let mut servers = ServerPair::new(memory, real.address(), base, REPLY_TIMEOUT);
+    for step in initial_steps() {
+        servers.perform(&step).expect("what is to be read is written");
+    }
+
+    for other in [1, 2] {
+        ensemble.server(other).kill().expect("the other servers run");
+    }
+    real.wait_mode(Mode::ReadOnly, QUORUM_LOSS_TIMEOUT).expect("a lone server goes on, read-only");
+    servers.lose_quorum(kind).expect("both servers hang up");
+
+    let mut generator = StepGenerator::new(SEED);
+    generator.has_lost_quorum = true;
+    let mut done = Vec::new();
+    for _ in 0..steps {
+        done.push(generator.step(&servers));
+        let step = &done[done.len() - 1];
+        if let Err(difference) = servers.perform(step) {
+            panic!(
+                "{difference:#?} at step {}, the last ones being {:#?}",
+                done.len(),
+                &done[done.len().saturating_sub(5)..]
+            );
+        }
+    }
+    servers.synchronize_all().expect("nothing is left to hear");
+    servers
+}
+
+/// Returns the steps by which a single client writes the nodes, while there is a quorum.
+fn initial_steps() -> Vec<Step> {
+    let session = RequestedSession::New(Some(vec![0; 16]));
+    let handshake = Handshake { session, timeout_ms: LONG_MS, read_only: Some(false), ahead: None };
+    let mut actions = vec![Action::Connect(handshake)];
+    let call = |op, body| Action::Call { op, body, damage: Damage::None };
+    for path in ["/a", "/a/a", "/a/b", "/b", "/b/a", "/c", "/q"] {
+        actions.push(call(OpCode::Create, Body::Create(create(path, "data", CreateMode::Persistent))));
+    }
+    let lists = [("/c", vec![acl(Perms::WRITE, "world", "anyone")]), ("/b/a", Acl::read_only())];
+    for (path, list) in lists {
+        actions.push(call(OpCode::SetAcl, Body::SetAcl(text(path), Some(list), Version::Any)));
+    }
+    actions.into_iter().map(|action| Step { client: 0, action, runs_alone: true }).collect()
+}

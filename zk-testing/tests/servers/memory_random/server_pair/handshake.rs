@@ -1,0 +1,122 @@
+//! Connect requests: both servers are asked for the same session, by the id that it has on each.
+
+use bytes::{Bytes, BytesMut};
+use zk_proto::{
+    SessionId, Zxid,
+    record::{ConnectRequest, ConnectResponse},
+    wire::{Decoder, Encoder, Secret, split_frame},
+};
+
+use super::{Credentials, Difference, FRAME_LIMIT, OpenConnection, ServerPair, Session, expect_same};
+use crate::memory_random::{
+    frame_stream::{FrameStream, Received},
+    normalize::Normalizer,
+    step::{Handshake, RequestedSession, framed},
+};
+
+/// The length of a reply's header, which is the whole answer of a server that refuses the client.
+const HEADER_BYTES: usize = 16;
+
+impl ServerPair {
+    pub(super) fn handshake(&mut self, client: usize, handshake: &Handshake) -> Result<(), Difference> {
+        let zero = || Secret::from(vec![0; 16]);
+        let session = match &handshake.session {
+            RequestedSession::Existing { number, .. } => self.sessions.get(number % self.sessions.len().max(1)),
+            RequestedSession::New(_) | RequestedSession::Unknown(_) => None,
+        };
+        let request = |of: fn(&Session) -> &Credentials, zxid: i64| {
+            let (session_id, passwd) = match (&handshake.session, session.map(of)) {
+                (RequestedSession::New(passwd), _) => (SessionId(0), passwd.clone().map_or(Secret(None), Secret::from)),
+                (RequestedSession::Unknown(id), _) => (SessionId(*id), zero()),
+                (RequestedSession::Existing { has_password: true, .. }, Some(known)) => {
+                    (known.id, known.passwd.clone())
+                }
+                (RequestedSession::Existing { has_password: false, .. }, Some(known)) => {
+                    (known.id, Secret::from(vec![1; 16]))
+                }
+                (RequestedSession::Existing { .. }, None) => (SessionId(0), zero()),
+            };
+            let last_zxid_seen = Zxid(handshake.ahead.map_or(0, |ahead| zxid + ahead));
+            let (timeout_ms, read_only) = (handshake.timeout_ms, handshake.read_only);
+            let request =
+                ConnectRequest { protocol_version: 0, last_zxid_seen, timeout_ms, session_id, passwd, read_only };
+            let mut body = BytesMut::new();
+            Encoder::new(&mut body).put(&request);
+            framed(&body)
+        };
+        let zxid = self.memory.zxid().0;
+        let for_memory = request(|session| &session.memory, zxid);
+        let for_real = request(|session| &session.real, self.real_normalizer.server_zxid(zxid));
+
+        let memory_id = self.memory.connect(([127, 0, 0, 1], 40_000).into(), self.now);
+        self.memory.handle_input(memory_id, &mut BytesMut::from(&for_memory[..]), self.now);
+        let mut output = BytesMut::new();
+        while let Some(bytes) = self.memory.poll_transmit(memory_id) {
+            output.extend_from_slice(&bytes);
+        }
+        let memory = split_frame(&mut output, FRAME_LIMIT).expect("a server sends no huge frames");
+        let mut stream = FrameStream::connect(self.address, self.reply_timeout);
+        stream.send(&for_real);
+        let real = match stream.receive() {
+            Received::Frame(frame) => Some(frame),
+            Received::Closed => None,
+            Received::Timeout => {
+                return expect_same(client, "an answer to the connect request".into(), "nothing".into());
+            }
+        };
+        self.coverage.count_handshake(memory.as_ref());
+        self.number_new_session(memory.as_ref(), real.as_ref());
+        let lines = [(memory.as_ref(), &self.memory_normalizer), (real.as_ref(), &self.real_normalizer)]
+            .map(|(frame, normalizer)| describe(frame, normalizer));
+        let [memory_normalizer, real_normalizer] = lines;
+        expect_same(client, memory_normalizer, real_normalizer)?;
+        let accepted = memory.as_ref().and_then(decoded).filter(|answer| answer.session_id.0 != 0);
+        if let Some(ConnectResponse { session_id, .. }) = accepted {
+            self.clients[client].connection = Some(OpenConnection { memory_id, stream, session_id, has_auth: false });
+        } else {
+            self.memory.handle_disconnected(memory_id);
+            // When a real server closes a refused connection, it also forgets the present
+            // connection of the session.
+            if real.as_ref().and_then(decoded).is_some() {
+                expect_same(client, "hung up".into(), self.real_normalizer.next_line(&mut stream, None))?;
+            }
+        }
+        // The server closes the other connection of the session.
+        self.collect_expected(client, None);
+        self.flush()
+    }
+
+    /// Numbers a new session.
+    fn number_new_session(&mut self, memory: Option<&Bytes>, real: Option<&Bytes>) {
+        let (Some(memory), Some(real)) = (memory.and_then(decoded), real.and_then(decoded)) else { return };
+        let number = self.session_count;
+        let is_new = self.memory_normalizer.session(memory.session_id.0).is_none()
+            && self.real_normalizer.session(real.session_id.0).is_none();
+        if is_new && memory.session_id.0 != 0 && real.session_id.0 != 0 {
+            self.memory_normalizer.number_session(memory.session_id.0, number);
+            self.real_normalizer.number_session(real.session_id.0, number);
+            let credentials = |answer: ConnectResponse| Credentials { id: answer.session_id, passwd: answer.passwd };
+            self.session_count += 1;
+            self.sessions.push(Session { memory: credentials(memory), real: credentials(real) });
+        }
+    }
+}
+
+/// Decodes a connect response, unless it is only the header of a refusal.
+fn decoded(answer: &Bytes) -> Option<ConnectResponse> {
+    (answer.len() > HEADER_BYTES)
+        .then(|| Decoder::new(answer.clone()).get().expect("the server answers with a connect response"))
+}
+
+/// Returns a connect response as a line.
+fn describe(answer: Option<&Bytes>, normalizer: &Normalizer) -> String {
+    let Some(answer) = answer else { return "handshake: hung up".into() };
+    let Some(answer) = decoded(answer) else { return format!("handshake: {:02x?}", &answer[12..]) };
+    let ConnectResponse { protocol_version, timeout_ms, session_id, passwd, read_only } = answer;
+    let session = normalizer.session(session_id.0);
+    let has_password = passwd.as_bytes().iter().any(|byte| *byte != 0);
+    format!(
+        "handshake: {protocol_version} {timeout_ms} {session:?} {} {has_password} {read_only:?}",
+        passwd.as_bytes().len()
+    )
+}

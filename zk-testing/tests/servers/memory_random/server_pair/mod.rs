@@ -1,0 +1,401 @@
+//! A server in memory and a real one that get the same input.
+//!
+//! The server in memory handles each step first, and its frames are stored as the expected ones.
+//! Then the requests of one connection are sent to the real server together, and its frames are
+//! compared one by one, because their order within a connection is exact. Another connection has
+//! its turn only when all replies have arrived. So both servers handle the requests in the same
+//! order, and the test need not wait for events: they come before the next reply.
+
+mod handshake;
+
+use std::{collections::VecDeque, net::SocketAddr, time::Duration};
+
+use bytes::BytesMut;
+use zk_proto::{
+    Instant, SessionId,
+    code::{ErrorCode, OpCode},
+    record::RequestHeader,
+    wire::{Encoder, Secret, split_frame},
+};
+use zk_testing::{
+    Server,
+    server::{ConnectionId, ReadOnly, WatchInfo},
+};
+
+use crate::{
+    memory_client::Frame,
+    memory_random::{
+        coverage::Coverage,
+        frame_stream::{FrameStream, parse_frame},
+        normalize::{EVENT_XID, Normalizer},
+        step::{Action, Body, Damage, Step, framed},
+    },
+};
+
+/// The number of clients.
+pub(crate) const CLIENTS: usize = 6;
+
+/// The most requests in flight.
+const MAX_BATCH: usize = 64;
+
+/// The clock of the server in memory advances by this with each step: enough to be seen, and too
+/// little for any expiry.
+const CLOCK_STEP: Duration = Duration::from_micros(100);
+
+const FRAME_LIMIT: usize = 64 << 20;
+
+pub(crate) struct ServerPair {
+    pub(crate) memory: Server,
+    now: Instant,
+    address: SocketAddr,
+    reply_timeout: Duration,
+    clients: [Client; CLIENTS],
+    sessions: Vec<Session>,
+    /// The number of sessions so far.
+    session_count: usize,
+    memory_normalizer: Normalizer,
+    real_normalizer: Normalizer,
+    batch: Batch,
+    steps: usize,
+    pub(crate) coverage: Coverage,
+}
+
+#[derive(Default)]
+struct Client {
+    connection: Option<OpenConnection>,
+    expected: VecDeque<Expected>,
+    last_xid: i32,
+}
+
+struct OpenConnection {
+    /// The connection to the server in memory.
+    memory_id: ConnectionId,
+    /// The connection to the real server.
+    stream: FrameStream,
+    /// Its id on the server in memory.
+    session_id: SessionId,
+    has_auth: bool,
+}
+
+struct Session {
+    memory: Credentials,
+    real: Credentials,
+}
+
+struct Credentials {
+    id: SessionId,
+    passwd: Secret,
+}
+
+enum Expected {
+    Frame {
+        line: String,
+        op: Option<OpCode>,
+        /// The step, if its frames have no order.
+        unordered: Option<usize>,
+    },
+    Closed,
+}
+
+/// Requests in flight to the real server.
+#[derive(Default)]
+struct Batch {
+    client: usize,
+    len: usize,
+    bytes: BytesMut,
+}
+
+/// A difference between the servers.
+#[derive(Debug)]
+pub(crate) struct Difference {
+    pub(crate) client: usize,
+    /// The operation that was answered.
+    pub(crate) op: Option<OpCode>,
+    pub(crate) memory: String,
+    pub(crate) real: String,
+}
+
+impl Difference {
+    /// Returns the properties of a difference that stay the same when another sequence shows it.
+    pub(crate) fn kind(&self) -> String {
+        // The kind of line, with the error if it is a reply.
+        let outcome = |line: &str| {
+            let words: Vec<_> = line.split(' ').collect();
+            let error = words.get(3).filter(|_| words[0] == "reply");
+            format!("{} {}", words[0], error.copied().unwrap_or_default())
+        };
+        format!("{:?}: {} or {}", self.op, outcome(&self.memory), outcome(&self.real))
+    }
+}
+
+impl ServerPair {
+    /// Creates a pair of a server in memory and a real one that has had this many more
+    /// transactions. A reply of the real one that takes longer than `reply_timeout` counts as
+    /// missing.
+    pub(crate) fn new(memory: Server, address: SocketAddr, zxid_offset: i64, reply_timeout: Duration) -> Self {
+        Self {
+            memory_normalizer: Normalizer::new(0),
+            real_normalizer: Normalizer::new(zxid_offset),
+            reply_timeout,
+            memory,
+            now: Instant::ORIGIN,
+            address,
+            clients: Default::default(),
+            sessions: Vec::new(),
+            session_count: 0,
+            batch: Batch::default(),
+            steps: 0,
+            coverage: Coverage::default(),
+        }
+    }
+
+    pub(crate) fn is_open(&self, client: usize) -> bool {
+        self.clients[client].connection.is_some()
+    }
+
+    /// Returns the session of a connected client, as the server in memory knows it.
+    pub(crate) fn session_id(&self, client: usize) -> Option<SessionId> {
+        self.clients[client].connection.as_ref().map(|connection| connection.session_id)
+    }
+
+    pub(crate) fn has_auth(&self, client: usize) -> bool {
+        self.clients[client].connection.as_ref().is_some_and(|connection| connection.has_auth)
+    }
+
+    /// Returns the number of sessions that clients can try to resume, some of which have ended.
+    pub(crate) fn sessions(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Performs a step. Skips it if it is impossible: a request without a connection, or a connect
+    /// request with one.
+    pub(crate) fn perform(&mut self, step: &Step) -> Result<(), Difference> {
+        self.steps += 1;
+        self.now = self.now + CLOCK_STEP;
+        if step.runs_alone || self.batch.client != step.client || self.batch.len == MAX_BATCH {
+            self.flush()?;
+        }
+        let is_open = self.is_open(step.client);
+        match &step.action {
+            Action::Connect(handshake) if !is_open => {
+                self.synchronize_all()?;
+                self.handshake(step.client, handshake)?;
+            }
+            Action::Call { op, body, damage } if is_open => {
+                if step.runs_alone {
+                    self.synchronize(step.client)?;
+                }
+                self.call(step.client, *op, body, damage);
+                // Without an answer, requests of other clients could overtake this one.
+                if *op == OpCode::Check {
+                    self.synchronize(step.client)?;
+                }
+            }
+            Action::InvalidFrame(bytes) if is_open => {
+                self.synchronize(step.client)?;
+                self.send(step.client, bytes, bytes);
+                self.collect_expected(step.client, None);
+            }
+            Action::Disconnect if is_open => {
+                self.synchronize(step.client)?;
+                self.disconnect(step.client)?;
+            }
+            Action::Connect(_) | Action::Call { .. } | Action::InvalidFrame(_) | Action::Disconnect => {}
+        }
+        if step.runs_alone { self.flush() } else { Ok(()) }
+    }
+
+    /// Cuts the server in memory off from its quorum, like the real one.
+    pub(crate) fn lose_quorum(&mut self, kind: ReadOnly) -> Result<(), Difference> {
+        self.memory.set_read_only(Some(kind), self.now);
+        // The server forgets local sessions.
+        if kind == ReadOnly::LocalSessions {
+            self.sessions.clear();
+        }
+        self.collect_expected(0, None);
+        self.flush()
+    }
+
+    /// Waits until all clients have received everything.
+    pub(crate) fn synchronize_all(&mut self) -> Result<(), Difference> {
+        (0..CLIENTS).try_for_each(|client| self.synchronize(client))
+    }
+
+    /// Waits until a client has received everything, by a ping.
+    fn synchronize(&mut self, client: usize) -> Result<(), Difference> {
+        self.flush()?;
+        // A client that has not authenticated has no watches, and the server would close its
+        // connection at a ping.
+        let may_ping = self.memory.options().required_auth.is_empty() || self.has_auth(client);
+        if self.is_open(client) && may_ping {
+            self.call(client, OpCode::Ping, &Body::Nothing, &Damage::None);
+        }
+        self.flush()
+    }
+
+    fn call(&mut self, client: usize, op: OpCode, body: &Body, damage: &Damage) {
+        self.clients[client].last_xid += 1;
+        let xid = match op {
+            OpCode::Ping => -2,
+            OpCode::Auth => -4,
+            _ => self.clients[client].last_xid,
+        };
+        let frame = |ahead| {
+            let mut frame = BytesMut::new();
+            Encoder::new(&mut frame).put(&RequestHeader { xid, op });
+            frame.unsplit(body.encoded(op, damage, &self.memory, ahead));
+            framed(&frame)
+        };
+        let (for_memory, for_real) = (frame(0), frame(self.real_normalizer.server_zxid(0)));
+        let watches = if may_fire_watches(op) { self.memory.watches() } else { Vec::new() };
+        self.send(client, &for_memory, &for_real);
+        self.coverage.count_request(op, damage);
+        let events = self.collect_expected(client, Some((op, body)));
+        self.count_events(op, &watches, &events);
+    }
+
+    /// Passes bytes to the server in memory, and stores those for the real one.
+    fn send(&mut self, client: usize, for_memory: &[u8], for_real: &[u8]) {
+        let Some(connection) = &self.clients[client].connection else { return };
+        self.memory.handle_input(connection.memory_id, &mut BytesMut::from(for_memory), self.now);
+        self.batch.client = client;
+        self.batch.len += 1;
+        self.batch.bytes.extend_from_slice(for_real);
+    }
+
+    /// Takes the output of the server in memory. Returns the events, with their clients.
+    fn collect_expected(&mut self, client: usize, call: Option<(OpCode, &Body)>) -> Vec<(usize, Frame)> {
+        let mut events = Vec::new();
+        while let Some(connection) = self.memory.poll_ready() {
+            let is_it = |other: &Client| other.connection.as_ref().is_some_and(|open| open.memory_id == connection);
+            let Some(to) = self.clients.iter().position(is_it) else {
+                // The server closed a connection without a session.
+                self.memory.handle_disconnected(connection);
+                continue;
+            };
+            let mut output = BytesMut::new();
+            while let Some(bytes) = self.memory.poll_transmit(connection) {
+                output.extend_from_slice(&bytes);
+            }
+            while let Some(frame) = split_frame(&mut output, FRAME_LIMIT).expect("a server sends no huge frames") {
+                let frame = parse_frame(frame);
+                let op = call.map(|(op, _)| op).filter(|_| frame.header.xid != EVENT_XID && to == client);
+                let line = self.memory_normalizer.line(&frame, op);
+                let unordered =
+                    (call.map(|(op, _)| op) == Some(OpCode::CloseSession) && op.is_none()).then_some(self.steps);
+                self.clients[to].expected.push_back(Expected::Frame { line, op, unordered });
+                match (op, call) {
+                    (Some(_), Some((op, body))) => {
+                        self.coverage.count_reply(op, body, &frame);
+                        if op == OpCode::Auth && frame.header.err == ErrorCode::Ok {
+                            self.record_auth(client, body);
+                        }
+                    }
+                    _ => events.push((to, frame)),
+                }
+            }
+            if self.memory.wants_close(connection) {
+                self.memory.handle_disconnected(connection);
+                self.clients[to].expected.push_back(Expected::Closed);
+            }
+        }
+        events
+    }
+
+    fn record_auth(&mut self, client: usize, body: &Body) {
+        let is_digest = matches!(body, Body::Auth(packet) if packet.scheme.as_deref() == Some("digest"));
+        if let Some(connection) = &mut self.clients[client].connection {
+            connection.has_auth |= is_digest;
+        }
+    }
+
+    fn count_events(&mut self, op: OpCode, watches: &[WatchInfo], events: &[(usize, Frame)]) {
+        for (client, frame) in events {
+            let session = self.session_id(*client);
+            let watches = watches.iter().filter(|watch| Some(watch.session) == session);
+            self.coverage.count_event(op, watches, frame);
+        }
+    }
+
+    /// Sends the stored requests, and compares the frames of the real server with the expected
+    /// ones.
+    fn flush(&mut self) -> Result<(), Difference> {
+        let Batch { client, bytes, .. } = std::mem::take(&mut self.batch);
+        if !bytes.is_empty() {
+            if let Some(connection) = &mut self.clients[client].connection {
+                connection.stream.send(&bytes);
+            }
+            self.compare_expected(client)?;
+        }
+        for client in 0..CLIENTS {
+            if matches!(self.clients[client].expected.back(), Some(Expected::Closed)) {
+                self.compare_expected(client)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_expected(&mut self, client: usize) -> Result<(), Difference> {
+        while let Some(expected) = self.clients[client].expected.pop_front() {
+            match expected {
+                Expected::Closed => {
+                    let found = self.next_line(client, None);
+                    self.clients[client].connection = None;
+                    expect_same(client, "hung up".into(), found)?;
+                }
+                Expected::Frame { line, op, unordered: None } => {
+                    let found = self.next_line(client, op);
+                    expect_same_reply(client, op, line, found)?;
+                }
+                Expected::Frame { line, unordered: Some(step), .. } => {
+                    let mut lines = vec![line];
+                    while let Some(Expected::Frame { unordered: Some(other), .. }) =
+                        self.clients[client].expected.front()
+                    {
+                        if *other != step {
+                            break;
+                        }
+                        if let Some(Expected::Frame { line, .. }) = self.clients[client].expected.pop_front() {
+                            lines.push(line);
+                        }
+                    }
+                    let mut found: Vec<_> = lines.iter().map(|_| self.next_line(client, None)).collect();
+                    lines.sort();
+                    found.sort();
+                    expect_same(client, lines.join("\n"), found.join("\n"))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the next frame of the real server for a client, as a line.
+    fn next_line(&mut self, client: usize, op: Option<OpCode>) -> String {
+        match &mut self.clients[client].connection {
+            Some(connection) => self.real_normalizer.next_line(&mut connection.stream, op),
+            None => "hung up before".into(),
+        }
+    }
+
+    fn disconnect(&mut self, client: usize) -> Result<(), Difference> {
+        let Some(mut connection) = self.clients[client].connection.take() else { return Ok(()) };
+        self.memory.handle_disconnected(connection.memory_id);
+        connection.stream.finish();
+        // The watches are only removed when the client has closed the connection too.
+        expect_same(client, "hung up".into(), self.real_normalizer.next_line(&mut connection.stream, None))
+    }
+}
+
+fn expect_same(client: usize, memory: String, real: String) -> Result<(), Difference> {
+    expect_same_reply(client, None, memory, real)
+}
+
+fn expect_same_reply(client: usize, op: Option<OpCode>, memory: String, real: String) -> Result<(), Difference> {
+    if memory == real { Ok(()) } else { Err(Difference { client, op, memory, real }) }
+}
+
+/// Returns whether an operation can fire watches.
+fn may_fire_watches(op: OpCode) -> bool {
+    use OpCode::*;
+    matches!(op, Create | Create2 | CreateContainer | CreateTtl | Delete | SetData | Multi | CloseSession)
+}

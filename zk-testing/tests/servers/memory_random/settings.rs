@@ -1,0 +1,92 @@
+//! The settings with which the servers are compared.
+
+use std::time::Duration;
+
+use zk_testing::{
+    Server, ensemble,
+    server::{Options, Version},
+};
+
+use crate::{memory_client, memory_random::server_pair::ServerPair};
+
+/// Longer than any run, so that nothing expires and no container is deleted.
+const FOREVER: Duration = Duration::from_secs(86_400);
+
+/// The longest session timeout.
+const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60_000);
+
+/// A session timeout in milliseconds that no run reaches, however busy the machine is.
+pub(crate) const LONG_MS: i32 = 30_000_000;
+
+/// The super user's password is `test`.
+const SUPER: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Settings {
+    Default,
+    /// Hard quotas are enforced.
+    Quotas,
+    /// Requests are short, and there are no TTL nodes.
+    SmallRequests,
+    /// Only clients that have authenticated are served.
+    RequiredAuth,
+}
+
+impl Settings {
+    /// Returns the settings of a whole run, in their order.
+    pub(crate) fn all() -> Vec<Self> {
+        vec![Self::Default, Self::Quotas, Self::SmallRequests, Self::RequiredAuth, Self::Default]
+    }
+
+    /// Starts a new pair of servers.
+    pub(crate) fn start(self, reply_timeout: Duration) -> (ensemble::Server, ServerPair) {
+        let real = self.configure(ensemble::Builder::new()).start().expect("a real server starts");
+        let options = self.options(imitated_version(&real));
+        let servers = ServerPair::new(Server::new(options, 0), real.address(), 0, reply_timeout);
+        (real, servers)
+    }
+
+    pub(crate) fn configure(self, builder: ensemble::Builder) -> ensemble::Builder {
+        let builder = builder
+            .super_digest(SUPER)
+            .max_session_timeout(MAX_SESSION_TIMEOUT)
+            .system_property("znode.container.checkIntervalMs", FOREVER.as_millis().to_string());
+        match self {
+            Self::Default => builder,
+            Self::Quotas => builder.property("enforceQuota", "true").system_property("zookeeper.enforceQuota", "true"),
+            Self::SmallRequests => builder
+                .property("extendedTypesEnabled", "false")
+                .property("reconfigEnabled", "true")
+                .property("jute.maxbuffer", "2000")
+                .system_property("jute.maxbuffer", "2000"),
+            Self::RequiredAuth => {
+                builder.property("enforce.auth.enabled", "true").property("enforce.auth.schemes", "digest")
+            }
+        }
+    }
+
+    pub(crate) fn options(self, version: Version) -> Options {
+        let mut options = Options::default();
+        options.version = version;
+        options.super_digest = Some(SUPER.into());
+        options.max_session_timeout = Some(MAX_SESSION_TIMEOUT);
+        options.container_check_interval = FOREVER;
+        match self {
+            Self::Default => {}
+            Self::Quotas => options.enforce_quota = true,
+            Self::SmallRequests => {
+                options.extended_types = false;
+                options.reconfig_enabled = true;
+                options.jute_max_buffer = 2000;
+            }
+            Self::RequiredAuth => options.required_auth = vec!["digest".into()],
+        }
+        options
+    }
+}
+
+/// Returns the release of a real server.
+pub(crate) fn imitated_version(real: &ensemble::Server) -> Version {
+    let status = real.four_letter("srvr").expect("a real server tells its version");
+    memory_client::imitation_of(&status)
+}

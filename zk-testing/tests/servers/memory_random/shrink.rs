@@ -1,0 +1,53 @@
+//! Shortens a sequence of steps that shows a difference.
+
+use std::time::{Duration, Instant};
+
+use crate::memory_random::{server_pair::Difference, settings::Settings, step::Step};
+
+/// How long shortening may take.
+const TIME_LIMIT: Duration = Duration::from_secs(60);
+
+/// How long to wait for a reply. A reply that is only late may count as missing here.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns a shorter sequence, with the difference that it shows. It removes parts of the sequence,
+/// first halves and in the end single steps, as long as a difference of this kind remains. Each
+/// attempt uses new servers.
+pub(crate) fn shorter(settings: &Settings, steps: &[Step], kind: &str) -> (Vec<Step>, Option<Difference>) {
+    let deadline = Instant::now() + TIME_LIMIT;
+    let mut steps_left = steps.to_vec();
+    let mut shown = None;
+    let mut part = steps_left.len().div_ceil(2);
+    while part > 0 && Instant::now() < deadline {
+        let (mut start, mut is_shorter) = (0, false);
+        while start < steps_left.len() && Instant::now() < deadline {
+            let mut attempt = steps_left.clone();
+            attempt.drain(start..(start + part).min(steps_left.len()));
+            match replay(*settings, &attempt, kind) {
+                Some((len, difference)) => {
+                    attempt.truncate(len);
+                    steps_left = attempt;
+                    shown = Some(difference);
+                    is_shorter = true;
+                }
+                None => start += part,
+            }
+        }
+        part = if is_shorter { part.min(steps_left.len()) } else { part / 2 };
+    }
+    let shown = shown.or_else(|| replay(*settings, &steps_left, kind).map(|(_, difference)| difference));
+    (steps_left, shown)
+}
+
+/// Returns the difference of this kind that a sequence shows, and after how many steps.
+fn replay(settings: Settings, steps: &[Step], kind: &str) -> Option<(usize, Difference)> {
+    let (_real, mut servers) = settings.start(REPLY_TIMEOUT);
+    let mut outcome = Ok(());
+    let mut done = 0;
+    while outcome.is_ok() && done < steps.len() {
+        outcome = servers.perform(&steps[done]);
+        done += 1;
+    }
+    let difference = outcome.and_then(|()| servers.synchronize_all()).err()?;
+    (difference.kind() == kind).then_some((done, difference))
+}

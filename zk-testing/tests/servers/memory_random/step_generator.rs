@@ -1,0 +1,417 @@
+//! Draws the next step: any step, but mostly one that can succeed.
+//!
+//! There are few paths and few clients, so that they interfere. Versions are mostly right and nodes
+//! mostly exist, so that requests succeed about as often as they fail.
+
+use bytes::Bytes;
+use zk_proto::{
+    SessionId,
+    code::{AddWatchMode, CreateMode, OpCode, WatcherType},
+    record::*,
+    wire::{Secret, Text},
+};
+use zk_testing::{
+    Server,
+    server::{WatchList, WatchMode},
+};
+
+use crate::memory_random::{
+    acls, multis, paths,
+    rng::Rng,
+    server_pair::{CLIENTS, ServerPair},
+    settings::LONG_MS,
+    step::{Action, Body, Damage, Handshake, RequestedSession, Step, Version, zxid_before},
+};
+
+/// The length of a request's header.
+const HEADER_BYTES: usize = 8;
+
+/// The longest TTL.
+const MAX_TTL_MS: i64 = (1 << 40) - 1;
+
+/// The requests of clients that have not authenticated, each equally likely.
+const WITHOUT_AUTH: [OpCode; 25] = [
+    OpCode::Create,
+    OpCode::Create2,
+    OpCode::CreateContainer,
+    OpCode::CreateTtl,
+    OpCode::Delete,
+    OpCode::SetData,
+    OpCode::SetAcl,
+    OpCode::Exists,
+    OpCode::GetData,
+    OpCode::GetChildren,
+    OpCode::GetChildren2,
+    OpCode::GetAcl,
+    OpCode::GetAllChildrenNumber,
+    OpCode::GetEphemerals,
+    OpCode::Sync,
+    OpCode::Multi,
+    OpCode::MultiRead,
+    OpCode::AddWatch,
+    OpCode::CheckWatches,
+    OpCode::RemoveWatches,
+    OpCode::SetWatches,
+    OpCode::SetWatches2,
+    OpCode::Ping,
+    OpCode::WhoAmI,
+    OpCode::CloseSession,
+];
+
+/// Draws steps for a pair of servers.
+pub(crate) struct StepGenerator {
+    pub(crate) rng: Rng,
+    /// Whether the real server is cut off from an ensemble. Then refusals overtake other replies,
+    /// and it has a configuration.
+    pub(crate) has_lost_quorum: bool,
+    client: usize,
+}
+
+impl StepGenerator {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { rng: Rng::new(seed), has_lost_quorum: false, client: 0 }
+    }
+
+    pub(crate) fn step(&mut self, servers: &ServerPair) -> Step {
+        if self.rng.chance(15) {
+            self.client = self.rng.below(CLIENTS);
+        }
+        let client = self.client;
+        if !servers.is_open(client) {
+            return Step { client, action: Action::Connect(self.handshake(servers)), runs_alone: true };
+        }
+        match self.rng.below(1000) {
+            0..4 => return Step { client, action: Action::Disconnect, runs_alone: true },
+            4..7 => {
+                return Step {
+                    client,
+                    action: Action::InvalidFrame(self.invalid_frame(&servers.memory)),
+                    runs_alone: true,
+                };
+            }
+            _ => {}
+        }
+        let (op, body) = self.call(servers);
+        let damage = self.damage(op, &body);
+        let runs_alone = self.has_lost_quorum || runs_alone(op, &body, &damage, servers, client);
+        Step { client, action: Action::Call { op, body, damage }, runs_alone }
+    }
+
+    fn handshake(&mut self, servers: &ServerPair) -> Handshake {
+        let again = RequestedSession::Existing { number: self.rng.below(servers.sessions()), has_password: true };
+        let session = match self.rng.below(100) {
+            0..30 => again,
+            // The newest session may still exist.
+            30..60 => RequestedSession::Existing { number: servers.sessions().saturating_sub(1), has_password: true },
+            60..64 => RequestedSession::Existing { number: self.rng.below(servers.sessions()), has_password: false },
+            64..67 => RequestedSession::Unknown(self.rng.pick(&[1, -1, i64::MAX, 0x1234])),
+            67..70 => RequestedSession::New(self.rng.pick(&[None, Some(vec![]), Some(vec![7; 40])])),
+            _ => RequestedSession::New(Some(vec![0; 16])),
+        };
+        let timeout_ms = if self.rng.chance(70) { LONG_MS } else { self.rng.pick(&[40_000_000, 59_999_999, i32::MAX]) };
+        let read_only = self.rng.pick(&[None, Some(false), Some(true)]);
+        let ahead = self.rng.weighted(&[(80, None), (15, Some(0)), (5, Some(1))]);
+        Handshake { session, timeout_ms, read_only, ahead }
+    }
+
+    /// Draws a frame that every server refuses.
+    fn invalid_frame(&mut self, server: &Server) -> Vec<u8> {
+        let longest = i32::try_from(server.options().jute_max_buffer).unwrap_or(i32::MAX);
+        let len: i32 = self.rng.pick(&[-1, i32::MIN, i32::MAX, longest + 1, 0, 1, 7]);
+        let body = vec![0; usize::try_from(len).unwrap_or(0).min(8)];
+        [&len.to_be_bytes()[..], &body].concat()
+    }
+
+    fn call(&mut self, servers: &ServerPair) -> (OpCode, Body) {
+        let server = &servers.memory;
+        let is_refused = !server.options().required_auth.is_empty() && !servers.has_auth(self.client);
+        if is_refused && self.rng.chance(40) {
+            return (OpCode::Auth, Body::Auth(packet("digest", b"alice:secret")));
+        }
+        let op = if is_refused { self.rng.pick(&WITHOUT_AUTH) } else { self.operation(server) };
+        // One client must repair nodes that no other may access any more.
+        if self.client == 0 && !is_refused && self.rng.chance(15) {
+            return self.repair_node(server);
+        }
+        if matches!(op, OpCode::CheckWatches | OpCode::RemoveWatches) {
+            return (op, self.watches(server, servers.session_id(self.client)));
+        }
+        (op, self.body(op, server))
+    }
+
+    fn operation(&mut self, server: &Server) -> OpCode {
+        let deletes = if server.node_count() > 60 { 250 } else { 80 };
+        self.rng.weighted(&[
+            (120, OpCode::Create),
+            (60, OpCode::Create2),
+            (45, OpCode::CreateContainer),
+            (45, OpCode::CreateTtl),
+            (deletes, OpCode::Delete),
+            (100, OpCode::SetData),
+            (40, OpCode::SetAcl),
+            (60, OpCode::Exists),
+            (80, OpCode::GetData),
+            (40, OpCode::GetChildren),
+            (40, OpCode::GetChildren2),
+            (30, OpCode::GetAcl),
+            (15, OpCode::GetAllChildrenNumber),
+            (15, OpCode::GetEphemerals),
+            (15, OpCode::Sync),
+            (8, OpCode::WhoAmI),
+            (5, OpCode::Ping),
+            (80, OpCode::Multi),
+            (30, OpCode::MultiRead),
+            (40, OpCode::AddWatch),
+            (25, OpCode::CheckWatches),
+            (35, OpCode::RemoveWatches),
+            (15, OpCode::SetWatches),
+            (20, OpCode::SetWatches2),
+            (12, OpCode::Auth),
+            (4, OpCode::CloseSession),
+            (14, OpCode::Reconfig),
+            (10, OpCode::Sasl),
+            (8, OpCode::Check),
+            (1, OpCode::Notification),
+            (1, OpCode::Error),
+            (1, OpCode::Unknown(99)),
+        ])
+    }
+
+    pub(crate) fn body(&mut self, op: OpCode, server: &Server) -> Body {
+        match op {
+            OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => Body::Create(self.create(op, server)),
+            OpCode::CreateTtl => Body::CreateTtl(self.create_ttl(server)),
+            OpCode::Delete => {
+                let mut path = if self.rng.chance(60) { paths::leaf(&mut self.rng, server) } else { self.path(server) };
+                // Quotas stay for a while.
+                if path.as_ref().is_some_and(|path| path.starts_with(paths::QUOTA)) && self.rng.chance(85) {
+                    path = Some(Text::from(paths::WITH_QUOTA));
+                }
+                Body::Versioned(path, self.version())
+            }
+            OpCode::Check => Body::Versioned(self.path(server), self.version()),
+            OpCode::SetData => {
+                let path = self.path(server);
+                let data = self.data(&path);
+                Body::SetData(path, data, self.version())
+            }
+            OpCode::SetAcl => Body::SetAcl(self.path(server), acls::random_acl(&mut self.rng), self.version()),
+            OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
+                Body::Read(GetDataRequest { path: self.path(server), watch: self.rng.chance(50) })
+            }
+            OpCode::GetAcl | OpCode::GetAllChildrenNumber | OpCode::GetEphemerals | OpCode::Sync => {
+                Body::Path(GetAclRequest { path: self.path(server) })
+            }
+            OpCode::AddWatch => {
+                let mode = if self.rng.chance(95) { self.rng.below(2) } else { self.rng.below(5) + 2 };
+                let mode = AddWatchMode::from(i32::try_from(mode).unwrap_or_default());
+                Body::AddWatch(AddWatchRequest { path: self.path(server).or(valid_path()), mode })
+            }
+            OpCode::CheckWatches | OpCode::RemoveWatches => self.watches(server, None),
+            OpCode::SetWatches => {
+                let SetWatches2 { relative_zxid, data_watches, exist_watches, child_watches, .. } =
+                    self.set_watches(server);
+                Body::SetWatches(SetWatches { relative_zxid, data_watches, exist_watches, child_watches })
+            }
+            OpCode::SetWatches2 => Body::SetWatches2(self.set_watches(server)),
+            OpCode::Multi => Body::Multi(multis::writes(self, server)),
+            OpCode::MultiRead => Body::Multi(multis::reads(self, server)),
+            OpCode::Reconfig => Body::Reconfig(ReconfigRequest::default()),
+            OpCode::Auth => Body::Auth(self.auth()),
+            OpCode::Sasl => {
+                let token = self.rng.pick(&[Some(vec![]), Some(vec![1, 2]), None]);
+                Body::Sasl(GetSaslRequest { token: token.map_or(Secret(None), Secret::from) })
+            }
+            OpCode::Notification | OpCode::Error | OpCode::Ping | OpCode::WhoAmI => Body::Nothing,
+            OpCode::CreateSession | OpCode::CloseSession | OpCode::DeleteContainer => Body::Nothing,
+            _ => Body::Nothing,
+        }
+    }
+
+    pub(crate) fn path(&mut self, server: &Server) -> Option<Text> {
+        let path = paths::path(&mut self.rng, server);
+        path.filter(|path| !self.has_lost_quorum || &**path != paths::CONFIG)
+    }
+
+    fn version(&mut self) -> Version {
+        self.rng.weighted(&[
+            (30, Version::Any),
+            (45, Version::Relative(0)),
+            (5, Version::Relative(1)),
+            (3, Version::Relative(-1)),
+            (2, Version::Absolute(0)),
+            (1, Version::Absolute(-2)),
+            (1, Version::Absolute(i32::MAX)),
+            (1, Version::Absolute(i32::MIN)),
+        ])
+    }
+
+    /// Draws data. Below the node of quotas, that is limits and counts.
+    fn data(&mut self, path: &Option<Text>) -> Option<Bytes> {
+        if path.as_ref().is_some_and(|path| path.starts_with(paths::QUOTA)) {
+            let limits = self.rng.weighted(&[
+                (4, "count=3,bytes=40=;byteHardLimit=20;countHardLimit=3"),
+                (2, "count=-1,bytes=-1=;countHardLimit=2"),
+                (5, "count=-1,bytes=-1=;byteHardLimit=15"),
+                (1, "count=5,bytes=50"),
+                (1, "count=0,bytes=0"),
+                (1, ""),
+            ]);
+            return Some(Bytes::copy_from_slice(limits.as_bytes()));
+        }
+        match self.rng.below(20) {
+            0 => None,
+            1 => Some(Bytes::new()),
+            2 => Some(Bytes::from(vec![0xFF; self.rng.below(200)])),
+            3 => Some(Bytes::from(vec![b'l'; self.rng.below(3000)])),
+            _ => Some(Bytes::from(vec![b'd'; self.rng.below(12)])),
+        }
+    }
+
+    fn create(&mut self, op: OpCode, server: &Server) -> CreateRequest {
+        let mode = match op {
+            OpCode::CreateContainer => {
+                self.rng.weighted(&[(80, 4), (5, 0), (5, 1), (4, 2), (2, 3), (2, 5), (2, 6), (1, 7), (1, -1)])
+            }
+            _ => self.rng.weighted(&[(45, 0), (20, 1), (15, 2), (10, 3), (4, 4), (2, 5), (1, 6), (1, 7), (1, -1)]),
+        };
+        let path = self.path(server);
+        let data = self.data(&path);
+        CreateRequest { path, data, acl: acls::random_acl(&mut self.rng), mode: CreateMode::from(mode) }
+    }
+
+    fn create_ttl(&mut self, server: &Server) -> CreateTtlRequest {
+        let path = self.path(server);
+        let data = self.data(&path);
+        let mode = CreateMode::from(self.rng.weighted(&[(60, 5), (30, 6), (2, 0), (2, 1), (2, 2), (2, 4), (2, 7)]));
+        let ttl = self.rng.weighted(&[
+            (80, 1_000_000),
+            (5, 0),
+            (5, -1),
+            (5, MAX_TTL_MS),
+            (5, MAX_TTL_MS + 1),
+            (2, i64::MAX),
+            (2, i64::MIN),
+        ]);
+        // Real servers never recover from a negative TTL with a mode that has none.
+        let ttl = if mode.has_ttl() { ttl } else { ttl.max(0) };
+        CreateTtlRequest { path, data, acl: acls::random_acl(&mut self.rng), mode, ttl }
+    }
+
+    /// Draws a request to check or remove watches, mostly those of a session.
+    fn watches(&mut self, server: &Server, session: Option<SessionId>) -> Body {
+        let mut watches = server.watches();
+        if self.rng.chance(60) {
+            watches.retain(|watch| Some(watch.session) == session);
+        }
+        let any = self.rng.weighted(&[(30, 3), (20, 1), (20, 2), (15, 4), (15, 5), (1, 0), (1, 6), (1, -1)]);
+        let (path, kind) = if watches.is_empty() || self.rng.chance(20) {
+            (self.path(server), any)
+        } else {
+            let watch = self.rng.pick(&watches);
+            let kind = match (watch.mode, watch.list) {
+                (WatchMode::OneShot, WatchList::Children) => 1,
+                (WatchMode::OneShot, WatchList::Data) => 2,
+                (WatchMode::Persistent, _) => 4,
+                (WatchMode::PersistentRecursive, _) => 5,
+            };
+            (Some(Text::from(watch.path.as_str())), if self.rng.chance(40) { kind } else { any })
+        };
+        Body::Watches(CheckWatchesRequest { path, watcher_type: WatcherType::from(kind) })
+    }
+
+    fn set_watches(&mut self, server: &Server) -> SetWatches2 {
+        let transactions = self.rng.pick(&[0, 1, 3, 10, 30, 100, i64::MAX]);
+        SetWatches2 {
+            relative_zxid: zxid_before(server, transactions),
+            data_watches: self.path_list(server),
+            exist_watches: self.path_list(server),
+            child_watches: self.path_list(server),
+            persistent_watches: without_null(self.path_list(server)),
+            persistent_recursive_watches: without_null(self.path_list(server)),
+        }
+    }
+
+    fn path_list(&mut self, server: &Server) -> Option<Vec<Option<Text>>> {
+        let len = self.rng.below(4);
+        (!self.rng.chance(2)).then(|| (0..len).map(|_| self.path(server)).collect())
+    }
+
+    fn auth(&mut self) -> AuthPacket {
+        let (scheme, secret): (_, &[u8]) = match self.rng.below(100) {
+            0..45 => ("digest", b"alice:secret"),
+            45..75 => ("digest", b"bob:secret"),
+            75..80 => ("ip", b""),
+            80..84 => ("digest", b"no colon"),
+            84..88 => ("digest", b""),
+            88..91 => ("digest", b"\xFF\xFE:x:y"),
+            91..93 => ("digest", b"super:wrong"),
+            93..95 => ("world", b"anyone"),
+            95..97 => ("sasl", b"x"),
+            97..98 => ("auth", b""),
+            _ => ("nosuch", b"x"),
+        };
+        packet(scheme, secret)
+    }
+
+    /// Draws a request that opens a node to all clients again, or that gives the client the right
+    /// to do so.
+    fn repair_node(&mut self, server: &Server) -> (OpCode, Body) {
+        if self.rng.chance(20) {
+            return (OpCode::Auth, Body::Auth(packet("digest", b"super:test")));
+        }
+        let path = self.rng.weighted(&[(30, None), (5, Some(Text::from("/")))]);
+        let path = path.or_else(|| paths::existing(&mut self.rng, server));
+        (OpCode::SetAcl, Body::SetAcl(path, Some(Acl::open()), Version::Any))
+    }
+
+    fn damage(&mut self, op: OpCode, body: &Body) -> Damage {
+        // Real servers never recover from some modes and TTLs, and limits must be numbers. Which of
+        // several errors in a multi they report is undefined.
+        let may_flip = !matches!(op, OpCode::CreateTtl | OpCode::Multi) && !body.touches(paths::QUOTA);
+        match self.rng.below(100) {
+            _ if body.may_fail_midway() => Damage::None,
+            0..2 => Damage::Truncate(self.rng.below(1000)),
+            2..4 if may_flip => Damage::FlipBits(self.rng.below(1000), 1 << self.rng.below(7)),
+            4..6 => Damage::Append(vec![0xAB; self.rng.below(9)]),
+            _ => Damage::None,
+        }
+    }
+}
+
+/// Returns a path in place of null: real servers with a persistent watch on null can never remove
+/// the connection.
+fn valid_path() -> Option<Text> {
+    Some(Text::from("/a"))
+}
+
+fn without_null(list: Option<Vec<Option<Text>>>) -> Option<Vec<Option<Text>>> {
+    list.map(|list| list.into_iter().map(|path| path.or(valid_path())).collect())
+}
+
+fn packet(scheme: &str, secret: &[u8]) -> AuthPacket {
+    AuthPacket { auth_type: 0, scheme: Some(Text::from(scheme)), auth: Secret::from(secret.to_vec()) }
+}
+
+/// Returns whether a request must not be in flight together with others.
+fn runs_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, client: usize) -> bool {
+    use OpCode::*;
+    let options = servers.memory.options();
+    // Requests that end the connection, or are answered out of order.
+    let ends_or_reorders =
+        matches!(op, Auth | Sasl | CloseSession | CreateSession | Notification | Error | Unknown(_) | Check);
+    // Real servers check access lists and quotas before earlier requests are applied.
+    let is_checked_early = op == SetAcl || options.enforce_quota && may_affect_quota(body, damage);
+    let is_refused = !options.required_auth.is_empty() && !servers.has_auth(client);
+    let is_too_long = body.encoded(op, damage, &servers.memory, 0).len() + HEADER_BYTES > options.jute_max_buffer;
+    ends_or_reorders
+        || is_too_long
+        || is_checked_early
+        || body.may_fail_midway()
+        || body.is_ephemeral_container(op)
+        || is_refused
+}
+
+fn may_affect_quota(body: &Body, damage: &Damage) -> bool {
+    body.touches(paths::QUOTA) || body.touches(paths::WITH_QUOTA) || !matches!(damage, Damage::None)
+}

@@ -1,0 +1,174 @@
+//! A program with a calloop loop of its own, in which a ZooKeeper client and the futures that use
+//! it live: one thread, no other runtime. `docs/embedding/calloop.md` explains it.
+//!
+//! ```text
+//! cargo run -q -p zk-tests --example calloop_loop                              # on a server in memory
+//! ZK_SERVERS=localhost:2181 cargo run -q -p zk-tests --example calloop_loop    # on yours
+//! ```
+
+use std::{
+    env,
+    error::Error,
+    io::{self, ErrorKind},
+    net::{TcpStream, ToSocketAddrs},
+    sync::{
+        Arc,
+        mpsc::{self, Receiver, Sender},
+    },
+    task::{Wake, Waker},
+    thread,
+    time::{Duration, Instant as SystemInstant},
+};
+
+use calloop::{
+    EventLoop, Interest, LoopHandle, LoopSignal, Mode, PostAction, RegistrationToken, futures::executor,
+    generic::Generic,
+};
+use zk_proto::{
+    Instant, LinkId, Machine, Next, Pump, Server,
+    client::{Builder, Client, Driver, Error as ClientError},
+    session::End,
+};
+use zk_testing::TestServer;
+
+/// How long the work may take. Without a limit, a call waits through any outage.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What calloop lends to the callbacks of all sources: here, how the work has ended.
+type Outcome = Result<(), ClientError>;
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let end = match env::var("ZK_SERVERS") {
+        Ok(servers) => run(&servers)?,
+        Err(_) => run(&TestServer::start()?.connect_string())?,
+    };
+    println!("session   {end}");
+    Ok(())
+}
+
+pub(crate) fn run(servers: &str) -> Result<End, Box<dyn Error>> {
+    let mut events: EventLoop<'static, Outcome> = EventLoop::try_new()?;
+    let (client, driver) = Builder::new(servers)?.build(seed());
+    let mut zookeeper = ZooKeeper::new(driver, Waker::from(Arc::new(LoopWaker(events.get_signal()))));
+
+    // calloop polls the futures that replies have woken.
+    let (futures, scheduler) = executor()?;
+    events.handle().insert_source(futures, |ended, (), outcome| *outcome = ended)?;
+    scheduler.schedule(work(client))?;
+
+    let mut outcome = Ok(());
+    loop {
+        let timeout = match zookeeper.turn(&events.handle()) {
+            Next::End(end) => return outcome.map(|()| end).map_err(Into::into),
+            Next::Wait { timeout, .. } => timeout,
+            Next::Work | Next::Dial { .. } => Some(Duration::ZERO),
+        };
+        events.dispatch(timeout, &mut outcome)?;
+    }
+}
+
+// The program's part.
+
+pub(crate) struct LoopWaker(pub(crate) LoopSignal);
+
+impl Wake for LoopWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.wakeup();
+    }
+}
+
+/// Makes a node, hears of its change by another thread, and closes the session.
+async fn work(client: Client) -> Outcome {
+    let outcome = client.timeout(TIMEOUT, follow(&client)).await;
+    // Not awaited: the loop ends with the session, and must have the outcome by then.
+    drop(client.close());
+    outcome?
+}
+
+async fn follow(client: &Client) -> Outcome {
+    let (path, _) = client.create("/calloop-", b"hello").ephemeral().sequential().await?;
+    let (data, _, mut watcher) = client.get_data(&path).watch().await?;
+    println!("read      {:?} from {path}", String::from_utf8_lossy(&data));
+
+    // Another thread may wait for its reply, for this one goes on.
+    let writing = smol::unblock({
+        let (client, path) = (client.clone(), path.clone());
+        move || smol::block_on(async move { client.set_data(&path, b"hello, calloop").version(0).await })
+    });
+    let event = watcher.changed().await?;
+    println!("heard     {:?} {}", event.kind, event.path);
+    // Blocking here would stop the loop, which may still have to read the reply.
+    writing.await?;
+    Ok(())
+}
+
+fn seed() -> [u8; 32] {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the system provides randomness");
+    seed
+}
+
+// The loop's part.
+
+pub(crate) struct ZooKeeper {
+    driver: Driver,
+    pump: Pump<TcpStream>,
+    /// What calloop watches the streams by.
+    tokens: Vec<(LinkId, RegistrationToken)>,
+    began: SystemInstant,
+    /// Dialling blocks, so a thread does it for each link, and leaves the stream here.
+    dials: (Sender<Dialled>, Receiver<Dialled>),
+}
+
+type Dialled = (LinkId, io::Result<TcpStream>);
+
+impl ZooKeeper {
+    pub(crate) fn new(driver: Driver, waker: Waker) -> Self {
+        Self { driver, pump: Pump::new(waker), tokens: Vec::new(), began: SystemInstant::now(), dials: mpsc::channel() }
+    }
+
+    /// Reads, writes and does what is due. The loop may wait only if the answer says so.
+    pub(crate) fn turn<D>(&mut self, events: &LoopHandle<'_, D>) -> Next {
+        let now = Instant::ORIGIN + self.began.elapsed();
+        while let Ok((link, stream)) = self.dials.1.try_recv() {
+            match stream.and_then(|stream| self.watch(link, stream, events)) {
+                Ok(stream) => self.pump.open(link, stream),
+                Err(error) => self.driver.handle_failure(link, &error, now),
+            }
+        }
+        let next = self.pump.turn(&mut self.driver, now);
+        // calloop has a handle of its own, which would keep a connection open.
+        let is_open = |link| self.pump.streams().any(|(open, _)| open == link);
+        for (_, token) in self.tokens.iter().filter(|(link, _)| !is_open(*link)) {
+            events.remove(*token);
+        }
+        self.tokens.retain(|(link, _)| is_open(*link));
+        if let Next::Dial { link, server, timeout } = next.clone() {
+            let (dialled, waker) = (self.dials.0.clone(), self.pump.waker().clone());
+            thread::spawn(move || {
+                // A loop that has ended meanwhile is of no concern here.
+                _ = dialled.send((link, dial(&server, timeout)));
+                waker.wake();
+            });
+        }
+        next
+    }
+
+    /// Has calloop end its wait when the stream is ready.
+    fn watch<D>(&mut self, link: LinkId, stream: TcpStream, events: &LoopHandle<'_, D>) -> io::Result<TcpStream> {
+        let source = Generic::new(stream.try_clone()?, Interest::BOTH, Mode::Edge);
+        let token = events.insert_source(source, |_, _, _| Ok(PostAction::Continue)).map_err(io::Error::other)?;
+        self.tokens.push((link, token));
+        Ok(stream)
+    }
+}
+
+/// Opens a connection to one address of a server: another one at each attempt, and for each client.
+fn dial(server: &Server, timeout: Duration) -> io::Result<TcpStream> {
+    let addresses: Vec<_> = (&*server.host, server.port).to_socket_addrs()?.collect();
+    let address = addresses.get(server.first_address(addresses.len())).ok_or(ErrorKind::AddrNotAvailable)?;
+    let stream = TcpStream::connect_timeout(address, timeout)?;
+    stream.set_nodelay(true)?;
+    stream.set_nonblocking(true)?;
+    Ok(stream)
+}

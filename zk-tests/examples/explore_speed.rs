@@ -1,0 +1,56 @@
+//! Measures `explore` and virtual time. Tests are debug builds, so run it as one:
+//!
+//! ```text
+//! cargo run -q -p zk-tests --features tokio --example explore_speed
+//! ```
+
+use std::{
+    error::Error,
+    time::{Duration, Instant},
+};
+
+use tokio::time::sleep;
+use zk_proto::{client::Client, code::ErrorCode, recipes::LeaderLatch};
+use zk_testing::tokio::{Cluster, Explorer};
+
+fn main() -> Result<(), Box<dyn Error>> {
+    for requests in [1, 10, 50] {
+        let start = Instant::now();
+        let runs = Explorer::new().try_run(|cluster| create(cluster, requests))?.runs;
+        let seconds = start.elapsed().as_secs_f64();
+        println!("{requests:2} requests: {runs:3} runs in {seconds:.3} s, {:.0} runs a second", runs as f64 / seconds);
+    }
+
+    let start = Instant::now();
+    let batches =
+        tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build()?.block_on(day())?;
+    println!("a day of a leader: {batches} batches in {:.3} s", start.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// Creates nodes, one request for each unless it meets a fault.
+async fn create(cluster: Cluster, nodes: usize) -> Result<(), Box<dyn Error>> {
+    let client = cluster.connect().await?;
+    for number in 0..nodes {
+        let path = format!("/node-{number}");
+        while client.create(&path, b"").await.is_err_and(|error| error.code() != Some(ErrorCode::NodeExists)) {}
+    }
+    Ok(())
+}
+
+/// Returns how many batches a leader makes in a day.
+async fn day() -> Result<usize, Box<dyn Error>> {
+    let cluster = Cluster::new();
+    tokio::spawn(lead(cluster.connect().await?));
+    sleep(Duration::from_secs(86_430)).await;
+    Ok(cluster.children("/batches").map_or(0, |names| names.len()))
+}
+
+async fn lead(client: Client) -> Result<(), zk_proto::client::Error> {
+    let candidate = LeaderLatch::new(&client, "/leader")?.campaign();
+    candidate.gained().await?;
+    loop {
+        sleep(Duration::from_secs(60)).await;
+        client.create("/batches/b", b"").sequential().parents().await?;
+    }
+}

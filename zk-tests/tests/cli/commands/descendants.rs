@@ -1,0 +1,102 @@
+//! The processes that a command of `lock` or `elect` has started.
+
+#![cfg(target_os = "linux")]
+
+use std::{fs, io::Write};
+
+use crate::support::{Running, Zk, file, in_memory, terminal, wait_until};
+
+/// A script that ends at SIGTERM. It starts a worker in the given way, which ignores that signal,
+/// and prints its process id and the node.
+fn job(name: &str, start: &str) -> String {
+    let worker = r#"sh -c 'trap "" TERM INT; echo $$ $ZK_NODE; exec sleep 60'"#;
+    file(name, format!("{}\nread line\n", start.replace("WORKER", worker)).as_bytes())
+}
+
+fn worker_and_node(running: &mut Running) -> (String, String) {
+    let line = std::iter::repeat_with(|| running.line()).find(|line| !line.starts_with("zk: ")).unwrap();
+    let (worker, node) = line.trim_end().split_once(' ').unwrap();
+    (worker.to_string(), node.to_string())
+}
+
+fn is_running(process: &str) -> bool {
+    fs::read_to_string(format!("/proc/{process}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+}
+
+fn on_terminal(zk: &Zk, line: &str) -> Running {
+    Running::of(terminal(&format!("{} -s {} {line}", crate::program(), zk.servers())))
+}
+
+#[test]
+fn workers_have_ended_when_zk_reports_the_loss() {
+    let (_server, zk) = in_memory();
+    // In the foreground, as an orphan, and in a session of its own.
+    for (index, start) in ["WORKER", "(WORKER &)", "setsid WORKER &"].into_iter().enumerate() {
+        for (command, has_terminal) in [("lock", false), ("elect", false), ("lock", true)] {
+            let line = format!("{command} /a --grace 200ms -- sh {}", job(&format!("job-{index}"), start));
+            let mut running = if has_terminal { on_terminal(&zk, &line) } else { zk.start(&line) };
+            let (worker, node) = worker_and_node(&mut running);
+
+            zk.ok(&format!("rm {node}"));
+
+            assert_eq!(running.child.wait().unwrap().code(), Some(121), "{line}");
+            assert!(!is_running(&worker), "{start} of {command}, terminal: {has_terminal}");
+        }
+    }
+}
+
+#[test]
+fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
+    let (_server, zk) = in_memory();
+    let worker =
+        r#"sh -c 'trap "sleep 0.3; echo saved; exit" TERM; echo $$ $ZK_NODE; while sleep 0.1; do :; done'; true"#;
+    let mut running =
+        zk.start(&format!("--session-timeout 20s lock /a --grace 4s -- sh {}", file("polite", worker.as_bytes())));
+    let (_, node) = worker_and_node(&mut running);
+
+    zk.ok(&format!("rm {node}"));
+
+    assert_eq!(running.line(), "saved");
+    assert_eq!(running.end().0.code(), Some(121));
+}
+
+#[test]
+fn workers_have_ended_when_a_signal_releases_the_lock() {
+    let (_server, zk) = in_memory();
+    let mut running = zk.start(&format!("lock /a --grace 200ms -- sh {}", job("job-signal", "WORKER &")));
+    let (worker, _) = worker_and_node(&mut running);
+
+    running.signal("TERM");
+
+    assert_eq!(running.child.wait().unwrap().code(), Some(143));
+    assert!(!is_running(&worker));
+}
+
+#[test]
+fn workers_that_outlive_a_command_are_reported_and_ended_orphans_are_reaped() {
+    let (_server, zk) = in_memory();
+    let mut running = zk.start(&format!("lock /a -- sh {}", job("job-ends", "(WORKER &); (WORKER &)")));
+    let ((first, _), (second, _)) = (worker_and_node(&mut running), worker_and_node(&mut running));
+    let kill = |process: &str| std::process::Command::new("sh").args(["-c", &format!("kill -9 {process}")]).status();
+    kill(&first).unwrap();
+    wait_until(|| fs::metadata(format!("/proc/{first}")).is_err());
+
+    running.stdin.take().unwrap().write_all(b"end\n").unwrap();
+
+    assert_eq!(running.child.wait().unwrap().code(), Some(0));
+    assert!(is_running(&second));
+    kill(&second).unwrap();
+    let (_, said) = running.end();
+    assert!(said.contains("processes that it started run on"), "{said}");
+}
+
+#[test]
+fn a_grace_period_that_outlasts_the_session_gets_a_warning() {
+    let (_server, zk) = in_memory();
+    for command in ["lock", "elect"] {
+        let outcome = zk.run(&format!("--session-timeout 8s {command} /a --grace 3s -- true"));
+        outcome.fails(0, &["--grace 3s is too long for the session timeout of 8s", "less than 2s"]);
+    }
+    zk.ok("--session-timeout 8s lock /a --grace 1s -- true");
+    zk.ok("--session-timeout 8s lock /a --grace 3s --on-loss warn -- true");
+}

@@ -1,0 +1,94 @@
+//! `edit`, and `--gzip`.
+
+use std::io::Read;
+
+use flate2::read::GzDecoder;
+
+use super::foreign_exports::gzip;
+use crate::support::{Outcome, Zk, in_memory};
+
+/// Runs `zk edit` with an editor.
+fn edit(zk: &Zk, path: &str, editor: &str) -> Outcome {
+    let mut command = zk.command(&format!("edit {path}").split(' ').collect::<Vec<_>>());
+    command.env("EDITOR", editor).env_remove("VISUAL").env("PROGRAM", crate::program());
+    Outcome::of(command.output().unwrap())
+}
+
+#[test]
+fn the_saved_text_of_the_editor_is_written() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a host=db1");
+
+    edit(&zk, "/a", "sed -i s/1/2/").ok();
+    assert_eq!(zk.ok("get /a"), "host=db2");
+
+    // Editors end the last line with a newline.
+    edit(&zk, "/a", "sh -c 'echo new > $0'").ok();
+    assert_eq!(zk.ok("get /a"), "new");
+    assert_eq!(server.get("/a").unwrap().1.version, 2);
+}
+
+#[test]
+fn nothing_is_written_if_the_editor_fails_or_changes_nothing() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a x");
+
+    edit(&zk, "/a", "sh -c 'echo new > $0; exit 3'").fails(1, &["the editor failed", "nothing was written"]);
+    let outcome = edit(&zk, "/a", "true");
+    assert_eq!((outcome.code, outcome.stderr.as_str()), (Some(0), "zk: /a: not changed\n"));
+    edit(&zk, "/a", "/none/such").fails(127, &["/none/such"]);
+    edit(&zk, "/a", "sh -c 'ln -sf /dev/zero $0'").fails(1, &["not a regular file"]);
+    edit(&zk, "/none", "true").fails(3, &["/none"]);
+    zk.run_with("create /binary -", &b"\xff"[..]).ok();
+    edit(&zk, "/binary", "true").fails(1, &["the data is not text"]);
+
+    assert_eq!(server.get("/a").unwrap().1.version, 0);
+}
+
+#[test]
+fn a_text_that_came_too_late_is_kept_in_a_file() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a x");
+
+    let outcome = edit(&zk, "/a", "sh -c '\"$PROGRAM\" set /a theirs; echo mine > $0'");
+
+    assert_eq!(zk.ok("get /a"), "theirs");
+    assert!(outcome.stderr.contains("/a: the node was changed meanwhile; your text is in "), "{outcome}");
+    let file = outcome.stderr.split_once("your text is in ").unwrap().1.split(' ').next().unwrap().trim();
+    assert_eq!(std::fs::read(file).unwrap(), b"mine\n");
+    std::fs::remove_file(file).unwrap();
+    outcome.fails(4, &[]);
+}
+
+#[test]
+fn compressed_data_is_read_edited_and_written() {
+    let (server, zk) = in_memory();
+    let stored = || {
+        let mut text = String::new();
+        GzDecoder::new(&server.get("/a").unwrap().0.unwrap()[..]).read_to_string(&mut text).unwrap();
+        text
+    };
+    zk.run_with("create /a -", gzip(b"host=db1")).ok();
+    assert_eq!(zk.ok("get --gzip /a"), "host=db1");
+    assert_eq!(zk.json("get --gzip /a")[0]["data"], "host=db1");
+
+    edit(&zk, "--gzip /a", "sed -i s/1/2/").ok();
+    assert_eq!(stored(), "host=db2");
+
+    let large = "x".repeat(1 << 20);
+    zk.run_with("set --gzip /a -", large.clone()).ok();
+    assert!(stored() == large);
+}
+
+#[test]
+fn data_that_cannot_be_unpacked_is_an_error() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a");
+    let too_much = gzip(&vec![0; 1 << 20]).repeat(65);
+    for (data, said) in [(&b"plain"[..], "not gzip"), (&too_much[..20], "cannot unpack"), (&too_much, "67108864 bytes")]
+    {
+        zk.run_with("set /a -", data).ok();
+
+        zk.run("get --gzip /a").fails(1, &["zk: /a: ", said]);
+    }
+}

@@ -1,0 +1,118 @@
+//! Access control lists of large trees, which are read over several connections.
+
+use std::{collections::BTreeMap, process::Command};
+
+use serde_json::{Value, json};
+use zk_proto::code::OpCode;
+use zk_testing::TestServer;
+
+use crate::support::{Outcome, Zk, in_memory, on_each_server};
+
+const NODES: usize = 9_000;
+const LISTS: [&str; 3] = ["world:anyone:r", "world:anyone:ra", "world:anyone:rwa"];
+
+/// Creates `/t`. The data of each node is its list; `shift` chooses which node gets which.
+fn create_tree(zk: &Zk, shift: usize) {
+    let node = |path: String, acl: &str| json!({ "path": path, "data": acl, "acl": [acl] });
+    let mut nodes = vec![node("/".into(), "world:anyone:cdrwa")];
+    nodes.extend((1..NODES).map(|number| node(format!("/{number}"), LISTS[(number + shift) % LISTS.len()])));
+    zk.run_with("import /t", Value::from(nodes).to_string()).ok();
+}
+
+#[track_caller]
+fn assert_each_has_its_list(exported: &str) {
+    let nodes: Vec<Value> = serde_json::from_str(exported).unwrap();
+    assert_eq!(nodes.len(), NODES);
+    assert_eq!(nodes.iter().find(|node| node["acl"] != json!([node["data"]])), None);
+}
+
+/// Returns how many sessions an export has closed.
+fn sessions_of(server: &TestServer, zk: &Zk, line: &str) -> u64 {
+    let closed = |requests: BTreeMap<OpCode, u64>| requests[&OpCode::CloseSession];
+    let before = closed(server.requests());
+    zk.ok(line);
+    closed(server.requests()) - before
+}
+
+#[test]
+fn each_node_of_a_large_copy_has_its_own_list() {
+    on_each_server("many-acls", |zk| {
+        create_tree(zk, 0);
+
+        zk.ok("cp -r /t /u");
+
+        assert_each_has_its_list(&zk.ok("export --acl --connections 1 /u"));
+    });
+}
+
+#[test]
+fn more_sessions_are_opened_only_for_the_lists_of_a_large_tree() {
+    let (server, zk) = in_memory();
+    create_tree(&zk, 0);
+
+    let lines = ["export --acl /t", "export --acl --connections 2 /t", "export --no-acl /t", "export --acl /t/1"];
+
+    assert_eq!(lines.map(|line| sessions_of(&server, &zk, line)), [8, 2, 1, 1]);
+    assert_eq!(server.sessions(), []);
+}
+
+#[test]
+fn a_list_that_times_out_ends_the_command_without_a_second_wait() {
+    let (server, zk) = in_memory();
+    zk.ok("create /t");
+    server.swallow_reply(OpCode::GetAcl);
+
+    zk.run("--timeout 300ms cp /t /u").fails(6, &["zk: /t", "no reply in time"]);
+
+    assert_eq!(server.requests()[&OpCode::GetAcl], 1);
+}
+
+#[test]
+fn a_walk_that_times_out_ends_the_command_before_lists_are_requested() {
+    let (server, zk) = in_memory();
+    zk.ok("create /t");
+    let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    for child in 0..200 {
+        zk_blocking::Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
+    }
+    // The data of so many children travels together, after the walk has returned their parent.
+    server.swallow_reply(OpCode::MultiRead);
+
+    zk.run("--timeout 300ms --small-nodes 1K cp -r /t /u").fails(6, &["zk: /t", "no reply in time"]);
+
+    assert_eq!(server.requests().get(&OpCode::GetAcl), None);
+}
+
+#[test]
+fn a_server_that_refuses_more_connections_gives_the_same_result() {
+    let server = TestServer::builder().options(|options| options.max_connections_per_address = 2).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    create_tree(&zk, 0);
+
+    assert_each_has_its_list(&zk.ok("export --acl /t"));
+}
+
+#[test]
+fn a_process_with_few_file_descriptors_gives_the_same_result() {
+    let (_server, zk) = in_memory();
+    create_tree(&zk, 0);
+    let mut shell = Command::new("sh");
+    shell.args(["-c", r#"ulimit -n 20 && exec "$0" export --acl /t"#, crate::program()]);
+
+    let output = shell.env("ZK_SERVERS", zk.servers()).output().unwrap();
+
+    assert_each_has_its_list(&Outcome::of(output).ok());
+}
+
+#[test]
+fn lists_from_a_server_with_another_state_are_read_again() {
+    let [(first, on_first), (second, on_second)] = [in_memory(), in_memory()];
+    second.begin_epoch();
+    create_tree(&on_first, 0);
+    create_tree(&on_second, 1);
+    let zk = Zk::on(format!("{},{}", first.connect_string(), second.connect_string()));
+
+    assert_each_has_its_list(&zk.ok("export --acl --connections 32 /t"));
+
+    assert!([first, second].iter().all(|server| server.requests().contains_key(&OpCode::GetAcl)));
+}

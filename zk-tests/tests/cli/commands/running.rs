@@ -1,0 +1,311 @@
+//! Commands that run while `zk` holds a lock or leads: `lock` and `elect`.
+
+use std::{io::Read, net::TcpListener, os::unix::process::ExitStatusExt, time::Duration};
+
+use crate::support::{Running, Zk, file, in_memory, on_each_server, wait_until};
+
+/// A command that prints its node, and runs until its standard input ends.
+const PATIENT: &str = "echo $ZK_NODE; read line; exit 7";
+/// A command that ends when it gets a signal, and reports that.
+const OBEDIENT: &str = "trap 'echo asked; exit 9' TERM INT; echo $ZK_NODE; read line; exit 7";
+/// A command that ignores the signal.
+const STUBBORN: &str = "trap '' TERM; echo $ZK_NODE; read line; exit 7";
+
+fn start(zk: &Zk, line: &str, script: &str) -> Running {
+    let mut words: Vec<&str> = line.split_whitespace().collect();
+    words.extend(["--", "sh", "-c", script]);
+    zk.start_words(&words)
+}
+
+/// Waits for the end. Returns the exit code, and the rest of standard output and standard error.
+fn end(mut running: Running) -> (Option<i32>, String, String) {
+    let mut printed = String::new();
+    // Standard output ends only when the command's own children have ended too.
+    running.stdout.take().unwrap().read_to_string(&mut printed).unwrap();
+    let (status, said) = running.end();
+    (status.code(), printed, said)
+}
+
+#[test]
+fn a_command_runs_under_the_lock_and_its_exit_code_is_passed_on() {
+    on_each_server("lock", |zk| {
+        let mut running =
+            start(zk, "lock /locks/a --id me", "echo $ZK_PATH $ZK_FENCING_TOKEN $ZK_NODE; read line; exit 7");
+        let line = running.line();
+        let [path, token, node] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
+        assert_eq!(path, "/locks/a");
+        assert!(node.starts_with("/locks/a/_c_") && node.contains("-lock-"), "{node}");
+        let created = &zk.json(&format!("stat {node}"))[0]["stat"]["czxid"];
+        assert_eq!(created.as_str().unwrap(), format!("{:#x}", token.parse::<u64>().unwrap()));
+        assert_eq!(zk.ok(&format!("get {node}")), "me");
+
+        drop(running.stdin.take());
+
+        assert_eq!(end(running), (Some(7), String::new(), String::new()));
+        // The lock's parent is a container, which the server may have deleted by now.
+        assert_eq!(zk.run("ls /locks/a").text(), "");
+    });
+}
+
+#[test]
+fn the_command_can_ask_the_same_servers_and_check_that_it_holds_the_lock() {
+    let (server, zk) = in_memory();
+    zk.ok("create /guarded old");
+    let script = format!("printf 'check %s\\nset /guarded new\\n' $ZK_NODE | '{}' multi -", crate::program());
+
+    let outcome = zk.run_words(&["lock", "/locks/a", "--", "sh", "-c", &script]);
+
+    assert_eq!((outcome.code, outcome.stderr.as_str()), (Some(0), ""), "{outcome}");
+    assert_eq!(zk.ok("get /guarded"), "new");
+    assert!(server.sessions().is_empty());
+}
+
+#[test]
+fn without_the_lock_the_command_is_not_run_and_zk_exits_with_124() {
+    let (_server, zk) = in_memory();
+    let mut holder = start(&zk, "lock /locks/a", PATIENT);
+    holder.line();
+
+    for (how, said) in [("--try", "another client holds the lock"), ("--wait 50ms", "not acquired in time")] {
+        let mut words = vec!["lock", "/locks/a"];
+        words.extend(how.split(' '));
+        words.extend(["--", "echo", "run"]);
+        zk.run_words(&words).fails(124, &["/locks/a", said]);
+    }
+    assert_eq!(zk.ok("ls /locks/a").lines().count(), 1);
+
+    drop(holder.stdin.take());
+    assert_eq!(end(holder).0, Some(7));
+    assert_eq!(zk.ok("lock /locks/a --try --layout kazoo -- echo run"), "run\n");
+}
+
+#[test]
+fn a_command_is_ended_when_the_lock_is_lost() {
+    on_each_server("lock-lost", |zk| {
+        let mut running = start(zk, "lock /locks/a", OBEDIENT);
+        let node = running.line();
+
+        zk.ok(&format!("rm {node}"));
+
+        let (code, printed, said) = end(running);
+        assert_eq!((code, printed.as_str()), (Some(121), "asked\n"), "{said}");
+        assert!(said.contains("another client has deleted its node; telling the command to end"), "{said}");
+    });
+}
+
+#[test]
+fn a_command_that_does_not_end_is_killed_with_its_children() {
+    let (server, zk) = in_memory();
+    let script = format!("sleep 1000 & {STUBBORN}");
+    let mut running = start(&zk, "lock /locks/a --grace 100ms", &script);
+    running.line();
+
+    server.expire_sessions();
+
+    let (code, printed, said) = end(running);
+    assert_eq!((code, printed.as_str()), (Some(121), ""), "{said}");
+    assert!(said.contains("the session has ended; telling the command to end"), "{said}");
+    assert!(said.contains("has not ended; killing it"), "{said}");
+}
+
+#[test]
+fn commands_end_when_a_changed_password_ends_the_client() {
+    let login = |password| {
+        let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
+        file("rotated-jaas.conf", format!("Server {{ {module} required user_app=\"{password}\"; }};").as_bytes())
+    };
+    let server = zk_testing::ensemble::Builder::new()
+        .system_property("java.security.auth.login.config", login("first"))
+        .property("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
+        .max_session_timeout(Duration::from_secs(600));
+    let server = server.start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    let holders = ["lock /lock", "elect /election --again --on-suspend expired"].map(|line| {
+        let mut running = start(&zk, &format!("--sasl digest-md5:app:first --session-timeout 600s {line}"), OBEDIENT);
+        running.line();
+        running
+    });
+
+    server.stop().unwrap();
+    login("second");
+    server.start_again().unwrap();
+
+    for (running, code) in holders.into_iter().zip([121, 125]) {
+        let (found, printed, said) = end(running);
+        assert_eq!((found, printed.as_str()), (Some(code), "asked\n"), "{said}");
+    }
+}
+
+#[test]
+fn another_signal_can_ask_the_command_to_end() {
+    let (_server, zk) = in_memory();
+    let mut running =
+        start(&zk, "lock /locks/a --signal int", "trap 'echo asked; exit 9' INT; echo $ZK_NODE; read line");
+    let node = running.line();
+
+    zk.ok(&format!("rm {node}"));
+
+    let (code, printed, _) = end(running);
+    assert_eq!((code, printed.as_str()), (Some(121), "asked\n"));
+}
+
+#[test]
+fn a_lost_lock_may_be_reported_only() {
+    let (_server, zk) = in_memory();
+    let mut running = start(&zk, "lock /locks/a --on-loss warn", PATIENT);
+    let node = running.line();
+
+    zk.ok(&format!("rm {node}"));
+
+    assert!(running.note().ends_with("another client has deleted its node; the command continues"));
+    drop(running.stdin.take());
+    assert_eq!(end(running).0, Some(7));
+}
+
+#[test]
+fn a_lost_connection_is_reported_and_the_command_runs_on() {
+    let (server, zk) = in_memory();
+    let mut running = start(&zk, "lock /locks/a", PATIENT);
+    running.line();
+
+    server.cut_connections();
+
+    assert_eq!(running.note(), "zk: /locks/a: connection lost; the lock is held as long as the session lives");
+    let again = running.note();
+    let expected = "zk: /locks/a: connected again, the lock is still held (connection lost: the server ";
+    assert!(again.starts_with(expected), "{again}");
+    drop(running.stdin.take());
+    assert_eq!(end(running), (Some(7), String::new(), String::new()));
+}
+
+#[test]
+fn signals_are_forwarded_to_the_command_and_its_children() {
+    for line in ["lock /one", "elect /one"] {
+        for (name, number) in [("TERM", 15), ("INT", 2)] {
+            let (server, zk) = in_memory();
+            let mut running = start(&zk, line, OBEDIENT);
+            running.line();
+            running.signal(name);
+            let (code, printed, said) = end(running);
+            assert_eq!((code, printed.as_str()), (Some(9), "asked\n"), "{line}: {said}");
+
+            let mut running = start(&zk, line, "sleep 1000 & echo $ZK_NODE; exec sleep 1000");
+            running.line();
+            running.signal("TERM");
+            assert_eq!(end(running).0, Some(128 + 15), "{line} and {number}");
+            assert!(server.sessions().is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_signal_while_waiting_ends_it_and_nothing_is_run() {
+    let (server, zk) = in_memory();
+    let mut holder = start(&zk, "lock /locks/a", PATIENT);
+    holder.line();
+    for line in ["lock /locks/a", "elect /locks/a --layout curator-selector"] {
+        let waiting = start(&zk, line, "echo run");
+        wait_until(|| server.children("/locks/a").is_some_and(|children| children.len() == 2));
+
+        waiting.signal("TERM");
+
+        let mut waiting = waiting;
+        let mut printed = String::new();
+        waiting.stdout.take().unwrap().read_to_string(&mut printed).unwrap();
+        let (status, said) = waiting.end();
+        assert_eq!((status.signal(), printed.as_str(), said.as_str()), (Some(15), "", ""), "{line}");
+        assert_eq!(server.children("/locks/a").unwrap().len(), 1, "{line}");
+    }
+}
+
+#[test]
+fn commands_that_cannot_be_run_and_failures_of_zk_have_their_own_exit_codes() {
+    let (server, zk) = in_memory();
+    let silent = TcpListener::bind("localhost:0").unwrap();
+    let nowhere = Zk::on(silent.local_addr().unwrap().to_string());
+    for command in ["lock", "elect"] {
+        let outcome = zk.run(&format!("{command} /a -- /none/such"));
+        assert_eq!(outcome.code, Some(127), "{outcome}");
+        assert_eq!(zk.run(&format!("{command} /a -- /")).code, Some(126));
+        nowhere.run(&format!("--timeout 200ms {command} /a -- echo run")).fails(125, &["no session within 200ms"]);
+        zk.run(&format!("{command} a -- echo run")).fails(2, &["invalid path"]);
+        zk.run(&format!("{command} /a")).fails(2, &["COMMAND"]);
+        zk.ok("create --acl world:anyone:r /closed");
+        zk.run(&format!("{command} /closed -- echo run")).fails(125, &["/closed", "permission missing"]);
+        zk.ok("rm /closed");
+    }
+    assert!(server.sessions().is_empty());
+}
+
+#[test]
+fn the_elected_run_their_commands_one_after_the_other() {
+    on_each_server("elect", |zk| {
+        let mut first = start(zk, "elect /elections/a --id one", PATIENT);
+        let node = first.line();
+        assert!(node.starts_with("/elections/a/_c_") && node.contains("-latch-"), "{node}");
+        assert_eq!(zk.ok(&format!("get {node}")), "one");
+        let mut second = start(zk, "elect /elections/a --id two", PATIENT);
+        wait_until(|| zk.ok("ls /elections/a").lines().count() == 2);
+        zk.run("elect /elections/a --wait 50ms -- echo run").fails(124, &["/elections/a", "not elected in time"]);
+
+        drop(first.stdin.take());
+
+        assert_eq!(end(first).0, Some(7));
+        assert_eq!(zk.ok(&format!("get {}", second.line())), "two");
+        drop(second.stdin.take());
+        assert_eq!(end(second).0, Some(7));
+    });
+}
+
+#[test]
+fn the_command_of_a_former_leader_is_ended() {
+    let (_server, zk) = in_memory();
+    let mut running = start(&zk, "elect /elections/a", OBEDIENT);
+    let node = running.line();
+
+    zk.ok(&format!("rm {node}"));
+
+    let (code, printed, said) = end(running);
+    assert_eq!((code, printed.as_str()), (Some(121), "asked\n"), "{said}");
+}
+
+#[test]
+fn an_elected_command_runs_in_each_term_until_it_fails() {
+    let (server, zk) = in_memory();
+    let mut running = start(&zk, "elect /elections/a --again", OBEDIENT);
+    let first = running.line();
+    zk.ok(&format!("rm {first}"));
+    assert_eq!(running.line(), "asked");
+    let second = running.line();
+    server.expire_sessions();
+    assert_eq!(running.line(), "asked");
+    let third = running.line();
+    let numbers = [first, second, third].map(|node| node.rsplit('-').next().unwrap().to_owned());
+    assert_eq!(numbers, ["0000000000", "0000000001", "0000000002"]);
+
+    drop(running.stdin.take());
+
+    assert_eq!(end(running).0, Some(7), "a command that fails is not run again");
+    assert!(server.sessions().is_empty());
+}
+
+#[test]
+fn the_holder_and_the_waiters_of_a_lock_are_shown() {
+    on_each_server("lock-show", |zk| {
+        assert_eq!(zk.ok("lock --show /locks/a"), "");
+        let mut holder = zk.start_words(&["lock", "/locks/a", "--", "sh", "-c", "echo held; read line"]);
+        assert_eq!(holder.line(), "held");
+        let waiter = zk.start("lock /locks/a --id me -- true");
+        wait_until(|| zk.ok("lock --show /locks/a").lines().count() == 2);
+
+        let shown = zk.json("lock --show /locks/a");
+
+        assert_eq!((&shown[0]["role"], &shown[1]["role"]), (&"holds".into(), &"waits".into()));
+        let id = shown[0]["id"].as_str().unwrap();
+        assert!(id.ends_with(&format!(":{}", holder.child.id())) && id.len() > 4, "{id}");
+        assert_eq!(shown[1]["id"], "me");
+        assert!(zk.ok("lock --show /locks/a").starts_with("holds since 20"));
+        drop(holder.stdin.take());
+        assert!(holder.end().0.success() || waiter.end().0.success());
+    });
+}

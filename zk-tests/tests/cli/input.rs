@@ -1,0 +1,107 @@
+//! Text from people and other programs, in the encodings in which they save it.
+
+use crate::support::{Outcome, file, in_memory};
+
+/// Returns a text in the forms in which editors save it.
+fn forms(text: &str) -> Vec<(&'static str, Vec<u8>)> {
+    let with_crlf = text.replace('\n', "\r\n");
+    let units = |text: &str| text.encode_utf16().collect::<Vec<u16>>();
+    vec![
+        ("utf-8", text.as_bytes().to_vec()),
+        ("utf-8 with a mark", [b"\xef\xbb\xbf", text.as_bytes()].concat()),
+        ("crlf", with_crlf.clone().into_bytes()),
+        ("utf-16le", [0xfeff].into_iter().chain(units(&with_crlf)).flat_map(u16::to_le_bytes).collect()),
+        ("utf-16be", [0xfeff].into_iter().chain(units(text)).flat_map(u16::to_be_bytes).collect()),
+        ("utf-16le without a mark", units(text).into_iter().flat_map(u16::to_le_bytes).collect()),
+    ]
+}
+
+#[test]
+fn text_is_read_in_the_encodings_in_which_it_is_saved() {
+    for (name, operations) in forms("create /a größe\nset /a 'two words' # as in a shell\ncreate /a/b\n") {
+        let (server, zk) = in_memory();
+        zk.ok(&format!("multi {}", file("encoded-multi", &operations)));
+        assert_eq!(server.get("/a").unwrap().0.unwrap(), "two words", "{name}");
+        zk.run_with("multi", operations).fails(4, &["standard input, line 1: /a: node exists"]);
+    }
+    for (name, nodes) in forms("[\n{\"path\":\"/\",\"data\":\"größe\"},\n{\"path\":\"/b\"}\n]\n") {
+        let (server, zk) = in_memory();
+        zk.ok(&format!("import /a {}", file("encoded-import", &nodes)));
+        zk.run_with("import /b", nodes).ok();
+        assert_eq!(server.get("/a").unwrap().0.unwrap(), "größe", "{name}");
+        assert!(server.get("/b/b").is_some(), "{name}");
+    }
+    for (name, credentials) in forms("# whose\n\n  digest:bob:hunter2\n") {
+        let (_server, zk) = in_memory();
+        zk.ok("--auth digest:bob:hunter2 create /a secret --acl auth::cdrwa");
+        let credentials = file("encoded-auth", &credentials);
+        assert_eq!(zk.ok(&format!("get /a --auth-file {credentials}")), "secret", "{name}");
+    }
+}
+
+#[test]
+fn credentials_that_may_be_misread_are_refused_with_their_line() {
+    let (_server, zk) = in_memory();
+    for (contents, said) in [
+        ("digest:a:b\ndigest:bob:hunter2 \n", "line 2"),
+        ("digest:bob:hunter2\t\n", "line 1"),
+        ("\ndigest bob:hunter2", "line 2"),
+    ] {
+        let credentials = file("bad-credentials", contents.as_bytes());
+        let outcome = zk.run(&format!("--auth-file {credentials} ls"));
+        assert!(!outcome.stderr.contains("hunter2"), "{outcome}");
+        outcome.fails(2, &["zk: --auth-file: ", &credentials, said]);
+    }
+}
+
+#[test]
+fn text_in_another_encoding_is_refused_with_its_line() {
+    let (server, zk) = in_memory();
+    let operations = file("latin", b"create /a\ncreate /b gr\xf6\xdfe\n");
+    zk.run(&format!("multi {operations}")).fails(2, &["latin, line 2: ", "save the file as UTF-8"]);
+    let utf32: Vec<u8> = "\u{feff}[]".chars().flat_map(|character| u32::from(character).to_le_bytes()).collect();
+    zk.run(&format!("import /a {}", file("utf-32", &utf32))).fails(1, &["utf-32: ", "save the file as UTF-8"]);
+    assert!(server.get("/a").is_none());
+}
+
+#[test]
+fn a_field_that_import_does_not_know_is_refused_before_anything_is_written() {
+    let (server, zk) = in_memory();
+    zk.ok("create /t keep");
+    let nodes = file("fields", b"[{\"path\":\"/a\"},\n{\"path\":\"/\",\"value\":\"new\"}]");
+
+    zk.run(&format!("import --overwrite /t {nodes}")).fails(1, &["fields: unknown field `value`", "line 2"]);
+
+    assert_eq!(zk.ok("get /t"), "keep");
+    assert!(server.get("/t/a").is_none());
+    let twice = "[{\"path\":\"/\",\"data\":\"a\",\"data\":\"b\"}]";
+    zk.run_with("import --overwrite /t", twice).fails(1, &["duplicate field \"data\""]);
+}
+
+#[test]
+fn quotes_and_comments_in_a_multi_are_those_of_a_shell() {
+    let (server, zk) = in_memory();
+
+    zk.run_with("multi", "create /a 'say \"hi\"' # and more\ncreate /b # nothing\ncreate /c \"#1\"\n").ok();
+
+    let data = |path: &str| server.get(path).unwrap().0.unwrap();
+    assert_eq!((data("/a"), data("/b"), data("/c")), ("say \"hi\"".into(), "".into(), "#1".into()));
+    for line in ["set /a {\"a\":1}", "set /a it's", "set /a 'open"] {
+        zk.run_with("multi", line).fails(2, &["line 1: ", "quote"]);
+    }
+}
+
+#[test]
+fn a_node_is_not_emptied_by_a_command_that_has_failed() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a keep");
+    let pipe = format!("'{0}' get /none | '{0}' set /a -", crate::program());
+    let mut shell = std::process::Command::new("sh");
+    let outcome = Outcome::of(shell.args(["-c", &pipe]).env("ZK_SERVERS", server.connect_string()).output().unwrap());
+
+    outcome.fails(1, &["standard input: it was empty, so the node was not changed"]);
+
+    assert_eq!(zk.ok("get /a"), "keep");
+    zk.run_with("set --allow-empty /a -", "").ok();
+    assert_eq!(zk.ok("get /a"), "");
+}

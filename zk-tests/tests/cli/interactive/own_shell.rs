@@ -1,0 +1,156 @@
+//! `shell`, and the completion of nodes.
+
+use std::{
+    io::{BufReader, Read, Write},
+    process::{Child, ChildStdin, ChildStdout, Command, Stdio},
+};
+
+use crate::support::{Outcome, Zk, in_memory, on_each_server, terminal, wait_until};
+
+#[test]
+fn lines_are_carried_out_in_one_session() {
+    on_each_server("shell", |zk| {
+        let lines = "create app # as a shell reads it\ncd app\npwd\ncreate 'a b' 'two words'\nget 'a b'\n\
+                     create -e me\nephemerals .\ncd ..\nls -R\nset -- app -x\nget /app\nexit\nget /none\n";
+
+        let outcome = zk.run_with("shell", lines);
+
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        let (before, after) = outcome.text().split_once("/app/me\n0x").unwrap();
+        assert_eq!(before, "/app\n/app\n/app/a b\ntwo words");
+        assert!(after.ends_with(" /app/me\n/\n/app\n/app/a b\n/app/me\n-x"), "{after}");
+        assert_eq!(outcome.stderr, "zk: /app/me is there until this shell ends\n");
+        assert_eq!(zk.ok("ls /app"), "a b\n");
+    });
+}
+
+#[test]
+fn the_first_line_that_fails_is_named_and_ends_it() {
+    let (server, zk) = in_memory();
+    zk.run_with("shell", "create /a\nget /none\ncreate /b\n").fails_with_output(3, "/a\n", &["/none: no such node"]);
+    assert!(server.get("/b").is_none());
+    zk.run_with("shell", "cd /none").fails(3, &["/none"]);
+    zk.run_with("shell", "shell").fails(2, &["standard input, line 1: the shell is already running"]);
+    zk.run_with("shell", "get /a b").fails(2, &["unexpected argument"]);
+    assert!(server.sessions().is_empty());
+}
+
+#[test]
+fn a_line_may_name_another_server() {
+    let ((_one, zk), (other, _)) = (in_memory(), in_memory());
+    let lines = format!("create /a 1\n-s {} create /b 2\nls\n", other.connect_string());
+
+    assert_eq!(zk.run_with("shell", lines).ok(), "/a\n/b\na\nzookeeper\n");
+
+    assert!(other.get("/b").is_some());
+}
+
+/// The shell on a terminal, with a test that types.
+struct Typist {
+    terminal: Child,
+    keys: ChildStdin,
+    shown: BufReader<ChildStdout>,
+}
+
+impl Typist {
+    fn new(zk: &Zk) -> Self {
+        let mut command = terminal(&format!("{} shell", crate::program()));
+        command.env("ZK_SERVERS", zk.servers()).env("XDG_STATE_HOME", env!("CARGO_TARGET_TMPDIR"));
+        let mut terminal = command.env("TERM", "xterm").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let (keys, shown) = (terminal.stdin.take().unwrap(), BufReader::new(terminal.stdout.take().unwrap()));
+        Self { terminal, keys, shown }
+    }
+
+    /// Waits until the terminal shows a text. Returns the text before it.
+    fn see(&mut self, expected: &str) -> String {
+        let mut seen = Vec::new();
+        while !seen.ends_with(expected.as_bytes()) {
+            let mut byte = [0];
+            let count = self.shown.read(&mut byte).unwrap();
+            assert!(count > 0, "{expected:?} is not shown: {}", String::from_utf8_lossy(&seen));
+            seen.push(byte[0]);
+        }
+        String::from_utf8(seen).unwrap()
+    }
+
+    fn press(&mut self, keys: &str) {
+        self.keys.write_all(keys.as_bytes()).unwrap();
+    }
+
+    fn end(mut self) {
+        self.press("exit\r");
+        drop(self.keys);
+        assert!(self.terminal.wait().unwrap().success());
+    }
+}
+
+#[test]
+fn tab_completes_commands_and_nodes() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /application found-it");
+    zk.ok("create /application/config below");
+    let mut typist = Typist::new(&zk);
+
+    typist.see("/> ");
+    typist.press("get /appl\t\r");
+    typist.see("found-it");
+    typist.see("/> ");
+    typist.press("cd appl\t\r");
+    typist.see("/application> ");
+    typist.press("ge\tconf\t\r");
+    typist.see("below");
+    typist.see("/application> ");
+    typist.end();
+}
+
+#[test]
+fn ctrl_c_ends_a_command_and_not_the_session() {
+    let (server, zk) = in_memory();
+    let mut typist = Typist::new(&zk);
+    typist.see("/> ");
+    typist.press("create -e /me\r");
+    typist.see("/me is there");
+    typist.see("/> ");
+    typist.press("wait /never\r");
+    wait_until(|| !server.watches().is_empty());
+
+    typist.press("\x03");
+    typist.see("^C");
+    typist.see("/> ");
+    assert!(server.get("/me").is_some());
+    typist.press("create /after\r");
+    typist.see("\n/after\r\n");
+    typist.see("/> ");
+    typist.end();
+
+    assert!(server.get("/after").is_some());
+    assert!(server.get("/me").is_none());
+}
+
+#[test]
+fn nodes_are_completed_in_other_shells() {
+    let (server, zk) = in_memory();
+    for line in ["create /app", "create /apple", "create /app/10.0.0.1:9092", "create /b"] {
+        zk.ok(line);
+    }
+    assert_eq!(zk.run_words(&["complete", "--", "zk get /ap"]).ok(), "/app\n/apple\n");
+    let elsewhere = Zk::without_server();
+    let line = format!("zk -s {} --json get /app/", server.connect_string());
+    assert_eq!(elsewhere.run_words(&["complete", "--", &line]).ok(), "/app/10.0.0.1:9092\n");
+
+    let script = crate::support::file("completion.bash", zk.ok("completion bash").as_bytes());
+    let program = crate::program();
+    let complete = |line: &str, words: &str| {
+        let ask = format!(
+            "compopt() {{ :; }}; COMP_LINE='{line}'; COMP_POINT=${{#COMP_LINE}}; COMP_WORDS=({program} {words}); \
+             COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); _zk_line {program} \"${{COMP_WORDS[COMP_CWORD]}}\" zk; echo ${{COMPREPLY[@]}}"
+        );
+        let mut bash = Command::new("bash");
+        bash.args(["-c", &format!("source {script}; {ask}")]).env("ZK_SERVERS", server.connect_string());
+        Outcome::of(bash.output().unwrap()).ok()
+    };
+    assert_eq!(complete("zk get /ap", "get /ap"), "/app /apple\n");
+    // Bash splits words at colons, and expects the last part.
+    assert_eq!(complete("zk get /app/10.0.0.1:9", "get /app/10.0.0.1 : 9"), "9092\n");
+    assert_eq!(complete("zk ex", "ex"), "export\n");
+}

@@ -1,0 +1,109 @@
+//! Pipes, help and completion.
+
+use std::process::{Command, Stdio};
+
+use crate::support::{ClosedPort, Zk, in_memory, terminal};
+
+#[test]
+fn output_to_a_closed_pipe_ends_quietly() {
+    let (_server, zk) = in_memory();
+    let nodes: Vec<String> = (0..5_000).map(|n| format!("{{\"path\":\"/node-{n:04}\"}}")).collect();
+    zk.run_with("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();
+    for line in ["ls -R /", "ls /t", "ls -l /t", "tree /", "export /", "--json ls -R /"] {
+        let mut running = zk.start(line);
+        assert!(!running.line().is_empty());
+        drop(running.stdout.take());
+
+        let (status, said) = running.end();
+        assert_eq!((status.code(), said.as_str()), (Some(0), ""), "{line}");
+    }
+    let mut help = Command::new(crate::program()).arg("--help").stdout(Stdio::piped()).spawn().unwrap();
+    drop(help.stdout.take());
+    assert_eq!(help.wait().unwrap().code(), Some(0));
+}
+
+#[test]
+fn a_disk_that_is_full_is_an_error() {
+    let (_server, zk) = in_memory();
+    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+
+    let output = zk.command(&["ls", "/"]).stdout(full).output().unwrap();
+
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8(output.stderr).unwrap().contains("No space left"));
+}
+
+#[test]
+fn help_is_the_documentation() {
+    let zk = Zk::without_server();
+    let help = zk.ok("--help");
+    for topic in
+        ["Examples:", "Exit codes:", "ZK_SERVERS", "ZK_AUTH", "--json", "standard input", "the node does not exist"]
+    {
+        assert!(help.contains(topic), "{topic}");
+    }
+    let docs = docs();
+    for command in commands(&help) {
+        let own = zk.ok(&format!("{command} --help"));
+        assert!(own.contains("Usage: zk "), "{own}");
+        let is_named = [format!("zk {command}"), format!("`{command}")].iter().any(|name| docs.contains(name));
+        assert!(is_named, "docs/cli.md says nothing of {command}");
+    }
+    assert!(zk.ok("multi --help").contains("create [-s] [-c] [--ttl MS] PATH [DATA]"));
+    assert!(zk.ok("admin --help").contains("mntr"));
+    assert!(zk.ok("--version").starts_with("zk "));
+}
+
+fn docs() -> String {
+    std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md")).unwrap()
+}
+
+/// Returns the names of the commands that the help lists.
+fn commands(help: &str) -> Vec<&str> {
+    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let names: Vec<&str> = lines.filter_map(|line| line.split_whitespace().next()).collect();
+    assert!(names.len() > 30 && names.contains(&"mirror"), "{names:?}");
+    names
+}
+
+#[test]
+fn the_tour_in_the_docs_consists_of_command_lines() {
+    let docs = docs();
+    let closed = ClosedPort::new();
+    let nowhere = closed.address.to_string();
+    let zk = Zk::on(&nowhere);
+    let lines: Vec<&str> = docs.lines().filter(|line| line.starts_with("zk ")).collect();
+    for line in &lines {
+        let words = line.split_whitespace().skip(1).take_while(|word| !["#", ">", "|"].contains(word));
+        // Only this server is used, which does not exist.
+        let is_server = |before: &str| ["-s", "--servers", "--other"].contains(&before);
+        let mut before = "";
+        let words: Vec<&str> =
+            words.map(|word| if is_server(std::mem::replace(&mut before, word)) { &*nowhere } else { word }).collect();
+        // There is no server, and the files do not exist, but each command line must be valid.
+        let outcome = zk.run_words(&[&["--timeout", "1ms"], &words[..]].concat());
+        assert!(matches!(outcome.code, Some(0 | 1 | 6 | 125)), "{line}: {outcome}");
+    }
+    assert!(lines.len() > 15, "the tour is found");
+}
+
+#[test]
+fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
+    let (server, zk) = in_memory();
+    let nodes: Vec<String> = (0..300).map(|n| format!("{{\"path\":\"/{n}\"}}")).collect();
+    zk.run_with("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();
+    zk.ok("cp -r /t /u");
+    // Longer than the time after which the progress is shown, and each reply takes as long.
+    server.delay_replies(std::time::Duration::from_millis(500));
+
+    let program = crate::program();
+    let on_terminal = format!("{program} -s {} rm -r /t", server.connect_string());
+    let output = terminal(&on_terminal).stdin(Stdio::null()).output().unwrap();
+    let shown = String::from_utf8(output.stdout).unwrap();
+    let piped = zk.run("rm -r /u");
+
+    assert!(shown.contains("deleting [") && shown.contains(" of 301"), "{shown:?}");
+    assert!(shown.ends_with("\r\u{1b}[K"), "the line is taken away: {shown:?}");
+    assert_eq!((piped.code, piped.stderr.as_str()), (Some(0), ""));
+    assert!(server.get("/t").is_none() && server.get("/u").is_none());
+}

@@ -1,0 +1,33 @@
+//! Runs `zk` as a process, and checks its output, its messages on standard error, and its exit
+//! codes.
+
+// They send signals and run shells.
+#![cfg(unix)]
+
+mod commands;
+mod errors;
+mod incomplete_files;
+mod input;
+mod interactive;
+mod security;
+mod server_files;
+mod server_memory;
+mod support;
+mod tour;
+mod writes;
+
+use std::{fs, io::ErrorKind, os::unix, path::Path, sync::LazyLock};
+
+/// Returns the path of `zk`. Two packages cannot build a program of one name, so this is a link.
+fn program() -> &'static str {
+    static LINK: LazyLock<String> = LazyLock::new(|| {
+        let built = Path::new(env!("CARGO_BIN_EXE_zk-under-test"));
+        let link = built.with_file_name("under-test").join("zk");
+        fs::create_dir_all(link.parent().unwrap()).unwrap();
+        match unix::fs::symlink("../zk-under-test", &link) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => panic!("{link:?}: {error}"),
+            _ => link.into_os_string().into_string().unwrap(),
+        }
+    });
+    &LINK
+}

@@ -1,0 +1,128 @@
+//! The Java client's files, key stores and encrypted keys.
+
+use std::process::Command;
+
+use zk_testing::{Authority, TestServer};
+
+use crate::support::{Outcome, Zk, file};
+
+pub(super) const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+
+pub(super) fn run(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> Outcome {
+    let words: Vec<_> = line.split_whitespace().collect();
+    Outcome::of(zk.command(&words).envs(variables.iter().copied()).output().unwrap())
+}
+
+/// Converts a file by `openssl`, with the password `hunter2`.
+fn encrypted(name: &str, pem: &str, command: &str) -> String {
+    let input = file(&format!("{name}.plain"), pem.as_bytes());
+    let mut openssl = Command::new("openssl");
+    let output = openssl.args(command.split(' ')).args(["-in", &input, "-passout", "pass:hunter2"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    file(name, &output.stdout)
+}
+
+#[test]
+fn options_replace_variables_and_these_replace_properties() {
+    let server = TestServer::builder().sasl_user("bob", "hunter2").sasl_user("ann", "hunter3").start().unwrap();
+    let jaas = file("bob.jaas", format!("Other {{ {DIGEST} username=bob password=hunter2; }};").as_bytes());
+    let properties = format!(
+        "zookeeper.connect={}\nzookeeper.sasl.clientconfig=Other\njute.maxbuffer=200\nzookeeper.set.acl=true",
+        server.connect_string()
+    );
+    let config = file("kafka.properties", properties.as_bytes());
+    let (zk, both) = (Zk::on(""), format!("--client-config {config} --jaas {jaas}"));
+    let ann = [("ZK_SASL", "digest-md5:ann:hunter3"), ("ZK_CLIENT_CONFIG", &config)];
+    let create = format!("create /a {}", "x".repeat(300));
+
+    assert!(run(&zk, &format!("{both} whoami"), &ann).ok().contains("sasl: bob\n"));
+    assert!(run(&zk, "whoami", &ann).ok().contains("sasl: ann\n"));
+    assert!(run(&zk, "whoami", &[("ZK_JAAS", &jaas), ("ZK_CLIENT_CONFIG", &config)]).ok().contains("sasl: bob\n"));
+    assert!(run(&zk, &format!("{both} whoami"), &[("ZK_SASL", "invalid")]).ok().contains("sasl: bob\n"));
+    assert!(zk.run_with(&format!("{both} shell"), "whoami\n").ok().contains("sasl: bob\n"));
+    zk.run(&format!("{both} {create}")).fails(1, &["the limit is"]);
+    zk.ok(&format!("{both} --max-size 1k {create}"));
+    assert_eq!(zk.ok(&format!("{both} acl get /a")), "sasl:bob:cdrwa\nworld:anyone:r\n");
+    Zk::without_server().run(&format!("{both} --timeout 100ms ls")).fails(6, &[]);
+}
+
+#[test]
+fn an_unsupported_setting_is_named_before_any_connection() {
+    let zk = Zk::without_server();
+    let config = file("ocsp.properties", b"zookeeper.client.secure=true\r\nzookeeper.ssl.ocsp=true\r\n");
+    let jaas = file("ldap.jaas", b"Client { a.LdapModule required password=hunter2; };");
+
+    zk.run(&format!("--client-config {config} ls")).fails(2, &["ocsp.properties, line 2: zookeeper.ssl.ocsp: "]);
+    zk.run(&format!("--jaas {jaas} ls")).fails(2, &["ldap.jaas, line 1: a.LdapModule: "]);
+    zk.run("--client-config /no/such/file ruok").fails(2, &["/no/such/file: cannot read it"]);
+}
+
+#[test]
+fn passwords_of_stores_and_keys_come_from_variables_and_files() {
+    let authority = Authority::new("an authority");
+    let own = authority.issue(["a client"]);
+    let server = TestServer::builder().mutual_tls(&authority.issue(["127.0.0.1"]), &authority.pem()).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    let (ca, cert) =
+        (file("stores-ca.pem", authority.pem().as_bytes()), file("stores.pem", own.certificates.as_bytes()));
+    let store = encrypted("own.p12", &own.key_store(), "pkcs12 -export -iter 10");
+    let key = encrypted("own-encrypted.key", &own.key, "pkcs8 -topk8 -iter 10");
+    let password = file("password.txt", b"hunter2\r\n");
+    let by_store = format!("--tls-trust-store {ca} --tls-key-store {store} ls /");
+    let by_key = format!("--tls-ca {ca} --tls-cert {cert} --tls-key {key} ls /");
+
+    for (line, name) in [(&by_store, "ZK_TLS_KEY_STORE_PASSWORD"), (&by_key, "ZK_TLS_KEY_PASSWORD")] {
+        assert_eq!(run(&zk, line, &[(name, "hunter2")]).ok(), "zookeeper\n");
+        assert_eq!(run(&zk, line, &[(&format!("{name}_FILE"), &password)]).ok(), "zookeeper\n");
+        for name in [name, &format!("{name}_FILE")] {
+            let refused = run(&zk, line, &[(name, "hunter3")]);
+            assert!(!refused.stderr.contains("hunter3"), "{refused}");
+            refused.fails(2, &["zk: TLS: ", "password"]);
+        }
+    }
+    let replaced = [("ZK_TLS_CERT", "a"), ("ZK_TLS_KEY", "b"), ("ZK_TLS_KEY_STORE_PASSWORD", "hunter2")];
+    assert_eq!(run(&zk, &by_store, &replaced).ok(), "zookeeper\n");
+}
+
+#[test]
+#[cfg(feature = "kerberos")]
+#[ignore = "it starts a key server and a real server; .ci/nightly kerberos runs it"]
+fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
+    use std::time::Duration;
+
+    use zk_testing::ensemble::{Builder, Kdc};
+
+    let kdc = Kdc::start().unwrap();
+    ["bob", "ann", "zk/localhost"].iter().for_each(|name| kdc.add(name, Duration::from_secs(3600)).unwrap());
+    let keytab = kdc.keytab("all.keytab", &["ann", "bob", "zk/localhost"]).unwrap();
+    let server = Builder::new().kerberos(&kdc, "zk/localhost", &keytab).required_sasl().start().unwrap();
+    let cache = kdc.directory().join("cache").display().to_string();
+    let kinit =
+        Command::new("kinit").args(["-c", &cache, "-k", "-t"]).arg(&keytab).arg("ann").envs(kdc.environment()).status();
+    assert!(kinit.unwrap().success());
+    let jaas = |name, options: String| {
+        file(name, format!("Client {{ com.sun.security.auth.module.Krb5LoginModule required {options}; }};").as_bytes())
+    };
+    let by_keytab = jaas("keytab.jaas", format!("useKeyTab=true keyTab={keytab:?} principal=\"bob@EXAMPLE.COM\""));
+    let by_cache = jaas("cache.jaas", format!("useTicketCache=true ticketCache={cache:?}"));
+    let zk = Zk::on(format!("localhost:{}", server.port()));
+    let realm = kdc.configuration().display().to_string();
+    let as_user = |jaas: &str, properties: &str, cache: &str, command: &str| {
+        let config = file("kerberos.properties", properties.as_bytes());
+        run(
+            &zk,
+            &format!("--jaas {jaas} --client-config {config} {command}"),
+            &[("KRB5_CONFIG", &realm), ("KRB5CCNAME", cache)],
+        )
+    };
+    let service = "zookeeper.sasl.client.username=zk";
+
+    for properties in
+        [service, "zookeeper.server.principal=zk/localhost", &format!("{service}\nzookeeper.server.realm=EXAMPLE.COM")]
+    {
+        assert!(as_user(&by_keytab, properties, &cache, "whoami").ok().contains("bob@EXAMPLE.COM"));
+        assert!(as_user(&by_cache, properties, "MEMORY:empty", "whoami").ok().contains("ann@EXAMPLE.COM"));
+    }
+    as_user(&by_keytab, "", &cache, "whoami").fails(5, &["zookeeper@localhost"]);
+    assert_eq!(as_user(&by_keytab, service, &cache, "lock /a -- printenv KRB5CCNAME").ok().trim(), cache);
+}

@@ -1,0 +1,281 @@
+//! Runs the program, with the servers that it uses.
+
+use std::{
+    ffi::OsStr,
+    fmt,
+    io::{BufRead, BufReader, Read, Write},
+    net::{Ipv4Addr, SocketAddr},
+    os::fd::OwnedFd,
+    process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, Output, Stdio},
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::net::{AddressFamily, SocketType, bind, getsockname, socket};
+use serde_json::Value;
+use zk_testing::{TestServer, ensemble::shared};
+
+/// The program, with the servers that it connects to.
+pub(crate) struct Zk {
+    servers: String,
+    _closed: Option<ClosedPort>,
+}
+
+impl Zk {
+    pub(crate) fn on(servers: impl Into<String>) -> Self {
+        Self { servers: servers.into(), _closed: None }
+    }
+
+    /// Returns the program with a server that refuses connections.
+    pub(crate) fn without_server() -> Self {
+        let closed = ClosedPort::new();
+        Self { servers: closed.address.to_string(), _closed: Some(closed) }
+    }
+
+    pub(crate) fn servers(&self) -> &str {
+        &self.servers
+    }
+
+    /// Returns the program without variables of this process's environment that it would read.
+    pub(crate) fn command<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Command {
+        let mut command = Command::new(crate::program());
+        command
+            .env("ZK_SERVERS", &self.servers)
+            .env_remove("ZK_AUTH")
+            .env_remove("ZK_SASL")
+            .args(arguments)
+            .stdin(Stdio::null());
+        command
+    }
+
+    /// Runs a command line, its words separated by blanks.
+    pub(crate) fn run(&self, line: &str) -> Outcome {
+        self.run_words(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    pub(crate) fn run_words<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Outcome {
+        Outcome::of(self.command(arguments).output().unwrap())
+    }
+
+    /// Runs a command line with standard input.
+    pub(crate) fn run_with(&self, line: &str, input: impl Into<Vec<u8>>) -> Outcome {
+        let mut command = self.command(&line.split_whitespace().collect::<Vec<_>>());
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let (mut stdin, input) = (child.stdin.take().unwrap(), input.into());
+        // The program may end before it has read everything.
+        let writing = thread::spawn(move || _ = stdin.write_all(&input));
+        let outcome = Outcome::of(child.wait_with_output().unwrap());
+        writing.join().unwrap();
+        outcome
+    }
+
+    /// Runs a command line on a terminal, without any input. The terminal shows standard error too.
+    pub(crate) fn on_terminal(&self, line: &str) -> Outcome {
+        let line = format!("{} -s {} {line}", crate::program(), self.servers);
+        Outcome::of(terminal(&line).stdin(Stdio::null()).output().unwrap())
+    }
+
+    /// Runs a command line that must succeed, with nothing on standard error. Returns its output.
+    #[track_caller]
+    pub(crate) fn ok(&self, line: &str) -> String {
+        self.run(line).ok()
+    }
+
+    /// Runs a command line with `--json`, and returns the values that it prints.
+    #[track_caller]
+    pub(crate) fn json(&self, line: &str) -> Vec<Value> {
+        values(&self.ok(&format!("--json {line}")))
+    }
+
+    /// Starts a command line that runs for a while.
+    pub(crate) fn start(&self, line: &str) -> Running {
+        self.start_words(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    pub(crate) fn start_words<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Running {
+        Running::of(self.command(arguments))
+    }
+}
+
+/// A port of this process that refuses connections: it is bound, and nothing listens there.
+pub(crate) struct ClosedPort {
+    pub(crate) address: SocketAddr,
+    _socket: OwnedFd,
+}
+
+impl ClosedPort {
+    pub(crate) fn new() -> Self {
+        let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+        bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
+        let address = getsockname(&socket).unwrap().try_into().unwrap();
+        Self { address, _socket: socket }
+    }
+}
+
+pub(crate) fn values(lines: &str) -> Vec<Value> {
+    lines.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
+}
+
+/// The result of a command.
+pub(crate) struct Outcome {
+    pub(crate) code: Option<i32>,
+    pub(crate) stdout: Vec<u8>,
+    pub(crate) stderr: String,
+}
+
+impl Outcome {
+    pub(crate) fn of(output: Output) -> Self {
+        // On a busy machine the session may take a while, and then the program says so.
+        let is_of_interest = |line: &&str| !line.starts_with("zk: no session yet; ");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        let stderr = stderr.split_inclusive('\n').filter(is_of_interest).collect();
+        Self { code: output.status.code(), stdout: output.stdout, stderr }
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        std::str::from_utf8(&self.stdout).unwrap()
+    }
+
+    #[track_caller]
+    pub(crate) fn ok(self) -> String {
+        assert_eq!((self.code, self.stderr.as_str()), (Some(0), ""), "{self}");
+        String::from_utf8(self.stdout).unwrap()
+    }
+
+    /// Checks that it has failed with this code, printed nothing, and reported all of these texts.
+    #[track_caller]
+    pub(crate) fn fails(self, code: i32, said: &[&str]) {
+        self.fails_with_output(code, "", said);
+    }
+
+    /// As [`fails`](Self::fails), with the output before the failure.
+    #[track_caller]
+    pub(crate) fn fails_with_output(self, code: i32, printed: &str, said: &[&str]) {
+        assert_eq!((self.code, self.text()), (Some(code), printed), "{self}");
+        for said in said {
+            assert!(self.stderr.contains(said), "{said:?} is missing: {self}");
+        }
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}\n{}\n{}", self.code, String::from_utf8_lossy(&self.stdout), self.stderr)
+    }
+}
+
+/// A command that runs for a while.
+pub(crate) struct Running {
+    pub(crate) child: Child,
+    pub(crate) stdin: Option<ChildStdin>,
+    pub(crate) stdout: Option<BufReader<ChildStdout>>,
+    pub(crate) stderr: Option<BufReader<ChildStderr>>,
+}
+
+impl Running {
+    pub(crate) fn of(mut command: Command) -> Self {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        Self {
+            stdin: child.stdin.take(),
+            stdout: child.stdout.take().map(BufReader::new),
+            stderr: child.stderr.take().map(BufReader::new),
+            child,
+        }
+    }
+
+    /// Waits for the next line of standard output.
+    pub(crate) fn line(&mut self) -> String {
+        next_line(self.stdout.as_mut().unwrap())
+    }
+
+    /// Waits for the next line of standard error.
+    pub(crate) fn note(&mut self) -> String {
+        next_line(self.stderr.as_mut().unwrap())
+    }
+
+    pub(crate) fn signal(&self, name: &str) {
+        let status = Command::new("sh").args(["-c", &format!("kill -{name} {}", self.child.id())]).status().unwrap();
+        assert!(status.success());
+    }
+
+    /// Waits for the end. Returns the exit status, and the rest of standard error.
+    pub(crate) fn end(mut self) -> (std::process::ExitStatus, String) {
+        let status = self.child.wait().unwrap();
+        let mut rest = String::new();
+        self.stderr.take().unwrap().read_to_string(&mut rest).unwrap();
+        (status, rest)
+    }
+}
+
+/// Kills the process, so that it does not outlive the test.
+impl Drop for Running {
+    fn drop(&mut self) {
+        _ = self.child.kill();
+        _ = self.child.wait();
+    }
+}
+
+fn next_line(from: &mut impl BufRead) -> String {
+    let mut line = String::new();
+    from.read_line(&mut line).unwrap();
+    line.trim_end_matches('\n').to_string()
+}
+
+/// Returns the command that runs a command line on a terminal, for a minute at most.
+///
+/// The line's program takes the place of the shell that `script` starts: some shells would stay
+/// between the two, and end at Ctrl-C although the program goes on.
+pub(crate) fn terminal(line: &str) -> Command {
+    let mut command = Command::new("timeout");
+    command.args(["--foreground", "60", "script", "-qec", &format!("exec {line}"), "/dev/null"]);
+    command.env("SHELL", "/bin/sh");
+    command
+}
+
+/// Runs a command on a terminal, types into it, and returns the text that the terminal has shown.
+pub(crate) fn typed(command: &Command, input: &str) -> String {
+    let quote = |word: &OsStr| format!("'{}'", word.to_str().unwrap());
+    let line: Vec<_> = [command.get_program()].into_iter().chain(command.get_args()).map(quote).collect();
+    let mut terminal = terminal(&line.join(" "));
+    terminal.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let mut running = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    running.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = running.wait_with_output().unwrap();
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Runs a test on a server in memory, and on a real one with a chroot for the test.
+#[track_caller]
+pub(crate) fn on_each_server(name: &str, test: impl Fn(&Zk)) {
+    let server = TestServer::start().unwrap();
+    println!("on a server in memory");
+    let root = format!("/{name}");
+    Zk::on(server.connect_string()).ok(&format!("create {root}"));
+    test(&Zk::on(format!("{}{root}", server.connect_string())));
+    println!("on a real server");
+    test(&Zk::on(format!("{}{}", shared().connect_string(), shared().chroot(name).unwrap())));
+}
+
+/// Returns a server in memory, and the program that uses it.
+pub(crate) fn in_memory() -> (TestServer, Zk) {
+    let server = TestServer::start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    (server, zk)
+}
+
+/// Waits until a condition holds that only the server shows.
+#[track_caller]
+pub(crate) fn wait_until(is_so: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !is_so() {
+        assert!(Instant::now() < deadline, "the condition does not hold in time");
+        thread::yield_now();
+    }
+}
+
+/// Writes a file with a unique name, and returns its path.
+pub(crate) fn file(name: &str, contents: &[u8]) -> String {
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}-{name}", std::process::id()));
+    std::fs::write(&path, contents).unwrap();
+    path.to_str().unwrap().to_string()
+}

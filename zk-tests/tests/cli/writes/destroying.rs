@@ -1,0 +1,308 @@
+//! No command changes or deletes what was not meant.
+
+use zk_blocking::Wait;
+use zk_proto::code::OpCode;
+use zk_testing::{TestServer, server::Version};
+
+use super::{
+    SUPER, notes, owned_by,
+    relay::{Relay, Reply},
+    strict_server,
+};
+use crate::support::{Outcome, Zk, in_memory, on_each_server, typed};
+
+#[test]
+fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {
+    on_each_server("overlap", |zk| {
+        zk.ok("create -p /app/v2/db host=db1");
+        zk.ok("create /app/other keep");
+        let before = zk.ok("ls -l -R /");
+        let (one, alias) = (zk.servers(), zk.servers().replace("127.0.0.1", "localhost"));
+
+        for line in [
+            format!("-s {one}/app/v2 mirror / / --other {one}/app"),
+            format!("-s {one}/app mirror / / --other {alias}/app/v2 --follow"),
+            format!("-s {one}/app mirror /v2 /app --other {alias} --dry-run"),
+            format!("mirror /app /app/new/copy --other {alias}"),
+            format!("mirror / / --other {alias}"),
+        ] {
+            zk.run(&line).fails(2, &["overlap", "the same ensemble"]);
+        }
+
+        assert_eq!(zk.ok("ls -l -R /"), before);
+        notes(zk.run(&format!("-s {one}/app/v2 mirror / /beside --other {alias}")));
+    });
+}
+
+#[test]
+fn two_ensembles_with_the_same_history_do_not_overlap() {
+    let [(_old, on_old), (new, on_new)] = [in_memory(), in_memory()];
+    on_old.ok("create /a old");
+    on_new.ok("create /a new");
+
+    let said = notes(on_old.run(&format!("mirror / / --other {}", new.connect_string())));
+
+    assert_eq!((said.as_str(), on_new.ok("get /a").as_str()), ("zk: 0 nodes created, 1 changed, 0 deleted\n", "old"));
+}
+
+#[test]
+fn a_copy_into_a_node_above_the_source_never_replaces_the_source() {
+    let (_server, zk) = in_memory();
+    zk.ok("create -p /app/v2/db new");
+    zk.ok("cp -r --overwrite /app/v2 /app");
+    zk.ok("create -p /app/v2/v2/db inner");
+
+    zk.run("cp -r --overwrite /app/v2 /app").fails(2, &["/app/v2/v2", "overlap"]);
+
+    assert_eq!([zk.ok("get /app/db"), zk.ok("get /app/v2/db")], ["new", "new"]);
+}
+
+#[test]
+fn following_leaves_the_servers_own_nodes_alone() {
+    let [(_old, on_old), (new, on_new)] = [strict_server(), strict_server()];
+    let before = new.dump("/zookeeper");
+    let mut following = on_old.start(&format!("{SUPER} mirror / / --other {} --follow", new.connect_string()));
+    while !following.note().contains("following") {}
+
+    on_old.ok(&format!("{SUPER} set /zookeeper/config server.1=old"));
+    on_old.ok("create /zookeeper/quota/x");
+    on_old.ok("create /mark");
+    on_new.ok("wait /mark --timeout 30s");
+
+    assert_eq!(new.dump("/zookeeper"), before);
+    following.signal("INT");
+    assert!(following.end().1.contains("zk: 1 nodes created, 0 changed, 0 deleted\n"));
+}
+
+#[test]
+fn no_command_for_trees_writes_the_servers_own_nodes() {
+    let [(_old, zk), (new, on_new)] = [strict_server(), strict_server()];
+    zk.ok("create -p /app/zookeeper/config mine");
+    on_new.ok("create -p /app/zookeeper/config mine");
+    let before = new.dump("/zookeeper");
+    let export = zk.ok("export /app");
+
+    let owned = ["/zookeeper: not written, because the servers own"];
+    on_new.run(&format!("{SUPER} cp -r --overwrite /app /")).fails(4, &owned);
+    zk.run(&format!("{SUPER} -s {}/app mirror / / --other {}", zk.servers(), new.connect_string())).fails(4, &owned);
+    assert!(notes(on_new.run_with(&format!("{SUPER} import --overwrite /"), export.clone())).contains(owned[0]));
+    on_new.run_with(&format!("{SUPER} import --overwrite /zookeeper"), export).fails(2, &["own nodes"]);
+    zk.run(&format!("{SUPER} mirror /app /quota --other {}/zookeeper", new.connect_string())).fails(2, &["own nodes"]);
+    on_new.run("rm -r /zookeeper/quota").fails(2, &["own nodes"]);
+
+    assert_eq!(new.dump("/zookeeper"), before);
+}
+
+#[test]
+fn keepers_own_nodes_are_neither_copied_nor_deleted() {
+    let (zookeeper, zk) = in_memory();
+    let keeper = TestServer::builder().version(Version::Keeper26).start().unwrap();
+    let before = keeper.dump("/keeper");
+    zk.ok("create /app x");
+
+    notes(zk.run(&format!("mirror / / --other {}", keeper.connect_string())));
+    notes(Zk::on(keeper.connect_string()).run(&format!("mirror / / --other {}", zookeeper.connect_string())));
+
+    assert_eq!(keeper.dump("/keeper"), before);
+    assert_eq!(zk.ok("ls /"), "app\nzookeeper\n");
+}
+
+fn with_swapped_trees() -> (TestServer, Zk) {
+    let (server, zk) = in_memory();
+    zk.ok("create /empty new");
+    zk.ok("create -p /prod/kafka/brokers x");
+    (server, zk)
+}
+
+#[test]
+fn a_mirror_says_what_it_has_deleted_and_stays_within_a_limit() {
+    let (_server, zk) = with_swapped_trees();
+
+    for line in ["mirror /empty /prod --max-deletes 1", "mirror /empty /prod --max-deletes 1 --follow"] {
+        zk.run(line).fails(4, &["2 of the 2 nodes", "nothing was changed", "target)"]);
+    }
+    assert_eq!([zk.ok("get /prod"), zk.ok("get /prod/kafka/brokers")], ["", "x"]);
+
+    assert_eq!(notes(zk.run("mirror /empty /prod")), "zk: 0 nodes created, 1 changed, 2 deleted\n");
+}
+
+#[test]
+fn following_counts_all_its_deletions_against_the_limit() {
+    let (server, zk) = in_memory();
+    zk.run_with("multi", "create /a\ncreate /a/1\ncreate /a/2\ncreate /a/3\n").ok();
+    let mut following = zk.start("mirror /a /b --follow --max-deletes 2");
+    while !following.note().contains("following") {}
+
+    for node in [1, 2] {
+        zk.ok(&format!("rm /a/{node}"));
+        zk.ok(&format!("wait --gone /b/{node} --timeout 30s"));
+    }
+    zk.ok("rm /a/3");
+
+    let (status, said) = following.end();
+    assert!(status.code() == Some(4) && said.contains("after 2 others, and --max-deletes is 2"), "{said}");
+    assert!(server.get("/b/3").is_some() && !said.contains("nothing was changed"), "{said}");
+}
+
+#[test]
+fn a_script_replaces_no_root_that_an_empty_variable_may_have_left() {
+    let [(_old, zk), (new, on_new)] = [in_memory(), in_memory()];
+    zk.ok("create /template");
+    on_new.ok("create -p /all/app");
+    let (before, all) = (new.dump("/"), format!("{}/all", new.connect_string()));
+
+    for line in [
+        format!("mirror /template / --other {all}"),
+        format!("mirror /template / --other {}", new.connect_string()),
+        format!("-s {all} cp -r --overwrite /app /"),
+        format!("-s {all} import --overwrite / -"),
+        format!("-s {all} upload --overwrite . /"),
+        format!("-s {all} acl set -R / world:anyone:r"),
+    ] {
+        zk.run(&line).fails(2, &["empty variable", "as the path"]);
+    }
+
+    assert_eq!(new.dump("/"), before);
+}
+
+#[test]
+fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
+    for (closed, line) in [
+        ("/a/vault", "mirror /a /b"),
+        ("/b/vault", "mirror /a /b"),
+        ("/a/vault", "mirror /a /b --follow"),
+        ("/a/vault", "cp -r --overwrite /a /b"),
+    ] {
+        let (server, zk) = in_memory();
+        zk.run_with("multi", "create /a new\ncreate /a/vault\ncreate /b\ncreate /b/vault\ncreate /b/key\n").ok();
+        zk.ok(&format!("acl set {closed} {}", owned_by("bob")));
+        let before = server.dump("/");
+
+        zk.run(line).fails(5, &[closed, "nothing was changed"]);
+
+        assert_eq!(server.dump("/"), before, "{line}");
+    }
+}
+
+#[test]
+fn at_a_terminal_a_mirror_asks_before_it_deletes_most_of_a_tree() {
+    for (options, answer, is_asked, is_deleted) in [
+        ("", "\n", true, false),
+        ("", "no\n", true, false),
+        ("", "Y\n", true, true),
+        ("--max-deletes 2", "", false, true),
+    ] {
+        let (server, zk) = with_swapped_trees();
+        let line = format!("mirror /empty /prod {options}");
+
+        let shown = typed(&zk.command(&line.split_whitespace().collect::<Vec<_>>()), answer);
+
+        assert_eq!(shown.contains("2 of the 2 nodes below it would be deleted. Go on?"), is_asked, "{shown}");
+        assert_eq!(server.get("/prod/kafka").is_none(), is_deleted, "{shown}");
+        assert_eq!(zk.ok("get /prod") == "new", is_deleted);
+    }
+}
+
+#[test]
+fn a_source_that_is_missing_or_ephemeral_changes_nothing() {
+    let (server, zk) = with_swapped_trees();
+    let mut holder = zk.start("create -e /member");
+    holder.line();
+    let before = server.dump("/");
+
+    zk.run("mirror /none /new/copy").fails(3, &["/none", "source)"]);
+    zk.run("mirror /member /prod").fails(4, &["/member: the node is ephemeral"]);
+    zk.run("cp /empty /").fails(4, &["node exists"]);
+
+    assert_eq!(server.dump("/"), before);
+}
+
+#[test]
+fn a_node_of_another_session_is_not_overwritten() {
+    on_each_server("foreign", |zk| {
+        zk.ok("create -p /a/leader copy --acl world:anyone:rwa");
+        zk.ok("create /b");
+        let mut holder = zk.start("create -e /b/leader me");
+        holder.line();
+
+        zk.run("cp -r --overwrite /a /b").fails(4, &["/b/leader: the node is ephemeral, and belongs to session"]);
+        zk.run_with("import --overwrite /b", zk.ok("export --acl /a")).fails(4, &["/b/leader: the node is ephemeral"]);
+        zk.run("mirror /a /b").fails(4, &["/b/leader: the node is ephemeral", "target)"]);
+        let mut following = zk.start("mirror /a /b --follow");
+        while !following.note().contains("following") {}
+        zk.ok("set /a/leader again");
+        assert!(following.note().contains("/b/leader: the node is ephemeral"));
+
+        assert_eq!([zk.ok("get /b/leader"), zk.ok("acl get /b/leader")], ["me", "world:anyone:cdrwa\n"]);
+    });
+}
+
+#[test]
+fn an_edit_is_not_written_to_a_node_that_was_created_again() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a x");
+    let editor = r#"sh -c '"$PROGRAM" rm /a; "$PROGRAM" create /a theirs >/dev/null; echo mine > $0'"#;
+    let mut command = zk.command(&["edit", "/a"]);
+    command.env("VISUAL", editor).env("PROGRAM", crate::program()).env("TMPDIR", env!("CARGO_TARGET_TMPDIR"));
+
+    Outcome::of(command.output().unwrap()).fails(4, &["the node was changed meanwhile; your text is in"]);
+
+    assert_eq!(zk.ok("get /a"), "theirs");
+}
+
+#[test]
+fn a_mirror_does_not_delete_a_node_that_was_created_again_after_the_comparison() {
+    let (server, zk) = in_memory();
+    zk.ok("create -p /a/new");
+    zk.ok("create -p /b/old");
+    let other = zk_blocking::connect(&server.connect_string()).unwrap();
+    let relay = Relay::start(server.address(), move |op| {
+        if op == OpCode::Multi {
+            other.delete("/b/old").wait().unwrap();
+            other.create("/b/old", b"theirs").wait().unwrap();
+        }
+        Reply::Pass
+    });
+
+    Zk::on(relay.address.to_string()).run("mirror /a /b").fails(4, &["/b/old: another client has changed"]);
+
+    assert_eq!(zk.ok("get /b/old"), "theirs");
+}
+
+#[test]
+fn a_node_that_changes_between_read_and_write_keeps_the_change() {
+    for (line, path) in
+        [("cp --no-acl --overwrite /a /b", "/b"), ("quota /a --bytes 9", "/zookeeper/quota/a/zookeeper_limits")]
+    {
+        let (server, zk) = in_memory();
+        for line in ["create /a 1", "create /b 2", "quota /a --nodes 5"] {
+            zk.ok(line);
+        }
+        let other = zk_blocking::connect(&server.connect_string()).unwrap();
+        let relay = Relay::start(server.address(), move |_| {
+            other.set_data(path, b"count=7").wait().unwrap();
+            Reply::Pass
+        });
+
+        Zk::on(relay.address.to_string()).run(line).fails(4, &[path]);
+    }
+}
+
+#[test]
+fn a_failure_names_its_side_and_server() {
+    let [(old, zk), (new, on_new)] = [in_memory(), in_memory()];
+    let closed = Zk::without_server();
+    let (old, new) = (old.connect_string(), new.connect_string());
+    zk.ok("create -p /a/b");
+    on_new.ok("create /a --acl world:anyone:r");
+
+    zk.run(&format!("mirror /a /a --other {new}")).fails(5, &[&format!("(server {new}, target)")]);
+    zk.run(&format!("mirror /x /a --other {new}")).fails(3, &[&format!("(server {old}, source)")]);
+    zk.run(&format!("diff /x /a --other {new}")).fails(3, &[&format!("(server {old}, first tree)")]);
+    zk.run(&format!("diff /a/b /x --other {new}")).fails(3, &[&format!("(server {new}, second tree)")]);
+    zk.run("cp /a /x/y").fails(3, &[&format!("(server {old}, target)")]);
+    zk.run("--json cp /x /y").fails(3, &[r#""side":"source""#]);
+    let unreachable = format!("(server {}, target)", closed.servers());
+    zk.run(&format!("--timeout 1s mirror /a /a --other {}", closed.servers())).fails(6, &[&unreachable]);
+    closed.run(&format!("--timeout 200ms mirror /a /a --other {new}")).fails(6, &["(source)"]);
+}

@@ -1,0 +1,36 @@
+//! Connecting to the servers that DNS SRV records list.
+
+use super::support::DnsServer;
+use zk_async_std::{
+    AsyncStd, AsyncStdIo,
+    embedding::{Driver, Runtime, drive},
+};
+use zk_testing::TestServer;
+
+/// Runs clients on async-std that ask a DNS server of the test.
+struct AsksTestServer(DnsServer);
+
+impl Runtime for AsksTestServer {
+    fn seed(&self) -> [u8; 32] {
+        AsyncStd.seed()
+    }
+
+    fn start(&self, driver: Driver) {
+        async_std::task::spawn(drive(driver, AsyncStdIo::new().name_server(self.0.address)));
+    }
+}
+
+#[test]
+fn a_client_connects_to_a_server_of_the_records() -> Result<(), Box<dyn std::error::Error>> {
+    let (server, names) = (TestServer::start()?, DnsServer::start("_zookeeper._tcp.example.com")?);
+    names.list(&[("localhost", server.port())]);
+
+    let builder = zk_async_std::builder("dns-srv://_zookeeper._tcp.example.com")?;
+    async_std::task::block_on(async {
+        let client = builder.with_runtime(AsksTestServer(names)).connect().await?;
+
+        client.create("/a", b"1").await?;
+        assert_eq!(client.servers().to_string(), format!("localhost:{}", server.port()));
+        Ok(())
+    })
+}

@@ -1,0 +1,34 @@
+//! Connecting to the servers that DNS SRV records list.
+
+use super::support::DnsServer;
+use zk_testing::TestServer;
+use zk_tokio::{
+    Tokio, TokioIo,
+    embedding::{Driver, Runtime, drive},
+};
+
+/// Runs clients on tokio that ask a DNS server of the test.
+struct AsksTestServer(DnsServer);
+
+impl Runtime for AsksTestServer {
+    fn seed(&self) -> [u8; 32] {
+        Tokio.seed()
+    }
+
+    fn start(&self, driver: Driver) {
+        tokio::spawn(drive(driver, TokioIo::new().name_server(self.0.address)));
+    }
+}
+
+#[tokio::test]
+async fn a_client_connects_to_a_server_of_the_records() -> Result<(), Box<dyn std::error::Error>> {
+    let (server, names) = (TestServer::start()?, DnsServer::start("_zookeeper._tcp.example.com")?);
+    names.list(&[("localhost", server.port())]);
+
+    let builder = zk_tokio::builder("dns-srv://_zookeeper._tcp.example.com")?;
+    let client = builder.with_runtime(AsksTestServer(names)).connect().await?;
+
+    client.create("/a", b"1").await?;
+    assert_eq!(client.servers().to_string(), format!("localhost:{}", server.port()));
+    Ok(())
+}

@@ -1,0 +1,41 @@
+//! The client's metrics, as the parser of Prometheus' Python client reads them.
+
+use std::{iter, path::Path, process::Command};
+
+use zk_blocking::Wait;
+use zk_testing::TestServer;
+
+use crate::foreign::script::{self, Process};
+
+#[test]
+fn prometheus_reads_every_sample_of_the_metrics() {
+    let server = TestServer::start().unwrap();
+    let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    client.get_data("/").wait().unwrap();
+    client.get_data("/missing").wait().unwrap_err();
+    server.cut_connections();
+    let _watcher = client.exists("/").watch().resend().wait().unwrap();
+    let text = client.metrics().to_prometheus();
+
+    let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/foreign/bin/python");
+    script::require(&python);
+    let mut command = Command::new(python);
+    command.arg(script::file("metrics.py")).arg(&text);
+    let mut process = Process::start(command);
+    let samples: Vec<_> = iter::from_fn(|| process.line()).collect();
+
+    assert!(process.end().success(), "{text}");
+    assert_eq!(samples.len(), text.lines().filter(|line| !line.starts_with('#')).count());
+    for expected in [
+        "counter zk_requests_total getData ok 1",
+        "counter zk_requests_total getData error 1",
+        "histogram zk_request_seconds_bucket getData +Inf 2",
+        "counter zk_sessions_total 1",
+        "counter zk_locks_lost_total 0",
+        "gauge zk_connected 1",
+        "gauge zk_watches 1",
+    ] {
+        assert!(samples.iter().any(|sample| sample == expected), "no {expected:?} in {samples:#?}");
+    }
+    assert!(samples.iter().any(|sample| sample.starts_with("counter zk_losses_total ")), "{samples:#?}");
+}

@@ -1,0 +1,226 @@
+//! Elections: Curator's `LeaderLatch` and `LeaderSelector`, kazoo's `Election`.
+
+use zk_blocking::{
+    Client,
+    recipes::{ElectionLayout, LeaderLatch, LeaderObserver, Observed},
+};
+
+use crate::peers::support::{context::TestContext, languages::Library, peer::Peer, polled_future::block_on};
+
+/// An election recipe of another library.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Latch,
+    Selector,
+    Kazoo,
+}
+
+impl Kind {
+    fn library(self) -> Library {
+        match self {
+            Self::Latch | Self::Selector => Library::Curator,
+            Self::Kazoo => Library::Kazoo,
+        }
+    }
+
+    /// Returns the compatible layout of our recipe.
+    fn layout(self) -> ElectionLayout {
+        match self {
+            Self::Latch => ElectionLayout::Curator,
+            Self::Selector => ElectionLayout::CuratorSelector,
+            Self::Kazoo => ElectionLayout::Kazoo,
+        }
+    }
+
+    /// Sends a peer a request about the election at `/election`.
+    #[track_caller]
+    fn request(self, peer: &Peer, verb: &str) -> String {
+        let recipe = match self {
+            Self::Latch => "latch",
+            Self::Selector => "selector",
+            Self::Kazoo => "election",
+        };
+        let (verb, rest) = verb.split_once(' ').unwrap_or((verb, ""));
+        peer.request(format!("{recipe} {verb} /election {rest}").trim_end())
+    }
+
+    fn latch(self, client: &Client, id: &str) -> LeaderLatch {
+        LeaderLatch::new(client, "/election").unwrap().layout(self.layout()).data(id.as_bytes())
+    }
+
+    fn observer(self, client: &Client) -> LeaderObserver {
+        LeaderObserver::new(client, "/election").unwrap().layout(self.layout())
+    }
+
+    /// Waits until these are the candidates, in this order.
+    #[track_caller]
+    fn wait_for_candidates(self, client: &Client, ids: &[&str]) {
+        let observer = self.observer(client);
+        loop {
+            let line = block_on(observer.participants()).unwrap();
+            if line.len() == ids.len() {
+                let line: Vec<_> = line.iter().map(|participant| participant.id()).collect();
+                assert_eq!(line, ids);
+                return;
+            }
+        }
+    }
+
+    /// Returns the leader, as a peer that is a candidate sees it.
+    #[track_caller]
+    fn leader(self, peer: &Peer) -> String {
+        match self {
+            Self::Latch | Self::Selector => self.request(peer, "leader"),
+            Self::Kazoo => self.request(peer, "contenders").split(' ').next().unwrap_or_default().to_owned(),
+        }
+    }
+}
+
+fn candidates_lead_in_turn(kind: Kind) {
+    let context = TestContext::new();
+    let (client, observing_client) = (context.client(), context.client());
+    let (first, last) = (context.peer(kind.library()), context.peer(kind.library()));
+    let observation = kind.observer(&observing_client).observe();
+    let wait_for_leader = |id: &str| {
+        let mut seen = observation.now();
+        while seen.leader().is_none_or(|leader| leader.id() != id) {
+            seen = block_on(observation.changed(&seen));
+        }
+        seen
+    };
+    kind.request(&first, "stand first");
+    assert_eq!(kind.request(&first, "lead"), "leads");
+    wait_for_leader("first");
+    let candidacy = kind.latch(&client, "ours").campaign();
+    kind.wait_for_candidates(&client, &["first", "ours"]);
+    kind.request(&last, "stand last");
+    kind.wait_for_candidates(&client, &["first", "ours", "last"]);
+    assert!(!candidacy.is_leading());
+
+    kind.request(&first, "resign");
+    let term = block_on(candidacy.gained()).unwrap();
+    kind.wait_for_candidates(&client, &["ours", "last"]);
+    assert_eq!(kind.request(&last, "leads"), "no");
+    assert_eq!(kind.leader(&last), "ours");
+    let Observed::Leader(leader) = wait_for_leader("ours") else { unreachable!("a leader is seen") };
+    assert_eq!((leader.token, leader.path.as_str()), (term.fencing_token(), term.path()));
+
+    candidacy.relinquish(&term);
+    assert_eq!(kind.request(&last, "lead"), "leads");
+    kind.wait_for_candidates(&client, &["last", "ours"]);
+    assert!(!candidacy.is_leading());
+    kind.request(&last, "resign");
+    let next = block_on(candidacy.gained()).unwrap();
+    assert!(next.fencing_token() > term.fencing_token());
+
+    kind.request(&first, "stand again");
+    kind.wait_for_candidates(&client, &["ours", "again"]);
+    drop(candidacy);
+    assert_eq!(kind.request(&first, "lead"), "leads");
+    wait_for_leader("again");
+}
+
+#[test]
+fn our_candidates_and_curators_latches_lead_in_turn() {
+    candidates_lead_in_turn(Kind::Latch);
+}
+
+#[test]
+fn our_candidates_and_curators_selectors_lead_in_turn() {
+    candidates_lead_in_turn(Kind::Selector);
+}
+
+#[test]
+fn our_candidates_and_kazoos_lead_in_turn() {
+    candidates_lead_in_turn(Kind::Kazoo);
+}
+
+fn the_end_of_a_process_ends_its_leadership(kind: Kind) {
+    let context = TestContext::new();
+    let client = context.client();
+    let (killable_peer, peer) = (context.killable_peer(kind.library()), context.peer(kind.library()));
+    kind.request(&killable_peer, "stand victim");
+    kind.request(&killable_peer, "lead");
+    let candidacy = kind.latch(&client, "ours").campaign();
+    kind.wait_for_candidates(&client, &["victim", "ours"]);
+    killable_peer.kill();
+    block_on(candidacy.gained()).unwrap();
+    drop(candidacy);
+    kind.wait_for_candidates(&client, &[]);
+
+    let proxied_client = context.proxied_client();
+    let candidacy = kind.latch(&proxied_client.client, "disposable").campaign();
+    let term = block_on(candidacy.gained()).unwrap();
+    kind.request(&peer, "stand peer");
+    kind.wait_for_candidates(&client, &["disposable", "peer"]);
+    proxied_client.cut_off();
+    block_on(candidacy.lost(&term));
+    assert_eq!(kind.request(&peer, "lead"), "leads");
+}
+
+#[test]
+fn the_end_of_a_process_ends_its_leadership_among_latches() {
+    the_end_of_a_process_ends_its_leadership(Kind::Latch);
+}
+
+#[test]
+fn the_end_of_a_process_ends_its_leadership_among_selectors() {
+    the_end_of_a_process_ends_its_leadership(Kind::Selector);
+}
+
+#[test]
+fn the_end_of_a_process_ends_its_leadership_with_kazoo() {
+    the_end_of_a_process_ends_its_leadership(Kind::Kazoo);
+}
+
+fn all_candidates_see_the_data_of_the_leader(kind: Kind) {
+    let context = TestContext::new();
+    let client = context.client();
+    let peer = context.peer(kind.library());
+    let candidacy = kind.latch(&client, "ours").campaign();
+    let term = block_on(candidacy.gained()).unwrap();
+    kind.request(&peer, "stand peer");
+    kind.wait_for_candidates(&client, &["ours", "peer"]);
+    // The leader's own watch, and that of the next candidate.
+    context.wait_for_watches(term.path(), 2);
+    block_on(candidacy.proclaim(&term, b"host:8080")).unwrap();
+    assert_eq!(kind.leader(&peer), "host:8080");
+    drop(candidacy);
+    assert_eq!(kind.request(&peer, "lead"), "leads");
+}
+
+#[test]
+fn selectors_see_the_data_of_the_leader() {
+    all_candidates_see_the_data_of_the_leader(Kind::Selector);
+}
+
+#[test]
+fn kazoo_sees_the_data_of_the_leader() {
+    all_candidates_see_the_data_of_the_leader(Kind::Kazoo);
+}
+
+/// Curator's latch gets only the first event of the node ahead, and looks at its children only if
+/// that event is the deletion.
+#[test]
+fn curators_latch_is_never_elected_after_a_leader_that_changed_its_data() {
+    let kind = Kind::Latch;
+    let context = TestContext::new();
+    let client = context.client();
+    let peer = context.curator();
+    let candidacy = kind.latch(&client, "ours").campaign();
+    let term = block_on(candidacy.gained()).unwrap();
+    kind.request(&peer, "stand peer");
+    // The leader's own watch, and that of the next candidate.
+    context.wait_for_watches(term.path(), 2);
+    block_on(candidacy.proclaim(&term, b"host:8080")).unwrap();
+    drop(candidacy);
+    kind.wait_for_candidates(&client, &["peer"]);
+    for _ in 0..20 {
+        assert_eq!(kind.request(&peer, "participants"), "peer");
+        assert_eq!(
+            kind.request(&peer, "leads"),
+            "no",
+            "Curator now elects this candidate: change docs/interoperability.md"
+        );
+    }
+}

@@ -1,0 +1,119 @@
+//! Starts the processes that use the other libraries, Curator and kazoo.
+
+use std::{
+    collections::hash_map::DefaultHasher,
+    fs,
+    hash::{Hash, Hasher},
+    path::{Path, PathBuf},
+    process::{Command, id},
+    sync::OnceLock,
+};
+
+use super::process::Process;
+
+/// Files of Debian's and Ubuntu's packages. Their manifests name most of the class path.
+const JARS: [&str; 3] = [
+    "/usr/share/java/curator-x-discovery.jar",
+    "/usr/share/java/curator-recipes.jar",
+    "/usr/share/java/slf4j-simple.jar",
+];
+
+/// Options of Java, with which it starts in half a second.
+const FLAGS: [&str; 6] = [
+    "-Xmx128m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-Xshare:auto",
+    "-XX:-UsePerfData",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+];
+
+/// A client library in another language.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Library {
+    Curator,
+    Kazoo,
+}
+
+impl Library {
+    /// Starts a process that uses this library.
+    pub(crate) fn start(self) -> Process {
+        match self {
+            Self::Curator => {
+                let mut command = Command::new("java");
+                command.args(FLAGS).arg("-cp").arg(format!("{}:{}", curator_classes().display(), class_path()));
+                Process::start("Curator", {
+                    command.arg("Peer");
+                    command
+                })
+            }
+            Self::Kazoo => {
+                let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/foreign/bin/python");
+                require(&python);
+                let mut command = Command::new(python);
+                // Python writes no compiled copies next to the sources.
+                command.args(["-B", "-u", "-X", "utf8"]).arg(scripts("kazoo").join("peer.py"));
+                Process::start("kazoo", command)
+            }
+        }
+    }
+
+    /// Returns the process that all tests share. The first call starts it.
+    pub(crate) fn shared(self) -> &'static Process {
+        static CURATOR: OnceLock<Process> = OnceLock::new();
+        static KAZOO: OnceLock<Process> = OnceLock::new();
+        match self {
+            Self::Curator => CURATOR.get_or_init(|| self.start()),
+            Self::Kazoo => KAZOO.get_or_init(|| self.start()),
+        }
+    }
+}
+
+fn scripts(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/libraries/peers/scripts").join(name)
+}
+
+fn class_path() -> String {
+    JARS.iter().for_each(|jar| require(jar.as_ref()));
+    JARS.join(":")
+}
+
+/// Returns the folder of the compiled Java classes. Compiles them first if a source has changed,
+/// which other test processes may be doing too.
+fn curator_classes() -> &'static Path {
+    static CLASSES: OnceLock<PathBuf> = OnceLock::new();
+    CLASSES.get_or_init(|| {
+        let entries = fs::read_dir(scripts("curator")).expect("the sources are there");
+        let mut sources: Vec<_> = entries.map(|entry| entry.expect("the sources can be listed").path()).collect();
+        sources.sort();
+        let mut hasher = DefaultHasher::new();
+        for source in &sources {
+            fs::read(source).expect("the sources can be read").hash(&mut hasher);
+        }
+        let classes = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("curator-peer-{:016x}", hasher.finish()));
+        if !classes.exists() {
+            compile(&sources, &classes);
+        }
+        classes
+    })
+}
+
+fn compile(sources: &[PathBuf], classes: &Path) {
+    let own = classes.with_extension(id().to_string());
+    let mut compiler = Command::new("javac");
+    compiler.args(["-nowarn", "-proc:none", "-cp", &class_path(), "-d"]).arg(&own).args(sources);
+    let compiled = compiler.output().expect("javac is there: run .ci/install foreign");
+    let reported = String::from_utf8_lossy(&compiled.stderr);
+    assert!(compiled.status.success(), "the peer does not compile: run .ci/install foreign?\n{reported}");
+    match fs::rename(&own, classes) {
+        Ok(()) => {}
+        // Another process was faster.
+        Err(_) if classes.exists() => fs::remove_dir_all(&own).expect("it is ours"),
+        Err(error) => panic!("{} cannot be made: {error}", classes.display()),
+    }
+}
+
+/// Panics if a file is missing that `.ci/install foreign` installs.
+fn require(path: &Path) {
+    assert!(path.exists(), "there is no {}: run .ci/install foreign", path.display());
+}

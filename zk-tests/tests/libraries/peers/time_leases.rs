@@ -1,0 +1,67 @@
+//! Leases for a time: kazoo's `NonBlockingLease`.
+
+use std::time::{Duration, SystemTime};
+
+use zk_blocking::{
+    Client,
+    recipes::{Leased, TimeLease},
+};
+
+use crate::peers::support::{context::TestContext, languages::Library, polled_future::block_on};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn lease(client: &Client, holder: &str) -> TimeLease {
+    TimeLease::new(client, "/lease", holder, SystemTime::now).unwrap()
+}
+
+/// Returns the holder of the lease, or `None` if our client obtains it.
+#[track_caller]
+fn holder(lease: &TimeLease) -> Option<String> {
+    match block_on(lease.try_obtain(HOUR)).unwrap() {
+        Leased::Obtained { .. } => None,
+        Leased::Held { holder, until } => {
+            let rest = until.duration_since(SystemTime::now()).expect("it has not run out");
+            assert!(rest <= HOUR, "{rest:?}");
+            Some(holder)
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn one_side_does_not_obtain_a_lease_of_the_other() {
+    let context = TestContext::new();
+    let client = context.client();
+    let kazoo = context.kazoo();
+    let ours = lease(&client, "ours");
+    assert_eq!(holder(&ours), None);
+    assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
+    assert_eq!(kazoo.request("lease obtain /lease ours 3600"), "yes", "by the same name it is renewed");
+    assert_eq!(holder(&ours), None, "likewise");
+
+    assert!(block_on(ours.give_up()).unwrap());
+    let name = "m\u{f6}we\"\\";
+    assert_eq!(kazoo.request(&format!("lease obtain /lease {name} 3600")), "yes");
+    assert_eq!(holder(&ours).as_deref(), Some(name));
+    assert_eq!(holder(&lease(&client, name)), None);
+    assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
+}
+
+#[test]
+fn a_lease_that_has_run_out_is_obtained_by_the_other_side() {
+    let context = TestContext::new();
+    let client = context.client();
+    let (kazoo, killable_peer) = (context.kazoo(), context.killable_peer(Library::Kazoo));
+    assert_eq!(killable_peer.request("lease obtain /lease victim 1800"), "yes");
+    // The process is gone, but its lease has not expired.
+    killable_peer.kill();
+    assert_eq!(holder(&lease(&client, "ours")).as_deref(), Some("victim"));
+    let late = TimeLease::new(&client, "/lease", "late", || SystemTime::now() + HOUR).unwrap();
+    assert_eq!(holder(&late), None);
+    assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
+
+    let early = TimeLease::new(&client, "/lease", "late", || SystemTime::now() - 2 * HOUR).unwrap();
+    assert_eq!(holder(&early), None, "the holder shortens its own lease");
+    assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "yes");
+}

@@ -1,0 +1,186 @@
+//! Tests of the pump between a machine and non-blocking streams.
+
+mod support;
+
+use std::{io::ErrorKind, time::Duration};
+
+use zk_proto::{
+    Config, ConnectString, Machine, Next, Pump, Session,
+    request::{Create2, GetData},
+    session::{DisconnectReason, End, Event, State, SubmitOptions},
+};
+
+use support::{Place, StreamBehaviour};
+
+fn session(servers: &str) -> Session<u32> {
+    Session::new(Config::from(servers.parse::<ConnectString>().unwrap()), [7; 32])
+}
+
+/// Returns how often the session was connected, and the data that its reads have returned.
+fn reported(session: &mut Session<u32>) -> (u32, Vec<Vec<u8>>) {
+    let (mut connected, mut read) = (0, Vec::new());
+    while let Some(event) = session.poll_event() {
+        match event {
+            Event::State(State::Connected { .. }) => connected += 1,
+            Event::Reply { tag: 1, result } => {
+                read.push(result.unwrap().decode::<GetData>().unwrap().data.unwrap().to_vec());
+            }
+            Event::Reply { result, .. } => assert!(result.is_ok()),
+            _ => {}
+        }
+    }
+    (connected, read)
+}
+
+#[test]
+fn a_session_runs_over_streams_that_take_and_give_pieces_of_any_size() {
+    let large = vec![b'x'; 20_000];
+    for piece in [1, 7, 1000, usize::MAX] {
+        for connects_after in [0, 3] {
+            let behaviour = StreamBehaviour { piece, connects_after, ..StreamBehaviour::default() };
+            let place = Place::new();
+            let mut session = session("zk1:2181");
+            let mut pump = Pump::default();
+            session.submit(&Create2::new("/large", &large), 0, SubmitOptions::default()).unwrap();
+            session.submit(&GetData::new("/large"), 1, SubmitOptions::default()).unwrap();
+
+            let (next, dials) = place.run(&mut session, &mut pump, behaviour);
+
+            assert!(
+                matches!(next, Next::Wait { timeout: Some(_), read: true, write: false }),
+                "{behaviour:?}: {next:?}"
+            );
+            assert_eq!(dials, 1, "{behaviour:?}");
+            let (connected, read) = reported(&mut session);
+            assert_eq!(connected, 1, "{behaviour:?}");
+            assert!(read == [large.clone()], "{behaviour:?}");
+
+            session.close();
+            let (next, _) = place.run(&mut session, &mut pump, behaviour);
+            assert!(matches!(next, Next::End(End::Closed)), "{behaviour:?}: {next:?}");
+            assert_eq!(pump.streams().count(), 0);
+        }
+    }
+}
+
+#[test]
+fn a_stream_that_cannot_connect_is_told_in_its_own_words() {
+    let place = Place::new();
+    let mut session = session("zk1:2181");
+    let behaviour = StreamBehaviour {
+        connects_after: 2,
+        refuses: Some(ErrorKind::ConnectionRefused),
+        ..StreamBehaviour::default()
+    };
+
+    let (next, dials) = place.run(&mut session, &mut Pump::default(), behaviour);
+
+    assert!(matches!(next, Next::Wait { timeout: Some(_), .. }), "{next:?}");
+    assert!(dials >= 1);
+    let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("it has failed") };
+    assert_eq!(cause, DisconnectReason::Transport("connection refused".into()));
+}
+
+#[test]
+fn a_loop_that_cannot_open_streams_gets_the_verdict_of_its_error() {
+    for (servers, error, expected) in [
+        ("127.0.0.1:2181", Some("Connection refused (os error 111)"), ("servers-down", true)),
+        ("zk1", Some("Connection refused (os error 111)"), ("servers-down", true)),
+        ("zk1", Some("failed to lookup address information: Name or service not known"), ("lookup-failed", true)),
+        ("zk1", Some("connector: Connection refused (os error 111)"), ("connection-failed", true)),
+        ("10.0.0.1,10.0.0.2", None, ("network-lost", true)),
+        // The loop does not say whether it waits for a name server.
+        ("zk1,zk2", None, ("network-lost", false)),
+    ] {
+        let place = Place::new();
+        let (mut session, mut pump) = (session(servers), Pump::default());
+        place.run(&mut session, &mut pump, StreamBehaviour::default());
+        let (link, _) = pump.streams().next().unwrap();
+        session.handle_disconnected(link, place.now());
+
+        while place.now().saturating_since(zk_proto::Instant::ORIGIN) < Duration::from_secs(9) {
+            match (pump.turn(&mut session, place.now()), error) {
+                (Next::Dial { link, .. }, Some(error)) => session.handle_failure(link, &error, place.now()),
+                (Next::Wait { timeout, .. }, _) => place.pass(timeout.unwrap()),
+                _ => {}
+            }
+        }
+
+        let report = session.last_loss().unwrap();
+        assert_eq!((report.cause.name(), report.is_certain), expected, "{report:#}");
+    }
+}
+
+#[test]
+fn a_server_that_does_not_answer_is_left_for_the_next_in_time() {
+    let place = Place::new();
+    let mut session = session("zk1:2181,zk2:2181");
+    let mut pump = Pump::default();
+    let Next::Work = pump.turn(&mut session, place.now()) else { panic!("the session is due at once") };
+    let Next::Dial { server: first, timeout, .. } = pump.turn(&mut session, place.now()) else {
+        panic!("a new session wants a link")
+    };
+    assert!(timeout < Duration::from_secs(15), "{timeout:?}");
+
+    // A non-blocking loop need not give up the attempt.
+    let Next::Wait { timeout: Some(wait), .. } = pump.turn(&mut session, place.now()) else { panic!("it waits") };
+    assert!(wait <= timeout);
+    place.pass(timeout);
+
+    place.run_until_dialled(&mut session, &mut pump);
+    assert_eq!(reported(&mut session).0, 1, "it is connected");
+    assert!(session.server().is_some_and(|server| *server != first));
+}
+
+#[test]
+fn a_stream_that_comes_too_late_is_closed() {
+    let place = Place::new();
+    let mut session = session("zk1:2181");
+    let mut pump = Pump::default();
+    pump.turn(&mut session, place.now());
+    let Next::Dial { link, timeout, .. } = pump.turn(&mut session, place.now()) else { panic!("it wants a link") };
+    place.pass(timeout);
+    place.run_until_dialled(&mut session, &mut pump);
+
+    pump.open(link, place.dial(StreamBehaviour::default()));
+    place.run(&mut session, &mut pump, StreamBehaviour::default());
+
+    assert!(pump.streams().all(|(open, _)| open != link));
+    assert_eq!(pump.streams().count(), 1);
+}
+
+#[test]
+fn a_driver_wakes_the_loop_for_requests_it_cannot_know_of_and_does_its_work() {
+    use std::{
+        future::Future,
+        pin::pin,
+        sync::{
+            Arc,
+            atomic::{AtomicU32, Ordering::SeqCst},
+        },
+        task::{Context, Poll, Wake, Waker},
+    };
+
+    #[derive(Default)]
+    struct Count(AtomicU32);
+    impl Wake for Count {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, SeqCst);
+        }
+    }
+
+    let place = Place::new();
+    let woken = Arc::new(Count::default());
+    let (client, mut driver) = zk_proto::client::Builder::new("zk1:2181").unwrap().build([7; 32]);
+    let mut pump = Pump::new(woken.clone().into());
+    place.run(&mut driver, &mut pump, StreamBehaviour::default());
+    assert!(client.session_ticket().is_some(), "it is connected");
+    let before = woken.0.load(SeqCst);
+
+    let mut created = pin!(client.create("/a", b"").send());
+    assert!(woken.0.load(SeqCst) > before, "the loop's wait has ended");
+    place.run(&mut driver, &mut pump, StreamBehaviour::default());
+
+    let outcome = created.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    assert!(matches!(outcome, Poll::Ready(Ok(_))), "{outcome:?}");
+}

@@ -1,0 +1,306 @@
+//! Secrets do not leak: the tests give a secret to every input that takes one, let everything fail
+//! that can, and search everything that a program could print or trace.
+#![cfg(unix)]
+
+mod settings;
+
+use std::{
+    fmt::Debug,
+    sync::{Arc, Mutex, Once},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use smol::block_on;
+use tracing::{
+    Event, Metadata, Subscriber,
+    field::{Field, Visit},
+    span,
+};
+use zk_proto::{
+    AuthInfo, Server, SessionId, SessionTicket, Zxid,
+    client::{Builder, Client, OnExpiry},
+    sasl::{DigestMd5, Factory},
+    tls::{KeyStore, Tls},
+    wire::Secret,
+};
+use zk_testing::{Authority, TestServer};
+
+use crate::embedding::smol_io::OnSmol;
+use crate::search::Printed;
+
+const SECRET: &str = "swordfish-and-chips";
+
+/// Everything that any of the tests has traced.
+static TRACED: Mutex<Printed> = Mutex::new(Printed(String::new()));
+
+struct Listener;
+
+impl Subscriber for Listener {
+    fn enabled(&self, _: &Metadata<'_>) -> bool {
+        true
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        event.record(&mut Fields);
+    }
+
+    fn new_span(&self, span: &span::Attributes<'_>) -> span::Id {
+        span.record(&mut Fields);
+        span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &span::Id, values: &span::Record<'_>) {
+        values.record(&mut Fields);
+    }
+
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+
+    fn enter(&self, _: &span::Id) {}
+
+    fn exit(&self, _: &span::Id) {}
+}
+
+struct Fields;
+
+impl Visit for Fields {
+    fn record_debug(&mut self, _: &Field, value: &dyn Debug) {
+        TRACED.lock().unwrap().value(value);
+    }
+}
+
+fn listen() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| tracing::subscriber::set_global_default(Listener).unwrap());
+}
+
+/// Asserts that neither the printed nor the traced text shows the secret.
+#[track_caller]
+fn assert_hidden(printed: &Printed, secret: &[u8]) {
+    printed.assert_without(secret);
+    let traced = TRACED.lock().unwrap();
+    assert!(traced.0.contains("connect"), "nothing was traced: {}", traced.0);
+    traced.assert_without(secret);
+}
+
+fn builder(servers: &str) -> Builder<OnSmol> {
+    listen();
+    let builder = Builder::new(servers).unwrap().with_runtime(OnSmol).on_expiry(OnExpiry::End);
+    builder.connect_timeout(Duration::from_millis(300))
+}
+
+/// Makes a client that cannot connect.
+fn fail_to_connect(printed: &mut Printed, builder: Builder<OnSmol>) {
+    printed.value(&builder);
+    printed.failure(block_on(builder.connect()));
+}
+
+/// Makes every kind of call fail, the last one because the session has ended.
+async fn fail_to_call(printed: &mut Printed, server: &TestServer, client: &Client) {
+    printed.failure(client.get_data("/none").await);
+    printed.failure(client.get_data("none").await);
+    printed.failure(client.create("/zookeeper", b"").await);
+    printed.failure(client.create("/node", b"").acl(&[]).await);
+    printed.failure(client.create("/node", vec![0; 2 << 20]).await);
+    printed.failure(client.multi().check("/none", 1).await);
+    printed.failure(client.get_data("/").timeout(Duration::ZERO).await);
+    let (_, mut watcher) = client.exists("/node").watch().await.unwrap();
+    printed.value(&(client, client.state(), client.metrics(), client.session_ticket(), &watcher));
+
+    server.cut_connections();
+    client.connected().await.unwrap();
+    server.expire_sessions();
+    printed.failure(watcher.changed().await);
+    printed.failure(client.get_data("/").await);
+    printed.value(&client);
+}
+
+#[test]
+fn credentials_of_a_scheme() {
+    let server = TestServer::start().unwrap();
+    let mut printed = Printed::default();
+    let (known, unknown) = (AuthInfo::digest("bob", SECRET), AuthInfo::new("unheard-of", SECRET.as_bytes()));
+    printed.value(&(&known, &unknown));
+    fail_to_connect(&mut printed, builder(&server.connect_string()).auth(unknown.clone()));
+
+    block_on(async {
+        let client = builder(&server.connect_string()).auth(known).connect().await.unwrap();
+        fail_to_call(&mut printed, &server, &client).await;
+        let client = builder(&server.connect_string()).connect().await.unwrap();
+        printed.failure(client.add_auth(unknown).await);
+    });
+
+    assert_hidden(&printed, SECRET.as_bytes());
+}
+
+#[test]
+fn a_password_of_sasl() {
+    let mut printed = Printed::default();
+    let login = Arc::new(DigestMd5::new("bob", SECRET));
+    for users in [None, Some("another password"), Some(SECRET)] {
+        let server = TestServer::builder();
+        let server = users.into_iter().fold(server, |server, password| server.sasl_user("bob", password));
+        let server = server.start().unwrap();
+        let builder = builder(&server.connect_string()).sasl(login.clone());
+        if users == Some(SECRET) {
+            block_on(async { fail_to_call(&mut printed, &server, &builder.connect().await.unwrap()).await });
+        } else {
+            fail_to_connect(&mut printed, builder);
+        }
+    }
+
+    let challenge = "realm=\"zk-sasl-md5\",nonce=\"0123456789\",charset=utf-8,algorithm=md5-sess,qop=\"auth\"";
+    for said in [
+        vec![""],
+        vec!["\0\0"],
+        vec![&challenge[..40]],
+        vec![&challenge.replace("auth", "auth-conf")],
+        vec![challenge, "rspauth=00000000000000000000000000000000"],
+        vec![challenge, "no proof"],
+    ] {
+        let mut mechanism = login.start(&"zk1:2181".parse::<Server>().unwrap(), [7; 16]);
+        printed.value(&mechanism.step(None));
+        let steps = said.iter().map(|token| mechanism.step(Some(Bytes::copy_from_slice(token.as_bytes()))));
+        let steps: Vec<_> = steps.collect();
+        assert!(format!("{steps:?}").contains("Fail"), "{said:?}: {steps:?}");
+        printed.value(&steps);
+    }
+    assert_hidden(&printed, SECRET.as_bytes());
+}
+
+#[test]
+fn a_password_of_a_session() {
+    let server = TestServer::start().unwrap();
+    let mut printed = Printed::default();
+    let password = block_on(async {
+        let client = builder(&server.connect_string()).connect().await.unwrap();
+        let credentials = client.detach().unwrap();
+        printed.value(&credentials);
+        let heir = builder(&server.connect_string()).resume(credentials.clone()).connect().await.unwrap();
+        assert_eq!(heir.session(), Some(credentials.session));
+        fail_to_call(&mut printed, &server, &heir).await;
+        credentials.password
+    });
+    let credentials = SessionTicket {
+        session: SessionId(7),
+        password: Secret::from(SECRET),
+        timeout: Duration::from_secs(4),
+        last_zxid: Zxid(0),
+    };
+    fail_to_connect(&mut printed, builder(&server.connect_string()).resume(credentials));
+
+    assert_hidden(&printed, SECRET.as_bytes());
+    assert_hidden(&printed, password.as_bytes());
+}
+
+#[test]
+fn credentials_in_a_file() {
+    let mut printed = Printed::default();
+    for text in [
+        format!("\"digest:bob:{SECRET}\""),
+        format!("[\"{SECRET}\"]"),
+        format!("{{\"scheme\": \"digest\", \"{SECRET}\": 1}}"),
+        format!("{{\"scheme\": \"digest\", \"secret\": [\"{SECRET}\"]}}"),
+        format!("{{\"scheme\": \"digest\", \"secret\": \"{SECRET}"),
+    ] {
+        printed.failure(serde_json::from_str::<AuthInfo>(&text));
+    }
+    printed.value(&serde_json::from_str::<AuthInfo>(&format!("{{\"scheme\": \"x\", \"secret\": \"{SECRET}\"}}")));
+
+    printed.assert_without(SECRET.as_bytes());
+}
+
+#[test]
+fn a_password_in_a_connect_string() {
+    let mut printed = Printed::default();
+    for servers in ["{}@zk1", "bob:{}@zk1:2181/app", "zookeeper://bob:{}@zk1:2181,zk2:2181", "zk2,bob:{}@zk1:port"] {
+        let servers = servers.replace("{}", SECRET);
+        printed.failure(Builder::new(&servers));
+        printed.failure(Builder::new(&servers).map_err(zk_proto::client::Error::from));
+        printed.failure(serde_json::from_value::<zk_proto::ConnectString>(servers.into()));
+    }
+
+    printed.assert_without(SECRET.as_bytes());
+}
+
+#[test]
+fn a_private_key() {
+    let authority = Authority::new("an authority");
+    let identity = authority.issue(["localhost", "127.0.0.1"]);
+    let client = authority.issue(["a client"]);
+    let trusting = |authority: &Authority| Tls::builder().roots(authority.pem());
+    let mut printed = Printed::default();
+    let plain = TestServer::start().unwrap();
+    let secure = TestServer::builder().mutual_tls(&identity, &authority.pem()).start().unwrap();
+
+    for (server, trusted, shown) in [
+        (&plain, &authority, &client),
+        (&secure, &Authority::new("another"), &client),
+        (&secure, &authority, &Authority::new("another").issue(["a client"])),
+    ] {
+        let options = trusting(trusted).identity(&shown.certificates, &client.key);
+        printed.value(&options);
+        match options.build() {
+            Ok(tls) => fail_to_connect(&mut printed, builder(&server.connect_string()).tls(tls)),
+            Err(error) => printed.error(&error),
+        }
+    }
+    let tls = trusting(&authority).identity(&client.certificates, &client.key).build().unwrap();
+    block_on(async {
+        let client = builder(&secure.connect_string()).tls(tls).connect().await.unwrap();
+        fail_to_call(&mut printed, &secure, &client).await;
+    });
+
+    let key: String = client.key.lines().filter(|line| !line.starts_with('-')).collect();
+    assert_hidden(&printed, key.as_bytes());
+}
+
+#[test]
+fn the_password_of_a_key_store() {
+    // `SECRET` is the password of these files.
+    let file = |name: &str| format!("{}/../zk-proto/tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"));
+    let trusting = || Tls::builder().roots_file(file("root.pem"));
+    let wrong = format!("{SECRET}!");
+    let mut printed = Printed::default();
+
+    for name in ["keytool.jks", "keytool-sha512.p12", "pkcs8-md5-des.key", "traditional-aes256.key", "missing"] {
+        let store = || KeyStore::file(file(name));
+        for options in [
+            trusting().identity_store(store().password(&wrong)),
+            trusting().identity_store(store().password(SECRET)).key_password(&wrong),
+            trusting().identity_store(store().password_file(SECRET)),
+            trusting().roots_store(store().password(&wrong)),
+            trusting().identity_files(file("client.pem"), file(name)).key_password(&wrong),
+        ] {
+            printed.value(&options);
+            printed.failure(options.build());
+        }
+    }
+
+    printed.assert_without(SECRET.as_bytes());
+}
+
+#[test]
+fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_password() {
+    let data = format!("{}/../zk-proto/tests/data/stores", env!("CARGO_MANIFEST_DIR"));
+    let password = format!("{}/secrets-password-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    std::fs::write(&password, SECRET).unwrap();
+    let authority = Authority::new("an authority");
+    let clients = std::fs::read_to_string(format!("{data}/root.pem")).unwrap();
+    let server =
+        TestServer::builder().mutual_tls(&authority.issue(["localhost", "127.0.0.1"]), &clients).start().unwrap();
+    let store = KeyStore::file(format!("{data}/keytool.jks")).password_file(&password);
+    let tls = Tls::builder().roots(authority.pem()).identity_store(store).build().unwrap();
+
+    std::fs::write(&password, format!("new-{SECRET}")).unwrap();
+    let builder = builder(&server.connect_string()).connect_timeout(Duration::from_secs(60));
+    let client = block_on(builder.tls(tls).connect()).unwrap();
+    std::fs::remove_file(&password).unwrap();
+
+    assert_eq!(client.metrics().tls_reload_failures, 1);
+    let traced = TRACED.lock().unwrap().0.clone();
+    assert!(traced.contains("could not reload the TLS files") && traced.contains("wrong password for"), "{traced}");
+    let mut printed = Printed::default();
+    printed.value(&client);
+    assert_hidden(&printed, SECRET.as_bytes());
+}

@@ -1,0 +1,117 @@
+//! Servers whose certificates have only a common name.
+
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+};
+
+use zk_proto::tls::Tls;
+use zk_testing::{Authority, ensemble};
+
+use crate::tls::{
+    data::{PASSWORD, assert_fails, connect, path, read, store, trusting_root},
+    world::{ServerProtocol, showing, showing_pem},
+};
+
+fn server(certificates: &[&str]) -> ServerProtocol {
+    let chain: Vec<u8> = certificates.iter().flat_map(|name| read(name)).collect();
+    showing_pem(&chain, &read("server.key"), None)
+}
+
+#[test]
+fn certificates_of_plain_keytool_are_accepted_for_their_name_only() {
+    let pem = read("generated-rsa.pem");
+    let server = || showing_pem(&pem, &pem, Some(pem.clone()));
+    let strict = Tls::builder().roots_store(store("trust-generated.jks")).identity_store(store("generated-rsa.p12"));
+    let accepting = strict.clone().accept_common_name();
+
+    assert_eq!(connect("zk1", accepting.clone(), server()), Ok(()));
+    assert_fails(connect("zk2", accepting, server()), "only valid for the common name \"zk1\"");
+    assert_fails(connect("zk1", strict, server()), "accept_common_name");
+}
+
+#[test]
+fn a_common_name_is_compared_without_case_and_with_one_wildcard() {
+    let authority = Authority::new("an authority");
+    for (common_name, host, is_accepted) in [
+        ("ZK1.Example.com", "zk1.example.COM", true),
+        ("zk1.example.com", "zk1.example.com.", true),
+        ("zk1.example.com", "zk1", false),
+        ("zk1", "zk10", false),
+        ("zk1\0.example.com", "zk1", false),
+        ("*.example.com", "zk1.example.com", true),
+        ("*.example.com", "a.zk1.example.com", false),
+        ("*.example.com", "example.com", false),
+        ("zk*.example.com", "zk1.example.com", true),
+        ("zk*.example.com", "db1.example.com", false),
+        ("zk*k", "zk", false),
+        ("*.*.com", "zk1.example.com", false),
+        ("10.0.0.7", "10.0.0.7", true),
+        ("10.0.0.*", "10.0.0.7", false),
+        ("0:0:0:0:0:0:0:1", "[::1]", true),
+        ("", "zk1", false),
+    ] {
+        let options = Tls::builder().roots(authority.pem()).accept_common_name();
+        let result = connect(host, options, showing(&authority.issue_by_common_name(common_name), None));
+        assert_eq!(result.is_ok(), is_accepted, "{common_name:?} for {host}: {result:?}");
+        assert!(result.err().is_none_or(|error| error.contains("not valid for name") && !error.contains('\0')));
+    }
+}
+
+#[test]
+fn the_last_common_name_counts_unless_an_alternative_name_is_a_host() {
+    let attempt = |host, name| connect(host, trusting_root().accept_common_name(), server(&[name]));
+
+    assert_eq!(attempt("zk1", "server.pem"), Ok(()));
+    assert_fails(attempt("other", "server.pem"), "not valid for name");
+    assert_fails(attempt("zk1", "server-with-address.pem"), "not valid for name");
+    assert_eq!(attempt("zk1", "server-with-uri.pem"), Ok(()));
+    assert_eq!(attempt("zk1", "server-with-two-names.pem"), Ok(()));
+    assert_fails(attempt("general", "server-with-two-names.pem"), "not valid for name");
+}
+
+#[test]
+fn a_common_name_does_not_evade_name_constraints() {
+    let options = trusting_root().roots_file(path("constrained-root.pem")).accept_common_name();
+    let attempt = |chain| connect("zk1", options.clone(), server(chain));
+
+    assert_fails(attempt(&["server-of-constrained-root.pem"]), "name constraints");
+    assert_fails(
+        attempt(&["server-of-constrained-intermediate.pem", "constrained-intermediate.pem"]),
+        "name constraints",
+    );
+    assert_eq!(attempt(&["server-with-two-names.pem"]), Ok(()), "another root has none");
+}
+
+#[test]
+fn a_common_name_does_not_replace_the_other_checks() {
+    let authority = Authority::new("an authority");
+    let identity = authority.issue_by_common_name("zk1");
+    let revoking = Tls::builder().roots(authority.pem()).revocations(authority.revoke([&identity]));
+
+    assert_fails(connect("zk1", trusting_root().accept_common_name(), showing(&identity, None)), "UnknownIssuer");
+    assert_fails(connect("zk1", revoking.accept_common_name(), showing(&identity, None)), "Revoked");
+}
+
+#[test]
+#[ignore = "starts a real server"]
+fn a_real_server_and_the_client_use_the_same_stores_of_plain_keytool() {
+    let (identity, roots) = ("generated-ec.p12", "trust-generated.jks");
+    let server = ensemble::Builder::new()
+        .tls(path(identity), path(roots))
+        .property("ssl.keyStore.password", PASSWORD)
+        .property("ssl.trustStore.password", PASSWORD)
+        .start()
+        .unwrap();
+    let tls =
+        Tls::builder().roots_store(store(roots)).identity_store(store(identity)).accept_common_name().build().unwrap();
+    let connection = tls.connection(&"zk1:2281".parse().unwrap()).unwrap();
+    let mut stream =
+        rustls::StreamOwned::new(connection, TcpStream::connect(server.secure_address().unwrap()).unwrap());
+
+    stream.write_all(b"srvr").unwrap();
+
+    let mut answer = [0; 17];
+    stream.read_exact(&mut answer).unwrap();
+    assert_eq!(&answer, b"Zookeeper version");
+}

@@ -1,0 +1,67 @@
+//! The files that `keytool` and `openssl` have written, by `data/stores/make`.
+
+use std::{fs, path::PathBuf, process};
+
+use zk_proto::tls::{KeyStore, Tls, TlsBuilder};
+
+use crate::tls::world::{ServerProtocol, World, showing_pem};
+
+pub(crate) const PASSWORD: &str = "swordfish-and-chips";
+
+pub(crate) fn path(name: &str) -> PathBuf {
+    [env!("CARGO_MANIFEST_DIR"), "../zk-proto/tests/data/stores", name].iter().collect()
+}
+
+pub(crate) fn read(name: &str) -> Vec<u8> {
+    fs::read(path(name)).unwrap()
+}
+
+pub(crate) fn store(name: &str) -> KeyStore {
+    KeyStore::file(path(name)).password(PASSWORD)
+}
+
+pub(crate) fn trusting_root() -> TlsBuilder {
+    Tls::builder().roots_file(path("root.pem"))
+}
+
+/// Returns the server `zk1`, which requires a client certificate that leads to the root.
+pub(crate) fn demanding_server() -> ServerProtocol {
+    showing_pem(&read("server.pem"), &read("server.key"), Some(read("root.pem")))
+}
+
+/// Opens a session, or returns why the configuration or the connection fails.
+pub(crate) fn connect(host: &str, options: TlsBuilder, server: ServerProtocol) -> Result<(), String> {
+    connect_with(host, &options.build().map_err(|error| error.to_string())?, server)
+}
+
+pub(crate) fn connect_with(host: &str, tls: &Tls, server: ServerProtocol) -> Result<(), String> {
+    let mut world = World::new(&format!("{host}:2281"), Some(tls.clone()), server);
+    world.run();
+    if world.is_connected { Ok(()) } else { Err(world.run_to_failure()) }
+}
+
+/// A file that is removed at the end of a test.
+pub(crate) struct TempFile(pub(crate) PathBuf);
+
+impl TempFile {
+    pub(crate) fn new(name: &str, contents: impl AsRef<[u8]>) -> Self {
+        let file = Self(PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("tls-{}-{name}", process::id())));
+        file.write(contents);
+        file
+    }
+
+    pub(crate) fn write(&self, contents: impl AsRef<[u8]>) {
+        fs::write(&self.0, contents).unwrap();
+    }
+}
+
+impl Drop for TempFile {
+    fn drop(&mut self) {
+        _ = fs::remove_file(&self.0);
+    }
+}
+
+#[track_caller]
+pub(crate) fn assert_fails(result: Result<(), String>, expected: &str) {
+    assert!(result.as_ref().is_err_and(|message| message.contains(expected)), "{result:?} lacks {expected:?}");
+}

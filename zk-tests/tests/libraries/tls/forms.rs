@@ -1,0 +1,162 @@
+//! Certificates and keys in the forms that people have, and servers with certificates as common
+//! tools make them.
+
+use zk_proto::tls::{Tls, TlsBuilder};
+use zk_testing::{Authority, Identity};
+
+use crate::tls::world::{World, showing};
+
+/// A key on a curve that `ring` does not support, made for this test.
+const P521_KEY: &str = "-----BEGIN EC PRIVATE KEY-----
+MFACAQEEQgDqpAhxST9KXuNDobK5zfXuOy5Pr7112bGJ2pqJmuz5hPoXZ3Ad/84o
+QRH6+ce1O2zAfQQU9rvjTgGgH9GkQncrUaAHBgUrgQQAIw==
+-----END EC PRIVATE KEY-----
+";
+
+fn refusal(builder: TlsBuilder) -> String {
+    builder.build().map(|_| ()).unwrap_err().to_string()
+}
+
+/// Returns a PEM text in the forms in which it may arrive, with the name of each.
+pub(crate) fn forms(pem: &str) -> Vec<(&'static str, Vec<u8>)> {
+    let utf_16 = |order: fn(u16) -> [u8; 2], text: &str| text.encode_utf16().flat_map(order).collect::<Vec<_>>();
+    let marked = format!("\u{feff}{pem}");
+    vec![
+        ("as it is", pem.into()),
+        ("CRLF", pem.replace('\n', "\r\n").into()),
+        ("CR", pem.replace('\n', "\r").into()),
+        ("a byte-order mark", marked.clone().into()),
+        ("UTF-16LE", utf_16(u16::to_le_bytes, &marked)),
+        ("UTF-16BE", utf_16(u16::to_be_bytes, &marked)),
+        ("UTF-16LE without a mark", utf_16(u16::to_le_bytes, pem)),
+        ("UTF-16BE without a mark", utf_16(u16::to_be_bytes, pem)),
+        ("line breaks written out", pem.replace('\n', "\\n").into()),
+        ("line breaks written out twice", pem.replace('\n', "\\\\r\\\\n").into()),
+        ("line breaks lost", pem.replace('\n', "").into()),
+        ("blanks for line breaks", pem.replace('\n', " ").into()),
+        ("no blanks at all", pem.replace([' ', '\n'], "").into()),
+        ("indented and quoted", format!("\"{}\"", pem.replace('\n', "\n    ")).into()),
+        ("no-break spaces behind lines", pem.replace('\n', "\u{a0}\n").into()),
+        ("blanks around", format!("\n\n \t{pem}\n\n").into()),
+        ("a comment", format!("subject=CN = Größe\nBag Attributes: <None>\n{pem}").into()),
+    ]
+}
+
+#[test]
+fn certificates_and_keys_are_read_in_every_common_form() {
+    let authority = Authority::new("an authority");
+    let server = authority.issue(["zk1"]);
+    let client = authority.issue(["a client"]);
+    let forms = forms(&authority.pem()).into_iter().zip(forms(&client.certificates)).zip(forms(&client.key));
+
+    for (((form, roots), (_, certificates)), (_, key)) in forms {
+        let tls = Tls::builder().roots(roots).identity(certificates, key).build();
+        let tls = tls.unwrap_or_else(|error| panic!("{form}: {error}"));
+        let mut world = World::new("zk1:2281", Some(tls), showing(&server, Some(&authority)));
+        world.run();
+        assert!(world.is_connected, "{form}: {:?}", world.failure);
+    }
+}
+
+#[test]
+fn a_text_is_accepted_instead_of_the_name_of_a_file() {
+    let authority = Authority::new("an authority");
+    let server = authority.issue(["zk1"]);
+    let client = authority.issue(["a client"]);
+    let written_out = |pem: &str| pem.replace('\n', "\\n");
+    let builder = Tls::builder().roots_file(written_out(&authority.pem()));
+
+    let tls = builder.identity_files(&client.certificates, written_out(&client.key)).build().unwrap();
+    let mut world = World::new("zk1:2281", Some(tls), showing(&server, Some(&authority)));
+    world.run();
+
+    assert!(world.is_connected, "{:?}", world.failure);
+}
+
+#[test]
+fn the_matching_certificate_and_key_are_found_among_several() {
+    let authority = Authority::new("an authority");
+    let server = authority.issue(["zk1"]);
+    let (client, other) = (authority.issue(["a client"]), authority.issue(["another"]));
+    let everything = [&authority.pem(), &other.key, &client.key, &*client.certificates].concat();
+
+    let tls = Tls::builder().roots(&everything).identity(&everything, &everything).build().unwrap();
+    let mut world = World::new("zk1:2281", Some(tls), showing(&server, Some(&authority)));
+    world.run();
+
+    assert!(world.is_connected, "{:?}", world.failure);
+}
+
+#[test]
+fn the_error_of_an_unusable_text_names_the_cause() {
+    let authority = Authority::new("an authority");
+    let client = authority.issue(["a client"]);
+    let with_key = |key: &[u8]| refusal(Tls::builder().roots(authority.pem()).identity(&client.certificates, key));
+    let with_roots = |roots: &[u8]| refusal(Tls::builder().roots(roots));
+    let relabelled = |label: &str| client.key.replace("PRIVATE KEY", label);
+    let old_encrypted =
+        client.key.replace("KEY-----\nM", "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,0A\n\nM");
+
+    for (message, expected) in [
+        (with_key(relabelled("ENCRYPTED PRIVATE KEY").as_bytes()), "the private key is encrypted"),
+        (with_key(old_encrypted.as_bytes()), "the private key is encrypted"),
+        (with_key(old_encrypted.replace('\n', " ").as_bytes()), "the private key is encrypted"),
+        (with_key(relabelled("OPENSSH PRIVATE KEY").as_bytes()), "OpenSSH's own format"),
+        (
+            with_key(P521_KEY.as_bytes()),
+            "the key given: private keys of the type ECDSA on the curve P-521 are not supported",
+        ),
+        (with_key(P521_KEY.as_bytes()), "P-256 or P-384"),
+        (with_key(client.certificates.as_bytes()), "it contains no private key, but a certificate"),
+        (with_key(&client.key.as_bytes()[..100]), "truncated"),
+        (with_key(client.key.replace("\nM", "\n%").as_bytes()), "it contains a private key that is damaged"),
+        (with_roots(client.key.as_bytes()), "it contains no certificate, but a private key"),
+        (with_roots(b""), "it is empty"),
+        (with_roots(&[0x30, 0x82, 1, 0x0B, 0x30]), "openssl x509 -inform DER"),
+        (with_roots(b"\xFE\xED\xFE\xED\0\0\0\x02"), "Java key store"),
+        (with_roots(b"LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0t"), "base64 -d"),
+        (with_roots(b"MIIBszCCAVmgAwIBAgIU"), "no line like -----BEGIN CERTIFICATE-----"),
+    ] {
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
+    let server = Identity::self_signed(["zk1"]);
+    let trusting = |identity: &Identity| Tls::builder().roots(&identity.certificates);
+
+    for server in [&server, &Identity::self_signed_leaf(["zk1"])] {
+        let mut world = World::new("zk1:2281", Some(trusting(server).build().unwrap()), showing(server, None));
+        world.run();
+        assert!(world.is_connected, "{:?}", world.failure);
+    }
+
+    let expired = Identity::self_signed_expired(["zk1"]);
+    let other = Identity::self_signed(["zk1"]);
+    let revoking = trusting(&server).revocations(Authority::new("an authority").revoke([&other]));
+    for (name, builder, shown, expected) in [
+        ("zk2:2281", trusting(&server), &server, "not valid for name"),
+        ("zk1:2281", trusting(&expired), &expired, "expired"),
+        ("zk1:2281", trusting(&server), &other, "trust that very certificate"),
+        ("zk1:2281", revoking, &server, "without revocation lists"),
+    ] {
+        let failure = World::new(name, Some(builder.build().unwrap()), showing(shown, None)).run_to_failure();
+        assert!(failure.contains(expected), "{failure}");
+    }
+    let any_name = trusting(&server).dangerous_without_name_check().build().unwrap();
+    let mut world = World::new("zk2:2281", Some(any_name), showing(&server, None));
+    world.run();
+    assert!(world.is_connected, "{:?}", world.failure);
+}
+
+#[test]
+fn the_error_names_a_certificate_without_a_subject_alternative_name() {
+    let authority = Authority::new("an authority");
+    let tls = Tls::builder().roots(authority.pem()).build().unwrap();
+
+    let server = showing(&authority.issue_by_common_name("zk1"), None);
+    let failure = World::new("zk1:2281", Some(tls), server).run_to_failure();
+
+    assert!(failure.contains("it has no subject alternative name"), "{failure}");
+}

@@ -1,0 +1,183 @@
+//! Certificates, stores and revocation lists as the authorities of Java services issue them.
+
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    sync::Arc,
+};
+
+use rustls::{
+    ServerConfig, StreamOwned,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    server::Acceptor,
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use zk_proto::tls::{Tls, TlsBuilder};
+use zk_testing::{Authority, ensemble};
+
+use crate::tls::{
+    data::{PASSWORD, assert_fails, connect, path, read, store},
+    world::{ServerProtocol, World, provider, showing, showing_pem},
+};
+
+fn trusting() -> TlsBuilder {
+    Tls::builder().roots_file(path("second-root.pem"))
+}
+
+fn server(clients: Option<&str>) -> ServerProtocol {
+    showing_pem(&read("second-server.pem"), &read("server.key"), clients.map(read))
+}
+
+fn with_version_1() -> TlsBuilder {
+    trusting().identity_files(path("version-1.pem"), path("client.key"))
+}
+
+/// Returns the objects of a file, each as PEM.
+fn objects(name: &str) -> Vec<String> {
+    let text = String::from_utf8(read(name)).unwrap();
+    text.split("-----BEGIN").skip(1).map(|rest| format!("-----BEGIN{rest}")).collect()
+}
+
+fn server_of_signer() -> ServerProtocol {
+    showing_pem(&read("server-of-signer.pem"), &read("server.key"), None)
+}
+
+#[test]
+fn only_an_authority_or_a_root_of_version_1_may_sign() {
+    let [version_1, no_authority, unmarked] = objects("signers.pem").try_into().unwrap();
+
+    assert_eq!(connect("zk1", Tls::builder().roots(version_1), server_of_signer()), Ok(()));
+    for pinned in [no_authority, unmarked] {
+        for options in [Tls::builder(), trusting()] {
+            assert_fails(connect("zk1", options.roots(&pinned), server_of_signer()), "UnknownIssuer");
+        }
+    }
+}
+
+#[test]
+fn the_newest_list_of_each_scope_counts() {
+    let (root, lists) = (&objects("signers.pem")[0], objects("scoped-lists.pem"));
+
+    for (chosen, is_revoked) in [([0, 1], true), ([3, 0], true), ([1, 2], true), ([2, 3], false), ([1, 3], false)] {
+        let options = Tls::builder().roots(root).revocations(chosen.map(|index| &*lists[index]).concat());
+        let outcome = connect("zk1", options, server_of_signer()).map_err(|error| error.contains("Revoked"));
+        assert_eq!(outcome, if is_revoked { Err(true) } else { Ok(()) }, "{chosen:?}");
+    }
+}
+
+#[test]
+fn each_key_of_an_authority_has_its_own_list() {
+    let keys = [Authority::new("one name"), Authority::new("one name")];
+    let roots = || Tls::builder().roots(keys[0].pem()).roots(keys[1].pem());
+
+    for (own, other) in [(&keys[0], &keys[1]), (&keys[1], &keys[0])] {
+        let [good, revoked, stranger] = [own, own, other].map(|key| key.issue(["zk1"]));
+        // The longest list is the first that webpki sees.
+        let others = || roots().revocations(other.revoke([&stranger, &good]));
+        let both = || others().revocations(own.revoke([&revoked]));
+
+        assert_eq!(connect("zk1", both(), showing(&good, None)), Ok(()));
+        assert_fails(connect("zk2", both(), showing(&good, None)), "not valid for name");
+        assert_fails(connect("zk1", both(), showing(&revoked, None)), "Revoked");
+        assert_fails(connect("zk1", others(), showing(&good, None)), "BadSignature");
+    }
+}
+
+#[test]
+fn the_newest_list_of_an_authority_counts_also_after_it_has_expired() {
+    let lists = objects("lists.pem");
+    let revokes = [false, true, false, true];
+
+    for (first, second) in (0..4).flat_map(|first| (0..4).map(move |second| (first, second))) {
+        let one_text = trusting().revocations([&*lists[first], &*lists[second]].concat());
+        for options in [one_text, trusting().revocations(&lists[first]).revocations(&lists[second])] {
+            let outcome = connect("zk1", options, server(None)).map_err(|error| error.contains("Revoked"));
+            assert_eq!(outcome, if revokes[first.max(second)] { Err(true) } else { Ok(()) }, "{first}, {second}");
+        }
+    }
+}
+
+#[test]
+fn a_trusted_certificate_needs_no_issuer_but_its_dates_and_its_name() {
+    let authority = Authority::new("an authority");
+    let [own, sibling, expired] =
+        [authority.issue(["zk1"]), authority.issue(["zk1"]), authority.issue_expired(["zk1"])];
+    let pinned = || Tls::builder().roots(&own.certificates).roots(&expired.certificates);
+
+    assert_eq!(connect("zk1", pinned(), showing(&own, None)), Ok(()));
+    for (host, options, shown, expected) in [
+        ("zk2", pinned(), &own, "not valid for name"),
+        ("zk1", pinned(), &sibling, "UnknownIssuer"),
+        ("zk1", pinned(), &expired, "expired"),
+        ("zk1", pinned().revocations(authority.revoke([&own])), &own, "without revocation lists"),
+        ("zk1", pinned().roots(authority.pem()).revocations(authority.revoke([&own])), &own, "Revoked"),
+        ("zk1", Tls::builder().roots(authority.pem() + &authority.revoke([&own])), &own, "Revoked"),
+        ("zk1", trusting().revocations([0x30, 0x82, 1, 0x0B, 0x30]), &own, "`openssl crl -inform DER`"),
+    ] {
+        assert_fails(connect(host, options, showing(shown, None)), expected);
+    }
+}
+
+#[test]
+fn of_issuers_under_one_name_the_client_sends_the_valid_one_that_has_signed() {
+    let options = trusting().identity_store(store("rekeyed-issuer.p12"));
+
+    assert_eq!(connect("zk1", options, server(Some("second-root.pem"))), Ok(()));
+}
+
+#[test]
+fn a_name_with_an_underscore_is_verified_but_not_sent() {
+    let sent_name = |host: &str| {
+        let (mut hello, mut acceptor) = (Vec::new(), Acceptor::default());
+        trusting().build().unwrap().connection(&host.parse().unwrap()).unwrap().write_tls(&mut hello).unwrap();
+        let mut rest = &hello[..];
+        while acceptor.read_tls(&mut rest).unwrap() > 0 {}
+        acceptor.accept().ok().flatten().unwrap().client_hello().server_name().map(String::from)
+    };
+
+    assert_eq!([sent_name("zk1"), sent_name("stack_zk1")], [Some("zk1".into()), None]);
+    assert_eq!(connect("stack_zk1", trusting(), server(None)), Ok(()));
+    assert_fails(connect("stack_zk2", trusting(), server(None)), "not valid for name");
+}
+
+#[test]
+fn the_client_sends_a_certificate_of_version_1() {
+    let mut world = World::new("zk1:2281", Some(with_version_1().build().unwrap()), server(Some("second-root.pem")));
+
+    world.run_to_failure();
+
+    // Unlike Java's, this server refuses it.
+    assert!(world.server_error.unwrap().contains("UnsupportedCertVersion"));
+}
+
+#[test]
+fn a_server_with_a_certificate_of_version_1_is_told_how_to_get_another() {
+    let chain = vec![CertificateDer::from_pem_slice(&read("version-1.pem")).unwrap()];
+    let key = provider().key_provider.load_private_key(PrivateKeyDer::from_pem_slice(&read("client.key")).unwrap());
+    let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key.unwrap())));
+    let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
+    let server = ServerProtocol::Tls(Arc::new(config.with_no_client_auth().with_cert_resolver(identity)));
+
+    assert_fails(connect("client", trusting(), server), "`openssl x509 -req -extfile FILE`");
+}
+
+#[test]
+#[ignore = "starts a real server"]
+fn a_real_server_accepts_what_the_java_client_connects_with() {
+    let server = ensemble::Builder::new().tls(path("second-server.p12"), path("second-root.pem"));
+    let server = server.property("ssl.keyStore.password", PASSWORD).start().unwrap();
+    let rekeyed = |options: TlsBuilder| options.identity_store(store("rekeyed-issuer.p12"));
+
+    for (host, options) in [
+        ("zk1", rekeyed(trusting())),
+        ("zk1", rekeyed(Tls::builder().roots_file(path("second-server.pem")))),
+        ("stack_zk1", rekeyed(trusting())),
+        ("zk1", with_version_1()),
+    ] {
+        let connection = options.clone().build().unwrap().connection(&host.parse().unwrap()).unwrap();
+        let mut stream = StreamOwned::new(connection, TcpStream::connect(server.secure_address().unwrap()).unwrap());
+        let mut answer = [0; 17];
+        let outcome = stream.write_all(b"srvr").and_then(|()| stream.read_exact(&mut answer));
+        assert_eq!(&answer, b"Zookeeper version", "{host}, {options:?}: {outcome:?}");
+    }
+}

@@ -1,0 +1,196 @@
+//! Key stores and encrypted keys, as `keytool` and `openssl` write them.
+
+use zk_proto::tls::{KeyStore, Tls, TlsBuilder, TlsError};
+
+use crate::tls::{
+    data::{PASSWORD, assert_fails, connect, demanding_server, path, read, store, trusting_root},
+    forms::forms,
+    world::showing_pem,
+};
+
+fn present(store: KeyStore) -> Result<(), String> {
+    connect("zk1", trusting_root().identity_store(store), demanding_server())
+}
+
+fn trust(store: KeyStore) -> Result<(), String> {
+    let options = Tls::builder().roots_store(store).identity_files(path("client.pem"), path("client.key"));
+    connect("zk1", options, demanding_server())
+}
+
+fn with_key(key: &str, password: &str) -> TlsBuilder {
+    let certificates = if key.contains("rsa") { "client-rsa.pem" } else { "client.pem" };
+    trusting_root().identity_files(path(certificates), path(key)).key_password(password)
+}
+
+const KEYS: [&str; 7] = [
+    "pkcs8-aes128-sha1.key",
+    "pkcs8-aes192-sha224.key",
+    "pkcs8-des3-sha384.key",
+    "pkcs8-sha1-des3.key",
+    "pkcs8-md5-des.key",
+    "traditional-aes256.key",
+    "traditional-rsa-des3.key",
+];
+
+#[test]
+fn the_client_presents_the_key_of_a_store_with_its_chain() {
+    for name in [
+        "keytool.jks",
+        "keytool-default.p12",
+        "keytool-sha512.p12",
+        "openssl-default.p12",
+        "openssl-legacy-default.p12",
+        "openssl-rc2-128-sha384.p12",
+        "openssl-no-mac.p12",
+        "openssl-legacy-no-mac.p12",
+        "openssl-plain.p12",
+    ] {
+        assert_eq!(present(store(name)), Ok(()), "{name}");
+    }
+    assert_fails(connect("zk1", trusting_root(), demanding_server()), "requires a client certificate");
+}
+
+#[test]
+fn a_store_of_keytool_from_before_2021_is_read() {
+    assert_eq!(present(store("keytool-legacy-default.p12")), Ok(()));
+}
+
+#[test]
+fn a_key_on_an_elliptic_curve_needs_no_public_key_as_java_writes_none() {
+    let pem = read("generated-ec.pem");
+    let attempt =
+        |options| connect("zk1", options, showing_pem(&read("server.pem"), &read("server.key"), Some(pem.clone())));
+
+    assert_eq!(attempt(trusting_root().identity_store(store("generated-ec.p12"))), Ok(()));
+    assert_eq!(attempt(trusting_root().identity([read("client.pem"), pem.clone()].concat(), &pem)), Ok(()));
+    assert_fails(attempt(trusting_root().identity(read("client.pem"), &pem)), "matches none of the certificates");
+}
+
+#[test]
+fn the_client_trusts_the_certificates_of_a_store() {
+    for name in ["trust.jks", "trust.p12", "trust-openssl.p12", "root.pem"] {
+        assert_eq!(trust(store(name)), Ok(()), "{name}");
+    }
+    assert_eq!(trust(KeyStore::bytes(read("trust.jks"))), Ok(()), "JKS needs no password");
+}
+
+#[test]
+fn one_store_may_have_both_the_key_and_the_trusted_certificates() {
+    let options = Tls::builder().roots_store(store("key-and-trust.p12")).identity_store(store("key-and-trust.p12"));
+
+    assert_eq!(connect("zk1", options, demanding_server()), Ok(()));
+}
+
+#[test]
+fn the_chain_of_a_key_is_not_trusted() {
+    for name in ["keytool.jks", "keytool-key-password.jks", "keytool-sha512.p12", "openssl-with-root.p12"] {
+        assert_fails(trust(store(name)), "it contains no trusted certificate");
+    }
+}
+
+#[test]
+fn passwords_may_be_empty_or_beyond_ascii() {
+    assert_eq!(present(store("openssl-empty-password.p12").password("")), Ok(()));
+    assert_eq!(present(KeyStore::file(path("openssl-empty-password.p12"))), Ok(()));
+    assert_eq!(present(store("openssl-unicode-password.p12").password("Größe 🔑")), Ok(()));
+}
+
+#[test]
+fn a_key_may_have_its_own_password() {
+    let options = trusting_root().identity_store(store("keytool-key-password.jks"));
+
+    assert_fails(connect("zk1", options.clone(), demanding_server()), "wrong password for the private key in ");
+    assert_eq!(connect("zk1", options.key_password("another password"), demanding_server()), Ok(()));
+}
+
+#[test]
+fn the_alias_chooses_among_several_keys() {
+    assert_eq!(present(store("two-keys.p12").alias("Client")), Ok(()));
+    assert_eq!(present(store("keytool.jks").alias("client")), Ok(()));
+    assert_fails(present(store("two-keys.p12").alias("other")), "alert");
+    assert_fails(present(store("two-keys.p12").alias("third")), "no private key with the alias \"third\"");
+    assert_fails(present(store("two-keys.p12")), "it contains 2 private keys: choose one by its alias");
+}
+
+#[test]
+fn encrypted_pem_keys_are_read() {
+    for name in KEYS.into_iter().chain(["pkcs8-default.key", "client.key"]) {
+        assert_eq!(connect("zk1", with_key(name, PASSWORD), demanding_server()), Ok(()), "{name}");
+    }
+}
+
+#[test]
+fn a_pem_store_with_an_encrypted_key_is_read_in_every_common_form() {
+    for name in ["pkcs8-sha1-des3.key", "traditional-aes256.key"] {
+        for (form, text) in forms(&String::from_utf8([read(name), read("client.pem")].concat()).unwrap()) {
+            assert_eq!(present(KeyStore::bytes(text).password(PASSWORD)), Ok(()), "{name}, {form}");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_password_is_named_as_such() {
+    let stores = ["keytool.jks", "keytool-sha512.p12", "openssl-no-mac.p12", "openssl-legacy-no-mac.p12"];
+    let stores = stores.map(|name| trusting_root().identity_store(store(name).password("wrong")));
+    let trust_stores = ["trust.jks", "trust.p12"].map(|name| Tls::builder().roots_store(store(name).password("")));
+    let keys = KEYS.map(|name| with_key(name, "wrong"));
+    // Some of these decrypt to valid padding.
+    let guesses = (0..1000).map(|guess| with_key("pkcs8-md5-des.key", &guess.to_string()));
+
+    for options in stores.into_iter().chain(trust_stores).chain(keys).chain(guesses) {
+        let result = options.clone().build();
+        assert!(matches!(result, Err(TlsError::WrongPassword { .. })), "{options:?}: {result:?}");
+    }
+}
+
+#[test]
+fn the_error_of_an_unusable_store_names_the_cause() {
+    let without_password = |name| KeyStore::file(path(name));
+    let bytes = |bytes: &[u8]| KeyStore::bytes(bytes).password(PASSWORD);
+    let as_text = |name| bytes(String::from_utf8_lossy(&read(name)).as_bytes());
+    for (store, expected) in [
+        (without_password("keytool-sha512.p12"), "keytool-sha512.p12: it needs a password, and none was given"),
+        (without_password("keytool.jks"), "keytool.jks: it needs a password, and none was given"),
+        (store("trust.jks"), "it contains no private key; is it a trust store?"),
+        (store("generated-dsa.jks"), "private keys of the type DSA are not supported"),
+        (store("keytool.jceks"), "JCEKS is not supported"),
+        (store("openssl-rc4.p12"), "RC4 is not supported"),
+        (store("openssl-too-many-iterations.p12"), "more than 3000000 iterations"),
+        (store("missing.p12"), "cannot read"),
+        (bytes(b""), "the key store given: it is empty"),
+        (bytes(&vec![0x30; (4 << 20) + 1]), "it is larger than 4 MiB"),
+        (bytes(b"\x30\x80\x02\x01\x03\x30\x80"), "indefinite lengths"),
+        (bytes(b"\x30\x82\x01\x0B\x30\x81"), "it is DER but not PKCS #12"),
+        (bytes(b"\xFE\xED\xFE\xED\0\0\0\x02\xFF\xFF\xFF\xFF"), "damaged or truncated"),
+        (bytes(b"MIIKTAIBAzCCCfYGCSqGSIb3"), "base64 -d"),
+        (KeyStore::file(format!("/u3+7QAAAAIAAAAB{}", "A".repeat(64))), "given as the name of a file: it is Base64"),
+        (as_text("keytool.jks"), "took it for text"),
+        (as_text("keytool-sha512.p12"), "took it for text"),
+        (bytes(b"changeit"), "neither PKCS #12 nor JKS nor PEM"),
+    ] {
+        assert_fails(present(store), expected);
+    }
+}
+
+#[test]
+fn the_error_of_an_unusable_encrypted_key_names_the_cause() {
+    for (options, expected) in [
+        (with_key("pkcs8-scrypt.key", PASSWORD), "scrypt is not supported"),
+        (with_key("pkcs8-too-many-iterations.key", PASSWORD), "more than 3000000 iterations"),
+        (with_key("traditional-camellia.key", PASSWORD), "a `DEK-Info` other than AES or triple DES"),
+        (trusting_root().identity(read("client.pem"), read("pkcs8-default.key")), "no password was given"),
+        (trusting_root().identity(read("client.pem"), read("keytool.jks")), "give it as a key store"),
+    ] {
+        assert_fails(connect("zk1", options, demanding_server()), expected);
+    }
+}
+
+#[test]
+fn a_truncated_store_is_not_blamed_on_its_password() {
+    for name in ["keytool.jks", "keytool-sha512.p12"] {
+        let whole = read(name);
+        for end in (8..whole.len()).step_by(37).chain([whole.len() - 1]) {
+            assert_fails(present(KeyStore::bytes(&whole[..end]).password(PASSWORD)), "damaged or truncated");
+        }
+    }
+}

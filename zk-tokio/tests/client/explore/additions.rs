@@ -1,0 +1,232 @@
+//! Additions of one client to an `AtomicNumber`, which share writes.
+
+use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
+
+use tokio::{task::JoinHandle, time::sleep};
+use zk_testing::tokio::Cluster;
+use zk_tokio::{
+    Client, Error, ErrorCode,
+    acl::Perms,
+    code::OpCode,
+    recipes::{AtomicNumber, Counted, Effect, NumberError, NumberLayout, Outcome, Reason, RetryPolicy},
+    record::Acl,
+};
+
+use crate::explore::{
+    handover::{ROUND_TRIP, distant_cluster, requests},
+    support::text,
+};
+
+type Added = Result<Outcome<Counted>, NumberError>;
+
+fn decimal(client: &Client, path: &str) -> AtomicNumber {
+    AtomicNumber::new(client, path).unwrap().layout(NumberLayout::Decimal)
+}
+
+/// Returns a cluster, a client, and the number `/n`, whose node has this data.
+async fn number_with(data: &str) -> (Cluster, Client, AtomicNumber) {
+    let cluster = distant_cluster();
+    let client = cluster.connect().await.unwrap();
+    client.create("/n", data.as_bytes()).await.unwrap();
+    let number = decimal(&client, "/n");
+    (cluster, client, number)
+}
+
+fn start(number: &AtomicNumber, delta: i64) -> JoinHandle<Added> {
+    let number = number.clone();
+    tokio::spawn(async move { number.add(delta).await })
+}
+
+async fn add_three(number: &AtomicNumber, [a, b, c]: [i64; 3]) -> [Added; 3] {
+    tokio::join!(number.add(a), number.add(b), number.add(c)).into()
+}
+
+fn applied(before: i64, after: i64) -> Added {
+    Ok(Outcome::Applied(Counted { before, after }))
+}
+
+fn writes(cluster: &Cluster, path: &str) -> i32 {
+    cluster.get(path).unwrap().1.version
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_caller_gets_its_own_values_from_one_read_and_one_write() {
+    let (cluster, _, number) = number_with("10").await;
+    let before = requests(&cluster);
+
+    let added = add_three(&number, [1, -5, 100]).await;
+
+    assert_eq!(added, [applied(10, 11), applied(11, 6), applied(6, 106)]);
+    assert_eq!((text(&cluster, "/n").unwrap().as_str(), requests(&cluster) - before), ("106", 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_addition_joins_a_read_in_flight_and_waits_for_a_write_in_flight() {
+    let (cluster, _, number) = number_with("0").await;
+
+    let first = start(&number, 1);
+    sleep(ROUND_TRIP / 2).await;
+    let second = start(&number, 2);
+    sleep(ROUND_TRIP).await;
+
+    assert_eq!(number.add(4).await, applied(3, 7));
+    assert_eq!([first.await.unwrap(), second.await.unwrap()], [applied(0, 1), applied(1, 3)]);
+    assert_eq!(writes(&cluster, "/n"), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_addition_affects_no_other() {
+    // It is dropped during the read, and during the write.
+    for (wait, before) in [(ROUND_TRIP / 2, 0), (ROUND_TRIP * 3 / 2, 1)] {
+        let (_cluster, _, number) = number_with("0").await;
+        let (dropped, kept) = (start(&number, 1), start(&number, 2));
+        sleep(wait).await;
+
+        dropped.abort();
+
+        assert_eq!(kept.await.unwrap(), applied(before, before + 2));
+        assert_eq!(number.get().await, Ok(before + 2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_addition_that_is_not_polled_delays_no_other() {
+    let (_cluster, _, number) = number_with("0").await;
+    let mut forgotten = pin!(number.add(1));
+    assert!(poll_fn(|cx| Poll::Ready(forgotten.as_mut().poll(cx))).await.is_pending());
+
+    assert_eq!([number.add(2).await, number.add(4).await], [applied(1, 3), applied(3, 7)]);
+    assert_eq!(forgotten.await, applied(0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_additions_are_not_written_later_and_keep_no_session_open() {
+    let (cluster, client, number) = number_with("0").await;
+    let adding = [start(&number, 1), start(&number, 2)];
+    sleep(ROUND_TRIP / 2).await;
+
+    adding.iter().for_each(JoinHandle::abort);
+    drop((client, number));
+
+    sleep(ROUND_TRIP * 5).await;
+    assert_eq!((writes(&cluster, "/n"), cluster.sessions().len()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_addition_that_is_out_of_range_fails() {
+    let (_cluster, client, number) = number_with("1").await;
+    assert_eq!(add_three(&number, [1, i64::MAX, 1]).await, [applied(1, 2), Err(NumberError::Overflow), applied(2, 3)]);
+
+    // The whole sum is in range, but not the value after the second addition.
+    let small = AtomicNumber::new(&client, "/small").unwrap().layout(NumberLayout::CuratorInt);
+    let [a, b, c] = add_three(&small, [1, 1 << 40, -(1 << 40)]).await;
+    assert_eq!([a, b, c], [applied(0, 1), Err(NumberError::Overflow), Err(NumberError::Overflow)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_callers_learn_of_a_corrupt_node_and_of_a_refusal() {
+    let (cluster, client, number) = number_with("many").await;
+    assert_eq!(add_three(&number, [1, 2, 3]).await, [(); 3].map(|()| Err(NumberError::Corrupt("many".into()))));
+
+    client.set_data("/n", b"0").await.unwrap();
+    client.set_acl("/n", &[Acl::new(Perms::READ, "world", "anyone")]).await.unwrap();
+    for added in add_three(&number, [1, 2, 3]).await {
+        assert!(matches!(added, Err(NumberError::Client(error)) if error.code() == Some(ErrorCode::NoAuth)));
+    }
+    assert_eq!(text(&cluster, "/n").unwrap(), "0");
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_lost_reply_all_callers_have_the_outcome_of_their_effect() {
+    for (effect, expected, total) in [
+        (Effect::AtMostOnce, [const { Ok(Outcome::Unknown) }; 3], 7),
+        (Effect::ExactlyOnce, [applied(0, 1), applied(1, 3), applied(3, 7)], 7),
+        (Effect::AtLeastOnce, [applied(7, 8), applied(8, 10), applied(10, 14)], 14),
+    ] {
+        let (cluster, client, number) = number_with("0").await;
+        client.create("/n-ops", b"").await.unwrap();
+        cluster.cut_after(OpCode::Multi);
+
+        assert_eq!(add_three(&number.clone().effect(effect), [1, 2, 4]).await, expected, "{effect:?}");
+        assert_eq!(number.get().await, Ok(total), "{effect:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_addition_that_comes_after_a_failed_attempt_has_attempts_of_its_own() {
+    let (cluster, _, number) = number_with("0").await;
+    let (number, rival) = (number.retry(RetryPolicy::never()), cluster.connect().await.unwrap());
+    let first = start(&number, 1);
+    sleep(ROUND_TRIP / 2).await;
+    rival.set_data("/n", b"50").await.unwrap();
+
+    assert_eq!(number.add(2).await, applied(50, 52));
+    assert_eq!(first.await.unwrap(), Ok(Outcome::NotApplied(Reason::GaveUp)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn additions_keep_their_own_node_and_settings() {
+    let (cluster, client, number) = number_with("0").await;
+    client.create("/app", b"").await.unwrap();
+    let below = decimal(&client.chroot("/app").unwrap(), "/n");
+    let binary = AtomicNumber::new(&client, "/n").unwrap();
+
+    let (ours, theirs, misread) = tokio::join!(number.add(1), below.add(2), binary.add(4));
+
+    assert_eq!([ours, theirs], [applied(0, 1), applied(0, 2)]);
+    assert!(matches!(misread, Err(NumberError::Corrupt(_))), "{misread:?}");
+    assert_eq!([text(&cluster, "/n").unwrap(), text(&cluster, "/app/n").unwrap()], ["1", "2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_addition_has_its_whole_deadline_and_no_more() {
+    let (cluster, _, number) = number_with("0").await;
+    let number = number.retry(RetryPolicy::default().deadline(Duration::from_secs(2)));
+    cluster.pause();
+    let first = start(&number, 1);
+    sleep(Duration::from_secs(1)).await;
+    let second = start(&number, 2);
+
+    sleep(Duration::from_millis(1_500)).await;
+    cluster.resume();
+
+    assert_eq!(first.await.unwrap(), Ok(Outcome::NotApplied(Reason::GaveUp)));
+    assert_eq!(second.await.unwrap(), applied(0, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_addition_that_times_out_leaves_the_others_of_its_write_their_result() {
+    let cluster = distant_cluster();
+    let builder = zk_tokio::builder("cluster").unwrap().request_timeout(Duration::from_secs(2));
+    let client = cluster.connect_with(builder).await.unwrap();
+    client.create("/n", b"0").await.unwrap();
+    let number = decimal(&client, "/n");
+    assert_eq!(add_three(&number, [1, 1, 1]).await.map(|added| added.unwrap().applied().is_some()), [true; 3]);
+    assert_eq!(writes(&cluster, "/n"), 1);
+
+    // The read is answered when the first addition has less than a round trip left.
+    cluster.pause();
+    let first = start(&number, 1);
+    sleep(Duration::from_secs(2) - ROUND_TRIP * 3 / 2).await;
+    let second = start(&number, 10);
+    cluster.resume();
+
+    assert_eq!([first.await.unwrap(), second.await.unwrap()], [Ok(Outcome::Unknown), applied(4, 14)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn closing_the_client_completes_the_write_in_flight_and_refuses_the_next() {
+    let (cluster, client, number) = number_with("0").await;
+    let written = start(&number, 1);
+    sleep(ROUND_TRIP * 5 / 4).await;
+    let waiting = start(&number, 2);
+    sleep(ROUND_TRIP / 4).await;
+
+    client.close().await;
+
+    assert_eq!(written.await.unwrap(), applied(0, 1));
+    for refused in [waiting.await.unwrap(), number.add(4).await] {
+        assert!(matches!(refused, Err(NumberError::Client(Error::Ended { .. }))), "{refused:?}");
+    }
+    assert_eq!(text(&cluster, "/n").unwrap(), "1");
+}

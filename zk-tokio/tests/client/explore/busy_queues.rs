@@ -1,0 +1,274 @@
+//! Queues with many consumers: round trips, requests and order.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::{task::JoinSet, time::sleep};
+use zk_testing::{TestServer, server::Version, tokio::Cluster};
+use zk_tokio::{
+    Client,
+    code::OpCode,
+    recipes::{Item, Put, Queue, Settled, Taken, WorkLayout, WorkQueue},
+};
+
+use crate::explore::support::{count, pass};
+
+const ROUND_TRIP: Duration = Duration::from_millis(10);
+
+/// The round trips before a measurement, and those of it.
+const WARM_UP: u32 = 20;
+const MEASURED: u32 = 40;
+
+#[derive(Clone)]
+enum Consumer {
+    Plain(Queue),
+    Work(WorkQueue),
+}
+
+fn plain(client: &Client) -> Consumer {
+    Consumer::Plain(Queue::new(client, "/q").unwrap().keep_list_above(0))
+}
+
+fn among_8(client: &Client) -> Consumer {
+    Consumer::Plain(Queue::new(client, "/q").unwrap().keep_list_above(0).among(8))
+}
+
+fn work_queue(client: &Client) -> WorkQueue {
+    WorkQueue::new(client, "/q").unwrap().keep_list_above(0)
+}
+
+fn in_order(client: &Client) -> Consumer {
+    Consumer::Work(work_queue(client))
+}
+
+fn among_64(client: &Client) -> Consumer {
+    Consumer::Work(work_queue(client).among(64))
+}
+
+impl Consumer {
+    /// Puts the numbers from 0.
+    async fn fill(&self, items: usize) {
+        let numbers: Vec<_> = (0..items).map(|number| number.to_string()).collect();
+        let parts: Vec<_> = numbers.iter().map(String::as_bytes).collect();
+        match self {
+            Self::Work(queue) => assert_eq!(queue.put_all(&parts).await, Ok(Put::Done)),
+            Self::Plain(queue) => {
+                for part in parts {
+                    assert_eq!(queue.put(part).await, Ok(Put::Done));
+                }
+            }
+        }
+    }
+
+    async fn consume(&self) -> usize {
+        match self {
+            Self::Plain(queue) => match queue.take().await.unwrap() {
+                Taken::Item(item) => number(&item),
+                Taken::Unknown(item) => panic!("unknown: {item:?}"),
+            },
+            Self::Work(queue) => {
+                let delivery = queue.take().await.unwrap();
+                let number = number(delivery.item());
+                assert_eq!(delivery.ack().await, Ok(Settled::Done));
+                number
+            }
+        }
+    }
+}
+
+fn number(item: &Item) -> usize {
+    std::str::from_utf8(&item.data()).unwrap().parse().unwrap()
+}
+
+/// Starts a server that answers a create in a transaction without a `Stat`.
+fn cluster() -> Cluster {
+    Cluster::from_builder(TestServer::builder().version(Version::V3_8)).unwrap()
+}
+
+#[derive(Debug)]
+struct Figures {
+    /// The items in a round trip.
+    rate: f64,
+    /// The requests for an item.
+    requests: f64,
+    /// Whether each consumer got its items in their order.
+    is_ordered: bool,
+}
+
+/// Measures consumers that do no work: so many sessions, each with so many tasks.
+async fn measure(new: fn(&Client) -> Consumer, sessions: usize, tasks: usize, items: usize) -> Figures {
+    let cluster = cluster();
+    new(&cluster.connect().await.unwrap()).fill(items).await;
+    let mut consumers = Vec::new();
+    for _ in 0..sessions {
+        consumers.extend(vec![new(&cluster.connect().await.unwrap()); tasks]);
+    }
+    cluster.delay_replies(ROUND_TRIP);
+    let (log, mut running) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
+    for (id, consumer) in consumers.into_iter().enumerate() {
+        let log = log.clone();
+        running.spawn(async move {
+            loop {
+                let number = consumer.consume().await;
+                log.lock().unwrap().push((id, number));
+            }
+        });
+    }
+    let counts = || {
+        let items = u32::try_from(log.lock().unwrap().len()).unwrap();
+        (f64::from(items), f64::from(u32::try_from(cluster.requests().values().sum::<u64>()).unwrap()))
+    };
+
+    sleep(ROUND_TRIP * WARM_UP + ROUND_TRIP / 2).await;
+    let before = counts();
+    sleep(ROUND_TRIP * MEASURED).await;
+    let after = counts();
+
+    assert!(running.try_join_next().is_none(), "a consumer has failed");
+    assert_eq!(cluster.children("/").unwrap(), ["q", "zookeeper"], "a node is beside the queue");
+    let mut log = log.lock().unwrap().clone();
+    log.sort_by_key(|(id, _)| *id);
+    let is_ordered = log.is_sorted();
+    log.sort_by_key(|(_, number)| *number);
+    assert!(log.windows(2).all(|pair| pair[0].1 < pair[1].1), "an item was consumed twice");
+    assert!(log.len() + sessions * tasks < items, "the queue ran empty");
+    let consumed = after.0 - before.0;
+    let figures =
+        Figures { rate: consumed / f64::from(MEASURED), requests: (after.1 - before.1) / consumed, is_ordered };
+    println!("{sessions} sessions of {tasks} tasks: {figures:?}");
+    figures
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_worker_needs_one_round_trip_to_take_and_one_to_acknowledge() {
+    let one = measure(in_order, 1, 1, 50).await;
+
+    assert!(one.rate >= 0.5 && one.requests <= 5.0 && one.is_ordered, "{one:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_workers_do_more_work_in_order() {
+    let (five, twenty) = (measure(in_order, 5, 1, 150).await, measure(in_order, 20, 1, 350).await);
+
+    assert!(five.rate >= 1.0 && five.is_ordered, "{five:?}");
+    assert!(twenty.rate >= 3.6 && twenty.requests <= 18.0 && twenty.is_ordered, "{twenty:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
+    let (five, twenty) = (measure(among_64, 5, 1, 250).await, measure(among_64, 20, 1, 650).await);
+
+    assert!(five.rate >= 2.1, "{five:?}");
+    assert!(twenty.rate >= 7.5 && twenty.requests <= 7.0, "{twenty:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_consumers_take_more_if_they_choose_at_random() {
+    let (one, in_order) = (measure(plain, 1, 1, 50).await, measure(plain, 20, 1, 100).await);
+    let at_random = measure(among_8, 20, 1, 350).await;
+
+    assert!(one.rate >= 0.5 && one.requests <= 2.0, "{one:?}");
+    assert!(in_order.rate >= one.rate && in_order.requests <= 40.0 && in_order.is_ordered, "{in_order:?}");
+    assert!(at_random.rate >= 3.0 && at_random.requests <= 7.0, "{at_random:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_tasks_of_one_client_get_more_done() {
+    let (consumers, workers) = (measure(plain, 1, 20, 700).await, measure(in_order, 1, 20, 400).await);
+
+    assert!(consumers.rate >= 10.0 && consumers.requests <= 2.0, "{consumers:?}");
+    assert!(workers.rate >= 2.0 && workers.is_ordered, "{workers:?}");
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "for the nightly run"]
+async fn a_hundred_sessions_are_no_slower_than_twenty() {
+    for (new, items) in [(in_order as fn(&Client) -> Consumer, 600), (among_8, 600), (among_64, 2_000)] {
+        let (twenty, hundred) = (measure(new, 20, 1, items).await, measure(new, 100, 1, items).await);
+
+        assert!(hundred.rate >= twenty.rate && hundred.requests <= 50.0, "{twenty:?}, {hundred:?}");
+    }
+}
+
+/// Returns a worker of a filled queue that has done so many items, and another client's queue.
+async fn worker(cluster: &Cluster, done: usize) -> (WorkQueue, WorkQueue) {
+    let [ours, theirs] = [cluster.connect().await, cluster.connect().await].map(|client| work_queue(&client.unwrap()));
+    let consumer = Consumer::Work(ours.clone());
+    consumer.fill(20).await;
+    for _ in 0..done {
+        consumer.consume().await;
+    }
+    (ours, theirs)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_takes_an_urgent_item_of_which_it_has_not_heard_yet() {
+    let cluster = cluster();
+    let (ours, theirs) = worker(&cluster, 3).await;
+    cluster.delay_replies(ROUND_TRIP);
+    let put = tokio::spawn(async move { theirs.put_with_priority(-1, b"999").await });
+    sleep(ROUND_TRIP / 2).await;
+    assert_eq!(count(&cluster, "/q/entries"), 18);
+
+    let delivery = ours.take().await.unwrap();
+
+    assert_eq!((number(delivery.item()), put.await.unwrap()), (999, Ok(Put::Done)));
+    assert_eq!(count(&cluster, "/q/taken"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_throttled_claim_lets_no_later_item_overtake() {
+    let cluster = cluster();
+    let (first, second) = worker(&cluster, 0).await;
+    cluster.delay_replies(ROUND_TRIP);
+    // One of them loses, and tries several items at once from then on.
+    let _held = tokio::try_join!(first.take(), second.take()).unwrap();
+
+    for (queue, next) in [(first, 2), (second, 3)] {
+        cluster.throttle_request(OpCode::Multi);
+        assert_eq!(Consumer::Work(queue).consume().await, next);
+    }
+
+    pass(1).await;
+    assert_eq!(count(&cluster, "/q/taken"), 2, "neither a marker nor another claim is left");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_costs_the_same_however_many_workers_wait() {
+    for layout in [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator] {
+        let (few, many) = (cost_while_idle(layout, 3).await, cost_while_idle(layout, 100).await);
+
+        // Where names can repeat, an ack first checks the item.
+        let requests = if layout == WorkLayout::Native { 19 } else { 21 };
+        assert_eq!((few, many), ((requests, 5), (requests, 5)), "{layout:?}");
+    }
+}
+
+/// Puts an item while workers wait, and returns the requests and transactions until all wait again.
+async fn cost_while_idle(layout: WorkLayout, workers: usize) -> (u64, i64) {
+    let cluster = cluster();
+    let connect = async || WorkQueue::new(&cluster.connect().await.unwrap(), "/q").unwrap().layout(layout);
+    let mut running = JoinSet::new();
+    for _ in 0..workers {
+        let worker = Consumer::Work(connect().await);
+        running.spawn(async move {
+            loop {
+                worker.consume().await;
+            }
+        });
+    }
+    let producer = connect().await;
+    cluster.delay_replies(ROUND_TRIP);
+    pass(1).await;
+    let requests = || cluster.requests().iter().filter(|(op, _)| **op != OpCode::Ping).map(|(_, n)| n).sum::<u64>();
+    let before = (requests(), cluster.zxid());
+
+    assert_eq!(producer.put(b"0").await, Ok(Put::Done));
+    sleep(ROUND_TRIP * 20).await;
+
+    let cost = (requests() - before.0, cluster.zxid().0 - before.1.0);
+    assert_eq!(producer.len().await, Ok(0));
+    cost
+}

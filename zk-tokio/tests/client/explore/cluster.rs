@@ -1,0 +1,332 @@
+//! `Cluster` with a paused clock, and the expiry that is aimed at a request.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use zk_testing::{TestServer, server::Version, tokio::Cluster};
+use zk_tokio::{
+    Acl, Client, End, Error, ErrorCode, Sent, State,
+    acl::Perms,
+    code::OpCode,
+    recipes::{LeaderLatch, NodeCache},
+};
+
+use crate::explore::support::{Outcome, count, pass};
+
+/// Makes a batch each minute while it leads.
+async fn my_service(client: Client) -> Result<(), Error> {
+    let candidate = LeaderLatch::new(&client, "/leader")?.campaign();
+    loop {
+        let work = async |_| {
+            loop {
+                pass(60).await;
+                _ = client.create("/batches/b", b"").sequential().parents().await;
+            }
+        };
+        candidate.lead::<(), _>(work).await?;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_makes_a_batch_each_minute() -> Outcome {
+    let cluster = Cluster::new();
+    tokio::spawn(my_service(cluster.connect().await?));
+    tokio::time::sleep(Duration::from_secs(630)).await;
+    assert_eq!(cluster.children("/batches").map_or(0, |names| names.len()), 10);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn connecting_and_ten_creates_take_no_time() -> Outcome {
+    let (cluster, start) = (Cluster::new(), Instant::now());
+    let client = cluster.connect().await?;
+
+    for _ in 0..10 {
+        client.create("/jobs/j", b"").sequential().parents().await?;
+    }
+
+    assert_eq!((count(&cluster, "/jobs"), start.elapsed()), (10, Duration::ZERO));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_day_of_a_leader_costs_its_batches_and_not_its_heartbeats() -> Outcome {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await?;
+    tokio::spawn(my_service(client.clone()));
+
+    pass(86_430).await;
+
+    let metrics = client.metrics();
+    assert_eq!((count(&cluster, "/batches"), metrics.sessions, metrics.links_lost), (1440, 1, 0));
+    assert!(metrics.bytes_sent < 1440 * 100, "{} bytes", metrics.bytes_sent);
+    assert!(cluster.requests()[&OpCode::Ping] > 24_000, "they are counted");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> Outcome {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await?;
+    let before = client.driver_time();
+
+    pass(3601).await;
+
+    assert_eq!(client.driver_time().saturating_since(before).as_secs_f64().round(), 3600.0);
+    assert_eq!(client.valid_until(), Some(client.driver_time() + Duration::from_millis(7500)));
+    let start = Instant::now();
+    client.sleep(Duration::from_secs(100)).await?;
+    assert_eq!(start.elapsed(), Duration::from_secs(100));
+    assert_eq!((client.metrics().late_runs.count(), client.last_loss().is_none()), (0, true));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbeat() -> Outcome {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await?;
+    client.create("/worker", b"").ephemeral().await?;
+    pass(3602).await;
+
+    cluster.refuse_connections(true);
+    cluster.cut_connections();
+
+    pass(7).await;
+    assert!(cluster.get("/worker").is_some());
+    pass(2).await;
+    assert!(cluster.get("/worker").is_none());
+    assert_eq!(client.state(), State::PresumedLost);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_client_notices_a_paused_server_and_comes_back() -> Outcome {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await?;
+    let first = client.session();
+    pass(3600).await;
+
+    cluster.pause();
+    pass(60).await;
+    assert_eq!(client.state(), State::PresumedLost);
+    cluster.resume();
+    pass(60).await;
+
+    assert!(matches!(client.state(), State::Connected { session, .. } if Some(session) != first));
+    assert_eq!((cluster.sessions().len(), cluster.connections()), (1, 1));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Outcome {
+    let cluster = Cluster::new();
+    let (crashing, observer) = (cluster.connect().await?, cluster.connect().await?);
+    crashing.create("/worker", b"").ephemeral().await?;
+    let (_, mut watcher) = observer.exists("/worker").watch().await?;
+    pass(101).await;
+
+    let start = Instant::now();
+    crashing.detach();
+    watcher.changed().await?;
+
+    assert_eq!(start.elapsed().as_secs(), 9);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fault_that_is_aimed_at_a_heartbeat_meets_one() -> Outcome {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await?;
+    pass(100).await;
+
+    cluster.expire_before(OpCode::Ping);
+    pass(100).await;
+
+    assert_eq!(client.metrics().expired, 1);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> Outcome {
+    let cluster = Cluster::new();
+    let (writer, reader) = (cluster.connect().await?, cluster.connect().await?);
+    writer.create("/node", b"1").await?;
+    let cache = NodeCache::new(&reader, "/node")?;
+    cache.when(|node| node.data().map(drop)).await?;
+    pass(100).await;
+
+    writer.set_acl("/node", &[Acl::new(Perms::WRITE | Perms::ADMIN, "world", "anyone")]).await?;
+    writer.set_data("/node", b"2").await?;
+    writer.set_acl("/node", &Acl::open()).await?;
+
+    timeout(Duration::from_secs(20), cache.when(|node| (node.data()? == "2").then_some(()))).await??;
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> Outcome {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await?;
+    client.create("/box", b"").container().await?;
+    client.create("/box/item", b"").await?;
+    pass(100).await;
+    let (_, mut container) = client.exists("/box").watch().await?;
+
+    let start = Instant::now();
+    client.delete("/box/item").await?;
+    container.changed().await?;
+    assert_eq!(start.elapsed(), Duration::from_secs(1));
+
+    client.create("/brief", b"").ttl(Duration::from_secs(30)).await?;
+    client.exists("/brief").watch().await?.1.changed().await?;
+    assert_eq!(start.elapsed(), Duration::from_secs(32));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn delayed_replies_take_virtual_time_and_a_cut_loses_them() -> Outcome {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await?;
+    cluster.delay_replies(Duration::from_secs(2));
+
+    let start = Instant::now();
+    client.create("/slow", b"").await?;
+    assert_eq!(start.elapsed(), Duration::from_secs(2));
+
+    let pending = client.create("/lost", b"").send();
+    pass(1).await;
+    cluster.cut_connections();
+    assert_eq!((pending.await, cluster.get("/lost").is_some()), (Err(Error::Lost), true));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn time_passes_for_a_loop_that_polls() -> Outcome {
+    let cluster = Cluster::new();
+    let (client, late) = (cluster.connect().await?, cluster.connect().await?);
+    tokio::spawn(async move {
+        pass(1).await;
+        late.create("/ready", b"").await
+    });
+
+    while client.exists("/ready").await?.is_none() {}
+
+    assert!(cluster.requests()[&OpCode::Exists] < 1200);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_requests_and_many_large_replies_pass() -> Outcome {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await?;
+    client.create("/large", vec![7; 900_000]).await?;
+
+    for read in [(); 8].map(|()| client.get_data("/large").send()) {
+        assert_eq!(read.await?.0.len(), 900_000);
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn builders_configure_the_server_and_its_clients() -> Outcome {
+    let cluster = Cluster::from_builder(TestServer::builder().version(Version::V3_5))?;
+    cluster.connect().await?.create("/app", b"").await?;
+    let builder = zk_tokio::builder("zk1.invalid,zk2.invalid/app")?.session_timeout(Duration::from_secs(6));
+
+    let client = cluster.connect_with(builder).await?;
+    client.create("/node", b"").await?;
+
+    assert!(cluster.get("/app/node").is_some());
+    assert!(matches!(client.state(), State::Connected { timeout, .. } if timeout == Duration::from_secs(6)));
+    assert_eq!(client.get_ephemerals("/").await.unwrap_err().code(), Some(ErrorCode::Unimplemented));
+    Ok(())
+}
+
+#[cfg(feature = "tls-ring")]
+#[tokio::test(start_paused = true)]
+async fn a_client_with_tls_is_told_that_a_cluster_has_none() -> Outcome {
+    let tls = zk_tokio::tls::Tls::builder().roots(zk_testing::Authority::new("test").pem()).build()?;
+
+    let error = Cluster::new().connect_with(zk_tokio::builder("zk1.invalid")?.tls(tls)).await.unwrap_err();
+
+    assert!(error.to_string().contains("a Cluster has no TLS"), "{error}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_also_runs_on_threads_and_in_real_time() -> Outcome {
+    let cluster = Cluster::new();
+    let mut writers = tokio::task::JoinSet::new();
+    for _ in 0..4 {
+        let client = cluster.connect().await?;
+        writers.spawn(async move {
+            for _ in 0..50 {
+                client.create("/jobs/j", b"").sequential().parents().await.unwrap();
+            }
+        });
+    }
+    writers.join_all().await;
+
+    assert_eq!(count(&cluster, "/jobs"), 200);
+    Ok(())
+}
+
+#[test]
+#[should_panic(expected = "a Cluster needs a tokio runtime")]
+fn a_cluster_outside_a_runtime_says_what_it_needs() {
+    Cluster::new();
+}
+
+/// Aims both expiries by a `Cluster` or a `TestServer`.
+macro_rules! check_aimed_expiry {
+    ($server:ident, $client:ident) => {
+        $server.expire_before(OpCode::Create);
+        assert_eq!($client.exists("/early").await?, None, "other operations pass");
+        let error = $client.create("/early", b"").await.unwrap_err();
+        assert!(matches!(error, Error::Lost | Error::Ended { end: End::Expired, sent: Sent::Perhaps }), "{error}");
+        assert!($server.get("/early").is_none());
+
+        crate::explore::support::retry(|| $client.exists("/")).await?;
+        $server.expire_after(OpCode::Multi);
+        let ephemeral = zk_tokio::request::Create2::new("/mine", b"").mode(zk_tokio::CreateMode::Ephemeral);
+        $client.multi().create("/late", b"").create_with(ephemeral).await?;
+        assert!($server.get("/late").is_some() && $server.get("/mine").is_none());
+
+        crate::explore::support::retry(|| $client.exists("/")).await?;
+        assert_eq!($client.metrics().expired, 2);
+    };
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_expires_a_session_before_or_after_a_request() -> Outcome {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await?;
+    check_aimed_expiry!(cluster, client);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_test_server_expires_a_session_before_or_after_a_request() -> Outcome {
+    let server = TestServer::start()?;
+    let client = zk_tokio::connect(&server.connect_string()).await?;
+    check_aimed_expiry!(server, client);
+    Ok(())
+}
+
+// A follower of ClickHouse Keeper does not report reads to its leader, so they replace no
+// heartbeat.
+#[tokio::test(start_paused = true)]
+async fn a_session_that_only_reads_stays_alive_on_keeper() -> Outcome {
+    const TIMEOUT: Duration = Duration::from_secs(6);
+    let cluster = Cluster::from_builder(TestServer::builder().version(Version::Keeper26))?;
+    let client = cluster.connect_with(zk_tokio::builder("keeper")?.session_timeout(TIMEOUT)).await?;
+    let session = client.session();
+
+    for _ in 0..200 {
+        client.exists("/").await?;
+        tokio::time::sleep(TIMEOUT / 50).await;
+    }
+
+    assert_eq!(client.session(), session);
+    Ok(())
+}

@@ -1,0 +1,301 @@
+//! The examples with the servers gone, at any moment of their work. A function must end in time. A
+//! service must outlast the outage, and stop in time when it is told to.
+
+use std::{fs, pin::pin, time::Duration};
+
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{self, Instant},
+};
+use zk_testing::tokio::Cluster;
+use zk_tokio::{
+    Client,
+    recipes::{Lock, WorkQueue},
+};
+
+use super::{
+    dashboard, export_tree, fenced_lock, graceful_shutdown, leader_worker, quickstart, sequential_ids, subtree,
+    sync_ensembles, work_queue,
+};
+use crate::explore::support::{Outcome, count, pass, prepare};
+
+/// How long each reply takes, so that an outage can begin between any two.
+const REPLY: Duration = Duration::from_millis(10);
+
+/// The longest close: `close_timeout` for background tasks, and again for the server.
+const CLOSE: Duration = Duration::from_secs(4);
+
+/// The longest that a function may take: three requests of 30 s, and the close.
+const LIMIT: Duration = Duration::from_secs(94);
+
+/// How the servers are gone.
+#[derive(Clone, Copy, Debug)]
+enum Outage {
+    Down,
+    Silent,
+}
+
+impl Outage {
+    const ALL: [Self; 2] = [Self::Down, Self::Silent];
+
+    fn begin(self, cluster: &Cluster) {
+        match self {
+            Self::Down => {
+                cluster.refuse_connections(true);
+                cluster.cut_connections();
+            }
+            Self::Silent => cluster.pause(),
+        }
+    }
+}
+
+/// Connects as an example's `main` does.
+async fn connect(cluster: &Cluster, request_timeout: Option<Duration>) -> Client {
+    let builder = zk_tokio::builder("cluster").unwrap();
+    let builder = request_timeout.into_iter().fold(builder, |builder, limit| builder.request_timeout(limit));
+    cluster.connect_with(builder).await.unwrap()
+}
+
+/// Runs a function with an outage before its first reply, then before its second, and so on, until
+/// it ends before the outage.
+async fn assert_ends(request_timeout: Option<Duration>, function: impl AsyncFn(&Client) -> Outcome) {
+    for outage in Outage::ALL {
+        for replies in 0.. {
+            let cluster = Cluster::new();
+            prepare(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/balance", "100")]).await.unwrap();
+            let client = connect(&cluster, request_timeout).await;
+            cluster.delay_replies(REPLY);
+            let mut running = pin!(function(&client));
+
+            if let Ok(outcome) = time::timeout(REPLY * replies, &mut running).await {
+                outcome.unwrap();
+                assert!(replies > 0, "no outage was tested");
+                break;
+            }
+            outage.begin(&cluster);
+
+            let outcome = time::timeout(LIMIT, running).await;
+            assert!(outcome.is_ok(), "it hangs: {outage:?} after {replies} replies");
+        }
+    }
+}
+
+/// Runs a service into an outage of two minutes. Then stops it, as a program does on a signal.
+async fn assert_outlasts_and_stops(service: impl AsyncFn(&Client) -> Outcome) {
+    for outage in Outage::ALL {
+        for replies in 0..8 {
+            let cluster = Cluster::new();
+            let operator = prepare(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/done", "")]).await.unwrap();
+            _ = WorkQueue::new(&operator, "/queues/orders").unwrap().put(b"order").await.unwrap();
+            let client = connect(&cluster, None).await;
+            cluster.delay_replies(REPLY);
+
+            tokio::select! {
+                outcome = service(&client) => panic!("{outage:?} after {replies} replies: {outcome:?}"),
+                () = async {
+                    time::sleep(REPLY * replies).await;
+                    outage.begin(&cluster);
+                    pass(120).await;
+                } => {}
+            }
+
+            time::timeout(CLOSE, client.close()).await.expect("the client closes");
+        }
+    }
+}
+
+#[test]
+fn every_example_is_tested_here() {
+    let examples = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/examples")).unwrap();
+    for path in examples.map(|entry| entry.unwrap().path()) {
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        assert!(include_str!("outages.rs").contains(&format!("async fn {name}_")), "{name} has no test");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn graceful_shutdown_answers_and_stops_in_time() {
+    for outage in Outage::ALL {
+        // Before the service is registered, after that, and when the signal comes.
+        for begin in [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(60)] {
+            let cluster = Cluster::new();
+            let client = connect(&cluster, None).await;
+            cluster.delay_replies(REPLY);
+            let (sender, requests) = mpsc::channel(1);
+            let (stop, stopped) = oneshot::channel::<()>();
+            let service = tokio::spawn(graceful_shutdown::serve(client, requests, stopped));
+            time::sleep(begin).await;
+            outage.begin(&cluster);
+            time::sleep(Duration::from_secs(60) - begin).await;
+
+            let (answer, answered) = oneshot::channel();
+            sender.send((1, answer)).await.unwrap();
+            drop(stop);
+
+            let outcome = time::timeout(graceful_shutdown::LEAVE + CLOSE + REPLY, service).await;
+            assert!(matches!(outcome, Ok(Ok(Ok(())))), "{outage:?} after {begin:?}: {outcome:?}");
+            assert_eq!(answered.await.unwrap(), "order 1 is placed");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn graceful_shutdown_waits_for_no_limit_while_the_servers_answer() {
+    let cluster = Cluster::new();
+    let (_sender, requests) = mpsc::channel(1);
+    let stop = async {
+        pass(1).await;
+        assert_eq!(count(&cluster, "/services/orders"), 1);
+    };
+    let (client, begin) = (connect(&cluster, None).await, Instant::now());
+
+    graceful_shutdown::serve(client, requests, stop).await.unwrap();
+
+    assert_eq!((count(&cluster, "/services/orders"), begin.elapsed().as_secs()), (0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dashboard_members_end() {
+    for outage in Outage::ALL {
+        // Before the member has joined, and while it reports its load.
+        for begin in [0, 1] {
+            let cluster = Cluster::new();
+            let member = tokio::spawn(dashboard::work("anna", 0, connect(&cluster, None).await));
+            pass(begin).await;
+
+            outage.begin(&cluster);
+
+            assert!(time::timeout(LIMIT, member).await.is_ok_and(|ended| ended.is_ok()), "{outage:?} after {begin} s");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn export_tree_ends() {
+    assert_ends(None, async |client| export_tree::export(client, "/app", Vec::new()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn fenced_lock_holders_end() {
+    assert_ends(Some(fenced_lock::TIMEOUT), async |client| {
+        let held = client.timeout(fenced_lock::TIMEOUT, Lock::new(client, "/lock")?.acquire()).await??;
+        fenced_lock::withdraw(client, &held, 30).await?;
+        Ok(held.release().await?)
+    })
+    .await;
+}
+
+#[cfg(feature = "json")]
+#[tokio::test(start_paused = true)]
+async fn metadata_store_calls_end() {
+    use super::metadata_store::{MetadataStore, TIMEOUT};
+
+    assert_ends(Some(TIMEOUT), async |client| {
+        let store = MetadataStore::<u32>::new(client);
+        let version = store.put("orders", &1, None).await?;
+        store.get("orders").await?;
+        store.put("orders", &2, version).await?;
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn metrics_show_the_outage() {
+    for outage in Outage::ALL {
+        let cluster = Cluster::new();
+        let client = connect(&cluster, None).await;
+
+        outage.begin(&cluster);
+        pass(60).await;
+
+        assert!(client.metrics().to_prometheus().contains("\nzk_connected 0\n"), "{outage:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn quickstart_ends() {
+    assert_ends(Some(quickstart::TIMEOUT), async |client| Ok(quickstart::visit(client).await?)).await;
+}
+
+#[cfg(feature = "discovery")]
+#[tokio::test(start_paused = true)]
+async fn registry_calls_end_and_a_provider_keeps_its_instances() {
+    use super::registry::{find, picked, register};
+
+    assert_ends(None, async |client| register(client, "north", 9_001).await.map(drop)).await;
+    assert_ends(None, async |client| find(client).await.map(drop)).await;
+
+    for outage in Outage::ALL {
+        let cluster = Cluster::new();
+        let client = connect(&cluster, None).await;
+        let _registration = register(&client, "north", 9_001).await.unwrap();
+        let provider = find(&client).await.unwrap();
+
+        outage.begin(&cluster);
+        pass(120).await;
+
+        assert_eq!(Vec::from_iter(picked(&provider)), ["north"], "{outage:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sequential_ids_calls_end() {
+    assert_ends(Some(sequential_ids::TIMEOUT), async |client| {
+        sequential_ids::next_id(client).await.map(drop).map_err(|error| error as _)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn subtree_calls_end() {
+    assert_ends(Some(subtree::TIMEOUT), async |client| {
+        subtree::prepare(client, "orders").await?;
+        subtree::remove(client, "orders").await?;
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_worker_outlasts_an_outage_and_stops() {
+    assert_outlasts_and_stops(async |client| Ok(leader_worker::work("anna", client, mpsc::channel(1).0).await?)).await;
+}
+
+#[cfg(feature = "json")]
+#[tokio::test(start_paused = true)]
+async fn live_config_outlasts_an_outage_and_stops() {
+    use super::live_config::{Settings, follow};
+
+    assert_outlasts_and_stops(async |client| {
+        Ok(follow(client, tokio::sync::watch::channel(Settings::default()).0).await?)
+    })
+    .await;
+}
+
+#[cfg(feature = "settings")]
+#[tokio::test(start_paused = true)]
+async fn service_outlasts_an_outage_and_stops() {
+    assert_outlasts_and_stops(async |client| Ok(super::service::campaign(client).await?)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn sync_ensembles_outlasts_an_outage_of_either_side_and_stops() {
+    assert_outlasts_and_stops(async |source| {
+        Ok(sync_ensembles::sync(source, &Cluster::new().connect().await?, "/app").await?)
+    })
+    .await;
+    assert_outlasts_and_stops(async |target| {
+        let source = prepare(&Cluster::new(), &[("/app/hosts/cache", "10.0.0.9")]).await?;
+        Ok(sync_ensembles::sync(&source, target, "/app").await?)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_queue_outlasts_an_outage_and_stops() {
+    assert_outlasts_and_stops(async |client| {
+        Ok(work_queue::work("bert", client.clone(), work_queue::Done::default()).await?)
+    })
+    .await;
+}

@@ -1,0 +1,267 @@
+//! Twelve bugs that applications have reported on GitHub, each rebuilt as a small program with a
+//! corrected twin.
+
+use std::{
+    future::pending,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::time::{Instant, timeout};
+use zk_testing::tokio::{Cluster, Fault};
+use zk_tokio::{
+    Client, Error, ErrorCode, State,
+    recipes::{KeptNode, Lock},
+};
+
+use crate::explore::support::{
+    Outcome,
+    Version::{self, Buggy, Corrected},
+    check, ensure, is_fault, list_now, pass, prepare, retry, text,
+};
+
+type Test = fn(Cluster, Version) -> Pin<Box<dyn Future<Output = Outcome>>>;
+
+#[test]
+fn a_single_fault_finds_each_bug_and_none_fails_its_twin() {
+    let table: [(&str, Test, Fault, &str); 12] = [
+        ("pinterest/memq#55", |c, v| Box::pin(registers_once(c, v)), Fault::Expired, "not registered"),
+        ("apache/dubbo#5135", |c, v| Box::pin(ignores_node_exists(c, v)), Fault::Leftover, "not registered"),
+        ("apache/pulsar#913", |c, v| Box::pin(trusts_its_old_node(c, v)), Fault::Crashed, "not registered"),
+        ("apache/flink#15393", |c, v| Box::pin(creates_and_then_fills(c, v)), Fault::Crashed, "unreadable status"),
+        ("pravega/pravega#3985", |c, v| Box::pin(sweeps_without_sync(c, v)), Fault::Lagging, "a task is forgotten"),
+        ("line/armeria#839", |c, v| Box::pin(reads_each_child(c, v)), Fault::Slow, "no such node"),
+        ("TencentBlueKing/bk-bcs#227", |c, v| Box::pin(checks_and_then_creates(c, v)), Fault::Slow, "exists"),
+        ("yandex/pgconsul#22", |c, v| Box::pin(ignores_a_timeout(c, v)), Fault::Slow, "not stored"),
+        ("ClickHouse/ClickHouse#2939", |c, v| Box::pin(undoes_a_lost_write(c, v)), Fault::Lost, "part is missing"),
+        ("allegro/hermes#652", |c, v| Box::pin(retries_twice(c, v)), Fault::Isolated, "no reply in time"),
+        ("apache/curator#980", |c, v| Box::pin(counts_from_suspension(c, v)), Fault::Isolated, "two leaders"),
+        ("apache/kafka#5101", |c, v| Box::pin(writes_without_a_fence(c, v)), Fault::Paused, "an old leader"),
+    ];
+    for (report, test, fault, message) in table {
+        println!("{report}");
+        check(test, fault, message);
+    }
+}
+
+async fn keep_registered(client: &Client) -> Result<(), Error> {
+    let _kept = KeptNode::new(client, "/broker")?.keep();
+    pending().await
+}
+
+/// Runs a broker, and checks that it has its node when all faults have healed.
+async fn check_broker<F>(cluster: Cluster, broker: impl FnOnce(Client) -> F + Copy + Send + 'static) -> Outcome
+where
+    F: Future<Output = Result<(), Error>> + Send,
+{
+    cluster.process("broker", move |process| async move { broker(process.connect().await.unwrap()).await.unwrap() });
+    pass(150).await;
+    assert!(cluster.get("/broker").is_some(), "not registered");
+    Ok(())
+}
+
+/// A broker creates its ephemeral node only when it starts.
+async fn registers_once(cluster: Cluster, version: Version) -> Outcome {
+    let broker = move |client: Client| async move {
+        if version == Corrected {
+            return keep_registered(&client).await;
+        }
+        retry(|| client.create("/broker", b"").ephemeral()).await?;
+        pending().await
+    };
+    check_broker(cluster, broker).await
+}
+
+/// A provider registers after each reconnect, and takes the node of its former session for success.
+async fn ignores_node_exists(cluster: Cluster, version: Version) -> Outcome {
+    let broker = move |client: Client| async move {
+        if version == Corrected {
+            return keep_registered(&client).await;
+        }
+        let mut states = client.states();
+        while let Some(state) = states.next().await {
+            if matches!(state, State::Connected { .. }) {
+                _ = retry(|| client.create("/broker", b"").ephemeral()).await;
+            }
+        }
+        Ok(())
+    };
+    check_broker(cluster, broker).await
+}
+
+/// A broker that starts again finds its node, which belongs to the session before the crash.
+async fn trusts_its_old_node(cluster: Cluster, version: Version) -> Outcome {
+    let broker = move |client: Client| async move {
+        if version == Buggy && retry(|| client.exists("/broker")).await?.is_some() {
+            return pending().await;
+        }
+        keep_registered(&client).await
+    };
+    check_broker(cluster, broker).await
+}
+
+/// A job manager creates an empty node and then writes the status, which it reads at each start.
+async fn creates_and_then_fills(cluster: Cluster, version: Version) -> Outcome {
+    let manager = cluster.process("manager", move |process| async move {
+        let client = process.connect().await?;
+        if let Ok((status, _)) = retry(|| client.get_data("/job")).await {
+            assert_eq!(status, "running", "unreadable status");
+        } else if version == Buggy {
+            ensure(&client, "/job").await?;
+            retry(|| client.set_data("/job", b"running")).await?;
+        } else {
+            _ = retry(|| client.create("/job", b"running")).await;
+        }
+        Ok::<_, Error>(())
+    });
+    manager.await??;
+    assert_eq!(text(&cluster, "/job").as_deref(), Some("running"));
+    Ok(())
+}
+
+/// A controller takes over the tasks of a failed host, of which it has heard in another way.
+async fn sweeps_without_sync(cluster: Cluster, version: Version) -> Outcome {
+    let (host, sweeper) = (prepare(&cluster, &[("/host", "")]).await?, cluster.connect().await?);
+    host.create("/host/task", b"").await?;
+
+    let tasks = match version {
+        Buggy => retry(|| sweeper.get_children("/host")).await?.0.len(),
+        Corrected => list_now(&sweeper, "/host").await?.len(),
+    };
+    assert_eq!(tasks, 1, "a task is forgotten");
+    Ok(())
+}
+
+/// A client lists the endpoints and reads each, while one of them leaves.
+async fn reads_each_child(cluster: Cluster, version: Version) -> Outcome {
+    let (endpoint, client) = (prepare(&cluster, &[("/web/a", "")]).await?, cluster.connect().await?);
+    tokio::spawn(async move {
+        pass(1).await;
+        endpoint.delete("/web/a").await
+    });
+
+    for name in retry(|| client.get_children("/web")).await?.0.iter() {
+        let path = format!("/web/{name}");
+        match retry(|| client.get_data(&path)).await {
+            Err(Error::Server(ErrorCode::NoNode)) if version == Corrected => {}
+            read => _ = read?,
+        }
+    }
+    Ok(())
+}
+
+/// Two deployments create their namespace if it is missing.
+async fn checks_and_then_creates(cluster: Cluster, version: Version) -> Outcome {
+    let deploy = async |delay| {
+        let client = cluster.connect().await?;
+        pass(delay).await;
+        match retry(|| client.exists("/namespace")).await? {
+            Some(_) => Ok(()),
+            None if version == Buggy => client.create("/namespace", b"").await.map(drop),
+            None => ensure(&client, "/namespace").await,
+        }
+    };
+    tokio::try_join!(deploy(0), deploy(1))?;
+    Ok(())
+}
+
+/// A database manager waits a second for a write, and goes on as if it had succeeded.
+async fn ignores_a_timeout(cluster: Cluster, version: Version) -> Outcome {
+    prepare(&cluster, &[("/timeline", "1")]).await?;
+    let client = cluster.connect().await?;
+
+    while timeout(Duration::from_secs(1), retry(|| client.set_data("/timeline", b"2"))).await.is_err() {
+        if version == Buggy {
+            break;
+        }
+    }
+    assert_eq!(text(&cluster, "/timeline").as_deref(), Some("2"), "not stored");
+    Ok(())
+}
+
+/// A replica announces a part of a table, and deletes its files if that returns an error.
+async fn undoes_a_lost_write(cluster: Cluster, version: Version) -> Outcome {
+    prepare(&cluster, &[("/parts", "")]).await?;
+    let client = cluster.connect().await?;
+
+    let has_files = match client.create("/parts/17", b"").await {
+        Ok(_) => true,
+        Err(error) if version == Buggy || error.is_certainly_not_applied() => false,
+        Err(_) => !list_now(&client, "/parts").await?.is_empty(),
+    };
+    assert_eq!(cluster.get("/parts/17").is_some(), has_files, "an announced part is missing");
+    Ok(())
+}
+
+/// A consumer gives up for good after two retries.
+async fn retries_twice(cluster: Cluster, version: Version) -> Outcome {
+    prepare(&cluster, &[("/assignment", "")]).await?;
+    let client = cluster.connect().await?;
+
+    for retries in 0.. {
+        match client.get_data("/assignment").timeout(Duration::from_secs(10)).await {
+            Ok(_) => break,
+            Err(error) if version == Buggy && retries == 2 => return Err(error.into()),
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// A leader works for a session timeout after it has noticed that its connection is lost.
+async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
+    let terms = Arc::new(Mutex::new(Vec::new()));
+    let lead = |client: Client| {
+        let terms = terms.clone();
+        async move {
+            let lock = Lock::new(&client, "/leader")?;
+            let (held, mut connected) = (retry(|| lock.acquire()).await?, Instant::now());
+            for _ in 0..20 {
+                if matches!(client.state(), State::Connected { session, .. } if session == held.session()) {
+                    connected = Instant::now();
+                }
+                let end = match version {
+                    Buggy => Some(connected + Duration::from_secs(10)),
+                    Corrected => held.valid_until().and_then(|end| client.to_clock(end)),
+                };
+                if end.is_none_or(|end| end <= Instant::now()) {
+                    break;
+                }
+                terms.lock().unwrap().push(held.fencing_token());
+                pass(1).await;
+            }
+            Ok::<_, Error>(())
+        }
+    };
+    prepare(&cluster, &[("/leader", "")]).await?;
+    let (first, second) = (cluster.connect().await?, cluster.reliable().connect().await?);
+
+    tokio::try_join!(lead(first), lead(second))?;
+    assert!(terms.lock().unwrap().is_sorted(), "two leaders");
+    Ok(())
+}
+
+/// A controller writes its decision without a check that it is still the controller.
+async fn writes_without_a_fence(cluster: Cluster, version: Version) -> Outcome {
+    let control = async |client: Client| {
+        let lock = Lock::new(&client, "/controller")?;
+        let held = retry(|| lock.acquire()).await?;
+        let token = held.fencing_token();
+        let transaction = if version == Buggy { client.multi() } else { held.transaction() };
+        retry(|| client.get_data("/state")).await?;
+        if let Err(error) = transaction.set_data("/state", token.to_string(), None).await {
+            assert!(is_fault(&error) || error.code() == Some(ErrorCode::NoNode), "{error}");
+            return Ok(None);
+        }
+        Ok::<_, Error>(Some(token))
+    };
+    prepare(&cluster, &[("/controller", ""), ("/state", "0")]).await?;
+    let (first, second) = (cluster.connect().await?, cluster.reliable().connect().await?);
+
+    let (first, second) = tokio::try_join!(control(first), control(second))?;
+    let written: i64 = text(&cluster, "/state").unwrap_or_default().parse()?;
+    let newest: i64 = first.max(second).ok_or("the second controller writes")?.to_string().parse()?;
+    assert!(written >= newest, "an old leader has written behind a new one");
+    Ok(())
+}

@@ -1,0 +1,239 @@
+//! What counts as a failure, and how `explore` reports it.
+
+use std::{
+    env,
+    future::pending,
+    io::{self, BufRead, BufReader},
+    process::{Command, Stdio},
+};
+
+use zk_testing::tokio::{Cluster, Explorer, Outcome as TestOutcome, explore};
+use zk_tokio::{AuthInfo, recipes::Lock};
+
+use crate::explore::support::{Outcome, count, ensure, pass, prepare, retry};
+
+fn report<F: Future<Output: TestOutcome>>(test: impl FnMut(Cluster) -> F) -> String {
+    let report = Explorer::new().try_run(test).expect_err("a run fails").to_string();
+    println!("{report}");
+    report
+}
+
+async fn submits_twice(cluster: Cluster) -> Outcome {
+    let client = cluster.connect().await?;
+    ensure(&client, "/jobs").await?;
+    retry(|| client.create("/jobs/a", b"").sequential()).await?;
+    assert_eq!(count(&cluster, "/jobs"), 1);
+    Ok(())
+}
+
+#[test]
+fn a_report_has_the_fault_the_steps_the_failure_and_a_command() {
+    let report = report(submits_twice);
+
+    let lines: Vec<_> = report.lines().filter(|line| !line.starts_with("  at ")).collect();
+    let expected = [
+        "failed in run 13 of 22: the reply to request 2 of client 1 was lost",
+        "  0.000 s  client 1  create /jobs                  /jobs",
+        "> 0.000 s  client 1  create /jobs/a (sequential)   applied as /jobs/a0000000000, reply lost",
+        "  0.080 s  client 1  reconnect                     the session continues",
+        "  0.080 s  client 1  create /jobs/a (sequential)   /jobs/a0000000001",
+        "  assertion failed: left 2, right 1",
+        "to run only this one: ZK_EXPLORE=c1r2-lost cargo test reports::a_report_has_the_fault_the_steps_the_failure_and_a_command",
+    ];
+    assert_eq!(lines, expected);
+    assert!(report.contains(&format!("\n  at {}:", file!())));
+}
+
+#[test]
+#[should_panic(expected = "the reply to request 2 of client 1 was lost")]
+fn explore_panics_with_the_report() {
+    explore(submits_twice);
+}
+
+#[test]
+fn the_variable_chooses_the_only_run() {
+    let run = |name: &str| {
+        let mut test = Command::new(env::current_exe().unwrap());
+        test.args(["--exact", "explore::reports::explore_panics_with_the_report", "--nocapture"])
+            .env("ZK_EXPLORE", name);
+        let output = test.output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+
+    for (name, expected) in [
+        ("c1r2-lost", "failed in run 1 of 1: the reply to request 2"),
+        ("c1r2-cut", "passed: the connection was cut before request 2 of client 1\n  0.000 s  client 1  create /jobs"),
+        ("none", "passed: without any fault"),
+        ("", "failed in run 13 of 22"),
+        ("c1r9-cut", "this test has no request 9 of client 1"),
+        ("c1r2-drop", "\"c1r2-drop\" is not the name of a run"),
+    ] {
+        let output = run(name);
+        assert!(output.contains(expected), "{name}: {output}");
+    }
+}
+
+#[test]
+fn a_test_that_fails_without_faults_says_so() {
+    let report = report(async |_| Err::<(), _>("no luck"));
+
+    assert!(report.starts_with("failed in run 1 of 1: without any fault\n  the test returned an error: \"no luck\""));
+}
+
+#[test]
+fn an_error_is_a_failure() {
+    let report = report(async |cluster: Cluster| cluster.connect().await?.create("/a", b"").await);
+
+    assert!(report.contains("not applied, connection cut\n"));
+    assert!(report.contains("  the test returned an error: connection lost before the reply"));
+    assert!(report.contains("cluster.reliable().connect()"));
+}
+
+#[test]
+fn a_panic_in_a_task_that_is_not_awaited_is_a_failure() {
+    let in_a_task = report(async |cluster: Cluster| {
+        let client = cluster.connect().await.unwrap();
+        tokio::spawn(async move { client.create("/a", b"").await.expect("creating") });
+        pass(60).await;
+    });
+    let on_a_thread = report(async |_| _ = tokio::task::spawn_blocking(|| panic!("blocking")).await);
+
+    assert!(in_a_task.contains("c1r1-cut") && in_a_task.contains("a spawned task panicked: creating: connection lost"));
+    assert!(on_a_thread.contains("panicked: blocking"));
+}
+
+#[test]
+fn a_test_that_waits_for_ever_is_a_failure() {
+    let report = report(async |cluster: Cluster| {
+        let client = cluster.connect().await.unwrap();
+        if client.create("/a", b"").await.is_err() {
+            pending::<()>().await;
+        }
+    });
+
+    assert!(report.contains("c1r1-cut") && report.contains("did not end within 3600 s of virtual time"));
+    assert!(report.contains("does not wait for a thread"));
+}
+
+#[test]
+fn a_report_names_the_process() {
+    let report = report(async |cluster: Cluster| {
+        let mut starts = 0;
+        let installer = cluster.process("installer", move |process| {
+            starts += 1;
+            async move {
+                ensure(&process.connect().await?, "/app").await?;
+                assert_eq!(starts, 1);
+                Ok::<_, zk_tokio::Error>(())
+            }
+        });
+        installer.await.unwrap()
+    });
+
+    assert!(report.contains(": the process crashed before request 1 of client 1 (installer)\n"));
+    assert!(report.contains("  1.000 s  client 2 (installer)  connect "));
+}
+
+#[test]
+#[ignore = "takes 5 s: .ci/nightly runs it"]
+fn tests_that_never_end_are_reported_with_the_likely_cause() {
+    let retrying = report(async |cluster: Cluster| {
+        let client = cluster.connect().await.unwrap();
+        while client.create("/a", b"").await.is_err() {}
+    });
+
+    assert!(retrying.contains("c1r1-lost") && retrying.contains("a loop may retry or poll for ever"));
+    assert!(retrying.lines().count() < 50);
+}
+
+#[test]
+fn a_run_that_never_yields_is_reported_while_it_lasts() {
+    const IS_CHILD: &str = "ZK_TEST_STUCK";
+    const NAME: &str = "explore::reports::a_run_that_never_yields_is_reported_while_it_lasts";
+    if env::var_os(IS_CHILD).is_some() {
+        Explorer::new().only("c1r1-lost").run(async |cluster: Cluster| {
+            _ = cluster.connect().await.unwrap().create("/a", b"").await;
+            // Blocks until the parent closes the pipe.
+            io::stdin().lines().count();
+        });
+        return;
+    }
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", NAME]).env(IS_CHILD, "1").env_remove("ZK_EXPLORE");
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+
+    let mut lines = BufReader::new(child.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
+    let parts = ["the run c1r1-lost seems stuck", "applied as /a, reply lost", "returns at once", "std::time::Instant"];
+    for part in parts.into_iter().chain(["spawn_blocking", "ZK_EXPLORE=c1r1-lost cargo test"]) {
+        assert!(lines.any(|line| line.contains(part)), "{part}");
+    }
+
+    assert!(child.wait().unwrap().success(), "a run that was only slow passes");
+}
+
+#[test]
+fn a_run_that_differs_before_its_fault_is_reported_or_counted() {
+    let mut runs = 0;
+    let mut changes_its_path = |cluster: Cluster| {
+        runs += 1;
+        async move { ensure(&cluster.connect().await?, &format!("/run-{runs}")).await }
+    };
+
+    let report = report(&mut changes_its_path);
+    let summary = Explorer::new().allow_differences().run(&mut changes_its_path);
+
+    let start = "run 2 of 12 differs from the first run, so the test is not repeatable\n  request 1 of client 1\n    \
+                 before: create /run-1\n    now:    create /run-2\n";
+    assert!(report.starts_with(start));
+    assert_eq!((summary.runs, summary.differing), (12, 11));
+}
+
+#[test]
+fn runs_with_fewer_or_more_requests_than_the_first_are_reported() {
+    for (first, later, expected) in [(2, 1, "now:    there was none"), (1, 2, "before: there was none")] {
+        let mut requests = first;
+
+        let report = report(|cluster: Cluster| {
+            let requests = std::mem::replace(&mut requests, later);
+            async move {
+                let client = cluster.connect().await.unwrap();
+                for _ in 0..requests {
+                    retry(|| client.exists("/")).await.unwrap();
+                }
+            }
+        });
+
+        assert!(report.contains("  request 2 of client 1\n") && report.contains(expected));
+    }
+}
+
+#[test]
+fn data_may_differ_between_runs() {
+    let mut time_of_day = 0;
+
+    explore(|cluster: Cluster| {
+        time_of_day += 1;
+        async move {
+            let client = cluster.connect().await?;
+            retry(|| client.set_data("/", time_of_day.to_string())).await
+        }
+    });
+}
+
+#[test]
+fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
+    let report = report(async |cluster: Cluster| -> Outcome {
+        let client = prepare(&cluster, &[("/password", "hunter2")]).await?;
+        client.add_auth(AuthInfo::digest("anna", "hunter2")).await?;
+        for _ in 0..100 {
+            client.get_data("/password").await?;
+        }
+        let _held = Lock::new(&client, "/lock")?.acquire().await?;
+        cluster.connect().await?.set_data("/password", b"hunter2").await?;
+        Ok(())
+    });
+
+    assert!(report.contains(" steps …\n") && report.lines().count() < 25);
+    assert!(report.contains("getData /password") && report.contains("7 bytes") && !report.contains("hunter2"));
+    assert!(report.contains("…-lock-0000000000"));
+}
