@@ -1,10 +1,15 @@
-//! Which types are `Send` and `Sync`.
+//! Which types are `Send` and `Sync`. Every public future can be awaited in a spawned task, with
+//! arguments that borrow from the task.
+
+use std::{collections::BTreeSet, fs, path::Path};
 
 use zk_proto::{
     Config, ConnectString, Server, Session, SessionTicket,
     client::{Background, Builder, Client, Driver, Error, ResponseFuture, Sleep, States, Watcher},
     metrics::Metrics,
+    recipes::{discovery::*, *},
     record::{Acl, Stat},
+    request::Op,
     session::{Event, State, WatchedEvent},
 };
 
@@ -37,41 +42,177 @@ fn machines_may_be_given_to_another_thread() {
 }
 
 #[test]
-fn all_futures_are_send() {
-    let client = |client: &Client| {
-        sent(client.create("/a", b"").into_future());
-        sent(client.get_data("/a").watch().into_future());
-        sent(client.exists("/a").send());
-        sent(client.multi().delete("/a", 0).into_future());
-        sent(client.connected());
-        sent(client.close());
-        sent(client.timeout(std::time::Duration::ZERO, async {}));
-    };
-    let watcher = |watcher: &mut Watcher| sent(watcher.changed());
-    let states = |states: &mut States| sent(states.next());
-    _ = (client, watcher, states);
-}
-
-#[cfg(feature = "recipes")]
-#[test]
 fn recipes_and_guards_are_send_and_sync() {
-    use zk_proto::recipes::{
-        AtomicNumber, Barrier, Candidate, ChildrenCache, Delivery, DoubleBarrier, DoubleBarrierGuard, Group, IdQueue,
-        Kept, KeptNode, LeaderLatch, LeaderObserver, Lease, Lock, LockGuard, Membership, MultiLock, MultiLockGuard,
-        NodeCache, Queue, RwLock, Semaphore, SharedCount, Taken, TreeCache, Update, WorkQueue, WriteBatcher, update,
-    };
-
     both::<(Lock, LockGuard, RwLock, Semaphore, Lease, MultiLock, MultiLockGuard)>();
     both::<(LeaderLatch, LeaderObserver, Candidate, Group, Membership, KeptNode, Kept)>();
     both::<(NodeCache, ChildrenCache, TreeCache, SharedCount, AtomicNumber, Update)>();
     both::<(Barrier, DoubleBarrier, DoubleBarrierGuard, Queue, IdQueue, Taken, WorkQueue, Delivery)>();
-    let waits = |client: &Client, lock: &Lock, latch: &Candidate, queue: &WorkQueue| {
-        sent(lock.acquire());
-        sent(latch.gained());
-        sent(queue.take());
-        sent(update(client, "/a", |_| zk_proto::recipes::Change::None));
-    };
-    let writes = |batcher: &WriteBatcher| sent(batcher.write(zk_proto::request::Op::delete("/a", None)));
     both::<WriteBatcher>();
-    _ = (waits, writes);
+}
+
+/// Has the bounds of `tokio::spawn`.
+///
+/// That a future is `Send` where it is made does not show that it meets them: the compiler forgets
+/// the lifetimes of what an `async` block holds, and may then fail to prove it.
+fn spawn(_: impl Future<Output: Send> + Send + 'static) {}
+
+fn any<T>() -> T {
+    unreachable!("the tasks are only compiled")
+}
+
+/// Compiles a task for each method, and lists them in `METHODS`. `$text` is a `String` of the task.
+macro_rules! methods {
+    (|$text:ident| $($type:ident $(<$($parameter:ty),*>)?: $($method:ident($($argument:expr),*)),+;)*) => {
+        const METHODS: &[(&str, &str)] = &[$($((stringify!($type), stringify!($method))),+),*];
+
+        #[expect(unused, reason = "the tasks are only compiled")]
+        fn tasks() {
+            $({
+                type Receiver = $type $(<$($parameter),*>)?;
+                $(spawn(async move {
+                    let (mut receiver, $text) = (any::<Receiver>(), String::new());
+                    receiver.$method($($argument),*).await;
+                });)+
+            })*
+        }
+    };
+}
+
+methods! { |text|
+    Client: connected(), next_challenge(), follow_ensemble(), close(), sleep(any()), add_auth(any()),
+        timeout(any(), async { text.len() }), create(&text, &text), delete(&text), exists(&text), get_data(&text),
+        set_data(&text, &text), get_children(&text), get_acl(&text), set_acl(&text, &any::<Vec<_>>()), sync(&text),
+        add_watch(&text, any()), get_ephemerals(&text), get_all_children_number(&text), who_am_i(), get_config(),
+        reconfig(), multi(), multi_read();
+    States: next();
+    Watcher: changed(), next();
+
+    Lock: acquire(), try_acquire(), acquire_timeout(any()), contenders(), participants();
+    LockGuard: changed(any()), lost(), revoked(), release(), transaction();
+    RwLock: read(), try_read(), read_timeout(any()), write(), try_write(), write_timeout(any()), contenders();
+    WriteGuard: downgrade(), release();
+    MultiLock: acquire(), try_acquire(), acquire_timeout(any());
+    MultiLockGuard: lost(), release();
+    Semaphore: acquire(), acquire_many(2), try_acquire(), try_acquire_many(2), acquire_timeout(any()),
+        acquire_many_timeout(2, any()), leases();
+    Lease: changed(any()), lost(), release();
+    TimeLease: try_obtain(any()), give_up();
+    MultiTimeLease: try_obtain(any());
+    Barrier: set(), remove(), is_set(), wait();
+    DoubleBarrier: enter(), enter_timeout(any());
+    DoubleBarrierGuard: leave();
+
+    LeaderLatch: participants();
+    Candidate: changed(&any()), gained(), lost(&any()), lead(async |_| text.len()),
+        proclaim(&any(), text.as_bytes()), participants(), epoch(&any(), &text);
+    LeaderObserver: participants();
+    Observation: changed(&any());
+
+    Kept: changed(&any()), established(), remove();
+    Membership: changed(&any()), joined(), leave();
+    Members: synced(), changed(&any());
+    GroupEvents: next();
+    Share: next(), changed(&any()), leave();
+    Partition: ended(), release();
+    Discovery: services();
+    ServiceDirectory: synced(), changed(&any());
+    ServiceProvider: synced();
+    ServiceRegistration: changed(&any()), registered(), unregister();
+
+    Queue: put(text.as_bytes()), take(), take_timeout(any()), try_take(), peek(), len(), is_empty();
+    PriorityQueue: put(1, text.as_bytes()), take(), take_timeout(any()), try_take(), peek(), len(), is_empty();
+    DelayQueue: put(any(), text.as_bytes()), take(), take_timeout(any()), try_take(), peek(), len(), is_empty();
+    IdQueue: put(&text, text.as_bytes()), remove(&text), take(), take_timeout(any()), try_take(), len(), is_empty();
+    WorkQueue: put(text.as_bytes()), put_with_priority(1, text.as_bytes()), put_all(&[text.as_bytes()]), take(),
+        take_timeout(any()), try_take(), len(), is_empty();
+    Delivery: changed(any()), lost(), ack(), nack(), requeue_at_tail();
+
+    NodeCache: changed(&any()), when(|view| view.data().filter(|data| **data == text).cloned());
+    ChildrenCache: synced(), changed(&any()), settled(any());
+    TreeCache: synced(), changed(&any());
+    CacheEvents: next();
+
+    Update: run(|_| Change::set(text.clone())), try_run(|_| Ok::<_, Error>(Change::set(text.clone())));
+    Transaction: read(&text);
+    SharedValue<Utf8>: ready(), changed(&any()), set_if_missing(&text), set(&text), compare_and_set(&any(), &text),
+        update(|_| Some(text.clone())), try_update(|_| Ok::<_, Error>(Some(text.clone())));
+    SharedMap<Utf8>: ready(), changed(&any()), set_if_missing(&text, &text), set(&text, &text),
+        compare_and_set(&any(), &text, &text), remove(&text);
+    ConfigReleases<RawSettings>: publish(&any()), publish_after(&any(), &any()), switch_to(&text),
+        switch_after(&any(), &text), list(), prune();
+    FollowedRelease<Settings>: ready(), changed(&any());
+    AtomicNumber: get(), add(1), update(|_| text.parse().ok()), compare_and_set(1, 2), set(1);
+    IdAllocator: take();
+    TreeWalk: next();
+    WriteBatcher: write(Op::Check { path: &text, version: any() });
+}
+
+/// What [`other_tasks`] covers. `transact` is the exception that `transact_owned` is for. `connect`
+/// and `dial` are as `Send` as the runtime that they are given.
+const OTHERS: [(&str, &str); 10] = [
+    ("BulkWrites", "next"),
+    ("", "delete_recursive"),
+    ("", "ensure_path"),
+    ("", "revoke"),
+    ("", "update"),
+    ("", "try_update"),
+    ("", "transact_owned"),
+    ("", "transact"),
+    ("Builder", "connect"),
+    ("", "dial"),
+];
+
+#[expect(unused, reason = "the tasks are only compiled")]
+fn other_tasks(client: Client, path: String, paths: Vec<String>) {
+    spawn(async move {
+        client.get_data(&path).watch().await;
+        client.get_data(&path).send().await;
+        client.multi().create(&path, &path).detailed().await;
+        client.create(&path, &path).parents().await;
+        client.create(&path, &path).parents().detailed().await;
+        let ops: Vec<_> = paths.iter().map(|path| Op::Check { path, version: any() }).collect();
+        BulkWrites::new(&client, ops).next().await;
+        delete_recursive(&client, &path).await;
+        ensure_path(&client, &path, Some(&any::<Vec<_>>())).await;
+        revoke(&client, &path).await;
+        update(&client, &path, |_| Change::set(path.clone())).await;
+        try_update(&client, &path, |_| Ok::<_, Error>(Change::set(path.clone()))).await;
+        transact_owned(&client, any(), async |mut nodes: Transaction| nodes.read(&path).await).await;
+    });
+}
+
+/// Adds the type and the name of each public `async fn` below a folder. The type is empty for a
+/// function, and begins with `$` in a macro.
+fn find_public(folder: &Path, found: &mut BTreeSet<(String, String)>) {
+    let word = |text: &str| text.split(['<', '(', ' ']).next().unwrap().to_string();
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            find_public(&path, found);
+            continue;
+        }
+        let mut owner = String::new();
+        for line in fs::read_to_string(path).unwrap().lines() {
+            if let Some(header) = line.trim_start().strip_prefix("impl") {
+                owner = word(header.split_once("> ").map_or(header.trim_start(), |(_, name)| name));
+            } else if let Some((indent, name)) = line.split_once("pub async fn ") {
+                found.insert((if indent.is_empty() { String::new() } else { owner.clone() }, word(name)));
+            }
+        }
+    }
+}
+
+#[test]
+fn no_public_future_is_left_out() {
+    let mut public = BTreeSet::new();
+    for folder in ["src/client", "src/recipes"] {
+        find_public(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut public);
+    }
+    assert!(public.len() > 150, "{public:?}");
+
+    let is_covered = |(owner, name): &&(String, String)| {
+        METHODS.iter().chain(&OTHERS).any(|known| known.1 == name && (known.0 == owner || owner.starts_with('$')))
+    };
+    let missing: Vec<_> = public.iter().filter(|function| !is_covered(function)).collect();
+    assert!(missing.is_empty(), "add these to `methods!`: {missing:?}");
 }

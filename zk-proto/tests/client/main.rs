@@ -1,30 +1,23 @@
-//! Tests of the asynchronous client in virtual time, with a scripted server.
-#![cfg(feature = "client")]
+//! Tests of the asynchronous client and its recipes in virtual time.
+//!
+//! A test uses one of three servers: in [`support`] it writes each reply itself, a [`scene`] has
+//! the server in memory, and the [`network`] has names and addresses that fail in many ways.
 
 mod auto_traits;
 mod background;
-#[cfg(all(feature = "gzip", feature = "json"))]
+mod callers_code;
 mod codecs;
-#[cfg(feature = "recipes")]
-mod defaults;
-#[cfg(feature = "recipes")]
-mod ensemble;
-#[cfg(feature = "discovery")]
+mod created_nodes;
 mod every_recipe;
-mod losses;
-#[cfg(feature = "recipes")]
-mod names;
 mod network;
-#[cfg(feature = "recipes")]
 mod recipes;
-#[cfg(feature = "recipes")]
 mod refusals;
+mod request_timeout;
 mod requests;
 mod sasl;
+mod scene;
 mod sessions;
-#[cfg(feature = "discovery")]
-mod spawn;
 mod support;
-mod threads;
+#[cfg(feature = "tracing")]
 mod tracing;
 mod watchers;

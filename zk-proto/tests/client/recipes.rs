@@ -1,12 +1,13 @@
-//! The requests that recipes make.
+//! The requests that recipes make, and the names in them.
 
 use std::task::Poll;
 
 use zk_proto::{
-    SessionId, Zxid,
-    client::{Builder, Error, OnExpiry},
-    code::{ErrorCode, OpCode},
-    recipes::{KeptMode, KeptNode, KeptState, Lock, Queue, ensure_path},
+    Config, SessionId, Zxid,
+    client::{Builder, Client, Error, OnExpiry},
+    code::{ErrorCode, EventType, OpCode},
+    path::CONFIG_NODE,
+    recipes::*,
     record::{
         Create2Response, ExistsResponse, GetChildren2Response, GetDataResponse, GetEphemeralsResponse, Stat,
         SyncResponse,
@@ -15,7 +16,10 @@ use zk_proto::{
     wire::Text,
 };
 
-use crate::support::{Nothing, ReceivedRequest, SESSION, Task, World, config, now};
+use crate::{
+    scene::{Scene, run},
+    support::{Nothing, ReceivedRequest, SESSION, Task, World, config, now},
+};
 
 fn created(path: &str, zxid: i64) -> Create2Response {
     let stat = Stat { czxid: Zxid(zxid), ephemeral_owner: SESSION, ..Stat::default() };
@@ -206,9 +210,7 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
 
 #[test]
 fn all_recipes_take_a_string_as_data() {
-    use zk_proto::recipes::{DoubleBarrier, KeptNode, LeaderLatch, Lock, MultiLock, RwLock, Semaphore};
-
-    let script = async |scene: crate::refusals::world::Scene| -> Result<(), Box<dyn std::error::Error>> {
+    let script = async |scene: Scene| -> Result<(), Box<dyn std::error::Error>> {
         let (client, host) = (&scene.client, String::from("host-7"));
         let _holders = (
             Lock::new(client, "/a")?.text(&host).acquire().await?,
@@ -227,5 +229,109 @@ fn all_recipes_take_a_string_as_data() {
         assert_eq!(data, ["host-7"; 7]);
         Ok(())
     };
-    crate::refusals::world::run_with(|builder| builder, script).unwrap();
+    run(script).unwrap();
+}
+
+/// Starts a recipe before the client has a session. Returns the path that it creates first.
+fn first_path(session: i64, recipe: impl AsyncFn(&Client)) -> String {
+    let (mut world, client) = World::of(Builder::from_config(config()).random_seed([7; 32]));
+    let mut running = Task::pending(recipe(&client));
+    world.connect(SessionId(session));
+    assert!(running.is_pending());
+    world.turn();
+    world.asked.iter().find(|asked| asked.op == OpCode::Create2).expect("it creates a node").path.clone()
+}
+
+#[track_caller]
+fn assert_depends_on_session(recipe: impl AsyncFn(&Client) + Copy) {
+    let first = first_path(1, recipe);
+    assert_eq!(first_path(1, recipe), first, "a run can be repeated");
+    for bit in 1..64 {
+        assert_ne!(first_path(1 | 1 << bit, recipe), first, "bit {bit}");
+    }
+}
+
+/// Forked processes may have equal seeds.
+#[test]
+fn names_depend_on_each_bit_of_the_session() {
+    assert_depends_on_session(async |client| _ = Lock::new(client, "/a").unwrap().acquire().await);
+    assert_depends_on_session(async |client| _ = LeaderLatch::new(client, "/a").unwrap().campaign().gained().await);
+    assert_depends_on_session(async |client| _ = DoubleBarrier::new(client, "/a", 2).unwrap().enter().await);
+    assert_depends_on_session(async |client| _ = Queue::new(client, "/a").unwrap().put(b"").await);
+    assert_depends_on_session(async |client| _ = PriorityQueue::new(client, "/a").unwrap().put(1, b"").await);
+    for mode in [KeptMode::Ephemeral, KeptMode::EphemeralSequential, KeptMode::Persistent] {
+        assert_depends_on_session(async |client| {
+            _ = KeptNode::new(client, "/a/b").unwrap().mode(mode).protected().keep().established().await;
+        });
+    }
+    for layout in [GroupLayout::KazooParty, GroupLayout::KazooShallowParty] {
+        assert_depends_on_session(async |client| {
+            _ = Group::new(client, "/a").unwrap().layout(layout).join("us", b"").unwrap().joined().await;
+        });
+    }
+}
+
+#[test]
+fn a_member_has_the_name_of_its_node_whenever_the_caller_asks_for_it() {
+    for asks_early in [false, true] {
+        let (mut world, client) = World::new();
+        let member = Group::new(&client, "/a").unwrap().layout(GroupLayout::KazooParty).join("us", b"").unwrap();
+        let early = asks_early.then(|| member.name());
+
+        world.connect(SessionId(7));
+        world.turn();
+
+        assert_eq!(world.paths()[0], format!("/a/{}", early.unwrap_or_else(|| member.name())));
+    }
+}
+
+fn configuration(set_by: i64, hosts: &[&str]) -> GetDataResponse {
+    let lines: Vec<String> =
+        hosts.iter().enumerate().map(|(id, host)| format!("server.{id}={host}:2888:3888;0.0.0.0:2181")).collect();
+    let stat = Stat { mzxid: Zxid(set_by), ..Stat::default() };
+    GetDataResponse { data: Some(lines.join("\n").into()), stat }
+}
+
+#[test]
+fn a_client_follows_the_configuration_until_it_is_closed() {
+    let (mut world, client) = World::connected_with(Builder::from_config(Config::new("a,b,c".parse().unwrap())));
+    let present = client.server().unwrap().host;
+    let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|host| *host != &*present).collect();
+    let mut followed = Task::pending(client.follow_ensemble());
+    world.turn();
+    world.answer(&configuration(1, &["a", "b", "c"]));
+    assert_eq!(followed.result(), Ok(()));
+    drop(followed);
+    assert_eq!(client.servers().to_string(), "a:2181,b:2181,c:2181");
+
+    world.turn();
+    world.answer(&configuration(1, &["a", "b", "c"]));
+    world.fire(EventType::NodeDataChanged, CONFIG_NODE);
+    world.turn();
+    world.answer(&configuration(2, &[&*present, others[0]]));
+
+    let mut hosts: Vec<String> = client.servers().iter().map(|server| server.host.to_string()).collect();
+    hosts.sort();
+    let mut expected = [&*present, others[0]];
+    expected.sort();
+    assert_eq!(hosts, expected, "the third has left");
+    assert_eq!(client.server().unwrap().host, present);
+
+    drop(client);
+    world.turn();
+    assert_eq!(world.ops(), [OpCode::RemoveWatches]);
+    world.answer(&Nothing);
+    assert_eq!(world.ops(), [OpCode::CloseSession], "nothing holds it up");
+}
+
+#[test]
+fn a_configuration_that_may_not_be_read_is_an_error() {
+    let (mut world, client) = World::connected();
+    let mut followed = Task::pending(client.follow_ensemble());
+    world.turn();
+
+    world.refuse(ErrorCode::NoAuth);
+
+    assert_eq!(followed.result().unwrap_err().code(), Some(ErrorCode::NoAuth));
+    assert!(now(client.connected()).is_ok());
 }

@@ -10,7 +10,7 @@ use zk_proto::{
     record::{ErrorResponse, ExistsResponse, Stat},
     session::{
         End,
-        WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted, Resync},
+        WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
     },
 };
 
@@ -108,18 +108,6 @@ fn an_exists_on_a_missing_node_leaves_a_watch() {
     world.turn();
     world.answer(&ExistsResponse { stat: Stat::default() });
     assert!(task.result().unwrap().0.is_some());
-}
-
-#[test]
-fn a_read_that_fails_leaves_no_watch() {
-    let (mut world, client) = World::connected();
-    let mut task = Task::pending(client.get_data("/a").watch());
-    world.turn();
-    world.refuse(ErrorCode::NoNode);
-
-    assert_eq!(task.result().unwrap_err(), Error::Server(ErrorCode::NoNode));
-    world.turn();
-    assert!(world.asked.is_empty());
 }
 
 #[test]
@@ -248,7 +236,6 @@ fn resync_events_do_not_pile_up() {
     }
 
     assert_eq!(kinds(&mut watcher), ["Resync /a"]);
-    assert_eq!(Resync, Resync);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use super::{
     Cell,
     kinds::{Exclusive, Recipe, Shown},
 };
-use crate::refusals::world::{Scene, run, run_with};
+use crate::scene::{Scene, run, run_with};
 
 #[derive(Clone, Copy, Debug)]
 enum Way {
@@ -144,7 +144,7 @@ async fn script(scene: &Scene, recipe: &Recipe, way: Way, moment: Moment) {
             let waiter = end_with(scene, way, moment, || scene.spawn((recipe.wait)(client))).await;
             assert!(scene.soon(waiter).await.is_err());
         }
-        Recipe::Calls(new) => {
+        Recipe::Calls(new) | Recipe::Counted { new, .. } => {
             let call = new(client);
             scene.set_cut_off(moment != Moment::Connected);
             let first = end_with(scene, way, moment, || scene.spawn(call())).await;

@@ -8,7 +8,6 @@ use smol::{
 };
 use zk_proto::{
     client::{Client, Error},
-    code::ErrorCode,
     recipes::{
         Candidate, Delivery, Kept, KeptState, Leadership, Lease, LockGuard, LockStatus, Membership, MultiLockGuard,
         Partition, PartitionEnd, Share, Term, WriteGuard, discovery::ServiceRegistration,
@@ -16,10 +15,19 @@ use zk_proto::{
     request::OpResult,
 };
 
-use crate::refusals::{each_request::Failure, world::Scene};
+use crate::scene::Scene;
 
 pub(super) type Work<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
-pub(super) type Fallible<T = ()> = Result<T, Box<dyn Failure>>;
+pub(super) type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+/// A write that has no error, but is not known to be applied.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Missed {
+    #[error("the outcome is unknown")]
+    Unknown,
+    #[error("the write was not applied")]
+    NotApplied,
+}
 
 /// Something that a client does.
 pub(super) type Action<T = ()> = Rc<dyn Fn(&Client) -> Work<'static, Fallible<T>>>;
@@ -39,6 +47,13 @@ pub(super) enum Recipe {
     Waiting(Waiting),
     /// Returns a function that makes one call with the same handle each time.
     Calls(fn(&Client) -> Calls),
+    /// As `Calls`, for a write whose effects on the server can be counted.
+    Counted {
+        new: fn(&Client) -> Calls,
+        effects: fn(&Scene) -> usize,
+        /// Whether it knows its outcome after a lost connection.
+        is_exact: bool,
+    },
 }
 
 pub(super) type Calls = Rc<dyn Fn() -> Work<'static, Fallible>>;
@@ -77,10 +92,17 @@ pub(super) trait Holder {
 
     /// Waits in all ways that the handle offers until it is lost.
     fn told(&self) -> Work<'_>;
+
+    /// Begins to release it, or drops a handle that has no such call.
+    fn release(self: Box<Self>) -> Option<Release> {
+        None
+    }
 }
 
+type Release = Work<'static, Result<(), Error>>;
+
 macro_rules! guards {
-    ($($guard:ty: $node:ident $(, $also:ident)?;)*) => {$(
+    ($($guard:ty: $node:ident, $release:ident $(, $also:ident)?;)*) => {$(
         impl Holder for $guard {
             fn node(&self) -> String {
                 self.$node().into()
@@ -101,15 +123,19 @@ macro_rules! guards {
                     assert_eq!((self.status(), self.valid_until()), (LockStatus::Lost(loss), None));
                 })
             }
+
+            fn release(self: Box<Self>) -> Option<Release> {
+                Some(Box::pin((*self).$release()))
+            }
         }
     )*};
 }
 
 guards! {
-    LockGuard: path, revoked;
-    WriteGuard: path, revoked;
-    Lease: path;
-    Delivery: claim;
+    LockGuard: path, release, revoked;
+    WriteGuard: path, release, revoked;
+    Lease: path, release;
+    Delivery: claim, nack;
 }
 
 impl Holder for MultiLockGuard {
@@ -130,6 +156,10 @@ impl Holder for MultiLockGuard {
             self.lost().await;
             assert_eq!(self.valid_until(), None);
         })
+    }
+
+    fn release(self: Box<Self>) -> Option<Release> {
+        Some(Box::pin((*self).release()))
     }
 }
 
@@ -170,6 +200,11 @@ impl Holder for (Partition, Share) {
             assert!(matches!(self.0.ended().await, PartitionEnd::Lost(_)));
         })
     }
+
+    fn release(self: Box<Self>) -> Option<Release> {
+        let (partition, share) = *self;
+        Some(Box::pin(async { share.leave().await.and(partition.release().await) }))
+    }
 }
 
 /// What a view says.
@@ -206,10 +241,15 @@ pub(super) trait Keeper {
 
     /// Waits in all ways that the handle offers until they report the end of the client.
     fn told(&self) -> Work<'_>;
+
+    /// Puts another text into the data.
+    fn set_text(&self, text: &'static str);
+
+    fn remove(self: Box<Self>) -> Release;
 }
 
 macro_rules! keepers {
-    ($($keeper:ty: $established:ident;)*) => {$(
+    ($($keeper:ty: $established:ident, $remove:ident, $set_text:expr;)*) => {$(
         impl Keeper for $keeper {
             fn state(&self) -> KeptState {
                 self.state()
@@ -224,20 +264,23 @@ macro_rules! keepers {
                     assert!(self.$established().await.is_err());
                 })
             }
+
+            fn set_text(&self, text: &'static str) {
+                let set_text: fn(&Self, &'static str) = $set_text;
+                set_text(self, text);
+            }
+
+            fn remove(self: Box<Self>) -> Release {
+                Box::pin((*self).$remove())
+            }
         }
     )*};
 }
 
 keepers! {
-    Kept: established;
-    Membership: joined;
-    ServiceRegistration: registered;
-}
-
-impl Failure for Box<dyn Failure> {
-    fn server_code(&self) -> Option<ErrorCode> {
-        (**self).server_code()
-    }
+    Kept: established, remove, |kept, text| kept.set_data(text);
+    Membership: joined, leave, |member, text| member.set_payload(text);
+    ServiceRegistration: registered, unregister, |kept, text| kept.update(|one| one.address = Some(text.into()));
 }
 
 impl Scene {

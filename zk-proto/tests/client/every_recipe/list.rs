@@ -12,45 +12,21 @@ use zk_proto::{
     client::{Client, Error},
     recipes::{discovery::*, *},
     request::Op,
-    session::Sent,
 };
 
-use super::kinds::{Action, Calls, Exclusive, Fallible, Followed, Holder, Recipe, Shown, View, Waiting, action};
-use crate::refusals::data::settings;
+use super::{
+    data::settings,
+    kinds::{
+        Action, Calls, Exclusive, Fallible, Followed, Holder, Keeper, Missed, Recipe, Shown, View, Waiting, action,
+    },
+};
+use crate::scene::Scene;
 
 macro_rules! recipes {
     ($($name:ident: $recipe:expr;)*) => {$(
-        mod $name {
-            use super::{super::{ends, operators, places, refusals, restores}, *};
-
-            fn recipe() -> Recipe {
-                $recipe
-            }
-
-            #[test]
-            fn when_the_client_ends() {
-                ends::check(&recipe());
-            }
-
-            #[test]
-            fn when_the_servers_are_restored() {
-                restores::check(&recipe());
-            }
-
-            #[test]
-            fn when_an_operator_changes_its_nodes() {
-                operators::check(&recipe());
-            }
-
-            #[test]
-            fn when_the_server_refuses() {
-                refusals::check(&recipe());
-            }
-
-            #[test]
-            fn writes_only_at_and_below_its_path() {
-                places::check(stringify!($name), &recipe());
-            }
+        #[test]
+        fn $name() {
+            super::check(stringify!($name), &$recipe);
         }
     )*};
 }
@@ -127,9 +103,14 @@ macro_rules! plain_queue {
 recipes! {
     lock: exclusive(async |client| Ok(Lock::new(&client, "/a")?.acquire().await?));
     lock_with_a_prefix: exclusive(async |client| Ok(Lock::new(&client, "/a")?.node_prefix("n_")?.acquire().await?));
+    lock_of_kazoo: exclusive(async |client| Ok(Lock::new(&client, "/a")?.layout(LockLayout::Kazoo).acquire().await?));
     writer: exclusive(write_lock);
     reader: with_rival(async |client| Ok(RwLock::new(&client, "/a")?.read().await?), write_lock);
     downgraded_writer: with_rival(async |client| Ok(write_lock(client).await?.downgrade().await?), write_lock);
+    downgraded_writer_of_kazoo: with_rival(
+        async |client| Ok(RwLock::new(&client, "/a")?.layout(RwLockLayout::Kazoo).write().await?.downgrade().await?),
+        async |client| Ok(RwLock::new(&client, "/a")?.layout(RwLockLayout::Kazoo).write().await?),
+    );
     multi_lock: with_rival(
         async |client| Ok(MultiLock::new(&client, ["/a/1", "/a/2"])?.acquire().await?),
         async |client| Ok(Lock::new(&client, "/a/1")?.acquire().await?),
@@ -140,6 +121,9 @@ recipes! {
     });
     leader: exclusive(async |client| lead(LeaderLatch::new(&client, "/a")?).await);
     leader_with_a_prefix: exclusive(async |client| lead(LeaderLatch::new(&client, "/a")?.node_prefix("n_")?).await);
+    leader_of_kazoo: exclusive(async |client| {
+        lead(LeaderLatch::new(&client, "/a")?.layout(ElectionLayout::Kazoo)).await
+    });
     leader_until_expired: exclusive(async |client| {
         lead(LeaderLatch::new(&client, "/a")?.on_suspend(OnSuspend::UntilExpired)).await
     });
@@ -150,16 +134,8 @@ recipes! {
         },
         async |client| Ok(Lock::new(&client, "/a/locks/p")?.acquire().await?),
     );
-    work_queue: supplied(
-        async |client| {
-            let queue = WorkQueue::new(&client, "/a")?;
-            if queue.is_empty().await? {
-                _ = queue.put(b"item").await?;
-            }
-            Ok(())
-        },
-        async |client| Ok(WorkQueue::new(&client, "/a")?.take().await?),
-    );
+    work_queue: work(|queue| queue);
+    work_queue_of_kazoo: work(|queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0));
     id_queue: supplied(
         async |client| {
             let queue = IdQueue::new(&client, "/a")?;
@@ -204,13 +180,15 @@ recipes! {
         GroupEvent::Synced => *is_stale = false,
         GroupEvent::Stale => *is_stale = true
     ));
-    service_directory: followed(
-        async |client, text| set(&client, "/a/db/one", ServiceInstance::new("db", "one").address(text).to_json()).await,
-        |client| {
-            let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
-            view!(directory, snapshot, |view| view.is_stale(), view.iter().find_map(|one| one.address.as_ref()), synced)
-        },
-    );
+    service_directory: followed(register, |client| {
+        let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
+        view!(directory, snapshot, |view| view.is_stale(), view.iter().find_map(|one| one.address.as_ref()), synced)
+    });
+    service_provider: followed(register, |client| {
+        let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
+        let provider = directory.provider(Strategy::Random);
+        view!(directory, snapshot, |view| view.is_stale(), provider.pick().and_then(|one| one.address.clone()))
+    });
     followed_release: followed(
         async |client, text| {
             let releases = ConfigReleases::new(&client, "/a", RawSettings).unwrap();
@@ -231,9 +209,9 @@ recipes! {
     });
     persistent_kept_node: Recipe::Kept(|client| Box::new(keep(client).mode(KeptMode::Persistent).keep()));
     membership: Recipe::Kept(|client| Box::new(Group::new(client, "/a").unwrap().join("us", "mine").unwrap()));
-    registration: Recipe::Kept(|client| {
-        Box::new(Discovery::new(client, "/a").unwrap().register(&ServiceInstance::new("db", "mine")).unwrap())
-    });
+    registration: Recipe::Kept(|client| registered(client, ServiceType::Dynamic));
+    sequential_registration: Recipe::Kept(|client| registered(client, ServiceType::DynamicSequential));
+    static_registration: Recipe::Kept(|client| registered(client, ServiceType::Static));
 
     barrier: waiting(
         async |client| Ok(Barrier::new(&client, "/a")?.set().await?),
@@ -268,10 +246,19 @@ recipes! {
         async |client| done(Queue::new(&client, "/a")?.try_take().await),
     );
 
-    atomic_number: Recipe::Calls(|client| {
-        let number = AtomicNumber::new(client, "/a").unwrap().effect(Effect::ExactlyOnce);
-        calls(number, async |number| applied(number.add(1).await?))
-    });
+    number: counted(|client| adds(client, Effect::AtMostOnce), number_at_a);
+    exact_number: exact(|client| adds(client, Effect::ExactlyOnce), number_at_a);
+    updates: counted(|client| appends(Update::new(client, "/a").unwrap()), bytes_at_a);
+    exact_updates: exact(|client| appends(Update::new(client, "/a").unwrap().effect(Effect::ExactlyOnce)), bytes_at_a);
+    unique_updates: exact(|client| appends(Update::new(client, "/a").unwrap().unique_writes()), bytes_at_a);
+    transactions: counted(transactions_that_append, bytes_at_a);
+    puts: counted(|client| items(Queue::new(client, "/a").unwrap()), children_of_a);
+    simple_puts: counted(|client| items(Queue::new(client, "/a").unwrap().layout(QueueLayout::Simple)), children_of_a);
+    exact_puts: exact(
+        |client| items(Queue::new(client, "/a").unwrap().layout(QueueLayout::Curator).exact()),
+        children_of_a,
+    );
+
     id_allocator: Recipe::Calls(|client| {
         let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), NonZeroU32::MIN);
         calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
@@ -281,13 +268,6 @@ recipes! {
             Err(error) => Err(error.into()),
         })
     });
-    updates: Recipe::Calls(|client| {
-        calls(Update::new(client, "/a").unwrap(), async |update| applied(update.run(|_| Change::set("text")).await?))
-    });
-    transactions: Recipe::Calls(|client| calls(client.clone(), async |client| {
-        let write = async |nodes: &mut Transaction| nodes.read("/a").await.and_then(|_| nodes.write("/a", "text"));
-        applied(transact(client, RetryPolicy::default(), write).await?)
-    }));
     releases: Recipe::Calls(|client| {
         let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();
         calls(releases, async |releases| applied(releases.publish(&settings("text")).await?))
@@ -306,12 +286,13 @@ recipes! {
         })
     });
     write_batcher: Recipe::Calls(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
-        done(batcher.write(Op::create(format!("/a{}", count.replace(count.get() + 1)), b"")).await)
+        written(batcher.write(Op::create(format!("/a{}", count.replace(count.get() + 1)), b"")).await)
     }));
     trees: Recipe::Calls(|client| calls(client.clone(), async |client| {
+        ensure_path(client, "/a/c", None).await?;
         delete_recursive(client, "/a").await?;
         ensure_path(client, "/a", None).await?;
-        BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result?;
+        written(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
         let (mut walk, mut count) = (TreeWalk::new(client, "/a")?, 0);
         while let Some(walked) = walk.next().await {
             count += walked?.node.map(|_| 1)?;
@@ -343,6 +324,17 @@ fn supplied(
     Recipe::Exclusive(Exclusive { supply: action(supply), take: holders(take), rival: holders(take) })
 }
 
+fn work(configure: fn(WorkQueue) -> WorkQueue) -> Recipe {
+    let supply = async move |client: Client| {
+        let queue = configure(WorkQueue::new(&client, "/a")?);
+        if queue.is_empty().await? {
+            _ = queue.put(b"item").await?;
+        }
+        Ok(())
+    };
+    supplied(supply, async move |client| Ok(configure(WorkQueue::new(&client, "/a")?).take().await?))
+}
+
 async fn write_lock(client: Client) -> Fallible<WriteGuard> {
     Ok(RwLock::new(&client, "/a")?.write().await?)
 }
@@ -368,6 +360,10 @@ fn node(path: &'static str, follow: fn(&Client) -> View) -> Recipe {
 
 async fn set(client: &Client, path: &str, data: Vec<u8>) {
     update(client, path, |_| Change::set(data.clone())).await.unwrap().applied().unwrap();
+}
+
+async fn register(client: Client, address: &'static str) {
+    set(&client, "/a/db/one", ServiceInstance::new("db", "one").address(address).to_json()).await;
 }
 
 fn tree(cache: TreeCache) -> View {
@@ -396,6 +392,11 @@ fn keep(client: &Client) -> KeptNode {
     KeptNode::new(client, "/a/node").unwrap().data("mine")
 }
 
+fn registered(client: &Client, service_type: ServiceType) -> Box<dyn Keeper> {
+    let instance = ServiceInstance::new("db", "mine").service_type(service_type);
+    Box::new(Discovery::new(client, "/a").unwrap().register(&instance).unwrap())
+}
+
 fn waiting(
     block: impl AsyncFn(Client) -> Fallible + Copy + 'static,
     wait: impl AsyncFn(Client) -> Fallible + Copy + 'static,
@@ -416,9 +417,67 @@ fn done<T>(result: Result<T, Error>) -> Fallible {
     Ok(result.map(drop)?)
 }
 
-/// Counts any other outcome as a failure.
 fn applied<T>(outcome: Outcome<T>) -> Fallible {
-    Ok(outcome.applied().map(drop).ok_or(Error::TimedOut { sent: Sent::Perhaps })?)
+    match outcome {
+        Outcome::Applied(_) => Ok(()),
+        Outcome::NotApplied(_) => Err(Missed::NotApplied.into()),
+        Outcome::Unknown => Err(Missed::Unknown.into()),
+    }
+}
+
+/// For a write that reports its doubt by an error.
+fn written<T>(result: Result<T, Error>) -> Fallible {
+    if matches!(result, Err(Error::Lost)) { Err(Missed::Unknown.into()) } else { done(result) }
+}
+
+fn counted(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> Recipe {
+    Recipe::Counted { new, effects, is_exact: false }
+}
+
+fn exact(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> Recipe {
+    Recipe::Counted { new, effects, is_exact: true }
+}
+
+fn adds(client: &Client, effect: Effect) -> Calls {
+    calls(AtomicNumber::new(client, "/a").unwrap().effect(effect), async |number| applied(number.add(1).await?))
+}
+
+/// Appends a byte that differs between clients, as `unique_writes` requires.
+fn appends(update: Update) -> Calls {
+    calls(update, async |update| {
+        let byte = [update.client().session().map_or(0, |session| session.0.to_le_bytes()[0])];
+        let append = |found: Option<&Found>| Change::set([found.map_or(&[][..], |found| &found.data), &byte].concat());
+        applied(update.run(append).await?)
+    })
+}
+
+fn transactions_that_append(client: &Client) -> Calls {
+    calls(client.clone(), async |client| {
+        let append = async |nodes: &mut Transaction| {
+            let data = nodes.read("/a").await?.unwrap_or_default();
+            nodes.write("/a", [&data[..], b"x"].concat())
+        };
+        applied(transact(client, RetryPolicy::default(), append).await?)
+    })
+}
+
+fn items(queue: Queue) -> Calls {
+    calls(
+        queue,
+        async |queue| if queue.put(b"item").await? == Put::Done { Ok(()) } else { Err(Missed::Unknown.into()) },
+    )
+}
+
+fn number_at_a(scene: &Scene) -> usize {
+    scene.data("/a").unwrap()[7].into()
+}
+
+fn bytes_at_a(scene: &Scene) -> usize {
+    scene.data("/a").unwrap().len()
+}
+
+fn children_of_a(scene: &Scene) -> usize {
+    scene.children("/a").len()
 }
 
 fn clock() -> SystemTime {

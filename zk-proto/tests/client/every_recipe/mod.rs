@@ -1,17 +1,29 @@
 //! Every recipe against every way in which its client, its servers and their operators can let it
 //! down: nothing says held, leading or fresh when it is not, and no future waits for ever.
 //!
-//! [`list`] has an entry for each recipe, which describes it as one of the [`kinds`]. An entry gets
-//! a test from each of the four tables: [`ends`], [`restores`], [`operators`] and [`refusals`].
-//! A fifth checks the [`places`] at which it writes.
+//! [`list`] has an entry for each recipe, which describes it as one of the [`kinds`]. The test of
+//! an entry runs four tables: [`ends`], [`restores`], [`operators`] and [`faults`].
+//!
+//! [`each_request`] is the engine of the last one. [`coordination`], [`data`] and [`queues`] have
+//! scripts for it with the calls that only one recipe has.
 
+pub(crate) mod coordination;
+pub(crate) mod data;
+mod each_request;
 mod ends;
+mod faults;
 mod kinds;
 mod list;
 mod operators;
-mod places;
-mod refusals;
+mod queues;
 mod restores;
+
+fn check(name: &str, recipe: &kinds::Recipe) {
+    ends::check(recipe);
+    restores::check(recipe);
+    operators::check(recipe);
+    faults::check(name, recipe);
+}
 
 /// Names the cell of a table in which a test has failed.
 struct Cell(String);

@@ -6,7 +6,7 @@ use super::{
     Cell,
     kinds::{Recipe, Shown},
 };
-use crate::refusals::world::{Scene, run};
+use crate::scene::{Scene, run};
 
 #[derive(Clone, Copy, Debug)]
 enum Damage {
@@ -113,7 +113,7 @@ async fn script(scene: &Scene, recipe: &Recipe, damage: Damage) -> bool {
             scene.soon(waiter).await.unwrap();
             applies
         }
-        Recipe::Calls(new) => {
+        Recipe::Calls(new) | Recipe::Counted { new, .. } => {
             let call = new(client);
             call().await.unwrap();
             scene.settle().await;

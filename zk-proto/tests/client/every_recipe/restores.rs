@@ -11,7 +11,7 @@ use super::{
     Cell,
     kinds::{Calls, Exclusive, Followed, Keeper, Recipe, Shown, Waiting},
 };
-use crate::refusals::world::{Backup, Scene, run, run_with};
+use crate::scene::{Backup, Scene, run, run_with};
 
 #[derive(Clone, Copy, Debug)]
 struct Restore {
@@ -60,7 +60,7 @@ pub(super) fn check(recipe: &Recipe) {
         Recipe::Followed(recipe) => followed(recipe),
         Recipe::Kept(keep) => kept(*keep),
         Recipe::Waiting(recipe) => waiting(recipe),
-        Recipe::Calls(new) => calls(*new),
+        Recipe::Calls(new) | Recipe::Counted { new, .. } => calls(*new),
     }
 }
 
@@ -172,7 +172,8 @@ fn kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         drop(first);
         scene.settle().await;
         let second = keep(&scene.client);
-        let has_same_path = scene.expect_present(&*second).await == path;
+        // A sequential name repeats only because the server has deleted the empty parent.
+        let has_same_path = scene.expect_present(&*second).await == path && !path.ends_with("0000000000");
         restore.to(scene, backup).await;
         scene.expect_present(&*second).await;
         assert!(!has_same_path || !restore.keeps_sessions || scene.created(&path) == created, "it was replaced");

@@ -1,26 +1,11 @@
-//! From a server's name to a server that answers: slow lookups, silent addresses, and error
-//! messages about them.
+//! From a server's name to a server that answers: slow lookups and silent addresses.
 
 use std::{collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
 
 use zk_proto::{Server, client::dial, session::State};
 
-use super::{Listener, Network, World, address, connect_error};
+use super::{ADDRESSES, Listener, MOMENT, Network, World, address, one_host, three_hosts};
 use crate::support::{SESSION, Task, config};
-
-const MOMENT: Duration = Duration::from_millis(50);
-const ADDRESSES: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
-
-/// Lets time pass until the client is connected. Returns how long that took.
-fn connect(world: &mut World) -> Duration {
-    for step in 0..2_000 {
-        if world.is_connected() {
-            return MOMENT * step;
-        }
-        world.advance(MOMENT);
-    }
-    panic!("not connected in 100 s");
-}
 
 /// Ends the connection after it has worked for a while.
 fn cut(world: &mut World, index: usize) {
@@ -36,7 +21,7 @@ fn clients_spread_evenly_over_the_addresses_of_a_name() {
     let mut counts = BTreeMap::new();
     for seed in 0..240 {
         let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
-        connect(&mut world);
+        world.connect();
         *counts.entry(world.net.dialled().remove(0)).or_insert(0) += 1;
     }
     assert!(counts.len() == 3 && counts.values().all(|count| (60..=100).contains(count)), "{counts:?}");
@@ -48,12 +33,12 @@ fn an_address_that_accepts_and_says_nothing_costs_half_a_second_once() {
         let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config(), seed);
         world.net.set(&ADDRESSES[..1], Listener::Mute);
 
-        let took = connect(&mut world);
+        let took = world.connect();
         assert!(took <= Duration::from_millis(650), "seed {seed}: {took:?}");
         for _ in 0..5 {
             let last = world.net.dialled().len() - 1;
             cut(&mut world, last);
-            connect(&mut world);
+            world.connect();
         }
 
         let silent = world.net.dialled().iter().filter(|address| *address == ADDRESSES[0]).count();
@@ -67,10 +52,10 @@ fn an_address_that_takes_no_packet_costs_a_quarter_of_a_second_once() {
         let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config(), seed);
         world.net.set(&ADDRESSES[..1], Listener::Unreachable);
 
-        let mut took = connect(&mut world);
+        let mut took = world.connect();
         for index in 0..5 {
             cut(&mut world, index);
-            took += connect(&mut world);
+            took += world.connect();
         }
 
         assert!(took <= Duration::from_millis(300), "seed {seed}: {took:?}");
@@ -81,14 +66,14 @@ fn an_address_that_takes_no_packet_costs_a_quarter_of_a_second_once() {
 fn an_address_that_was_silent_is_used_where_there_is_no_other() {
     let mut world = World::new(Network::new(&[("h1", &ADDRESSES[..2])]), config());
     world.net.set(&ADDRESSES[..1], Listener::Mute);
-    connect(&mut world);
+    world.connect();
 
     world.net.set(&ADDRESSES[..1], Listener::Answering);
     world.net.set(&ADDRESSES[1..2], Listener::Refusing);
     let last = world.net.dialled().len() - 1;
     cut(&mut world, last);
 
-    assert!(connect(&mut world) < Duration::from_secs(1));
+    assert!(world.connect() < Duration::from_secs(1));
 }
 
 #[test]
@@ -106,7 +91,7 @@ fn short_attempts_reach_an_address_that_was_silent_before_and_answers_now() {
 
         world.net.set(&ADDRESSES[..1], Listener::Answering);
 
-        let took = connect(&mut world);
+        let took = world.connect();
         assert!(took <= Duration::from_secs(10), "seed {seed}: {took:?}");
     }
 }
@@ -120,7 +105,7 @@ fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name()
         world.net.state().rotates_addresses = seed % 2 == 0;
         world.net.set(&ADDRESSES[..1], Listener::WithoutQuorum);
         world.net.set(&ADDRESSES[1..], Listener::ReadOnly);
-        connect(&mut world);
+        world.connect();
 
         world.net.set(&ADDRESSES[..1], Listener::Answering);
         (0..100).for_each(|_| world.advance(MOMENT));
@@ -138,9 +123,9 @@ fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name()
 fn a_client_of_a_read_only_server_finds_an_address_that_the_name_gets_later() {
     let mut config = config();
     config.read_only = true;
-    let mut world = World::new(Network::new(&[("h1", &ADDRESSES[..1])]), config);
+    let mut world = World::new(one_host(), config);
     world.net.set(&ADDRESSES[..1], Listener::ReadOnly);
-    connect(&mut world);
+    world.connect();
 
     world.net.state().names.insert("h1".to_owned(), ADDRESSES.map(address).into());
     (0..100).for_each(|_| world.advance(MOMENT));
@@ -153,7 +138,7 @@ fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
     for seed in 0..6 {
         let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
         world.net.state().rotates_addresses = seed % 2 == 0;
-        connect(&mut world);
+        world.connect();
         cut(&mut world, 0);
 
         world.net.set(&ADDRESSES[..1], Listener::Behind);
@@ -171,10 +156,10 @@ fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
 fn a_lookup_that_takes_longer_than_an_attempt_is_not_thrown_away() {
     // A lookup takes this long if the first name server is dead, and longer.
     for seconds in [5, 20] {
-        let mut world = World::new(Network::new(&[("h1", &ADDRESSES[..1])]), config());
+        let mut world = World::new(one_host(), config());
         world.net.slow_down_lookups(Duration::from_secs(seconds));
 
-        let took = connect(&mut world);
+        let took = world.connect();
 
         assert!(took <= Duration::from_secs(seconds + 5), "a lookup of {seconds} s: {took:?}");
         assert_eq!(world.net.lookups(), 1, "one lookup served");
@@ -183,13 +168,13 @@ fn a_lookup_that_takes_longer_than_an_attempt_is_not_thrown_away() {
 
 #[test]
 fn a_name_server_that_is_down_does_not_cost_a_session() {
-    let mut world = World::new(Network::new(&[("h1", &ADDRESSES[..1])]), config());
-    connect(&mut world);
+    let mut world = World::new(one_host(), config());
+    world.connect();
 
     world.net.slow_down_lookups(Duration::from_secs(1_000));
     for index in 0..5 {
         cut(&mut world, index);
-        assert!(connect(&mut world) <= Duration::from_millis(150), "by the address of before");
+        assert!(world.connect() <= Duration::from_millis(150), "by the address of before");
     }
 
     assert_eq!(world.net.lookups(), 2, "the one that hangs is not asked for again");
@@ -197,10 +182,9 @@ fn a_name_server_that_is_down_does_not_cost_a_session() {
 
 #[test]
 fn a_server_that_answers_after_three_seconds_is_reached() {
-    let three = [("h1", &ADDRESSES[..1]), ("h2", &ADDRESSES[1..2]), ("h3", &ADDRESSES[2..])];
-    for (list, names) in [("h1", &three[..1]), ("h1,h2,h3", &three[..])] {
+    for (list, net) in [("h1", one_host()), ("h1,h2,h3", three_hosts())] {
         let config = zk_proto::Config::new(list.parse().unwrap());
-        let mut world = World::new(Network::new(names), config);
+        let mut world = World::new(net, config);
         world.net.set(&ADDRESSES, Listener::Mute);
         let (mut link, mut since, mut waited) = (0, 0, 0);
         while !world.is_connected() {
@@ -220,36 +204,6 @@ fn a_server_that_answers_after_three_seconds_is_reached() {
             assert!(MOMENT * waited < Duration::from_secs(30), "{list}: not reached within the default limit");
         }
     }
-}
-
-#[test]
-fn the_message_says_what_was_slow() {
-    type Prepare = fn(&Network);
-    let cases: [(&str, Prepare); 3] = [
-        ("name lookup", |net| net.slow_down_lookups(Duration::from_secs(100))),
-        ("TCP connection", |net| net.set(&ADDRESSES, Listener::Unreachable)),
-        ("ZooKeeper handshake", |net| net.set(&ADDRESSES, Listener::Mute)),
-    ];
-    for (step, slow_down) in cases {
-        let net = Network::new(&[("h1", &ADDRESSES[..1])]);
-        slow_down(&net);
-
-        let error = connect_error(&net, "h1", Duration::from_secs(4));
-
-        assert!(error.contains(&format!("h1:2181: no answer in time, waiting for the {step}")), "{error}");
-    }
-}
-
-#[test]
-fn the_message_says_why_each_server_cannot_be_reached() {
-    let net = Network::new(&[("h1", &ADDRESSES[..2])]);
-    net.set(&ADDRESSES[..2], Listener::Refusing);
-
-    let error = connect_error(&net, "h1,h2", Duration::from_secs(3));
-
-    assert!(error.starts_with("no session within 3s: h1:2181: connection refused ("), "{error}");
-    assert!(error.contains("; h2:2181: name does not resolve: no such host"), "{error}");
-    assert!(error.ends_with("cause: no server accepted connections"), "{error}");
 }
 
 fn dialled(net: &Network, attempt: u32, steps: u32) -> (Vec<String>, Option<Result<SocketAddr, String>>) {

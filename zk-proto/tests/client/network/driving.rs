@@ -10,17 +10,18 @@ use zk_proto::{
     session::{End, State},
 };
 
-use super::{Listener, Network, World};
+use super::{Listener, Network, World, one_host};
 use crate::support::{SESSION, TIMEOUT, Task, config, now};
 
-fn one_host() -> Network {
-    Network::new(&[("h1", &["10.0.0.1:1"])])
+fn connected() -> World {
+    let mut world = World::new(one_host(), config());
+    world.run();
+    world
 }
 
 #[test]
 fn the_loop_dials_connects_sends_requests_and_closes() {
-    let mut world = World::new(one_host(), config());
-    world.run();
+    let mut world = connected();
     assert!(matches!(world.client().state(), State::Connected { session: SESSION, .. }));
 
     let mut read = Task::pending(world.client().get_data("/a").send());
@@ -38,8 +39,7 @@ fn the_loop_dials_connects_sends_requests_and_closes() {
 #[test]
 fn acknowledged_bytes_tell_a_silent_server_from_one_that_is_out_of_reach() {
     for (door, expected) in [(Listener::Mute, "server-silent"), (Listener::Unreachable, "server-unreachable")] {
-        let mut world = World::new(one_host(), config());
-        world.run();
+        let mut world = connected();
         world.net.set(&["10.0.0.1:1"], door);
 
         while world.is_connected() {
@@ -65,8 +65,7 @@ fn the_loop_works_with_one_byte_for_each_read_and_write() {
 
 #[test]
 fn all_queued_requests_are_sent_in_one_write() {
-    let mut world = World::new(one_host(), config());
-    world.run();
+    let mut world = connected();
     let before = world.net.connection(0).borrow().writes;
 
     let requests: Vec<_> = (0..100).map(|_| world.client().get_data("/a").send()).collect();
@@ -78,8 +77,7 @@ fn all_queued_requests_are_sent_in_one_write() {
 
 #[test]
 fn many_answered_callers_send_their_next_requests_before_the_loop_continues() {
-    let mut world = World::new(one_host(), config());
-    world.run();
+    let mut world = connected();
     let mut reads: Vec<_> = (0..100).map(|_| Task::pending(world.client().get_data("/a").send())).collect();
     world.poll();
     world.net.serve();
@@ -98,8 +96,7 @@ fn many_answered_callers_send_their_next_requests_before_the_loop_continues() {
 
 #[test]
 fn a_server_that_never_stops_sending_still_gets_requests() {
-    let mut world = World::new(one_host(), config());
-    world.run();
+    let mut world = connected();
     let request = world.client().get_data("/a").send();
 
     for _ in 0..3 {
@@ -122,8 +119,7 @@ fn a_server_that_never_stops_sending_still_gets_requests() {
 
 #[test]
 fn a_large_payload_is_written_without_copying_it() {
-    let mut world = World::new(one_host(), config());
-    world.run();
+    let mut world = connected();
     let payload = Bytes::from(vec![1; 1_000_000]);
     let request = world.client().set_data("/a", payload).send();
 
@@ -135,8 +131,7 @@ fn a_large_payload_is_written_without_copying_it() {
 
 #[test]
 fn a_large_reply_takes_few_reads() {
-    let mut world = World::new(one_host(), config());
-    world.run();
+    let mut world = connected();
     world.net.state().data = vec![1; 1_000_000].into();
     let before = world.net.connection(0).borrow().reads;
 
@@ -150,8 +145,7 @@ fn a_large_reply_takes_few_reads() {
 
 #[test]
 fn a_busy_session_does_not_set_its_timer_anew_for_every_request() {
-    let mut world = World::new(one_host(), config());
-    world.run();
+    let mut world = connected();
     let before = world.net.state().deadlines.len();
 
     for _ in 0..100 {
@@ -169,8 +163,7 @@ fn a_busy_session_does_not_set_its_timer_anew_for_every_request() {
 
 #[test]
 fn a_lost_connection_is_replaced() {
-    let mut world = World::new(one_host(), config());
-    world.run();
+    let mut world = connected();
     let mut states = world.client().states();
     now(states.next());
     // Only a server that has answered a request and kept the connection for a while counts as
@@ -189,8 +182,7 @@ fn a_lost_connection_is_replaced() {
 
 #[test]
 fn a_silent_server_is_given_up() {
-    let mut world = World::new(one_host(), config());
-    world.run();
+    let mut world = connected();
     for _ in 0..10 {
         world.net.advance(TIMEOUT / 10);
         world.poll();
@@ -208,9 +200,7 @@ fn a_writable_server_is_looked_for_beside_a_read_only_one() {
     config.read_only = true;
     let mut world = World::new(net, config);
     world.net.set(&["10.0.0.1:2"], Listener::Refusing);
-    while !world.is_connected() {
-        world.advance(Duration::from_millis(10));
-    }
+    world.connect();
     assert!(matches!(world.client().state(), State::Connected { read_only: true, .. }));
 
     world.net.set(&["10.0.0.1:2"], Listener::Answering);

@@ -1,18 +1,15 @@
 //! Each way in which connections fail, and what the report and the error of `connect` say of it.
 
-use std::{task::Poll, time::Duration};
+use std::time::Duration;
 
 use zk_proto::{
     Config,
-    client::{Builder, ConnectFailure, Error, drive},
+    client::{Builder, Client, ConnectFailure, Error},
     session::{End, SessionReport},
 };
 
-use super::{Listener, Network, World};
-use crate::support::{HeldDriver, TIMEOUT, Task};
-
-const ADDRESSES: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
-const STEP: Duration = Duration::from_millis(20);
+use super::{ADDRESSES, Listener, Network, STEP, World, one_host, three_hosts, try_connect};
+use crate::support::TIMEOUT;
 
 /// A way to fail, the cause, whether that is certain, and the words of the error.
 const FAILURES: &[(Listener, &str, bool, &str)] = &[
@@ -35,10 +32,6 @@ const FAILURES: &[(Listener, &str, bool, &str)] = &[
     (Listener::WithoutQuorum, "no-quorum", false, "no leader"),
 ];
 
-fn three_hosts() -> Network {
-    Network::new(&[("h1", &ADDRESSES[..1]), ("h2", &ADDRESSES[1..2]), ("h3", &ADDRESSES[2..])])
-}
-
 fn connected(config: Config) -> World {
     let mut world = World::new(three_hosts(), config);
     world.run();
@@ -59,20 +52,11 @@ fn outage(world: &mut World) -> SessionReport {
     world.client().last_loss().unwrap()
 }
 
+/// Returns the error of a `connect` that may take three seconds.
 fn connect_failure(net: &Network, servers: &str) -> ConnectFailure {
-    let runtime = HeldDriver::default();
-    let builder = Builder::new(servers).unwrap().with_runtime(runtime.clone());
-    let mut connecting = Task::pending(builder.connect_timeout(Duration::from_secs(3)).connect());
-    let mut driving = Task::new(drive(runtime.take(), net.clone()));
-    loop {
-        _ = driving.poll();
-        net.serve();
-        net.advance(STEP);
-        match connecting.poll() {
-            Poll::Ready(Err(Error::Connect(failure))) => return *failure,
-            Poll::Ready(other) => panic!("{other:?}"),
-            Poll::Pending => {}
-        }
+    match try_connect(net, Builder::new(servers).unwrap().connect_timeout(Duration::from_secs(3))).0 {
+        Err(Error::Connect(failure)) => *failure,
+        other => panic!("{other:?}"),
     }
 }
 
@@ -114,9 +98,7 @@ fn a_balancer_that_closed_connections_for_most_of_the_timeout_is_no_election() {
     }
 
     world.net.set(&ADDRESSES, Listener::Answering);
-    while !world.is_connected() {
-        world.advance(STEP);
-    }
+    world.connect();
 
     let report = world.client().last_loss().unwrap();
     assert_eq!((report.cause.name(), report.is_certain), ("handshakes-closed", false), "{report:#}");
@@ -137,9 +119,7 @@ fn the_error_that_ends_a_connection_reaches_the_report() {
         world.net.set(&[&address], Listener::Failing(error));
 
         world.advance(STEP);
-        while !world.is_connected() {
-            world.advance(STEP);
-        }
+        world.connect();
 
         let report = world.client().last_loss().unwrap();
         assert_eq!((report.cause.name(), report.is_certain), (cause, is_certain), "{report:#}");
@@ -193,4 +173,68 @@ fn a_session_that_the_client_gives_up_was_not_ended_by_a_server() {
     let report = outage(&mut world);
 
     assert_eq!((report.end, report.cause.name()), (Some(End::Expired), "servers-down"), "{report:#}");
+}
+
+#[test]
+fn the_message_says_what_was_slow() {
+    type Prepare = fn(&Network);
+    let cases: [(&str, Prepare); 3] = [
+        ("name lookup", |net| net.slow_down_lookups(Duration::from_secs(100))),
+        ("TCP connection", |net| net.set(&ADDRESSES, Listener::Unreachable)),
+        ("ZooKeeper handshake", |net| net.set(&ADDRESSES, Listener::Mute)),
+    ];
+    for (step, slow_down) in cases {
+        let net = one_host();
+        slow_down(&net);
+
+        let error = connect_failure(&net, "h1").to_string();
+
+        assert!(error.contains(&format!("h1:2181: no answer in time, waiting for the {step}")), "{error}");
+    }
+}
+
+#[test]
+fn the_message_says_why_each_server_cannot_be_reached() {
+    let net = Network::new(&[("h1", &ADDRESSES[..2])]);
+    net.set(&ADDRESSES[..2], Listener::Refusing);
+
+    let error = connect_failure(&net, "h1,h2").to_string();
+
+    assert!(error.starts_with("no session within 3s: h1:2181: connection refused ("), "{error}");
+    assert!(error.contains("; h2:2181: name does not resolve: no such host"), "{error}");
+    assert!(error.ends_with("cause: no server accepted connections"), "{error}");
+}
+
+fn fail_fast(net: &Network, servers: &str, seed: u8) -> (Result<Client, Error>, Duration) {
+    let builder = Builder::new(servers).unwrap().random_seed([seed; 32]);
+    try_connect(net, builder.link_timeout(Duration::from_secs(1)).fail_fast())
+}
+
+#[test]
+fn fail_fast_fails_when_each_server_has_failed_once_and_names_each_cause() {
+    let net = three_hosts();
+    net.set(&ADDRESSES[..2], Listener::Refusing);
+    net.set(&ADDRESSES[2..], Listener::Mute);
+
+    let (result, took) = fail_fast(&net, "h1,h2,h3,unknown", 1);
+
+    let Err(Error::Connect(failure)) = result else { panic!("{result:?}") };
+    assert!(failure.servers.iter().all(|(_, cause)| cause.is_some()), "{failure}");
+    assert!((Duration::from_secs(1)..Duration::from_millis(1_400)).contains(&took), "{took:?}");
+    assert!(failure.waited.abs_diff(took) <= STEP, "{failure} after {took:?}");
+}
+
+#[test]
+fn fail_fast_connects_to_the_last_server_or_address_of_the_round() {
+    for seed in 0..10 {
+        let one_name = Network::new(&[("h1", &ADDRESSES)]);
+        for (net, servers) in [(three_hosts(), "h1,h2,h3"), (one_name, "h1")] {
+            net.set(&ADDRESSES[..1], Listener::Refusing);
+            net.set(&ADDRESSES[1..2], Listener::Mute);
+
+            let (result, _) = fail_fast(&net, servers, seed);
+
+            assert!(result.is_ok(), "seed {seed}, {servers}: {result:?}");
+        }
+    }
 }

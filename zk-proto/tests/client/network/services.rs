@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use zk_proto::{Config, ConnectString};
 
-use super::{Network, World};
+use super::{World, three_hosts};
 
 const NAME: &str = "_zookeeper._tcp.example.com";
 
@@ -12,8 +12,12 @@ fn config() -> Config {
     format!("dns-srv://{NAME}/app").parse::<ConnectString>().unwrap().into()
 }
 
-fn three_hosts() -> Network {
-    Network::new(&[("h1", &["10.0.0.1:1"]), ("h2", &["10.0.0.2:1"]), ("h3", &["10.0.0.3:1"])])
+/// Starts a client while the records list these servers.
+fn listing(servers: &str) -> World {
+    let mut world = World::new(three_hosts(), config());
+    world.net.set_service(NAME, Some(servers));
+    world.run();
+    world
 }
 
 /// Lets a minute pass, in which the records are looked up again.
@@ -23,11 +27,7 @@ fn a_minute(world: &mut World) {
 
 #[test]
 fn the_servers_of_the_records_are_dialled_at_once() {
-    let net = three_hosts();
-    net.set_service(NAME, Some("h1:1 h2:1"));
-
-    let mut world = World::new(net, config());
-    world.run();
+    let world = listing("h1:1 h2:1");
 
     assert!(world.is_connected());
     assert_eq!(world.client().servers().to_string(), "h1:1,h2:1");
@@ -38,10 +38,7 @@ fn the_servers_of_the_records_are_dialled_at_once() {
 
 #[test]
 fn servers_that_are_listed_later_are_used_and_others_left() {
-    let net = three_hosts();
-    net.set_service(NAME, Some("h1:1"));
-    let mut world = World::new(net, config());
-    world.run();
+    let mut world = listing("h1:1");
     let session = world.client().session();
 
     world.net.set_service(NAME, Some("h2:1 h3:1"));
@@ -55,10 +52,7 @@ fn servers_that_are_listed_later_are_used_and_others_left() {
 
 #[test]
 fn records_that_are_gone_change_nothing() {
-    let net = three_hosts();
-    net.set_service(NAME, Some("h1:1"));
-    let mut world = World::new(net, config());
-    world.run();
+    let mut world = listing("h1:1");
 
     for gone in [None, Some("")] {
         world.net.set_service(NAME, gone);
@@ -85,10 +79,7 @@ fn records_are_looked_up_until_there_are_any() {
 
 #[test]
 fn a_list_that_is_set_ends_the_lookups() {
-    let net = three_hosts();
-    net.set_service(NAME, Some("h1:1"));
-    let mut world = World::new(net, config());
-    world.run();
+    let mut world = listing("h1:1");
 
     world.client().set_servers("h2:1".parse().unwrap());
     a_minute(&mut world);

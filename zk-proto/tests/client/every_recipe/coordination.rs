@@ -1,4 +1,4 @@
-//! Locks, semaphores, elections, partitions and barriers.
+//! Scripts for locks, semaphores, elections, partitions, barriers, kept nodes and views.
 
 use std::{
     cell::Cell,
@@ -8,34 +8,16 @@ use std::{
 use smol::future::zip;
 use zk_proto::{
     client::{Client, Error},
-    recipes::{
-        Barrier, Candidate, DoubleBarrier, LeaderLatch, Leadership, Leased, Lock, LockGuard, LockStatus, Loss, Maximum,
-        MultiLock, MultiTimeLease, PartitionEnd, Partitioner, RwLock, Semaphore, SemaphoreLayout, Term, TimeLease,
-        revoke,
-    },
+    recipes::*,
 };
 
-use super::{each_request::refuse_each_request, world::Scene};
+use super::each_request::{each_fault, each_refusal, each_request};
+use crate::scene::Scene;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-impl Scene {
-    /// Deletes a holder's node right after its first read of it, and waits until it must know.
-    pub(crate) async fn evict(&self, path: &str) {
-        self.sleep(1).await;
-        self.other.delete(path).await.unwrap();
-        self.settle().await;
-    }
-}
-
 async fn lock(scene: Scene, new: fn(&Client) -> Lock) {
     let (ours, theirs) = (new(&scene.client), new(&scene.other));
-    let held = scene.call(async || ours.acquire().await).await;
-    assert!(theirs.try_acquire().await.unwrap().is_none());
-    scene.evict(held.path()).await;
-    assert_eq!(held.status(), LockStatus::Lost(Loss::Removed));
-    drop(held);
-
     let rival = theirs.acquire().await.unwrap();
     assert!(scene.call(async || ours.try_acquire().await).await.is_none());
     assert_eq!(scene.call(async || ours.participants().await).await[0].path, rival.path());
@@ -51,26 +33,38 @@ async fn lock(scene: Scene, new: fn(&Client) -> Lock) {
     };
     let (held, earlier) = zip(scene.call(async || ours.acquire().await), release).await;
     assert!(held.fencing_token() > earlier);
-    scene.unless_refused(held.release().await);
-    drop(theirs.acquire().await.unwrap());
-
-    drop(scene.call(async || ours.acquire().await).await);
-    drop(theirs.acquire().await.unwrap());
+    scene.evict(held.path()).await;
+    assert_eq!(held.status(), LockStatus::Lost(Loss::Removed));
 }
 
 #[test]
 fn a_lock() {
-    refuse_each_request(|scene| lock(scene, |client| Lock::new(client, "/locks/a").unwrap()));
+    each_refusal(|scene| lock(scene, |client| Lock::new(client, "/locks/a").unwrap()));
 }
 
 #[test]
 fn a_lock_without_unique_names() {
-    refuse_each_request(|scene| lock(scene, |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap()));
+    each_refusal(|scene| lock(scene, |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap()));
+}
+
+#[test]
+fn contenders_of_one_client_without_unique_names() {
+    each_refusal(async |scene| {
+        let (lock, holders) = (Lock::new(&scene.client, "/a").unwrap().node_prefix("n_").unwrap(), Cell::new(0));
+        let work = async || {
+            let held = scene.call(async || lock.acquire().await).await;
+            assert_eq!(holders.replace(1), 0, "two hold the lock");
+            scene.sleep(1).await;
+            holders.set(0);
+            scene.tolerate(held.release().await);
+        };
+        zip(work(), zip(work(), work())).await;
+    });
 }
 
 #[test]
 fn a_lock_with_a_fast_handover() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let new = |client| Lock::new(client, "/a").unwrap().fast_handover();
         let (ours, theirs) = (new(&scene.client), new(&scene.other));
         let holders = Cell::new(1);
@@ -98,23 +92,8 @@ fn a_lock_with_a_fast_handover() {
 }
 
 #[test]
-fn a_readers_writer_lock() {
-    refuse_each_request(async |scene| {
-        let (ours, theirs) = (RwLock::new(&scene.client, "/a").unwrap(), RwLock::new(&scene.other, "/a").unwrap());
-        let read = scene.call(async || ours.write().await?.downgrade().await).await;
-        assert!(theirs.try_write().await.unwrap().is_none());
-        drop(theirs.read().await.unwrap());
-        scene.evict(read.path()).await;
-        assert_eq!(read.status(), LockStatus::Lost(Loss::Removed));
-
-        drop(scene.call(async || ours.read().await).await);
-        drop(theirs.write().await.unwrap());
-    });
-}
-
-#[test]
 fn several_locks() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let ours = MultiLock::new(&scene.client, ["/a", "/b"]).unwrap();
         let rival = Lock::new(&scene.other, "/b").unwrap().acquire().await.unwrap();
         assert!(scene.call(async || ours.try_acquire().await).await.is_none());
@@ -123,7 +102,7 @@ fn several_locks() {
         let all = scene.call(async || ours.acquire().await).await;
         scene.evict(all.get("/b").unwrap().path()).await;
         assert_eq!(all.lost().await, ("/b", Loss::Removed));
-        scene.unless_refused(all.release().await);
+        scene.tolerate(all.release().await);
         drop(MultiLock::new(&scene.other, ["/a", "/b"]).unwrap().acquire().await.unwrap());
     });
 }
@@ -136,7 +115,7 @@ async fn semaphore(scene: Scene, layout: SemaphoreLayout, max: Maximum) {
     assert!(theirs.try_acquire().await.unwrap().is_none());
     scene.evict(leases[0].path()).await;
     assert_eq!(leases[0].status(), LockStatus::Lost(Loss::Removed));
-    scene.unless_refused(leases.pop().unwrap().release().await);
+    scene.tolerate(leases.pop().unwrap().release().await);
 
     let rivals = theirs.acquire_many(2).await.unwrap();
     assert!(scene.call(async || ours.try_acquire().await).await.is_none());
@@ -149,21 +128,20 @@ async fn semaphore(scene: Scene, layout: SemaphoreLayout, max: Maximum) {
     scene.settle().await;
     assert_eq!(scene.call(async || ours.leases().await).await.len(), 1);
     drop(lease);
-    drop(theirs.acquire_many(2).await.unwrap());
 }
 
 #[test]
 fn a_semaphore() {
-    refuse_each_request(|scene| semaphore(scene, SemaphoreLayout::Curator, Maximum::Node("/max".into())));
+    each_refusal(|scene| semaphore(scene, SemaphoreLayout::Curator, Maximum::Node("/max".into())));
 }
 
 #[test]
 fn a_semaphore_in_the_layout_of_kazoo() {
-    refuse_each_request(|scene| semaphore(scene, SemaphoreLayout::Kazoo, Maximum::Fixed(2)));
+    each_refusal(|scene| semaphore(scene, SemaphoreLayout::Kazoo, Maximum::Fixed(2)));
 }
 
 /// Waits until a candidate leads, also after it was refused.
-pub(super) async fn term(candidate: &Candidate) -> Term {
+pub(crate) async fn term(candidate: &Candidate) -> Term {
     let mut known = candidate.leadership();
     loop {
         match known {
@@ -175,7 +153,7 @@ pub(super) async fn term(candidate: &Candidate) -> Term {
 
 #[test]
 fn an_election() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let ours = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
         let first = term(&ours).await;
         let theirs = LeaderLatch::new(&scene.other, "/a").unwrap().campaign();
@@ -186,6 +164,7 @@ fn an_election() {
 
         drop(theirs);
         let second = term(&ours).await;
+        assert_eq!(scene.call(async || ours.epoch(&second, "/epochs/a").await).await, 2);
         let theirs = LeaderLatch::new(&scene.other, "/a").unwrap().campaign();
         scene.settle().await;
         assert!(!theirs.is_leading());
@@ -197,13 +176,13 @@ fn an_election() {
 
 #[test]
 fn a_time_lease() {
-    refuse_each_request(async |scene| {
+    each_fault(async |scene| {
         let new = |client, holder| TimeLease::new(client, "/a/0", holder, || SystemTime::UNIX_EPOCH).unwrap();
         let (ours, theirs) = (new(&scene.client, "us"), new(&scene.other, "them"));
         let several = MultiTimeLease::new(&scene.client, "/a", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
         assert!(scene.call(async || several.try_obtain(SECOND).await).await.is_some());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
-        scene.call(async || ours.give_up().await).await;
+        assert!(scene.call(async || ours.give_up().await).await || !scene.can_find_out());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Obtained { .. })));
         assert!(matches!(scene.call(async || ours.try_obtain(SECOND).await).await, Leased::Held { .. }));
     });
@@ -211,25 +190,20 @@ fn a_time_lease() {
 
 #[test]
 fn a_partitioner() {
-    refuse_each_request(async |scene| {
-        let join = |client, id| Partitioner::new(client, "/a", ["p"]).unwrap().join(id).unwrap();
-        let ours = join(&scene.client, "us");
+    each_refusal(async |scene| {
+        let ours = Partitioner::new(&scene.client, "/a", ["p"]).unwrap().join("us").unwrap();
         let partition = ours.next().await.unwrap();
         scene.evict(partition.held().path()).await;
         assert_eq!(partition.ended().await, PartitionEnd::Lost(Loss::Removed));
         drop(partition);
 
-        let partition = ours.next().await.unwrap();
-        let theirs = join(&scene.other, "them");
-        scene.unless_refused(ours.leave().await);
-        scene.unless_refused(partition.release().await);
-        assert_eq!(theirs.next().await.unwrap().name(), "p");
+        assert_eq!(ours.next().await.unwrap().name(), "p");
     });
 }
 
 #[test]
 fn a_barrier() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let ours = Barrier::new(&scene.client, "/a/b").unwrap().ephemeral();
         scene.call(async || ours.set().await).await;
         assert!(scene.call(async || ours.is_set().await).await);
@@ -239,7 +213,7 @@ fn a_barrier() {
         };
         let remove = async {
             scene.settle().await;
-            scene.call(async || ours.remove().await).await;
+            assert!(scene.call(async || ours.remove().await).await || !scene.can_find_out());
         };
         zip(wait, remove).await;
     });
@@ -247,11 +221,11 @@ fn a_barrier() {
 
 #[test]
 fn a_double_barrier() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let new = |client| DoubleBarrier::new(client, "/a", 2).unwrap();
         let (ours, theirs) = (new(&scene.client), new(&scene.other));
         // A refused attempt may leave a node for a moment, which the next one would count.
-        let enter = async |limit| match scene.unless_refused(ours.enter_timeout(limit).await) {
+        let enter = async |limit| match scene.tolerate(ours.enter_timeout(limit).await) {
             Some(entered) => entered,
             None => {
                 scene.settle().await;
@@ -266,7 +240,7 @@ fn a_double_barrier() {
                 scene.sleep(our_delay).await;
                 let Some(inside) = enter(SECOND * 60).await else { return };
                 scene.sleep(their_delay).await;
-                scene.unless_refused(inside.leave().await);
+                scene.tolerate(inside.leave().await);
             };
             let their_part = async {
                 scene.sleep(their_delay).await;
@@ -278,4 +252,96 @@ fn a_double_barrier() {
             scene.settle().await;
         }
     });
+}
+
+/// Checks that the kept node is the only one below `/a`, and returns its path.
+async fn expect_kept(scene: &Scene, kept: &Kept, data: &str) -> String {
+    scene.settle().await;
+    let presence = kept.presence().unwrap_or_else(|| panic!("{:?}", kept.state()));
+    assert!(presence.is_current);
+    assert_eq!(scene.children("/a").len(), 1);
+    assert_eq!(scene.data(&presence.path).unwrap(), data);
+    presence.path.to_string()
+}
+
+#[test]
+fn a_persistent_node_that_accepts_changes() {
+    each_refusal(async |scene| {
+        let node = KeptNode::new(&scene.client, "/a/node").unwrap().mode(KeptMode::Persistent);
+        let kept = node.on_change(OnChange::Accept).data("first").keep();
+        let path = expect_kept(&scene, &kept, "first").await;
+        scene.other.set_data(&path, b"foreign").await.unwrap();
+        expect_kept(&scene, &kept, "foreign").await;
+        if scene.tolerate(kept.remove().await).is_some() {
+            assert_eq!(scene.data(&path), None);
+        }
+    });
+}
+
+#[test]
+fn a_node_with_a_ttl() {
+    each_refusal(async |scene| {
+        let kept = KeptNode::new(&scene.client, "/a/node").unwrap().ttl(Duration::from_secs(10)).data("first").keep();
+        expect_kept(&scene, &kept, "first").await;
+        let created = kept.presence().unwrap().created;
+        expect_kept(&scene, &kept, "first").await;
+        assert_eq!(kept.presence().unwrap().created, created, "it has not expired in between");
+        if scene.tolerate(kept.remove().await).is_some() {
+            assert_eq!(scene.data("/a/node"), None);
+        }
+    });
+}
+
+#[test]
+fn members_of_kazoos_parties() {
+    each_fault(async |scene| {
+        for layout in [GroupLayout::KazooParty, GroupLayout::KazooShallowParty] {
+            let member = Group::new(&scene.client, "/a").unwrap().layout(layout).join("us", b"").unwrap();
+            scene.settle().await;
+            assert_eq!(scene.children("/a"), [member.name()]);
+            scene.tolerate(member.leave().await);
+        }
+    });
+}
+
+#[test]
+fn the_configuration_of_the_ensemble() {
+    each_fault(async |scene| {
+        scene.call(async || scene.client.follow_ensemble().await).await;
+        scene.settle().await;
+        assert_eq!(scene.client.metrics().watches, 1, "the configuration is followed");
+    });
+}
+
+#[test]
+fn the_list_of_services() {
+    each_fault(async |scene| {
+        ensure_path(&scene.other, "/a/search", None).await.unwrap();
+        let discovery = discovery::Discovery::new(&scene.client, "/a").unwrap();
+        assert_eq!(scene.call(async || discovery.services().await).await, ["search"]);
+    });
+}
+
+#[test]
+fn checks_for_withheld_events() {
+    each_request(
+        Some(Duration::from_secs(8)),
+        |_| &[],
+        async |scene| {
+            scene.other.create("/a/b", b"first").parents().await.unwrap();
+            let (node, tree) =
+                (NodeCache::new(&scene.client, "/a/b").unwrap(), TreeCache::new(&scene.client, "/a").unwrap());
+            let lock = Lock::new(&scene.client, "/lock").unwrap();
+            let held = scene.call(async || lock.acquire().await).await;
+            let release = async {
+                scene.settle().await;
+                scene.other.set_data("/a/b", b"second").await.unwrap();
+                assert_eq!(held.status(), LockStatus::Held);
+                drop(held);
+            };
+            drop(zip(scene.call(async || lock.acquire().await), release).await);
+            scene.settle().await;
+            assert_eq!([node.current().data().unwrap(), &tree.get("/a/b").unwrap().data], ["second"; 2]);
+        },
+    );
 }

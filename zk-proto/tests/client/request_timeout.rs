@@ -11,7 +11,7 @@ use zk_proto::{
     session::Sent,
 };
 
-use crate::refusals::world::{Fault, Scene, run_with};
+use crate::scene::{self, Fault, Scene, run_with};
 
 const LIMIT: Duration = Duration::from_millis(500);
 const NOT_SENT: Error = Error::TimedOut { sent: Sent::No };
@@ -157,7 +157,7 @@ fn lose_reply_and_throttle(scene: &Scene, op: OpCode) {
             return Some(Fault::Refuse(ErrorCode::ThrottledOp));
         }
         is_lost = request.op == op;
-        is_lost.then_some(Fault::LoseReply)
+        is_lost.then_some(Fault::Lose(scene::Loss::Reply))
     });
 }
 

@@ -1,4 +1,4 @@
-//! Queues: no item is lost or delivered twice.
+//! Scripts for queues: no item is lost or delivered twice.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,20 +6,18 @@ use smol::future::{poll_once, zip};
 use zk_proto::{
     client::Error,
     code::OpCode::{self, Check, Create2},
-    recipes::{
-        DelayQueue, IdQueue, LockStatus, Loss, PriorityQueue, Put, Queue, Settled, Taken, WhenFull, WorkLayout,
-        WorkQueue,
-    },
+    recipes::*,
 };
 
-use super::{each_request::refuse_each_request, world::Scene};
+use super::each_request::{each_fault, each_refusal};
+use crate::scene::{self, Fault, Scene, run};
 
 impl Scene {
     /// Puts one item into the queue whose entries are below `path`.
     async fn put(&self, path: &str, put: impl AsyncFn() -> Result<Put, Error>) {
         let before = self.children(path).len();
         let result = self.call(&put).await;
-        assert!(result == Put::Done || result == Put::Unknown && self.has_lost_a_reply(), "{result:?}");
+        assert!(result == Put::Done || result == Put::Unknown && self.is_in_doubt(), "{result:?}");
         if result == Put::Unknown && self.children(path).len() == before {
             assert_eq!(self.call(&put).await, Put::Done);
         }
@@ -32,7 +30,7 @@ impl Scene {
     }
 
     fn expect_item(&self, taken: Taken, data: &str) {
-        assert!(matches!(taken, Taken::Item(_)) || self.has_lost_a_reply(), "{taken:?}");
+        assert!(matches!(taken, Taken::Item(_)) || self.is_in_doubt(), "{taken:?}");
         let (Taken::Item(item) | Taken::Unknown(item)) = taken;
         assert_eq!(item.data(), data);
     }
@@ -40,19 +38,12 @@ impl Scene {
 
 async fn queue(scene: Scene, configure: fn(Queue) -> Queue) {
     let (ours, theirs) = (configure(Queue::new(&scene.client, "/a").unwrap()), Queue::new(&scene.other, "/a").unwrap());
-    let put_later = async {
-        scene.settle().await;
-        assert_eq!(theirs.put(b"first").await, Ok(Put::Done));
-    };
-    let (taken, ()) = zip(scene.call(async || ours.take().await), put_later).await;
-    scene.expect_item(taken, "first");
-
-    scene.put("/a", async || ours.put(b"second").await).await;
-    assert_eq!(theirs.put(b"third").await, Ok(Put::Done));
+    scene.put("/a", async || ours.put(b"first").await).await;
+    assert_eq!(theirs.put(b"second").await, Ok(Put::Done));
     assert_eq!(scene.call(async || ours.len().await).await, 2);
-    assert_eq!(scene.call(async || ours.peek().await).await.unwrap().data(), "second");
-    for data in ["second", "third"] {
-        let taken = match scene.unless_refused(ours.take().await) {
+    assert_eq!(scene.call(async || ours.peek().await).await.unwrap().data(), "first");
+    for data in ["first", "second"] {
+        let taken = match scene.tolerate(ours.take().await) {
             Some(taken) => taken,
             None => {
                 // An item that was taken all the same is put back by then.
@@ -67,34 +58,68 @@ async fn queue(scene: Scene, configure: fn(Queue) -> Queue) {
 
 #[test]
 fn a_queue() {
-    refuse_each_request(|scene| queue(scene, |queue| queue.limit(5, WhenFull::Wait)));
+    each_refusal(|scene| queue(scene, |queue| queue.limit(5, WhenFull::Wait)));
 }
 
 #[test]
 fn a_queue_with_receipts() {
-    refuse_each_request(|scene| queue(scene, Queue::exact));
+    each_refusal(|scene| queue(scene, Queue::exact));
 }
 
 #[test]
 fn a_queue_whose_consumers_take_in_turn() {
-    refuse_each_request(|scene| queue(scene, Queue::in_turn));
+    each_refusal(|scene| queue(scene, Queue::in_turn));
 }
 
 #[test]
 fn a_queue_whose_list_is_kept() {
-    refuse_each_request(|scene| queue(scene, |queue| queue.keep_list_above(0)));
+    each_refusal(|scene| queue(scene, |queue| queue.keep_list_above(0)));
+}
+
+#[test]
+fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
+    for (layout, items) in [(QueueLayout::Native, 1), (QueueLayout::Simple, 2)] {
+        run(async |scene| {
+            scene.other.create("/a", b"").await.unwrap();
+            scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(scene::Loss::Reply)));
+
+            let put = Queue::new(&scene.client, "/a").unwrap().layout(layout).put_again().put(b"item").await;
+
+            assert_eq!((put, scene.children("/a").len()), (Ok(Put::Done), items));
+        });
+    }
+}
+
+#[test]
+fn a_take_says_whether_it_has_the_item() {
+    for is_exact in [false, true] {
+        each_fault(async |scene| {
+            assert_eq!(Queue::new(&scene.other, "/a").unwrap().put(b"item").await, Ok(Put::Done));
+            let queue = Queue::new(&scene.client, "/a").unwrap();
+            let queue = if is_exact { queue.exact() } else { queue };
+
+            let taken = scene.tolerate(queue.try_take().await).map(|taken| taken.expect("there is an item"));
+
+            scene.settle().await;
+            match taken {
+                Some(Taken::Unknown(_)) if is_exact => assert!(scene.has_expired() || scene.faults().len() > 1),
+                Some(Taken::Unknown(_)) => assert!(scene.is_in_doubt()),
+                taken => assert_eq!(scene.children("/a").is_empty(), taken.is_some()),
+            }
+        });
+    }
 }
 
 #[test]
 fn an_item_whose_take_is_dropped() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         scene.other.create("/a-receipts", b"").await.unwrap();
         assert_eq!(Queue::new(&scene.other, "/a").unwrap().put(b"item").await, Ok(Put::Done));
         let ours = Queue::new(&scene.client, "/a").unwrap().exact();
         let mut take = Box::pin(ours.take());
         while !scene.children("/a").is_empty() {
             if let Some(result) = poll_once(&mut take).await {
-                assert!(scene.unless_refused(result).is_none(), "the item was still there");
+                assert!(scene.tolerate(result).is_none(), "the item was still there");
                 break;
             }
             scene.sleep(1).await;
@@ -107,7 +132,7 @@ fn an_item_whose_take_is_dropped() {
 
 #[test]
 fn queues_by_priority_and_by_time() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let by_priority = PriorityQueue::new(&scene.client, "/a").unwrap();
         scene.put("/a", async || by_priority.put(2, b"later").await).await;
         scene.put("/a", async || by_priority.put(1, b"urgent").await).await;
@@ -126,37 +151,43 @@ async fn work_queue(scene: Scene, configure: fn(WorkQueue) -> WorkQueue) {
     let (ours, theirs) = (new(&scene.client), new(&scene.other));
     scene.put("/a/entries", async || ours.put(b"item").await).await;
 
-    let delivery = scene.call(async || ours.take().await).await;
-    assert!(theirs.try_take().await.unwrap().is_none());
-    scene.evict(delivery.claim()).await;
-    assert_eq!(delivery.status(), LockStatus::Lost(Loss::Removed));
-    drop(delivery);
-
-    scene.unless_refused(scene.call(async || ours.take().await).await.nack().await);
-    theirs.take().await.unwrap().nack().await.unwrap();
-    drop(scene.call(async || ours.take().await).await);
-    theirs.take().await.unwrap().nack().await.unwrap();
-
-    scene.unless_refused(scene.call(async || ours.take().await).await.requeue_at_tail().await);
+    scene.tolerate(scene.call(async || ours.take().await).await.requeue_at_tail().await);
     assert_eq!(theirs.len().await, Ok(1));
     let settled = scene.call(async || ours.take().await?.ack().await).await;
-    assert!(settled == Settled::Done || scene.has_lost_a_reply(), "{settled:?}");
+    assert!(settled == Settled::Done || scene.is_in_doubt(), "{settled:?}");
     assert_eq!(theirs.len().await, Ok(0));
 }
 
 #[test]
 fn a_work_queue() {
-    refuse_each_request(|scene| work_queue(scene, |queue| queue));
+    each_refusal(|scene| work_queue(scene, |queue| queue));
 }
 
 #[test]
 fn a_work_queue_in_the_layout_of_kazoo() {
-    refuse_each_request(|scene| work_queue(scene, |queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0)));
+    each_refusal(|scene| work_queue(scene, |queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0)));
+}
+
+#[test]
+fn a_work_queue_with_receipts() {
+    for layout in [WorkLayout::Kazoo, WorkLayout::Curator] {
+        each_refusal(async |scene| {
+            let ours = WorkQueue::new(&scene.client, "/a").unwrap().layout(layout).exact().divert_after(5);
+            let put = scene.call(async || ours.put(b"item").await).await;
+            if put != Put::Done {
+                return assert!(!scene.can_find_out(), "{put:?}");
+            }
+            let requeued = scene.tolerate(scene.call(async || ours.take().await).await.requeue_at_tail().await);
+            let acked = scene.call(async || ours.take().await?.ack().await).await;
+            assert!((requeued, acked) == (Some(Settled::Done), Settled::Done) || !scene.can_find_out());
+            assert_eq!(scene.call(async || ours.len().await).await, 0);
+        });
+    }
 }
 
 #[test]
 fn workers_that_compete() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
         assert_eq!(new(&scene.other).put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
         scene.other.create("/a/taken", b"").await.unwrap();
@@ -175,12 +206,12 @@ fn workers_that_compete() {
 
 #[test]
 fn a_worker_that_does_not_list_the_claims() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let new = |client| WorkQueue::new(client, "/a").unwrap().keep_list_above(0);
         assert_eq!(new(&scene.other).put_all(&[b"1", b"2"]).await, Ok(Put::Done));
         let ours = new(&scene.client);
         for _ in 0..3 {
-            if let Some(delivery) = scene.unless_refused(ours.take().await) {
+            if let Some(delivery) = scene.tolerate(ours.take().await) {
                 assert_eq!(delivery.item().data(), "1");
             }
             scene.settle().await;
@@ -190,7 +221,7 @@ fn a_worker_that_does_not_list_the_claims() {
 
 #[test]
 fn consumers_that_compete() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         for item in 0..10 {
             assert_eq!(Queue::new(&scene.other, "/a").unwrap().put(&[item]).await, Ok(Put::Done));
         }
@@ -199,7 +230,7 @@ fn consumers_that_compete() {
             let mut items = Vec::new();
             for _ in 0..3 {
                 let taken = scene.call(async || queue.take().await).await;
-                assert!(taken.is_certain() || scene.has_lost_a_reply());
+                assert!(taken.is_certain() || scene.is_in_doubt());
                 items.extend(taken.is_certain().then(|| taken.into_item().data()[0]));
             }
             items
@@ -209,14 +240,14 @@ fn consumers_that_compete() {
 
         assert!(first.is_sorted() && second.is_sorted(), "{first:?}, {second:?}");
         assert!(first.iter().all(|item| !second.contains(item)), "{first:?}, {second:?}");
-        assert!(scene.children("/a").len() == 4 || scene.has_lost_a_reply());
+        assert!(scene.children("/a").len() == 4 || scene.is_in_doubt());
         assert!(scene.acls().keys().all(|path| !path.starts_with("/a-")), "a node is beside the queue");
     });
 }
 
 #[test]
 fn workers_that_wait_in_line() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
         let take = async || scene.call(async || new(&scene.client).take().await).await;
         let put_later = async {
@@ -234,7 +265,7 @@ fn workers_that_wait_in_line() {
 
 #[test]
 fn dead_letters() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let theirs = WorkQueue::new(&scene.other, "/a").unwrap().divert_after(1);
         assert_eq!(theirs.put(b"item").await, Ok(Put::Done));
         theirs.take().await.unwrap().nack().await.unwrap();
@@ -247,10 +278,10 @@ fn dead_letters() {
 
 #[test]
 fn a_queue_with_ids() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let ours = IdQueue::new(&scene.client, "/a").unwrap();
         scene.put("/a", async || ours.put("id", b"item").await).await;
-        if scene.unless_refused(ours.remove("id").await).is_none() {
+        if scene.tolerate(ours.remove("id").await).is_none() {
             scene.settle().await;
             assert_eq!(ours.remove("id").await, Ok(1));
         }

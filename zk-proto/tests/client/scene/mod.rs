@@ -1,12 +1,11 @@
 //! Clients and the server in memory, in virtual time. A filter between the first client and the
-//! server refuses requests and loses replies.
+//! server refuses requests, and loses requests, replies and sessions.
 
-mod journal;
+mod link;
 
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    future::{Future, IntoFuture},
     pin::pin,
     rc::Rc,
     sync::Arc,
@@ -14,20 +13,20 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use smol::{LocalExecutor, Task};
 use zk_proto::{
-    Config, Instant, LinkId, Machine, Wants, Zxid,
-    client::{Builder, Client, Driver},
+    Config, Instant, Machine, Zxid,
+    client::{Builder, Client},
     code::{ErrorCode, OpCode},
-    record::{Acl, MultiHeader, MultiRequest, ReplyHeader, RequestHeader},
+    record::{Acl, MultiRequest, RequestHeader},
     session::State,
-    wire::{Decoder, Encoder, split_frame},
+    wire::Decoder,
 };
-use zk_testing::server::{ConnectionId, Options, ReadOnly};
+use zk_testing::server::{Options, ReadOnly};
 
-pub(crate) use self::journal::Backup;
-use self::journal::JournaledServer;
+pub(crate) use self::link::Backup;
+use self::link::{JournaledServer, Process};
 use crate::support::Count;
 
 /// A script that takes longer hangs.
@@ -47,8 +46,19 @@ pub(crate) enum Fault {
     Refuse(ErrorCode),
     /// This operation of a multi fails.
     RefuseEntry(usize, ErrorCode),
-    /// The server executes the request, and the connection breaks.
-    LoseReply,
+    /// The connection breaks.
+    Lose(Loss),
+}
+
+/// What is lost with a connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Loss {
+    Request,
+    Reply,
+    /// The client's next server applies the write only when the client syncs or writes.
+    ReplyOfLateCommit,
+    RequestAndSession,
+    ReplyAndSession,
 }
 
 /// Decides on a request by its position among all requests of the first client.
@@ -90,7 +100,7 @@ impl Scene {
         self.set_filter(move |_, request| ops.contains(&request.op).then_some(Fault::Refuse(code)));
     }
 
-    pub(super) fn stop_refusing(&self) {
+    pub(crate) fn stop_refusing(&self) {
         self.set_filter(|_, _| None);
     }
 
@@ -100,8 +110,18 @@ impl Scene {
     }
 
     /// Returns the faults so far.
-    pub(super) fn faults(&self) -> Vec<Fault> {
+    pub(crate) fn faults(&self) -> Vec<Fault> {
         self.shared.faults.borrow().iter().map(|(_, fault)| *fault).collect()
+    }
+
+    /// Returns whether a fault has broken a connection, so that an outcome may be unknown.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.faults().iter().any(|fault| matches!(fault, Fault::Lose(_)))
+    }
+
+    /// Returns whether a fault has ended a session.
+    pub(crate) fn has_expired(&self) -> bool {
+        self.faults().iter().any(|fault| matches!(fault, Fault::Lose(Loss::RequestAndSession | Loss::ReplyAndSession)))
     }
 
     pub(crate) async fn sleep(&self, millis: u64) {
@@ -159,6 +179,11 @@ impl Scene {
         self.shared.server.borrow_mut().expire(client.session().unwrap());
     }
 
+    /// Makes the server keep what it needs for [`Loss::ReplyOfLateCommit`].
+    pub(crate) fn keep_history(&self) {
+        self.shared.server.borrow_mut().keep_history();
+    }
+
     pub(crate) fn backup(&self) -> Backup {
         self.shared.server.borrow().backup()
     }
@@ -194,18 +219,18 @@ impl Scene {
 
     /// Cuts the server off from its ensemble, and gives the first client a session there. It must
     /// not have had one yet, because a read-only server resumes no session of the ensemble.
-    pub(super) async fn lose_quorum(&self) {
+    pub(crate) async fn lose_quorum(&self) {
         self.shared.server.borrow_mut().set_read_only(Some(ReadOnly::LocalSessions), self.shared.now.get());
         self.connect().await;
         assert!(matches!(self.client.state(), State::Connected { read_only: true, .. }));
     }
 
-    pub(super) fn regain_quorum(&self) {
+    pub(crate) fn regain_quorum(&self) {
         self.shared.server.borrow_mut().set_read_only(None, self.shared.now.get());
     }
 
     /// Lets the first client connect, and waits for that.
-    pub(super) async fn connect(&self) {
+    async fn connect(&self) {
         self.shared.is_cut_off.set(false);
         self.client.connected().await.unwrap();
     }
@@ -220,19 +245,18 @@ impl Scene {
         self.shared.server.borrow().node(path).map(|node| node.data.unwrap_or_default())
     }
 
-    /// Returns all nodes but the server's own with their access control lists, as the server has
-    /// them.
+    /// Returns all nodes but the server's own with their access control lists.
     pub(crate) fn acls(&self) -> BTreeMap<String, Vec<Acl>> {
-        let (mut acls, mut parents) = (BTreeMap::new(), vec!["/".to_string()]);
-        while let Some(parent) = parents.pop() {
-            let paths =
-                self.children(&parent).into_iter().map(|name| format!("{}/{name}", parent.trim_end_matches('/')));
-            for path in paths.filter(|path| path != "/zookeeper") {
-                acls.insert(path.clone(), self.shared.server.borrow().node(&path).unwrap().acl);
-                parents.push(path);
-            }
-        }
-        acls
+        let nodes = self.shared.server.borrow().dump("/").into_iter();
+        let nodes = nodes.filter(|node| node.path != "/" && !node.path.starts_with("/zookeeper"));
+        nodes.map(|node| (node.path, node.acl)).collect()
+    }
+
+    /// Deletes a holder's node right after its first read of it, and waits until it must know.
+    pub(crate) async fn evict(&self, path: &str) {
+        self.sleep(1).await;
+        assert!(self.other.delete(path).await.is_ok() || self.has_expired(), "{path} is gone");
+        self.settle().await;
     }
 
     /// Returns the paths of all ephemeral nodes.
@@ -257,16 +281,7 @@ impl Drop for Report {
 /// Runs a script to its end, without checks for withheld events, which could make up for a watch
 /// that a refusal has cost.
 pub(crate) fn run<F: Future>(script: impl FnOnce(Scene) -> F) -> F::Output {
-    run_unconnected(None, async |scene| {
-        scene.connect().await;
-        script(scene).await
-    })
-}
-
-/// Runs a script to its end. The first client connects when the script lets it, and checks for
-/// withheld events at this interval.
-pub(super) fn run_unconnected<F: Future>(interval: Option<Duration>, script: impl FnOnce(Scene) -> F) -> F::Output {
-    run_configured(|builder| builder.recheck_interval(interval), script)
+    run_with(|builder| builder, script)
 }
 
 /// As [`run`], with options for the first client.
@@ -274,13 +289,17 @@ pub(crate) fn run_with<F: Future>(
     configure: impl FnOnce(Builder) -> Builder,
     script: impl FnOnce(Scene) -> F,
 ) -> F::Output {
-    run_configured(configure, async |scene| {
+    run_unconnected(configure, async |scene| {
         scene.connect().await;
         script(scene).await
     })
 }
 
-fn run_configured<F: Future>(configure: impl FnOnce(Builder) -> Builder, script: impl FnOnce(Scene) -> F) -> F::Output {
+/// As [`run_with`], but the first client connects only when the script lets it.
+pub(crate) fn run_unconnected<F: Future>(
+    configure: impl FnOnce(Builder) -> Builder,
+    script: impl FnOnce(Scene) -> F,
+) -> F::Output {
     let mut options = Options::default();
     options.enforce_quota = true;
     options.container_check_interval = Duration::from_secs(10);
@@ -331,142 +350,6 @@ fn run_configured<F: Future>(configure: impl FnOnce(Builder) -> Builder, script:
     }
 }
 
-/// A client's driver, and its connection.
-struct Process {
-    driver: Option<Driver>,
-    link: Option<Link>,
-}
-
-struct Link {
-    id: LinkId,
-    connection: ConnectionId,
-    /// How often the server had been restored when the connection was opened.
-    restores: usize,
-    has_handshake: bool,
-    to_server: BytesMut,
-    to_client: BytesMut,
-}
-
-impl Process {
-    /// Returns the driver unless it has ended. The process keeps it then, as a user's loop may.
-    fn running(&mut self) -> Option<&mut Driver> {
-        self.driver.as_mut().filter(|driver| !matches!(driver.wants(), Wants::Nothing(_)))
-    }
-
-    /// Does what is due. Returns whether there was anything.
-    fn turn(&mut self, index: usize, shared: &Shared, cx: &mut Context<'_>) -> bool {
-        let (server, now) = (&mut *shared.server.borrow_mut(), shared.now.get());
-        let Some(driver) = &mut self.driver else { return Link::close(&mut self.link, server) };
-        let mut is_busy = driver.poll_timeout().is_some_and(|deadline| deadline <= now);
-        if is_busy {
-            driver.handle_timeout(now);
-        }
-        is_busy |= Link::follow_wants(&mut self.link, driver, server, now);
-        if let Some(link) = &mut self.link {
-            while let Some(mut transmit) = driver.poll_transmit(link.id, now) {
-                link.to_server.extend_from_slice(&transmit.copy_to_bytes(transmit.remaining()));
-                is_busy = true;
-            }
-            let is_cut_off = index == 0 && shared.is_cut_off.get() || index < shared.excluded.get();
-            let is_open = !is_cut_off && link.serve(server, (index == 0).then_some(shared), now);
-            let is_open = is_open && !server.wants_close(link.connection);
-            if is_open && shared.delivers_singly.get() {
-                if let Some(frame) = split_frame(&mut link.to_client, usize::MAX).unwrap() {
-                    driver.handle_input(link.id, &mut framed(&frame), now);
-                    is_busy = true;
-                }
-            } else if !link.to_client.is_empty() {
-                driver.handle_input(link.id, &mut link.to_client, now);
-                is_busy = true;
-            }
-            if !is_open {
-                driver.handle_disconnected(link.id, now);
-                is_busy = Link::close(&mut self.link, server);
-            }
-        }
-        driver.poll_work(cx, now).is_ready() || is_busy
-    }
-}
-
-impl Link {
-    /// Opens the connection that the driver wants. Returns whether that is another one.
-    fn follow_wants(link: &mut Option<Self>, driver: &mut Driver, server: &mut JournaledServer, now: Instant) -> bool {
-        let wanted = match driver.wants() {
-            Wants::Link { id, .. } => Some(id),
-            Wants::Offline | Wants::Nothing(_) => None,
-        };
-        if wanted == link.as_ref().map(|link| link.id) {
-            return false;
-        }
-        Self::close(link, server);
-        if let Some(id) = wanted {
-            let (connection, restores) = (server.connect(now), server.restores);
-            let (to_server, to_client) = (BytesMut::new(), BytesMut::new());
-            *link = Some(Self { id, connection, restores, has_handshake: false, to_server, to_client });
-            driver.handle_connected(id, now);
-        }
-        true
-    }
-
-    /// Closes the connection. Returns whether there was one.
-    fn close(link: &mut Option<Self>, server: &mut JournaledServer) -> bool {
-        let Some(link) = link.take() else { return false };
-        if link.restores == server.restores {
-            server.handle_disconnected(link.connection);
-        }
-        true
-    }
-
-    /// Passes requests to the server, and collects its output. Returns false when the connection is
-    /// to break.
-    fn serve(&mut self, server: &mut JournaledServer, filter: Option<&Shared>, now: Instant) -> bool {
-        loop {
-            while let Some(output) = server.poll_transmit(self.connection) {
-                self.to_client.extend_from_slice(&output);
-            }
-            let Some(frame) = split_frame(&mut self.to_server, usize::MAX).unwrap() else { return true };
-            let is_request = std::mem::replace(&mut self.has_handshake, true);
-            let fault = filter.filter(|_| is_request).and_then(|shared| shared.fault(&frame));
-            let zxid = server.zxid();
-            match fault {
-                None => server.handle_frame(self.connection, framed(&frame), now),
-                Some((Fault::LoseReply, ..)) => {
-                    server.handle_frame(self.connection, framed(&frame), now);
-                    return false;
-                }
-                Some((Fault::Refuse(err), xid, _)) => {
-                    self.refuse(server, now, |out| out.put(&ReplyHeader { xid, zxid, err }));
-                }
-                Some((Fault::RefuseEntry(failed, code), xid, request)) => self.refuse(server, now, |out| {
-                    out.put(&ReplyHeader { xid, zxid, err: ErrorCode::Ok });
-                    for index in 0..request.entries.len() {
-                        let err = match index.cmp(&failed) {
-                            std::cmp::Ordering::Less => ErrorCode::Ok,
-                            std::cmp::Ordering::Equal => code,
-                            std::cmp::Ordering::Greater => ErrorCode::RuntimeInconsistency,
-                        };
-                        out.put(&MultiHeader { op: OpCode::Error, done: false, err });
-                        out.put(&err);
-                    }
-                    out.put(&MultiHeader::END);
-                }),
-            }
-        }
-    }
-
-    /// Answers in the server's place. A refused request keeps the session alive, so the server gets
-    /// a heartbeat instead.
-    fn refuse(&mut self, server: &mut JournaledServer, now: Instant, write: impl FnOnce(&mut Encoder<'_>)) {
-        let mut ping = BytesMut::new();
-        Encoder::new(&mut ping).put(&RequestHeader { xid: -2, op: OpCode::Ping });
-        server.handle_frame(self.connection, framed(&ping), now);
-        while server.poll_transmit(self.connection).is_some() {}
-        let mut body = BytesMut::new();
-        write(&mut Encoder::new(&mut body));
-        self.to_client.extend_from_slice(&framed(&body));
-    }
-}
-
 impl Shared {
     fn add_process(&self, configure: impl FnOnce(Builder) -> Builder) -> Client {
         let mut config = Config::new("server".parse().unwrap());
@@ -474,7 +357,7 @@ impl Shared {
         let builder = Builder::from_config(config).session_timeout(Duration::from_secs(60)).read_only();
         let mut processes = self.processes.borrow_mut();
         let (client, driver) = configure(builder).build([u8::try_from(processes.len() + 1).unwrap(); 32]);
-        processes.push(Process { driver: Some(driver), link: None });
+        processes.push(Process::new(driver));
         client
     }
 
@@ -493,11 +376,4 @@ impl Shared {
         self.faults.borrow_mut().push((position, fault));
         Some((fault, xid, request))
     }
-}
-
-fn framed(body: &[u8]) -> BytesMut {
-    let mut frame = BytesMut::new();
-    frame.put_u32(body.len().try_into().unwrap());
-    frame.put_slice(body);
-    frame
 }

@@ -1,27 +1,25 @@
-//! Updates, numbers, releases and trees: what a call reports is what the server has.
-
-use std::num::NonZeroU32;
+//! Scripts for updates, numbers, releases and trees: what a call reports is what the server has.
 
 use smol::future::zip;
-use zk_proto::{
-    recipes::{
-        AtomicNumber, BulkWrites, Change, ConfigReleases, Effect, IdAllocator, Outcome, RawSettings, Reason,
-        RetryPolicy, Settings, SharedMap, SharedValue, Transaction, TreeWalk, Utf8, WriteBatcher, delete_recursive,
-        ensure_path, transact, update,
-    },
-    request::Op,
-};
+use zk_proto::{client::Error, recipes::*, request::Op};
 
-use super::{each_request::refuse_each_request, world::Scene};
+use super::each_request::{each_fault, each_refusal};
+use crate::scene::Scene;
 
 impl Scene {
     /// Checks that a write was applied, or that its reply was lost.
     fn expect_applied<T>(&self, outcome: Outcome<T>) {
         let outcome = outcome.map(|_| ());
-        assert!(
-            outcome == Outcome::Applied(()) || outcome == Outcome::Unknown && self.has_lost_a_reply(),
-            "{outcome:?}"
-        );
+        assert!(outcome == Outcome::Applied(()) || outcome == Outcome::Unknown && self.is_in_doubt(), "{outcome:?}");
+    }
+
+    /// Checks that a node exists if and only if its create has succeeded, unless that is in doubt.
+    fn expect_created<T>(&self, path: &str, result: Result<T, Error>) {
+        if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
+            assert!(self.is_in_doubt());
+        } else {
+            assert_eq!(self.tolerate(result).is_some(), self.data(path).is_some(), "{path}");
+        }
     }
 }
 
@@ -31,7 +29,7 @@ pub(crate) fn settings(value: &'static str) -> Settings {
 
 #[test]
 fn an_update() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         for change in [Change::set("first"), Change::set("second"), Change::Delete] {
             scene.expect_applied(scene.call(async || update(&scene.client, "/a/b", |_| change.clone()).await).await);
             assert_eq!(scene.data("/a/b").map_or(Change::Delete, Change::Set), change);
@@ -42,32 +40,14 @@ fn an_update() {
 }
 
 #[test]
-fn a_number_that_counts_exactly_once() {
-    refuse_each_request(async |scene| {
-        let number = AtomicNumber::new(&scene.client, "/a").unwrap().effect(Effect::ExactlyOnce);
-        let theirs = AtomicNumber::new(&scene.other, "/a").unwrap();
-        for count in 1..=2 {
-            let outcome = scene.call(async || number.add(1).await).await;
-            if outcome == Outcome::Unknown && theirs.get().await == Ok(count - 1) {
-                assert!(number.add(1).await.unwrap().applied().is_some());
-            }
-            scene.expect_applied(outcome);
-        }
-        assert_eq!(scene.call(async || number.get().await).await, 2);
-        let mut ids = IdAllocator::new(number, NonZeroU32::MIN);
-        assert!(scene.call(async || ids.take().await).await >= 2);
-    });
-}
-
-#[test]
 fn additions_that_share_a_write() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let number = AtomicNumber::new(&scene.client, "/a").unwrap();
         let add = async |delta| scene.call(async || number.add(delta).await).await;
 
         let (one, two) = zip(add(1), add(2)).await;
 
-        let total = AtomicNumber::new(&scene.other, "/a").unwrap().get().await.unwrap();
+        let total = scene.call(async || number.get().await).await;
         for (delta, outcome) in [(1, one), (2, two)] {
             assert!(outcome.applied().is_none_or(|counted| counted.after - counted.before == delta));
             assert!(total & delta != 0 || outcome == Outcome::Unknown, "{total}, {outcome:?}");
@@ -79,7 +59,7 @@ fn additions_that_share_a_write() {
 
 #[test]
 fn a_transaction() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         scene.other.create("/from", b"job").await.unwrap();
         let move_job = async |nodes: &mut Transaction| {
             assert_eq!(nodes.read("/missing/too").await?, None);
@@ -97,7 +77,7 @@ fn a_transaction() {
 
 #[test]
 fn writes_of_a_shared_value_and_a_shared_map() {
-    refuse_each_request(async |scene| {
+    each_refusal(async |scene| {
         let value = SharedValue::new(&scene.client, "/value", Utf8).unwrap();
         scene.expect_applied(scene.call(async || value.set_if_missing(&"first".into()).await).await);
         let map = SharedMap::new(&scene.client, "/map", Utf8).unwrap();
@@ -108,12 +88,28 @@ fn writes_of_a_shared_value_and_a_shared_map() {
     });
 }
 
+#[test]
+fn unique_writes_of_a_shared_value_and_a_shared_map() {
+    each_refusal(async |scene| {
+        let value = SharedValue::new(&scene.client, "/value", Utf8).unwrap().unique_writes();
+        let map = SharedMap::new(&scene.client, "/map", Utf8).unwrap().unique_writes();
+        for text in ["first", "second"].map(String::from) {
+            scene.settle().await;
+            let set = scene.call(async || value.compare_and_set(&value.current(), &text).await).await;
+            assert!(set.applied().is_some() || !scene.can_find_out());
+            let set = scene.call(async || map.compare_and_set(&map.current(), "a", &text).await).await;
+            assert!(set.applied().is_some() || !scene.can_find_out());
+        }
+    });
+}
+
 async fn releases(scene: Scene, batch: usize) {
     let ours = ConfigReleases::new(&scene.client, "/a", RawSettings).unwrap().batch(batch).keep(1);
     let theirs = ConfigReleases::new(&scene.other, "/a", RawSettings).unwrap().follow().unwrap();
     for value in ["first", "second"] {
         let outcome = scene.call(async || ours.publish(&settings(value)).await).await;
         if outcome == Outcome::Unknown {
+            assert!(!scene.can_find_out());
             ours.prune().await.unwrap();
         }
         scene.expect_applied(outcome);
@@ -127,61 +123,30 @@ async fn releases(scene: Scene, batch: usize) {
 
 #[test]
 fn small_releases() {
-    refuse_each_request(|scene| releases(scene, 10));
+    each_refusal(|scene| releases(scene, 10));
 }
 
 #[test]
 fn releases_of_several_transactions() {
-    refuse_each_request(|scene| releases(scene, 1));
-}
-
-#[test]
-fn a_tree_that_is_created_walked_and_deleted() {
-    refuse_each_request(async |scene| {
-        scene.call(async || ensure_path(&scene.client, "/a/b", None).await).await;
-        let walk = async || {
-            let (mut walk, mut paths) = (TreeWalk::new(&scene.client, "/a")?, Vec::new());
-            while let Some(walked) = walk.next().await {
-                let walked = walked?;
-                walked.node?;
-                paths.push(walked.path);
-            }
-            Ok::<_, zk_proto::client::Error>(paths)
-        };
-        assert_eq!(scene.call(walk).await, ["/a", "/a/b"]);
-        scene.call(async || delete_recursive(&scene.client, "/a").await).await;
-        assert_eq!(scene.data("/a"), None);
-    });
+    each_refusal(|scene| releases(scene, 1));
 }
 
 #[test]
 fn bulk_writes() {
-    refuse_each_request(async |scene| {
+    each_fault(async |scene| {
         let paths = ["/a", "/b", "/c"];
         let mut writes = BulkWrites::new(&scene.client, paths.map(|path| Op::create(path, b"")));
         for path in paths {
-            let result = writes.next().await.unwrap().result;
-            if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
-                assert!(scene.has_lost_a_reply());
-            } else {
-                assert_eq!(scene.unless_refused(result).is_some(), scene.data(path).is_some(), "{path}");
-            }
+            scene.expect_created(path, writes.next().await.unwrap().result);
         }
     });
 }
 
 #[test]
 fn batched_writes() {
-    refuse_each_request(async |scene| {
+    each_fault(async |scene| {
         let batcher = WriteBatcher::new(&scene.client);
-        let write = async |path: &str| {
-            let result = batcher.write(Op::create(path, b"")).await;
-            if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
-                assert!(scene.has_lost_a_reply());
-            } else {
-                assert_eq!(scene.unless_refused(result).is_some(), scene.data(path).is_some(), "{path}");
-            }
-        };
+        let write = async |path: &str| scene.expect_created(path, batcher.write(Op::create(path, b"")).await);
         let fail = async { assert!(batcher.write(Op::delete("/missing", None)).await.is_err()) };
         zip(zip(write("/a"), write("/b")), zip(fail, write("/c"))).await;
         write("/d").await;

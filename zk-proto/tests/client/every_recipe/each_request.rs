@@ -1,0 +1,156 @@
+//! Runs a script again and again, with a fault at another of its requests each time.
+
+use std::{error::Error as StdError, time::Duration};
+
+use zk_proto::{
+    client::Error,
+    code::{ErrorCode, OpCode},
+    recipes::{EpochError, NumberError, SemaphoreError},
+};
+
+use crate::scene::{Fault, Loss, Request, Scene, run_with};
+
+/// How many requests after a lost reply are refused. They include the search for its effect.
+const AFTER_A_LOSS: usize = 5;
+
+/// Runs the script without a fault, then once for each of its requests and each [`Loss`] and each
+/// refusal that real servers have for it. After a lost reply to a write, also refuses each request
+/// that follows closely. Every run must end and leave no ephemeral node.
+pub(super) fn each_fault<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
+    let losses = |is_write| match is_write {
+        true => &[Loss::Request, Loss::ReplyOfLateCommit, Loss::RequestAndSession, Loss::ReplyAndSession][..],
+        false => &[Loss::Request, Loss::Reply, Loss::RequestAndSession],
+    };
+    each_request(None, losses, script);
+}
+
+/// As [`each_fault`], for a script that relies on its session and on its writes: the only losses
+/// are replies to writes.
+pub(super) fn each_refusal<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
+    each_request(None, |_| &[], script);
+}
+
+/// Tries the refusals, the lost replies to writes, and what `losses` returns for a write and for
+/// another request. The client checks for withheld events at this interval.
+pub(super) fn each_request<F: Future<Output = ()>>(
+    interval: Option<Duration>,
+    losses: fn(bool) -> &'static [Loss],
+    script: impl Fn(Scene) -> F,
+) {
+    let run = |plan| run_plan(interval, &script, plan);
+    let requests = run(Vec::new());
+    assert!(!requests.is_empty());
+    for (position, request) in requests.iter().enumerate() {
+        for fault in losses(is_write(request.op)).iter().copied().map(Fault::Lose).chain(refusals(request)) {
+            run(vec![(position, fault)]);
+        }
+        if !is_write(request.op) {
+            continue;
+        }
+        let loss = (position, Fault::Lose(Loss::Reply));
+        let requests = run(vec![loss]);
+        for (position, request) in requests.iter().enumerate().skip(position + 1).take(AFTER_A_LOSS) {
+            for fault in refusals(request) {
+                run(vec![loss, (position, fault)]);
+            }
+        }
+    }
+}
+
+/// Runs the script with faults at the requests of these positions. Returns its requests.
+fn run_plan<F: Future<Output = ()>>(
+    interval: Option<Duration>,
+    script: &impl Fn(Scene) -> F,
+    plan: Vec<(usize, Fault)>,
+) -> Vec<Request> {
+    let checked = async |scene: Scene| {
+        let (planned, session) = (plan.len(), scene.client.session());
+        if let [(_, Fault::Lose(Loss::ReplyOfLateCommit))] = plan[..] {
+            scene.keep_history();
+        }
+        scene.set_filter(move |position, _| plan.iter().find(|(at, _)| *at == position).map(|(_, fault)| *fault));
+
+        script(scene.clone()).await;
+        scene.settle().await;
+
+        assert_eq!(scene.faults().len(), planned, "each fault has met its request");
+        assert_eq!(scene.client.session() != session, scene.has_expired());
+        assert_eq!(scene.ephemerals(), [""; 0], "nodes are left");
+        assert_eq!(scene.client.metrics().undeleted_nodes, 0);
+        scene.requests()
+    };
+    run_with(|builder| builder.recheck_interval(interval), checked)
+}
+
+/// Returns the ways in which real servers refuse a request.
+fn refusals(request: &Request) -> Vec<Fault> {
+    let mut faults = vec![Fault::Refuse(ErrorCode::ThrottledOp)];
+    if is_write(request.op) || request.op == OpCode::Sync {
+        faults.push(Fault::Refuse(ErrorCode::NotReadOnly));
+    }
+    faults.extend(node_refusals(request.op).iter().copied().map(Fault::Refuse));
+    for (index, op) in request.entries.iter().enumerate() {
+        faults.extend(node_refusals(*op).iter().map(|code| Fault::RefuseEntry(index, *code)));
+    }
+    faults
+}
+
+/// Returns the codes that depend on the node of an operation.
+fn node_refusals(op: OpCode) -> &'static [ErrorCode] {
+    use OpCode::*;
+    match op {
+        Create | Create2 | CreateContainer | CreateTtl | SetData => &[ErrorCode::NoAuth, ErrorCode::QuotaExceeded],
+        Delete | Check | Exists | GetData | GetChildren | GetChildren2 | GetAcl => &[ErrorCode::NoAuth],
+        _ => &[],
+    }
+}
+
+fn is_write(op: OpCode) -> bool {
+    use OpCode::*;
+    matches!(op, Create | Create2 | CreateContainer | CreateTtl | SetData | Delete | Multi)
+}
+
+/// Returns the client's error in that of a recipe.
+fn client_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
+    match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
+        (Some(EpochError::Client(error)), _, _)
+        | (_, Some(NumberError::Client(error)), _)
+        | (_, _, Some(SemaphoreError::Client(error))) => Some(error),
+        _ => error.downcast_ref(),
+    }
+}
+
+impl Scene {
+    /// Returns the result of a call, or `None` if it has failed with the code of this run's refusal
+    /// or with its session. No call may fail because it was throttled, or with any other error.
+    #[track_caller]
+    pub(super) fn tolerate<T>(&self, result: Result<T, impl Into<Box<dyn StdError>>>) -> Option<T> {
+        let error = match result {
+            Ok(value) => return Some(value),
+            Err(error) => error.into(),
+        };
+        let is_injected = |error: &Error| {
+            self.faults().iter().any(|fault| match fault {
+                Fault::Refuse(ErrorCode::ThrottledOp) => false,
+                Fault::Refuse(code) | Fault::RefuseEntry(_, code) => error.code() == Some(*code),
+                Fault::Lose(_) => self.has_expired() && matches!(error, Error::Ended { .. } | Error::SessionChanged),
+            })
+        };
+        assert!(client_error(&*error).is_some_and(is_injected), "{error:?}");
+        None
+    }
+
+    /// Returns whether no fault but one lost reply has happened, so that the client can find out
+    /// what its write has done.
+    pub(super) fn can_find_out(&self) -> bool {
+        matches!(self.faults()[..], [] | [Fault::Lose(Loss::Reply)])
+    }
+
+    /// Makes a call, and once more if a fault has made it fail. The second must succeed.
+    pub(super) async fn call<T, E: Into<Box<dyn StdError>>>(&self, mut call: impl AsyncFnMut() -> Result<T, E>) -> T {
+        match self.tolerate(call().await) {
+            Some(value) => value,
+            None => call().await.map_err(Into::into).expect("the fault happens only once"),
+        }
+    }
+}

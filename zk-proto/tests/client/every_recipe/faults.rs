@@ -1,0 +1,193 @@
+//! Each request of a recipe in turn is refused or lost, or loses its reply or its session.
+
+use smol::future::{poll_once, zip};
+use zk_proto::{client::Client, code::AddWatchMode, recipes::delete_recursive};
+
+use super::{
+    each_request::each_fault,
+    kinds::{Calls, Exclusive, Fallible, Followed, Keeper, Missed, Recipe, Shown, Waiting},
+};
+use crate::scene::{Scene, run};
+
+/// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
+/// below its own path, missing ancestors aside.
+pub(super) fn check(name: &str, recipe: &Recipe) {
+    let written = match recipe {
+        Recipe::Exclusive(recipe) => [
+            explore(async |scene| wait_and_lose(scene, recipe).await),
+            explore(async |scene| take_and_release(scene, recipe).await),
+        ]
+        .concat(),
+        Recipe::Followed(recipe) => explore(async |scene| follow(scene, recipe).await),
+        Recipe::Kept(keep) => [
+            explore(async |scene| keep_and_remove(scene, keep(&scene.client)).await),
+            explore(async |scene| keep_for_a_moment(scene, keep(&scene.client)).await),
+        ]
+        .concat(),
+        Recipe::Waiting(recipe) => explore(async |scene| wait(scene, recipe).await),
+        Recipe::Calls(new) => explore(async |scene| _ = effects_of(scene, new(&scene.client)().await)),
+        Recipe::Counted { new, effects, is_exact } => {
+            explore(async |scene| count(scene, *new, *effects, *is_exact).await)
+        }
+    };
+
+    for path in &written {
+        assert!(places(name).iter().any(|place| is_within(path, place) || is_within(place, path)), "{path}");
+    }
+    for place in places(name) {
+        assert!(written.iter().any(|path| is_within(path, place)), "nothing was written at {place}");
+    }
+}
+
+/// Runs a script with each fault. Returns the paths that it writes without one.
+fn explore(script: impl AsyncFn(&Scene)) -> Vec<String> {
+    each_fault(async |scene| script(&scene).await);
+    run(async |scene| {
+        let mut watcher = scene.new_client().add_watch("/", AddWatchMode::PersistentRecursive).await.unwrap();
+        script(&scene).await;
+        scene.settle().await;
+        let mut written = Vec::new();
+        while let Some(event) = poll_once(watcher.changed()).await {
+            written.push(event.unwrap().path.to_string());
+        }
+        written
+    })
+}
+
+/// Returns the nodes at and below which a recipe of the list writes.
+fn places(name: &str) -> &'static [&'static str] {
+    match name {
+        "multi_lock" => &["/a/1", "/a/2"],
+        "node_cache" | "shared_value" => &["/a/b"],
+        "kept_node" | "persistent_kept_node" => &["/a/node"],
+        // The caller names each node.
+        "write_batcher" => &["/a0"],
+        // Options.
+        "exact_queue" | "exact_puts" => &["/a", "/a-receipts"],
+        "queue_in_turn" => &["/a", "/a-turn"],
+        "exact_number" | "exact_updates" => &["/a", "/a-ops"],
+        // Layouts of other libraries. Curator's claims cannot be among its entries.
+        "semaphore_of_kazoo" => &["/a", "/a-__lock__"],
+        "id_queue" => &["/a", "/a-claims"],
+        _ => &["/a"],
+    }
+}
+
+fn is_within(path: &str, top: &str) -> bool {
+    path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+async fn wait_and_lose(scene: &Scene, recipe: &Exclusive) {
+    (recipe.supply)(&scene.other).await.unwrap();
+    let rival = (recipe.rival)(&scene.other).await.unwrap();
+    let node = rival.node();
+    let take = async {
+        let holder = scene.call(async || (recipe.take)(&scene.client).await).await;
+        assert!(holder.node() == node || scene.data(&node).is_none(), "two hold");
+        holder
+    };
+    let release = async {
+        scene.settle().await;
+        assert!(rival.says_held());
+        drop(rival);
+    };
+    let (holder, ()) = zip(take, release).await;
+    scene.evict(&holder.node()).await;
+    assert!(!holder.says_held());
+    scene.soon(holder.told()).await;
+}
+
+/// Takes what is free and has no nodes yet, and releases it. Then takes it again, and drops it.
+async fn take_and_release(scene: &Scene, recipe: &Exclusive) {
+    (recipe.supply)(&scene.other).await.unwrap();
+    let take = async || scene.call(async || (recipe.take)(&scene.client).await).await;
+    let holder = take().await;
+    let node = holder.node();
+    if let Some(release) = holder.release() {
+        assert!(scene.tolerate(release.await).is_none() || scene.data(&node).is_none(), "{node} is left");
+    }
+
+    let holder = take().await;
+    let rival = scene.contend(&recipe.rival, &scene.other);
+    scene.settle().await;
+    assert_ne!(holder.says_held(), rival.is_finished(), "exactly one holds");
+    assert!(holder.says_held() || scene.has_expired());
+    drop(holder);
+    scene.soon(rival).await.unwrap();
+}
+
+async fn follow(scene: &Scene, recipe: &Followed) {
+    let (client, other) = (&scene.client, &scene.other);
+    let view = (recipe.follow)(client);
+    let expect = async |text: Option<&str>| {
+        scene.settle().await;
+        assert_eq!((view.shown)(), Shown::Fresh(text.map(String::from)));
+    };
+    expect(None).await;
+    for text in ["first", "second"] {
+        (recipe.write)(other, text).await;
+        expect(Some(text)).await;
+    }
+    scene.offline((recipe.write)(other, "third")).await;
+    // This change falls between a refused request of the new connection and its retry.
+    client.connected().await.unwrap();
+    scene.sleep(1).await;
+    (recipe.write)(other, "fourth").await;
+    expect(Some("fourth")).await;
+    delete_recursive(other, "/a").await.unwrap();
+    expect(None).await;
+}
+
+async fn keep_and_remove(scene: &Scene, keeper: Box<dyn Keeper>) {
+    scene.other.set_data(&scene.expect_present(&*keeper).await, b"foreign").await.unwrap();
+    scene.other.delete(&scene.expect_present(&*keeper).await).await.unwrap();
+    let created = scene.created(&scene.expect_present(&*keeper).await);
+
+    keeper.set_text("mine too");
+    let path = scene.expect_present(&*keeper).await;
+    assert!(String::from_utf8_lossy(&scene.data(&path).unwrap()).contains("mine too"));
+    assert!(scene.created(&path) == created || scene.has_expired(), "it was replaced");
+
+    assert!(scene.tolerate(keeper.remove().await).is_none() || scene.data(&path).is_none(), "{path} is left");
+}
+
+/// Changes the data and drops the handle while a fault may still delay the node.
+async fn keep_for_a_moment(scene: &Scene, keeper: Box<dyn Keeper>) {
+    scene.sleep(1).await;
+    keeper.set_text("mine too");
+    scene.sleep(1).await;
+}
+
+async fn wait(scene: &Scene, recipe: &Waiting) {
+    (recipe.block)(&scene.other).await.unwrap();
+    let waiter = scene.spawn((recipe.wait)(&scene.client));
+    scene.settle().await;
+    let is_early = waiter.is_finished();
+    (recipe.unblock)(&scene.other).await.unwrap();
+    assert!(scene.tolerate(waiter.await).is_none() || !is_early || scene.has_expired(), "it has not waited");
+}
+
+/// Checks that writes take effect as often as they say: two alone, and one beside a rival's.
+async fn count(scene: &Scene, new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize, is_exact: bool) {
+    let (ours, theirs) = (new(&scene.client), new(&scene.other));
+    let alone = [effects_of(scene, ours().await), effects_of(scene, ours().await)];
+    if is_exact && scene.faults().len() == 1 && scene.is_in_doubt() && !scene.has_expired() {
+        assert_eq!(alone, [(1, 1); 2], "the client can find out what was lost");
+    }
+    let (rival, beside) = zip(theirs(), ours()).await;
+    rival.unwrap();
+    scene.settle().await;
+
+    let all = alone.into_iter().chain([effects_of(scene, beside)]);
+    let (least, most) = all.fold((1, 1), |sum, one| (sum.0 + one.0, sum.1 + one.1));
+    assert!((least..=most).contains(&effects(scene)), "{} effects, not {least} to {most}", effects(scene));
+}
+
+/// Returns how often a call has taken effect by its own account: at least, and at most.
+fn effects_of(scene: &Scene, result: Fallible) -> (usize, usize) {
+    match result.as_ref().err().and_then(|error| error.downcast_ref()) {
+        Some(Missed::Unknown) if scene.is_in_doubt() => (0, 1),
+        Some(Missed::NotApplied) if scene.is_in_doubt() => (0, 0),
+        _ => scene.tolerate(result).map_or((0, 0), |()| (1, 1)),
+    }
+}

@@ -1,0 +1,410 @@
+//! Requests from the call to its result: their order, replies and errors; those that are dropped,
+//! lost or timed out; and those that wait for a place in a full send queue.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use zk_proto::{
+    SessionId,
+    client::{Builder, CallError, Client, Error, ResponseFuture},
+    code::{CreateMode, ErrorCode, OpCode},
+    record::{Acl, Create2Response, ExistsResponse, GetDataResponse, SetDataResponse, Stat},
+    request::{GetChildren2, GetData, InvalidRequest, Op},
+    session::{End, Sent},
+};
+
+use crate::{
+    scene::run,
+    support::{Nothing, SESSION, Task, World, config, data, now},
+};
+
+#[test]
+fn requests_leave_in_the_order_of_the_calls_awaited_or_not() {
+    let (mut world, client) = World::connected();
+
+    let first = client.get_data("/1").send();
+    let _second = Task::pending(client.get_data("/2"));
+    let third = client.set_data("/3", b"x").send();
+    let not_polled = client.get_data("/4");
+    let fifth = client.exists("/5").send();
+    world.turn();
+
+    assert_eq!(world.paths(), ["/1", "/2", "/3", "/5"]);
+    drop((first, third, not_polled, fifth));
+}
+
+#[test]
+fn the_driver_is_woken_once_while_it_sleeps() {
+    let (mut world, client) = World::connected();
+    world.turn();
+    world.task.take();
+
+    let requests = ["/a", "/b", "/c"].map(|path| client.get_data(path).send());
+
+    assert_eq!(world.task.take(), 1);
+    world.turn();
+    assert_eq!(world.paths(), ["/a", "/b", "/c"]);
+    drop(requests);
+}
+
+#[test]
+fn each_operation_returns_its_documented_type() {
+    let (mut world, client) = World::connected();
+
+    let mut created = Task::pending(client.create("/job-", b"").ephemeral().sequential());
+    world.turn();
+    assert_eq!(world.asked[0].op, OpCode::Create2);
+    let stat = Stat { version: 3, ..Stat::default() };
+    world.answer(&Create2Response { path: Some("/job-0000000007".into()), stat });
+    assert_eq!(created.result(), Ok(("/job-0000000007".into(), stat)));
+
+    let mut missing = Task::pending(client.exists("/a"));
+    world.turn();
+    world.refuse(ErrorCode::NoNode);
+    assert_eq!(missing.result(), Ok(None));
+
+    let mut found = Task::pending(client.exists("/a"));
+    world.turn();
+    world.answer(&ExistsResponse { stat });
+    assert_eq!(found.result(), Ok(Some(stat)));
+
+    let mut set = Task::pending(client.set_data("/a", b"x").version(2));
+    world.turn();
+    world.refuse(ErrorCode::BadVersion);
+    let error = set.result().unwrap_err();
+    assert_eq!((error.code(), error.is_certainly_not_applied()), (Some(ErrorCode::BadVersion), true));
+}
+
+#[test]
+fn a_malformed_reply_fails_only_its_own_request() {
+    let (mut world, client) = World::connected();
+    let mut bad = Task::pending(client.set_data("/a", b""));
+    let mut good = Task::pending(client.set_data("/b", b""));
+    world.turn();
+
+    world.answer(&Nothing);
+    world.answer(&SetDataResponse { stat: Stat::default() });
+
+    let error = bad.result().unwrap_err();
+    assert!(matches!(error, Error::Malformed(_)) && !error.is_certainly_not_applied());
+    assert!(good.result().is_ok());
+}
+
+#[test]
+fn paths_are_those_below_the_clients_root() {
+    let builder = Builder::new("h1/app").unwrap().limits(config().limits);
+    let (mut world, client) = World::connected_with(builder);
+    let jobs = client.chroot("/jobs").unwrap();
+
+    let requests = (client.get_data("/a").send(), jobs.get_data("/a").send(), jobs.get_data("/").send());
+    let _created = Task::pending(jobs.create("/b", b""));
+    world.turn();
+
+    assert_eq!(world.paths(), ["/app/a", "/app/jobs/a", "/app/jobs", "/app/jobs/b"]);
+    drop(requests);
+    world.asked.drain(..3).for_each(drop);
+    assert!(client.chroot("a").is_err());
+}
+
+#[test]
+fn an_invalid_request_fails_and_names_the_invalid_value() {
+    let (mut world, client) = World::connected();
+
+    let path = now(client.get_data("/a/").send()).unwrap_err();
+    let version = now(client.delete("/a").version(-1)).unwrap_err();
+    let ttl = now(client.create("/a", b"").ttl(Duration::ZERO)).unwrap_err();
+    let acl = now(client.create("/a", b"").acl(&[]).send()).unwrap_err();
+    let modes = now(client.create("/a", b"").container().sequential()).unwrap_err();
+    world.turn();
+
+    assert_eq!(path.to_string(), "invalid path \"/a/\": it ends with '/' at byte 2");
+    assert_eq!(version, Error::Invalid(Box::new(InvalidRequest::Version)));
+    assert_eq!(ttl, Error::Invalid(Box::new(InvalidRequest::Ttl(Duration::ZERO))));
+    assert_eq!(acl, Error::Invalid(Box::new(InvalidRequest::EmptyAcl)));
+    assert_eq!(modes, Error::Modes(CreateMode::Container, CreateMode::PersistentSequential));
+    assert!(world.asked.is_empty());
+}
+
+#[test]
+fn any_request_can_be_made_as_it_is() {
+    let (mut world, client) = World::connected();
+    let mut null = Task::pending(client.request(GetData::new("/a")));
+    world.turn();
+
+    world.answer(&GetDataResponse { data: None, stat: Stat::default() });
+
+    assert_eq!(null.result().unwrap().data, None);
+}
+
+fn message<T>(result: Result<T, CallError>) -> String {
+    format!("{:?}", result.err().expect("the call fails"))
+}
+
+#[test]
+fn an_error_names_the_operation_the_path_and_the_chroot() {
+    run(async |scene| {
+        let (client, below) = (&scene.client, scene.client.chroot("/app").unwrap());
+        assert_eq!(client.create("/app", b"").acl(&Acl::read_only()).detailed().await.unwrap().0, "/app");
+
+        let CallError { operation, path, error, .. } = client.get_data("/a").watch().detailed().await.unwrap_err();
+        assert_eq!(
+            (operation, path.as_deref(), error),
+            (OpCode::GetData, Some("/a"), Error::Server(ErrorCode::NoNode))
+        );
+        assert_eq!(message(client.delete("/a").detailed().await), r#"delete "/a": no such node"#);
+        assert_eq!(message(client.set_data("/app", b"").detailed().await), r#"setData "/app": permission missing"#);
+        assert_eq!(
+            message(below.create("/a/b", b"").parents().detailed().await),
+            r#"create2 "/a/b" below the chroot "/app": permission missing"#
+        );
+        assert!(message(client.exists("/a\n").detailed().await).starts_with(r#"exists "/a\n": "#));
+    });
+}
+
+#[test]
+fn the_error_of_a_multi_names_the_operation_that_failed() {
+    run(async |scene| {
+        let multi = || scene.client.multi().create("/a", b"").op(Op::delete("/b", None));
+        assert_eq!(
+            message(multi().detailed().await),
+            r#"delete "/b": operation 1 of the multi failed: no such node; none was applied"#
+        );
+
+        scene.client.close().await;
+        assert_eq!(message(multi().detailed().await), "multi: session closed; the request was not sent");
+    });
+}
+
+#[test]
+fn dropping_a_request_before_it_was_sent_withdraws_it() {
+    let (mut world, client) = World::connected();
+
+    let dropped = client.get_data("/dropped").send();
+    let polled = Task::pending(client.get_data("/polled"));
+    drop((dropped, polled));
+    let _kept = client.get_data("/kept").send();
+    world.turn();
+
+    assert_eq!(world.paths(), ["/kept"]);
+}
+
+#[test]
+fn dropping_a_request_in_flight_does_not_affect_the_others() {
+    let (mut world, client) = World::connected();
+    let dropped = Task::pending(client.get_data("/dropped"));
+    let mut kept = Task::pending(client.get_data("/kept"));
+    world.turn();
+
+    drop(dropped);
+    world.answer(&data("dropped"));
+    world.answer(&data("kept"));
+
+    assert_eq!(kept.result().unwrap().0, "kept");
+}
+
+#[test]
+fn a_detached_request_is_sent_all_the_same() {
+    let (mut world, client) = World::connected();
+
+    client.set_data("/a", b"x").send().detach();
+    world.turn();
+
+    assert_eq!(world.paths(), ["/a"]);
+    world.answer(&SetDataResponse { stat: Stat::default() });
+}
+
+#[test]
+fn a_lost_link_leaves_sent_requests_in_doubt_and_keeps_the_queued_ones() {
+    let (mut world, client) = World::connected();
+    let mut sent = Task::pending(client.set_data("/sent", b""));
+    world.turn();
+    let mut again = Task::pending(client.get_data("/again"));
+    world.turn();
+    let mut unsent = Task::pending(client.set_data("/unsent", b""));
+
+    world.cut();
+    world.connect(SESSION);
+
+    assert_eq!(sent.result(), Err(Error::Lost));
+    assert_eq!(world.paths(), ["/again", "/unsent"]);
+    world.answer(&data("x"));
+    assert!(again.result().is_ok() && unsent.is_pending());
+}
+
+#[test]
+fn reads_are_sent_again_by_themselves_unless_they_leave_a_watch() {
+    let (mut world, client) = World::connected();
+    let mut read = Task::pending(client.get_data("/read"));
+    let _raw = Task::pending(client.request(GetChildren2::new("/raw")));
+    let _synced = Task::pending(client.sync("/sync"));
+    let mut watched = Task::pending(client.get_data("/watched").watch());
+    let _kept = Task::pending(client.get_data("/kept").watch().resend());
+    world.turn();
+
+    world.cut();
+    world.connect(SESSION);
+
+    assert_eq!(watched.result().map(|_| ()), Err(Error::Lost));
+    assert_eq!(world.paths(), ["/read", "/raw", "/sync", "/kept"]);
+    world.answer(&data("x"));
+    assert_eq!(read.result().unwrap().0, "x");
+}
+
+#[test]
+fn a_read_that_is_sent_again_keeps_its_time_limit() {
+    let (mut world, client) = World::connected();
+    let mut read = Task::pending(client.get_data("/read").timeout(Duration::from_secs(2)));
+    world.turn();
+    world.advance(Duration::from_secs(1));
+
+    world.cut();
+    world.connect(SESSION);
+    assert!(read.is_pending());
+    world.advance(Duration::from_secs(1));
+
+    assert_eq!(read.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
+}
+
+#[test]
+fn a_time_limit_says_whether_the_request_was_sent() {
+    let (mut world, client) = World::connected();
+    let mut sent = Task::pending(client.get_data("/sent").timeout(Duration::from_secs(1)));
+    world.turn();
+    world.advance(Duration::from_secs(1));
+    assert_eq!(sent.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
+
+    world.cut();
+    let mut unsent = Task::pending(client.get_data("/unsent").timeout(Duration::from_millis(1)));
+    world.turn();
+    world.advance(Duration::from_millis(1));
+    assert_eq!(unsent.result(), Err(Error::TimedOut { sent: Sent::No }));
+}
+
+#[test]
+fn a_pinned_request_fails_under_another_session() {
+    let (mut world, client) = World::connected();
+
+    let right = client.get_data("/right").in_session(SESSION).send();
+    let wrong = now(client.get_data("/wrong").in_session(SessionId(1)).send());
+    world.turn();
+
+    assert_eq!(world.paths(), ["/right"]);
+    assert_eq!(wrong, Err(Error::SessionChanged));
+    drop(right);
+}
+
+/// Returns a session that takes no more requests: one is in flight, and one waits in the queue.
+fn full() -> (World, Client, [ResponseFuture<(Bytes, Stat)>; 2]) {
+    let mut config = config();
+    config.limits.backlog_requests = 1;
+    config.limits.in_flight_requests = 1;
+    let (mut world, client) = World::connected_with(Builder::from_config(config));
+    let in_flight = client.get_data("/0").send();
+    world.turn();
+    let queued = client.get_data("/x").send();
+    (world, client, [in_flight, queued])
+}
+
+#[test]
+fn in_a_full_session_send_fails_and_awaited_calls_wait() {
+    let (mut world, client, taken) = full();
+
+    let refused = now(client.get_data("/refused").send());
+    let mut waiting = Task::pending(client.get_data("/waiting"));
+    world.answer(&data("0"));
+
+    assert_eq!(refused, Err(Error::Full));
+    assert_eq!(waiting.wakes.take(), 1);
+    assert!(waiting.is_pending());
+    world.answer(&data("x"));
+    assert_eq!(world.paths(), ["/waiting"]);
+    drop(taken);
+}
+
+#[test]
+fn waiting_callers_get_their_places_in_order() {
+    let (mut world, client, taken) = full();
+    let mut waiting: Vec<_> = ["/1", "/2", "/3"].into_iter().map(|path| Task::pending(client.get_data(path))).collect();
+
+    let mut order = Vec::new();
+    while order.len() < 5 {
+        order.push(world.asked[0].path.clone());
+        world.answer(&data(""));
+        if order.len() < 3 {
+            // A new call must not overtake those that wait.
+            assert_eq!(now(client.get_data("/newcomer").send()), Err(Error::Full));
+        }
+        for task in waiting.iter_mut().rev().filter(|task| task.wakes.take() > 0) {
+            _ = task.poll();
+        }
+        world.turn();
+    }
+
+    assert_eq!(order, ["/0", "/x", "/1", "/2", "/3"]);
+    drop(taken);
+}
+
+#[test]
+fn a_caller_that_leaves_the_queue_makes_room_for_the_next() {
+    let (mut world, client, taken) = full();
+    let first = Task::pending(client.get_data("/1"));
+    let mut second = Task::pending(client.get_data("/2"));
+    world.answer(&data("0"));
+    assert!(first.wakes.take() > 0 && second.wakes.take() == 0);
+
+    drop(first);
+
+    assert!(second.wakes.take() > 0 && second.is_pending());
+    world.answer(&data("x"));
+    assert_eq!(world.paths(), ["/2"]);
+    drop(taken);
+}
+
+#[test]
+fn a_withdrawn_request_makes_room_too() {
+    let (mut world, client, [_in_flight, queued]) = full();
+    let mut waiting = Task::pending(client.get_data("/waiting"));
+
+    drop(queued);
+
+    assert!(waiting.wakes.take() > 0 && waiting.is_pending());
+    world.answer(&data("0"));
+    assert_eq!(world.paths(), ["/waiting"]);
+}
+
+#[test]
+fn the_time_limit_counts_the_wait_for_a_place() {
+    let (mut world, client, taken) = full();
+    let mut early = Task::pending(client.get_data("/early").timeout(Duration::from_secs(1)));
+    let mut late = Task::pending(client.get_data("/late").timeout(Duration::from_secs(2)));
+    world.turn();
+
+    world.advance(Duration::from_secs(1));
+    assert_eq!(early.result(), Err(Error::TimedOut { sent: Sent::No }));
+    drop(early);
+
+    world.answer(&data("0"));
+    assert!(late.wakes.take() > 0 && late.is_pending());
+    world.turn();
+    world.advance(Duration::from_millis(999));
+    assert!(late.is_pending());
+    world.advance(Duration::from_millis(1));
+    assert_eq!(late.result(), Err(Error::TimedOut { sent: Sent::No }));
+    drop(taken);
+}
+
+#[test]
+fn a_call_that_waits_for_a_place_fails_when_the_session_ends() {
+    let (mut world, client, taken) = full();
+    let mut waiting = Task::pending(client.get_data("/waiting"));
+
+    world.expire();
+
+    // A call that has not noticed the end yet does not block others.
+    let next = client.get_data("/next").send();
+    assert_eq!(waiting.result(), Err(Error::Ended { end: End::Expired, sent: Sent::No }));
+    drop(taken);
+    world.connect(SessionId(0x99));
+    assert_eq!(world.paths(), ["/next"]);
+    drop(next);
+}
