@@ -4,7 +4,7 @@
 use std::io;
 
 use bytes::Bytes;
-use zk_testing::{TestServer, ensemble::Server};
+use zk_testing::{TestServer, ensemble::Server, tokio::Cluster};
 use zk_tokio::{
     Acl, AuthInfo, Client, Error, Limits, Stat,
     code::OpCode,
@@ -40,14 +40,15 @@ async fn fill(server: &Server) -> Vec<String> {
     owner.add_auth(AuthInfo::digest("owner", "secret")).await.unwrap();
     let secret = Acl::creator_all();
     let paths: Vec<_> = (0..NODES).map(|number| format!("/node-{number}")).collect();
-    for (number, path) in paths.iter().enumerate() {
-        match number % 100 {
-            7 => {}
-            8 => _ = owner.create(path, b"hidden").acl(&secret).await.unwrap(),
-            9 => _ = owner.create(path, b"").await.unwrap(),
-            10 => _ = owner.create(path, vec![b'x'; 20_000]).await.unwrap(),
-            _ => _ = owner.create(path, vec![b'x'; 100]).await.unwrap(),
-        }
+    let create = |(number, path): (usize, &String)| match number % 100 {
+        7 => None,
+        8 => Some(owner.create(path, b"hidden").acl(&secret).send()),
+        9 => Some(owner.create(path, b"").send()),
+        10 => Some(owner.create(path, vec![b'x'; 20_000]).send()),
+        _ => Some(owner.create(path, vec![b'x'; 100]).send()),
+    };
+    for created in paths.iter().enumerate().filter_map(create).collect::<Vec<_>>() {
+        created.await.unwrap();
     }
     paths
 }
@@ -69,21 +70,25 @@ async fn a_real_server_gives_the_same_results_in_far_fewer_requests() {
     assert!(between - before >= 1000 && after - between < 30, "{before}, {between}, {after}");
 }
 
+fn with_large_buffers() -> Cluster {
+    Cluster::from_builder(TestServer::builder().jute_max_buffer(8 << 20)).unwrap()
+}
+
 /// Returns a client for small nodes that has sent a bundle, so that the next one is no trial.
-async fn client_with_reply_limit(server: &TestServer, bytes: usize) -> Client {
+async fn client_with_reply_limit(server: &Cluster, bytes: usize) -> Client {
     let mut limits = Limits::default();
     limits.receive_frame_bytes = bytes;
-    let client = zk_tokio::builder(&server.connect_string()).unwrap().limits(limits).connect().await.unwrap();
+    let client = server.connect_with(zk_tokio::builder("cluster").unwrap().limits(limits)).await.unwrap();
     let client = client.with_small_nodes(100);
     read(&client, &["/".to_owned(), "/zookeeper".to_owned()]).await;
     client
 }
 
 /// Creates a node of each size below `/t`, by a client that may write large ones.
-async fn create(server: &TestServer, sizes: &[usize]) -> Vec<String> {
+async fn create(server: &Cluster, sizes: &[usize]) -> Vec<String> {
     let mut limits = Limits::default();
     limits.send_frame_bytes = usize::MAX;
-    let client = zk_tokio::builder(&server.connect_string()).unwrap().limits(limits).connect().await.unwrap();
+    let client = server.connect_with(zk_tokio::builder("cluster").unwrap().limits(limits)).await.unwrap();
     client.create("/t", b"").await.unwrap();
     let paths: Vec<_> = (0..sizes.len()).map(|node| format!("/t/{node:04}")).collect();
     let data = Bytes::from(vec![7; sizes.iter().copied().max().unwrap()]);
@@ -98,11 +103,11 @@ fn sizes(results: &[Result<(Bytes, Stat), Error>]) -> Vec<Result<usize, Error>> 
     results.iter().map(|result| result.clone().map(|(data, _)| data.len())).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn many_reads_of_one_node_that_has_grown_bring_it_once_a_request() {
-    let server = TestServer::start().unwrap();
+    let server = Cluster::new();
     let paths = create(&server, &[700_000]).await;
-    let client = connect(&server.connect_string()).await.with_small_nodes(100);
+    let client = server.connect().await.unwrap().with_small_nodes(100);
 
     let results = read(&client, &vec![paths[0].clone(); 100]).await;
 
@@ -111,12 +116,12 @@ async fn many_reads_of_one_node_that_has_grown_bring_it_once_a_request() {
     assert_eq!(client.metrics().links_lost, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leaf_costs_one_read_and_reads_share_requests_only_with_the_promise() {
     const NODES: usize = 1 + 10 + 10 * 30;
-    let server = TestServer::start().unwrap();
+    let server = Cluster::new();
     let parents = create(&server, &[4; 10]).await;
-    let plain = connect(&server.connect_string()).await;
+    let plain = server.connect().await.unwrap();
     for child in parents.iter().flat_map(|parent| (0..30).map(move |name| format!("{parent}/{name}"))) {
         plain.create(&child, b"data").await.unwrap();
     }
@@ -156,12 +161,12 @@ async fn walked<N>(mut walk: TreeWalk<N>) -> usize {
     nodes
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn long_lists_have_a_reply_each() {
     const NAMES: usize = 65;
-    let server = TestServer::start().unwrap();
+    let server = Cluster::new();
     let parents = create(&server, &[0; 3]).await;
-    let client = connect(&server.connect_string()).await.with_small_nodes(0);
+    let client = server.connect().await.unwrap().with_small_nodes(0);
     let children = parents.iter().flat_map(|parent| (0..NAMES).map(move |name| format!("{parent}/{name:01000}")));
     for create in children.map(|child| client.create(&child, b"").send()).collect::<Vec<_>>() {
         create.await.unwrap();
@@ -175,11 +180,11 @@ async fn long_lists_have_a_reply_each() {
     assert!((1000 * NAMES..1010 * NAMES).contains(&server.peaks().reply_bytes), "{:?}", server.peaks());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn long_names_do_not_break_the_promise_about_data() {
-    let server = TestServer::start().unwrap();
+    let server = Cluster::new();
     let paths = create(&server, &[0; 2]).await;
-    let client = connect(&server.connect_string()).await.with_small_nodes(0);
+    let client = server.connect().await.unwrap().with_small_nodes(0);
     client.create(&format!("{}/{:020000}", paths[0], 1), b"").await.unwrap();
     walked(TreeWalk::new(&client, "/t").unwrap()).await;
     let before = server.requests()[&OpCode::MultiRead];
@@ -189,7 +194,7 @@ async fn long_names_do_not_break_the_promise_about_data() {
     assert_eq!((server.requests()[&OpCode::MultiRead] - before, client.metrics().oversized_node_bytes), (1, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
     const LIMIT: usize = 4 << 20;
     let too_large = Err(Error::ReplyTooLarge { bytes: 5_000_088, limit: LIMIT });
@@ -200,7 +205,7 @@ async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
         (vec![1, 5_000_000, 2], vec![Ok(1), too_large, Ok(2)]),
     ];
     for (nodes, expected) in table {
-        let server = TestServer::builder().jute_max_buffer(8 << 20).start().unwrap();
+        let server = with_large_buffers();
         let paths = create(&server, &nodes).await;
         let client = client_with_reply_limit(&server, LIMIT).await;
 
@@ -217,10 +222,10 @@ async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_above_the_limit_of_a_whole_bundle_fails_alone_if_nothing_follows() {
     const LIMIT: usize = 2 << 20;
-    let server = TestServer::builder().jute_max_buffer(8 << 20).start().unwrap();
+    let server = with_large_buffers();
     let paths = create(&server, &[1, 5_000_000]).await;
     let client = client_with_reply_limit(&server, LIMIT).await;
 

@@ -1,9 +1,7 @@
 //! The client on tokio: what this adapter could break, and programs in virtual time.
 
 mod bundled_reads;
-mod connector;
 mod explore;
-mod large_lists;
 mod own_thread;
 mod recipe_costs;
 mod runtimes;

@@ -3,13 +3,13 @@
 
 use std::{
     collections::BTreeMap,
-    future::Future,
     sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
 };
 
 use allocation_counter::measure;
 use tokio::runtime::{Builder, Runtime};
-use zk_testing::TestServer;
+use zk_testing::{TestServer, tokio::Cluster};
 use zk_tokio::{
     Client,
     code::OpCode,
@@ -99,59 +99,65 @@ impl TestContext {
     }
 }
 
-/// Asserts that an operation costs at most 1.5 times as much with more nodes.
+/// Asserts that an operation costs at most 1.5 times as much with more children of `parent`.
+/// Returns its requests.
 #[track_caller]
-fn assert_no_dearer(few: &Cost, many: &Cost) {
+fn assert_no_dearer(
+    parent: &str,
+    name: fn(usize) -> String,
+    cost: impl Fn(&TestContext) -> Cost,
+) -> BTreeMap<OpCode, u64> {
+    let [few, many] = [FEW, MANY].map(|nodes| {
+        let context = TestContext::new();
+        context.fill(parent, (0..nodes).map(name));
+        cost(&context)
+    });
     println!("few: {few:?}\nmany: {many:?}");
     assert_eq!(few.requests, many.requests);
     assert!(many.allocations <= few.allocations * 3 / 2, "{few:?}, {many:?}");
     assert!(many.bytes <= few.bytes * 3 / 2, "{few:?}, {many:?}");
+    few.requests
+}
+
+fn numbered(number: usize) -> String {
+    format!("n{number}")
 }
 
 #[test]
 fn taking_from_a_queue_costs_the_same_however_long_it_is() {
-    let context = TestContext::new();
-    let cost = |path: &str, entries: usize| {
-        context.fill(path, (0..entries).map(|number| format!("qn-{number:010}")));
-        let queue = Queue::new(&context.client, path).unwrap().layout(QueueLayout::Simple);
+    let name = |number| format!("qn-{number:010}");
+    let requests = assert_no_dearer("/a", name, |context| {
+        let queue = Queue::new(&context.client, "/a").unwrap().layout(QueueLayout::Simple);
         context.cost(|| async {
             assert!(matches!(queue.take().await, Ok(Taken::Item(_))));
         })
-    };
-    let (few, many) = (cost("/few", FEW), cost("/many", MANY));
-    assert_eq!(few.requests, BTreeMap::from([(OpCode::GetData, 1), (OpCode::Delete, 1)]));
-    assert_no_dearer(&few, &many);
+    });
+    assert_eq!(requests, BTreeMap::from([(OpCode::GetData, 1), (OpCode::Delete, 1)]));
 }
 
 #[test]
 fn a_priority_queue_in_which_others_put_costs_the_same_however_long_it_is() {
-    let context = TestContext::new();
-    let cost = |path: &str, entries: usize| {
-        let names = (0..entries).map(|number| format!("e-1{:08X}-{:036}-{number:010}", number % 7, number));
-        context.fill(path, names);
+    let name = |number| format!("e-1{:08X}-{:036}-{number:010}", number % 7, number);
+    assert_no_dearer("/a", name, |context| {
         let (queue, other) =
-            (PriorityQueue::new(&context.client, path).unwrap(), PriorityQueue::new(&context.client, path).unwrap());
+            (PriorityQueue::new(&context.client, "/a").unwrap(), PriorityQueue::new(&context.client, "/a").unwrap());
         context.cost(|| async {
             assert_eq!(other.put(-5, b"urgent").await, Ok(Put::Done));
             let item = queue.take().await.unwrap().into_item();
             assert_eq!((item.priority(), item.data().as_ref()), (Some(-5), &b"urgent"[..]));
         })
-    };
-    assert_no_dearer(&cost("/few", FEW), &cost("/many", MANY));
+    });
 }
 
 #[test]
 fn taking_work_and_acknowledging_it_costs_the_same_however_much_there_is() {
-    let context = TestContext::new();
-    let cost = |path: &str, entries: usize| {
-        let names = (0..entries).map(|number| format!("e-100000000-{number:036}-{number:010}"));
-        context.fill(&format!("{path}/entries"), names);
-        let queue = WorkQueue::new(&context.client, path).unwrap();
+    let name = |number| format!("e-100000000-{number:036}-{number:010}");
+    assert_no_dearer("/a/entries", name, |context| {
+        let queue = WorkQueue::new(&context.client, "/a").unwrap();
         context.cost(|| async {
             assert_eq!(queue.take().await.unwrap().ack().await, Ok(Settled::Done));
         })
-    };
-    assert_no_dearer(&cost("/few", FEW), &cost("/many", MANY));
+    });
 }
 
 /// Returns different data at each call.
@@ -162,116 +168,114 @@ fn next_data() -> String {
 
 #[test]
 fn a_changed_node_costs_a_tree_cache_the_same_in_a_large_tree() {
-    let context = TestContext::new();
-    let cost = |path: &str, nodes: usize| {
-        context.fill(path, (0..nodes).map(|number| format!("n{number}")));
-        let cache = TreeCache::new(&context.client, path).unwrap();
+    let requests = assert_no_dearer("/a", numbered, |context| {
+        let cache = TreeCache::new(&context.client, "/a").unwrap();
         context.runtime.block_on(cache.synced()).unwrap();
-        let changed = format!("{path}/n77");
+        let changed = "/a/n77";
         context.cost(|| async {
             let (data, mut view) = (next_data(), cache.snapshot());
-            context.client.set_data(&changed, data.as_bytes()).await.unwrap();
-            while view.get(&changed).unwrap().data != data {
+            context.client.set_data(changed, data.as_bytes()).await.unwrap();
+            while view.get(changed).unwrap().data != data {
                 view = cache.changed(&view).await.unwrap();
             }
         })
-    };
-    let (few, many) = (cost("/few", FEW), cost("/many", MANY));
-    assert_eq!(few.requests, BTreeMap::from([(OpCode::GetData, 1), (OpCode::SetData, 1)]));
-    assert_no_dearer(&few, &many);
+    });
+    assert_eq!(requests, BTreeMap::from([(OpCode::GetData, 1), (OpCode::SetData, 1)]));
 }
 
 #[test]
 fn a_new_child_costs_a_children_cache_the_same_among_many() {
-    let context = TestContext::new();
-    let cost = |path: &str, nodes: usize| {
-        context.fill(path, (0..nodes).map(|number| format!("n{number}")));
-        let cache = ChildrenCache::new(&context.client, path).unwrap();
+    let requests = assert_no_dearer("/a", numbered, |context| {
+        let cache = ChildrenCache::new(&context.client, "/a").unwrap();
         context.runtime.block_on(cache.synced()).unwrap();
         context.cost(|| async {
             let (name, mut view) = (next_data(), cache.snapshot());
-            context.client.create(&format!("{path}/{name}"), b"new").await.unwrap();
+            context.client.create(&format!("/a/{name}"), b"new").await.unwrap();
             while view.get(&name).is_none() {
                 view = cache.changed(&view).await.unwrap();
             }
         })
-    };
-    let (few, many) = (cost("/few", FEW), cost("/many", MANY));
-    assert_eq!(few.requests, BTreeMap::from([(OpCode::GetData, 1), (OpCode::Create2, 1)]));
-    assert_no_dearer(&few, &many);
+    });
+    assert_eq!(requests, BTreeMap::from([(OpCode::GetData, 1), (OpCode::Create2, 1)]));
 }
 
 #[test]
 fn a_value_that_was_set_costs_a_map_the_same_among_many() {
-    let context = TestContext::new();
-    let cost = |path: &str, nodes: usize| {
-        context.fill(path, (0..nodes).map(|number| format!("n{number}")));
-        let map = SharedMap::new(&context.client, path, Utf8).unwrap();
+    assert_no_dearer("/a", numbered, |context| {
+        let map = SharedMap::new(&context.client, "/a", Utf8).unwrap();
         context.runtime.block_on(map.ready()).unwrap();
         context.cost(|| async {
             let (data, mut view) = (next_data(), map.current());
-            context.client.set_data(&format!("{path}/n77"), data.as_bytes()).await.unwrap();
+            context.client.set_data("/a/n77", data.as_bytes()).await.unwrap();
             while view.get("n77") != Some(&data) {
                 view = map.changed(&view).await.unwrap();
             }
         })
-    };
-    assert_no_dearer(&cost("/few", FEW), &cost("/many", MANY));
+    });
 }
 
 #[test]
 fn a_new_member_costs_the_others_the_same_in_a_large_group() {
-    let context = TestContext::new();
-    let cost = |path: &str, nodes: usize| {
-        context.fill(path, (0..nodes).map(|number| format!("n{number}")));
-        let members = Group::new(&context.client, path).unwrap().members().unwrap();
+    assert_no_dearer("/a", numbered, |context| {
+        let members = Group::new(&context.client, "/a").unwrap().members().unwrap();
         context.runtime.block_on(members.synced()).unwrap();
         context.cost(|| async {
             let (id, mut view) = (next_data(), members.snapshot());
-            context.client.create(&format!("{path}/{id}"), b"new").await.unwrap();
+            context.client.create(&format!("/a/{id}"), b"new").await.unwrap();
             while view.by_id(&id).next().is_none() {
                 view = members.changed(&view).await.unwrap();
             }
         })
-    };
-    assert_no_dearer(&cost("/few", FEW), &cost("/many", MANY));
+    });
 }
 
 #[test]
 fn an_event_of_a_group_costs_the_same_in_a_large_one() {
-    let context = TestContext::new();
-    let cost = |path: &str, nodes: usize| {
-        context.fill(path, (0..nodes).map(|number| format!("n{number}")));
-        let members = Group::new(&context.client, path).unwrap().members().unwrap();
+    assert_no_dearer("/a", numbered, |context| {
+        let members = Group::new(&context.client, "/a").unwrap().members().unwrap();
         context.runtime.block_on(members.synced()).unwrap();
         let events = tokio::sync::Mutex::new(members.events());
         context.runtime.block_on(async { while events.lock().await.next().await != Some(GroupEvent::Synced) {} });
         context.cost(|| async {
             let id = next_data();
-            context.client.create(&format!("{path}/{id}"), b"new").await.unwrap();
+            context.client.create(&format!("/a/{id}"), b"new").await.unwrap();
             let event = events.lock().await.next().await;
             assert!(matches!(event, Some(GroupEvent::Joined(member)) if member.id == id));
         })
-    };
-    assert_no_dearer(&cost("/few", FEW), &cost("/many", MANY));
+    });
 }
 
 #[test]
 fn a_new_instance_costs_its_observers_the_same_in_a_large_service() {
-    let context = TestContext::new();
-    let cost = |service: &str, nodes: usize| {
-        let path = format!("/services/{service}");
-        context.fill(&path, (0..nodes).map(|number| format!("n{number}")));
-        let directory = Discovery::new(&context.client, "/services").unwrap().directory(service).unwrap();
+    assert_no_dearer("/a", numbered, |context| {
+        let directory = Discovery::new(&context.client, "/").unwrap().directory("a").unwrap();
         context.runtime.block_on(directory.synced()).unwrap();
         context.cost(|| async {
             let (id, mut view) = (next_data(), directory.snapshot());
-            let json = format!(r#"{{"name":"{service}","id":"{id}","address":"10.0.0.1","port":80}}"#);
-            context.client.create(&format!("{path}/{id}"), json.as_bytes()).await.unwrap();
+            let json = format!(r#"{{"name":"a","id":"{id}","address":"10.0.0.1","port":80}}"#);
+            context.client.create(&format!("/a/{id}"), json.as_bytes()).await.unwrap();
             while !view.iter().any(|instance| instance.id == id) {
                 view = directory.changed(&view).await.unwrap();
             }
         })
-    };
-    assert_no_dearer(&cost("few", FEW), &cost("many", MANY));
+    });
+}
+
+/// The list of the entries is longer than any request may be.
+#[tokio::test(start_paused = true)]
+async fn work_is_taken_from_a_queue_of_two_hundred_thousand_items() {
+    let client = Cluster::new().connect().await.unwrap();
+    let queue = WorkQueue::new(&client, "/jobs").unwrap();
+    for _ in 0..100 {
+        assert_eq!(queue.put_all(&[&b"x"[..]; 2000]).await, Ok(Put::Done));
+    }
+
+    for _ in 0..2 {
+        let delivery = queue.take_timeout(Duration::from_secs(60)).await.unwrap().expect("there is work");
+        assert_eq!(delivery.ack().await.unwrap(), Settled::Done);
+    }
+
+    assert_eq!(queue.len().await.unwrap(), 199_998);
+    assert_eq!(client.get_children("/jobs/entries").await.unwrap().0.len(), 199_998);
+    assert_eq!(client.metrics().links_lost, 0);
 }

@@ -1,11 +1,16 @@
-//! Behaviour on tokio alone: its kinds of runtimes, its clock, and drivers in tasks of the program.
+//! Behaviour on tokio alone: its kinds of runtimes, its clock, drivers in tasks of the program, and
+//! connections that the program opens.
 
-use std::{future::Future, time::Duration};
+use std::{io, time::Duration};
 
-use tokio::runtime::{self, Runtime};
+use tokio::{
+    io::BufStream,
+    net::TcpStream,
+    runtime::{self, Runtime},
+};
 use zk_proto::client::Io;
 use zk_testing::TestServer;
-use zk_tokio::{AddWatchMode::Persistent, Backoff, Builder, Client, End, Error, TokioIo, session::Sent};
+use zk_tokio::{AddWatchMode::Persistent, Backoff, Builder, Client, Connector, End, Error, TokioIo, session::Sent};
 
 /// The limit for every awaited event.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -127,13 +132,10 @@ fn a_client_is_used_from_another_runtime_than_its_drivers() {
 
 #[test]
 fn the_driving_future_moves_between_threads() {
-    fn assert_send<T: Send + 'static>(future: T) -> T {
-        future
-    }
     let server = TestServer::start().unwrap();
     many_threads().block_on(async {
         let (client, driver) = builder(&server).build([3; 32]);
-        let driving = tokio::spawn(assert_send(zk_tokio::drive(driver)));
+        let driving = tokio::spawn(zk_tokio::drive(driver));
         soon(client.connected()).await.unwrap();
         drop(client);
         assert_eq!(soon(driving).await.unwrap(), End::Closed);
@@ -153,4 +155,35 @@ fn the_clock_stands_still_where_tokios_does() {
 
         assert_eq!(io.now(), before + Duration::from_secs(1));
     });
+}
+
+#[tokio::test]
+async fn names_are_left_to_a_connector_and_buffered_streams_are_flushed() -> Result<(), Box<dyn std::error::Error>> {
+    let server = TestServer::start()?;
+    let address = server.connect_string();
+    let connector = Connector::new(move |host, port| {
+        let address = address.clone();
+        async move {
+            assert_eq!((host.as_str(), port), ("zk1.not-known-here", 2181));
+            Ok(BufStream::new(TcpStream::connect(address).await?))
+        }
+    });
+
+    let client = zk_tokio::builder("zk1.not-known-here")?.with_runtime(connector).connect().await?;
+
+    client.create("/a", b"1").await?;
+    assert_eq!(client.get_data("/a").await?.0, "1");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_connector_is_named() -> Result<(), Box<dyn std::error::Error>> {
+    let connector = Connector::new(|_, _| async { Err::<TcpStream, _>(io::Error::other("the proxy says no")) });
+
+    let refused = zk_tokio::builder("zk1.not-known-here")?.with_runtime(connector).connect().await.unwrap_err();
+
+    assert!(matches!(refused, Error::Connect(_)));
+    let expected = "connector: the proxy says no; cause: the connection to zk1.not-known-here:2181 failed";
+    assert!(refused.to_string().ends_with(expected), "{refused}");
+    Ok(())
 }

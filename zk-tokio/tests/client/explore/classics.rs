@@ -10,7 +10,7 @@ use zk_tokio::{
     recipes::{FencingToken, Lock},
 };
 
-use crate::explore::support::{Version, check, count, is_fault, pass, prepare, retry, text};
+use crate::explore::{Version, check, count, is_fault, pass, prepare, retry, text};
 
 fn number(data: &[u8]) -> u32 {
     std::str::from_utf8(data).unwrap().parse().unwrap()

@@ -11,7 +11,7 @@ use zk_tokio::{
     recipes::{LeaderLatch, NodeCache},
 };
 
-use crate::explore::support::{Outcome, count, pass};
+use crate::explore::{Outcome, count, pass, retry};
 
 /// Makes a batch each minute while it leads.
 async fn my_service(client: Client) -> Result<(), Error> {
@@ -25,15 +25,6 @@ async fn my_service(client: Client) -> Result<(), Error> {
         };
         candidate.lead::<(), _>(work).await?;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_leader_makes_a_batch_each_minute() -> Outcome {
-    let cluster = Cluster::new();
-    tokio::spawn(my_service(cluster.connect().await?));
-    tokio::time::sleep(Duration::from_secs(630)).await;
-    assert_eq!(cluster.children("/batches").map_or(0, |names| names.len()), 10);
-    Ok(())
 }
 
 #[tokio::test(start_paused = true)]
@@ -286,13 +277,13 @@ macro_rules! check_aimed_expiry {
         assert!(matches!(error, Error::Lost | Error::Ended { end: End::Expired, sent: Sent::Perhaps }), "{error}");
         assert!($server.get("/early").is_none());
 
-        crate::explore::support::retry(|| $client.exists("/")).await?;
+        retry(|| $client.exists("/")).await?;
         $server.expire_after(OpCode::Multi);
         let ephemeral = zk_tokio::request::Create2::new("/mine", b"").mode(zk_tokio::CreateMode::Ephemeral);
         $client.multi().create("/late", b"").create_with(ephemeral).await?;
         assert!($server.get("/late").is_some() && $server.get("/mine").is_none());
 
-        crate::explore::support::retry(|| $client.exists("/")).await?;
+        retry(|| $client.exists("/")).await?;
         assert_eq!($client.metrics().expired, 2);
     };
 }

@@ -1,11 +1,15 @@
-//! Which runs `explore` makes.
+//! Which runs `explore` makes, and what each fault does.
 
 use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
 use zk_testing::tokio::{Cluster, Explorer, Fault, explore};
-use zk_tokio::{ErrorCode, State, recipes::Lock};
+use zk_tokio::{AddWatchMode, Error, ErrorCode, State, WatchedEventKind, recipes::Lock};
 
-use crate::explore::support::{Outcome, count, ensure, pass, prepare, with_only};
+use crate::explore::{Outcome, count, ensure, pass, prepare, retry, with_only};
 
 /// The first run, and its repetition.
 const WITHOUT_FAULTS: usize = 2;
@@ -141,7 +145,7 @@ fn polls_do_not_count_while_a_fault_lasts() {
         let mut polls = 0;
         while poller.exists("/ready").await?.is_none() {
             polls += 1;
-            tokio::time::sleep(Duration::from_millis(4)).await;
+            sleep(Duration::from_millis(4)).await;
         }
         assert!(polls > 8_000, "{polls}");
         Ok(())
@@ -190,4 +194,209 @@ fn a_test_may_sleep_for_a_day_unless_it_has_a_shorter_limit() {
 #[should_panic(expected = "call it from a #[test], not from a #[tokio::test]")]
 async fn exploring_inside_a_runtime_says_what_to_do() {
     explore(async |_| {});
+}
+
+fn run<F: Future<Output = Outcome>>(name: &str, test: impl FnMut(Cluster) -> F) {
+    Explorer::new().only(name).run(test);
+}
+
+#[test]
+fn each_fault_has_its_effect_on_a_write_and_then_heals() {
+    // The fault; the result and its second; whether the node and the old session's node are seen
+    // next; the earliest second of that.
+    let table = [
+        ("cut", Err(Error::Lost), 0, (false, true), 0),
+        ("lost", Err(Error::Lost), 0, (true, true), 0),
+        ("expired", Err(Error::Lost), 0, (false, false), 12),
+        ("paused", Ok(()), 20, (true, false), 20),
+        ("throttled", Err(Error::Server(ErrorCode::ThrottledOp)), 0, (false, true), 0),
+        ("isolated", Err(Error::Lost), 6, (false, false), 40),
+        ("isolated-after", Err(Error::Lost), 6, (true, false), 40),
+        ("slow", Ok(()), 6, (true, true), 6),
+        ("slow-after", Ok(()), 6, (true, true), 6),
+        ("late-commit", Err(Error::Lost), 0, (false, true), 0),
+        ("leftover", Err(Error::Lost), 0, (false, true), 12),
+    ];
+    for (fault, result, answered, seen, healed) in table {
+        run(&format!("c1r2-{fault}"), async |cluster: Cluster| {
+            let (client, start) = (cluster.connect().await?, Instant::now());
+            client.create("/mine", b"").ephemeral().await?;
+
+            let created = client.create("/node", b"").await.map(drop);
+            assert_eq!((&created, start.elapsed().as_secs()), (&result, answered));
+
+            let (names, _) = retry(|| client.get_children("/")).await?;
+            let has = |wanted| names.iter().any(|name| name == wanted);
+            assert_eq!((has("node"), has("mine")), seen);
+            assert!((healed..healed + 10).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_session_ends_only_after_its_timeout_and_then_it_does() {
+    let faults = ["r2-expired", "r2-paused", "r2-isolated", "i1-expired", "i1-leftover", "e1-expired", "e1-isolated"];
+    for fault in faults {
+        run(&format!("c1{fault}"), async |cluster: Cluster| {
+            let (client, other) = (cluster.connect().await?, cluster.reliable().connect().await?);
+            client.create("/mine", b"").ephemeral().await?;
+            let watching = client.clone();
+            tokio::spawn(async move { watching.exists("/news").watch().await.ok()?.1.changed().await.ok() });
+            let (_, mut gone) = other.exists("/mine").watch().await?;
+            let start = Instant::now();
+            pass(5).await;
+            other.create("/news", b"").await?;
+
+            gone.changed().await?;
+
+            assert!((10..40).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_slow_event_costs_no_connection() {
+    run("c2e1-slow", async |cluster: Cluster| {
+        let (writer, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
+        let (_, mut watcher) = client.exists("/news").watch().await?;
+        pass(103).await;
+
+        let start = Instant::now();
+        writer.create("/news", b"").await?;
+        watcher.changed().await?;
+
+        assert!(start.elapsed() > Duration::from_secs(2));
+        pass(60).await;
+        assert_eq!(client.metrics().links_lost, 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_slow_request_is_lost_with_its_connection() {
+    run("c2r2-slow,c2e1-isolated", async |cluster: Cluster| {
+        let (writer, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
+        let _watcher = client.exists("/news").watch().await?;
+
+        let (slow, news) = tokio::join!(async { client.create("/slow", b"").await }, async {
+            pass(1).await;
+            writer.create("/news", b"").await
+        });
+
+        news?;
+        pass(60).await;
+        assert_eq!((slow.err(), cluster.get("/slow")), (Some(Error::Lost), None));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
+    let mut versions = Vec::new();
+
+    with_only(Fault::Lagging).run(|cluster: Cluster| {
+        let (sender, version) = std::sync::mpsc::channel();
+        versions.push(version);
+        async move {
+            let (writer, client) = (prepare(&cluster, &[("/a", "")]).await?, cluster.connect().await?);
+            for _ in 0..3 {
+                writer.set_data("/a", b"").await?;
+            }
+            Outcome::Ok(sender.send(client.get_data("/a").await?.1.version)?)
+        }
+    });
+
+    assert_eq!(Vec::from_iter(versions.iter().flatten()), [3, 0, 2, 3]);
+}
+
+#[test]
+fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
+    for (way, seconds) in [("sync", 0), ("write", 0), ("wait", 3)] {
+        run("c2r2-lagging", async |cluster: Cluster| {
+            let (writer, client) = (prepare(&cluster, &[("/a", "1")]).await?, cluster.connect().await?);
+            let mut earlier = client.add_watch("/b", AddWatchMode::Persistent).await?;
+            writer.set_data("/a", b"2").await?;
+
+            let start = Instant::now();
+            let (data, _, mut later) = client.get_data("/a").watch().await?;
+            assert_eq!(data, "1");
+            writer.create("/b", b"").await?;
+            assert_eq!(client.exists("/b").await?, None);
+            match way {
+                "sync" => client.sync("/").await?,
+                "write" => _ = client.create("/c", b"").await?,
+                _ => {}
+            }
+
+            assert_eq!(later.changed().await?.kind, WatchedEventKind::NodeDataChanged);
+            assert_eq!(earlier.changed().await?.kind, WatchedEventKind::NodeCreated);
+            assert_eq!((client.get_data("/a").await?.0, start.elapsed().as_secs()), ("2".into(), seconds));
+            writer.delete("/b").await?;
+            assert_eq!(earlier.changed().await?.kind, WatchedEventKind::NodeDeleted);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn no_fault_hides_from_a_client_what_it_has_written_or_heard_of() {
+    Explorer::new().run(async |cluster: Cluster| -> Outcome {
+        let (writer, client) = (prepare(&cluster, &[("/old", "")]).await?, cluster.connect().await?);
+        assert!(retry(|| client.exists("/old")).await?.is_some());
+        retry(|| client.set_data("/old", b"mine")).await?;
+        let (_, mut watcher) = retry(|| client.exists("/news").watch()).await?;
+        writer.create("/news", b"").await?;
+        let has_heard = watcher.changed().await.is_ok();
+        writer.create("/later", b"").await?;
+
+        assert!(retry(|| client.exists("/news")).await?.is_some() || !has_heard);
+        assert_eq!(retry(|| client.get_data("/old")).await?.0, "mine");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
+    // The fault; the seconds at which the process starts or its task ticks; the sessions at 9
+    // and 19 s.
+    let table = [
+        ("none", vec![0, 8, 16, 24], [2, 2]),
+        ("c1i1-paused", vec![0, 23], [2, 0]),
+        ("c1i1-crashed", vec![0, 4, 12, 20, 28], [4, 2]),
+        ("c1r1-crashed-after", vec![0, 1, 9, 17, 25], [4, 2]),
+    ];
+    for (name, expected, sessions) in table {
+        run(name, async |cluster: Cluster| {
+            let (start, (log, mut logged)) = (Instant::now(), mpsc::unbounded_channel());
+            let outer = cluster.clone();
+            let worker = cluster.process("worker", move |process| {
+                let (log, outer) = (log.clone(), outer.clone());
+                async move {
+                    let clients = [process.connect().await?, outer.connect().await?];
+                    let ticks = process.spawn(async move {
+                        while log.send(start.elapsed().as_secs()).is_ok() {
+                            pass(8).await;
+                        }
+                    });
+                    sleep(Duration::from_millis(1)).await;
+                    clients[0].set_data("/", b"").await?;
+                    Ok::<_, Error>(ticks.await)
+                }
+            });
+
+            pass(9).await;
+            assert_eq!(cluster.sessions().len(), sessions[0]);
+            pass(10).await;
+            assert_eq!(cluster.sessions().len(), sessions[1]);
+            pass(11).await;
+            worker.abort();
+            pass(30).await;
+
+            assert_eq!(Vec::from_iter(std::iter::from_fn(|| logged.try_recv().ok())), expected);
+            assert_eq!(cluster.sessions().len(), 0);
+            Ok(())
+        });
+    }
 }

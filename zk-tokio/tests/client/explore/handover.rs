@@ -18,26 +18,13 @@ use zk_testing::tokio::Cluster;
 use zk_tokio::{
     Client, Error,
     acl::Perms,
-    code::OpCode,
     recipes::{AtomicNumber, LeaderLatch, Lock, LockGuard, LockStatus, Loss, RwLock, Semaphore, revoke},
     record::Acl,
 };
 
-pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(10);
+use crate::explore::{ROUND_TRIP, distant_cluster, requests};
 
 const WORKERS: [usize; 4] = [1, 5, 20, 100];
-
-/// Returns a cluster whose replies and events take a round trip.
-pub(crate) fn distant_cluster() -> Cluster {
-    let cluster = Cluster::new();
-    cluster.delay_replies(ROUND_TRIP);
-    cluster
-}
-
-/// Returns the number of requests so far, without heartbeats.
-pub(crate) fn requests(cluster: &Cluster) -> u64 {
-    cluster.requests().into_iter().filter(|(op, _)| *op != OpCode::Ping).map(|(_, count)| count).sum()
-}
 
 /// What workers get done in 60 round trips.
 #[derive(Clone, Copy, Debug)]
@@ -90,31 +77,20 @@ fn assert_throughputs(measured: &[Throughput], operations: [u64; 4], most_reques
 }
 
 #[tokio::test(start_paused = true)]
-async fn by_default_a_lock_is_passed_on_in_two_round_trips_for_six_requests() {
-    let measured = throughputs(false, async |client, tally| {
-        let lock = Lock::new(&client, "/lock").unwrap();
-        loop {
-            let guard = lock.acquire().await.unwrap();
-            tally.count();
-            guard.release().await.unwrap();
-        }
-    });
+async fn a_lock_is_passed_on_in_two_round_trips_by_default_and_in_one_for_a_request_more() {
+    for (is_fast, operations, most_requests) in [(false, [30, 30, 30, 30], 6), (true, [30, 60, 60, 60], 7)] {
+        let measured = throughputs(false, |client, tally| async move {
+            let lock = Lock::new(&client, "/lock").unwrap();
+            let lock = if is_fast { lock.fast_handover() } else { lock };
+            loop {
+                let guard = lock.acquire().await.unwrap();
+                tally.count();
+                guard.release().await.unwrap();
+            }
+        });
 
-    assert_throughputs(&measured.await, [30, 30, 30, 30], 6);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_lock_is_passed_on_in_one_round_trip_for_seven_requests() {
-    let measured = throughputs(false, async |client, tally| {
-        let lock = Lock::new(&client, "/lock").unwrap().fast_handover();
-        loop {
-            let guard = lock.acquire().await.unwrap();
-            tally.count();
-            guard.release().await.unwrap();
-        }
-    });
-
-    assert_throughputs(&measured.await, [30, 60, 60, 60], 7);
+        assert_throughputs(&measured.await, operations, most_requests);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,17 +1,127 @@
 //! `zk_testing::tokio`, as a user sees it: clusters in virtual time, and `explore`.
 
-mod additions;
 mod busy_queues;
 mod classics;
 mod cluster;
 mod combining;
 mod explorer;
-mod faults;
 mod handover;
 mod programs;
 mod recipes;
 mod reported;
 mod reports;
-mod support;
-mod waiting_workers;
-mod write_batcher;
+mod shared_writes;
+
+use std::{env, error::Error, time::Duration};
+
+use zk_testing::tokio::{Cluster, Explorer, Fault};
+use zk_tokio::{Client, ErrorCode, code::OpCode};
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+const ROUND_TRIP: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Version {
+    Buggy,
+    Corrected,
+}
+
+/// Returns an explorer of one fault.
+fn with_only(fault: Fault) -> Explorer {
+    use Fault::{Crashed, Cut, Expired, Isolated, Lagging, LateCommit, Leftover, Lost, Paused, Slow, Throttled};
+    let all = [Cut, Lost, Expired, Paused, Throttled, Isolated, Slow, LateCommit, Lagging, Leftover, Crashed];
+    all.into_iter().filter(|other| *other != fault).fold(Explorer::new(), Explorer::without)
+}
+
+/// Checks that this fault exposes a bug by this message, that the failing run repeats, and that the
+/// corrected twin passes all faults.
+fn check<F: Future<Output = Outcome>>(test: impl Fn(Cluster, Version) -> F, fault: Fault, message: &str) {
+    let buggy = |cluster| test(cluster, Version::Buggy);
+    let failure = with_only(fault).try_run(buggy).expect_err(message);
+    assert!(failure.name() != "none" && failure.to_string().contains(message), "{failure}");
+    let again = Explorer::new().only(failure.name()).try_run(buggy);
+    assert!(again.expect_err("the run repeats").to_string().contains(message));
+
+    explore_some(usize::MAX, |cluster| test(cluster, Version::Corrected));
+}
+
+/// Explores a test with at most this many runs. The nightly run makes 1,000, with pairs.
+fn explore_some<F: Future<Output = Outcome>>(runs: usize, test: impl FnMut(Cluster) -> F) {
+    match env::var_os("ZK_TEST_ROTATION") {
+        Some(_) => Explorer::new().pairs().budget(1000).run(test),
+        None => Explorer::new().budget(runs).run(test),
+    };
+}
+
+/// Lets virtual time pass.
+async fn pass(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}
+
+/// Returns whether a fault has caused an error, and not the state of the nodes.
+fn is_fault(error: &zk_tokio::Error) -> bool {
+    use zk_tokio::Error::{Ended, Lost, SessionChanged, TimedOut};
+    matches!(error, Lost | Ended { .. } | SessionChanged | TimedOut { .. })
+        || error.code() == Some(ErrorCode::ThrottledOp)
+}
+
+/// Repeats a call until it meets no fault.
+async fn retry<T, F>(mut call: impl FnMut() -> F) -> Result<T, zk_tokio::Error>
+where
+    F: IntoFuture<Output = Result<T, zk_tokio::Error>>,
+{
+    loop {
+        match call().await {
+            Err(error) if is_fault(&error) => {}
+            result => return result,
+        }
+    }
+}
+
+/// Returns the children that a node has now, including those of this client's lost writes.
+async fn list_now(client: &Client, path: &str) -> Result<Vec<String>, zk_tokio::Error> {
+    let list = async || {
+        client.sync(path).await?;
+        client.get_children(path).await
+    };
+    Ok(retry(list).await?.0.iter().map(str::to_owned).collect())
+}
+
+/// Creates a node unless it exists, whatever happens.
+async fn ensure(client: &Client, path: &str) -> Result<(), zk_tokio::Error> {
+    match retry(|| client.create(path, b"")).await {
+        Err(error) if error.code() != Some(ErrorCode::NodeExists) => Err(error),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Creates nodes by a client that meets no faults, and returns it.
+async fn prepare(cluster: &Cluster, nodes: &[(&str, &str)]) -> Outcome<Client> {
+    let client = cluster.reliable().connect().await?;
+    for (path, data) in nodes {
+        client.create(path, data.as_bytes()).parents().await?;
+    }
+    Ok(client)
+}
+
+/// Returns the data of a node as text.
+fn text(cluster: &Cluster, path: &str) -> Option<String> {
+    cluster.get(path).map(|(data, _)| String::from_utf8_lossy(&data.unwrap_or_default()).into_owned())
+}
+
+fn count(cluster: &Cluster, path: &str) -> usize {
+    cluster.children(path).map_or(0, |names| names.len())
+}
+
+/// Returns a cluster whose replies and events take a round trip.
+fn distant_cluster() -> Cluster {
+    let cluster = Cluster::new();
+    cluster.delay_replies(ROUND_TRIP);
+    cluster
+}
+
+/// Returns the number of requests so far, without heartbeats.
+fn requests(cluster: &Cluster) -> u64 {
+    cluster.requests().into_iter().filter(|(op, _)| *op != OpCode::Ping).map(|(_, count)| count).sum()
+}

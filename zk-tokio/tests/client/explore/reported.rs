@@ -15,7 +15,7 @@ use zk_tokio::{
     recipes::{KeptNode, Lock},
 };
 
-use crate::explore::support::{
+use crate::explore::{
     Outcome,
     Version::{self, Buggy, Corrected},
     check, ensure, is_fault, list_now, pass, prepare, retry, text,

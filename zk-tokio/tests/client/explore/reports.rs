@@ -10,7 +10,7 @@ use std::{
 use zk_testing::tokio::{Cluster, Explorer, Outcome as TestOutcome, explore};
 use zk_tokio::{AuthInfo, recipes::Lock};
 
-use crate::explore::support::{Outcome, count, ensure, pass, prepare, retry};
+use crate::explore::{Outcome, count, ensure, pass, prepare, retry};
 
 fn report<F: Future<Output: TestOutcome>>(test: impl FnMut(Cluster) -> F) -> String {
     let report = Explorer::new().try_run(test).expect_err("a run fails").to_string();
@@ -38,7 +38,7 @@ fn a_report_has_the_fault_the_steps_the_failure_and_a_command() {
         "  0.080 s  client 1  reconnect                     the session continues",
         "  0.080 s  client 1  create /jobs/a (sequential)   /jobs/a0000000001",
         "  assertion failed: left 2, right 1",
-        "to run only this one: ZK_EXPLORE=c1r2-lost cargo test reports::a_report_has_the_fault_the_steps_the_failure_and_a_command",
+        "to run only this one: ZK_EXPLORE=c1r2-lost cargo test explore::reports::a_report_has_the_fault_the_steps_the_failure_and_a_command",
     ];
     assert_eq!(lines, expected);
     assert!(report.contains(&format!("\n  at {}:", file!())));

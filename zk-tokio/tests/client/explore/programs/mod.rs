@@ -1,54 +1,333 @@
 //! The example programs under `explore`. Each test takes the place of a program's `main`, and
 //! checks what the program promises. A service must outlast every fault; a function may return the
 //! error of one, but must be safe to call again.
+#![expect(dead_code, reason = "the `main` of each example")]
 
-mod functions;
 mod outages;
-mod services;
 
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/dashboard.rs"]
 mod dashboard;
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/export_tree.rs"]
 mod export_tree;
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/fenced_lock.rs"]
 mod fenced_lock;
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/graceful_shutdown.rs"]
 mod graceful_shutdown;
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/leader_worker.rs"]
 mod leader_worker;
 #[cfg(feature = "json")]
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/live_config.rs"]
 mod live_config;
 #[cfg(feature = "json")]
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/metadata_store.rs"]
 mod metadata_store;
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/quickstart.rs"]
 mod quickstart;
 #[cfg(feature = "discovery")]
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/registry.rs"]
 mod registry;
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/sequential_ids.rs"]
 mod sequential_ids;
 #[cfg(feature = "settings")]
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/service.rs"]
 mod service;
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/subtree.rs"]
 mod subtree;
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/sync_ensembles.rs"]
 mod sync_ensembles;
-#[expect(dead_code, reason = "its main")]
 #[path = "../../../../examples/work_queue.rs"]
 mod work_queue;
+
+use std::collections::BTreeSet;
+
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinSet,
+};
+use zk_testing::tokio::{Cluster, explore};
+use zk_tokio::recipes::{Group, Lock, Put, WorkQueue};
+
+use crate::explore::{Outcome, count, explore_some, is_fault, pass, prepare, retry, text};
+
+#[test]
+fn a_subtree_is_made_whole_and_removed_whole() {
+    explore(async |cluster: Cluster| -> Outcome {
+        let operator = cluster.connect().await?;
+
+        retry(|| subtree::prepare(&operator, "orders")).await?;
+        assert_eq!(count(&cluster, "/clusters/orders"), 3);
+
+        prepare(&cluster, &[("/clusters/orders/brokers/1", "")]).await?;
+        retry(|| subtree::remove(&operator, "orders")).await?;
+        assert_eq!(count(&cluster, "/clusters"), 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_export_is_complete() {
+    explore(async |cluster: Cluster| -> Outcome {
+        prepare(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/app/name", "a\n")]).await?;
+        let mut exported = Vec::new();
+
+        let client = cluster.connect().await?;
+        while let Err(error) = export_tree::export(&client, "/app", &mut exported).await {
+            assert!(error.downcast_ref().is_some_and(is_fault), "{error}");
+        }
+
+        assert_eq!(String::from_utf8(exported)?, "/app\t\n/app/hosts\t\n/app/hosts/db\t10.0.0.7\n/app/name\ta\\n\n");
+        Ok(())
+    });
+}
+
+#[test]
+fn sequential_ids_are_unique_and_increase() {
+    explore(async |cluster: Cluster| -> Outcome {
+        let two_ids = async || {
+            let client = cluster.connect().await.unwrap();
+            let mut ids = Vec::new();
+            while ids.len() < 2 {
+                match sequential_ids::next_id(&client).await {
+                    Ok(id) => ids.push(id),
+                    Err(error) => assert!(error.downcast_ref().is_some_and(is_fault), "{error}"),
+                }
+            }
+            assert!(ids.is_sorted());
+            ids
+        };
+
+        let (first, second) = tokio::join!(two_ids(), two_ids());
+
+        assert_eq!(first.iter().chain(&second).collect::<BTreeSet<_>>().len(), 4);
+        Ok(())
+    });
+}
+
+#[cfg(feature = "json")]
+#[test]
+fn the_metadata_store_loses_no_change() {
+    explore(async |cluster: Cluster| -> Outcome {
+        let add = async |column: &str| -> Outcome {
+            let store = metadata_store::MetadataStore::<Vec<String>>::new(&cluster.connect().await?);
+            loop {
+                let (mut columns, version) = retry(|| store.get("orders")).await?.unzip();
+                let columns = columns.get_or_insert_default();
+                if columns.iter().any(|known| known == column) {
+                    return Ok(());
+                }
+                columns.push(column.to_owned());
+                match store.put("orders", columns, version).await {
+                    Ok(Some(_)) => return Ok(()),
+                    Ok(None) => assert!(!text(&cluster, "/documents/orders").unwrap_or_default().contains(column)),
+                    Err(error) => assert!(is_fault(&error), "{error}"),
+                }
+            }
+        };
+
+        tokio::try_join!(add("price"), add("date"))?;
+
+        let stored = text(&cluster, "/documents/orders").unwrap_or_default();
+        assert!([r#"["price","date"]"#, r#"["date","price"]"#].contains(&stored.as_str()), "{stored}");
+        Ok(())
+    });
+}
+
+#[test]
+fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
+    explore(async |cluster: Cluster| -> Outcome {
+        prepare(&cluster, &[("/balance", "100"), ("/lock", "")]).await?;
+        // Returns the least and the most that it has withdrawn, and its token.
+        let withdraw = async |amount| -> Outcome<_> {
+            let client = cluster.connect().await?;
+            let lock = Lock::new(&client, "/lock")?;
+            let held = retry(|| lock.acquire()).await?;
+            let (least, most) = match fenced_lock::withdraw(&client, &held, amount).await {
+                Ok(()) => (amount, amount),
+                Err(error) if error.downcast_ref::<zk_tokio::Error>().unwrap().is_certainly_not_applied() => (0, 0),
+                Err(_) => (0, amount),
+            };
+            Ok((least, most, held.fencing_token()))
+        };
+
+        let (first, second) = tokio::try_join!(withdraw(30), withdraw(5))?;
+
+        let withdrawn = 100 - text(&cluster, "/balance").unwrap_or_default().parse::<i64>()?;
+        assert!([first.0, first.1].iter().any(|one| [second.0, second.1].contains(&(withdrawn - one))), "{withdrawn}");
+        let mut disk = fenced_lock::Disk::default();
+        disk.write("later", first.2.max(second.2))?;
+        assert!(disk.write("earlier", first.2.min(second.2)).is_err());
+        Ok(())
+    });
+}
+
+#[test]
+fn exported_metrics_count_each_outcome_once() {
+    explore(async |cluster: Cluster| -> Outcome {
+        let client = cluster.connect().await?;
+        let mut succeeded = 0;
+        for _ in 0..3 {
+            succeeded += u32::from(client.set_data("/", b"").await.is_ok());
+        }
+
+        let exported = client.metrics().to_prometheus();
+
+        let counts = exported.lines().filter(|line| line.starts_with("zk_requests_total{operation=\"setData\""));
+        assert_eq!(counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap()).sum::<u32>(), 3);
+        assert!(exported.contains(&format!("{{operation=\"setData\",outcome=\"ok\"}} {succeeded}\n")), "{exported}");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_quick_start_ends_and_names_the_fault_or_leaves_nothing_behind() {
+    explore_some(120, async |cluster: Cluster| -> Outcome {
+        let client = cluster.connect().await?;
+
+        match quickstart::visit(&client).await {
+            Ok(()) => assert_eq!(cluster.children("/"), Some(vec!["zookeeper".to_owned()])),
+            Err(error) => assert!(is_fault(&error) || matches!(error, zk_tokio::Error::Watch(_)), "{error}"),
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn elected_workers_do_each_piece() {
+    explore_some(100, async |cluster: Cluster| -> Outcome {
+        prepare(&cluster, &[("/done", "")]).await?;
+        let (done, _) = mpsc::channel(1);
+        let (anna, bert) = (cluster.connect().await?, cluster.connect().await?);
+
+        tokio::try_join!(leader_worker::work("anna", &anna, done.clone()), leader_worker::work("bert", &bert, done))?;
+
+        assert_eq!(count(&cluster, "/done"), leader_worker::PIECES);
+        Ok(())
+    });
+}
+
+#[cfg(feature = "json")]
+#[test]
+fn live_settings_follow_each_change() {
+    use live_config::{Settings, follow};
+
+    explore_some(100, async |cluster: Cluster| -> Outcome {
+        let (operator, client) = (prepare(&cluster, &[("/search", "")]).await?, cluster.connect().await?);
+        let (sender, mut settings) = tokio::sync::watch::channel(Settings::default());
+        tokio::spawn(async move { follow(&client, sender).await.unwrap() });
+
+        pass(120).await;
+        operator.create("/search/settings", br#"{"requests_per_second": 250}"#).await?;
+        settings.wait_for(|settings| settings.requests_per_second == 250).await?;
+        operator.set_data("/search/settings", b"invalid").await?;
+        pass(120).await;
+        assert_eq!(settings.borrow().requests_per_second, 250);
+        operator.delete("/search/settings").await?;
+        settings.wait_for(|settings| *settings == Settings::default()).await?;
+        Ok(())
+    });
+}
+
+#[cfg(feature = "discovery")]
+#[test]
+fn a_registry_lists_the_instances_that_are_registered() {
+    use registry::{find, picked, register};
+    use tokio::time::{Duration, Instant};
+
+    explore_some(100, async |cluster: Cluster| -> Outcome {
+        let (north, caller) = (cluster.connect().await?, cluster.connect().await?);
+        let start = Instant::now();
+        let _south = register(&cluster.reliable().connect().await?, "south", 9_002).await?;
+        // Both give up after 30 s without a server.
+        let registration = register(&north, "north", 9_001).await;
+        let (Ok(registration), Ok(provider)) = (registration, find(&caller).await) else {
+            assert!(start.elapsed() >= Duration::from_secs(30));
+            return Ok(());
+        };
+
+        pass(120).await;
+        assert_eq!(Vec::from_iter(picked(&provider)), ["north", "south"]);
+        registration.unregister().await?;
+        pass(120).await;
+        assert_eq!(Vec::from_iter(picked(&provider)), ["south"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_copy_in_another_ensemble_follows_its_source() {
+    explore_some(100, async |north: Cluster| -> Outcome {
+        let south = Cluster::new();
+        let writer = prepare(&north, &[("/app/hosts/db", "10.0.0.7")]).await?;
+        prepare(&south, &[("/app/old", "")]).await?;
+        let (source, target) = (north.connect().await?, south.connect().await?);
+        tokio::spawn(async move { sync_ensembles::sync(&source, &target, "/app").await.unwrap() });
+        let tree =
+            |cluster: &Cluster| Vec::from_iter(cluster.dump("/app").into_iter().map(|node| (node.path, node.data)));
+
+        pass(120).await;
+        assert_eq!(tree(&south), tree(&north));
+        writer.set_data("/app/hosts/db", b"10.0.0.8").await?;
+        pass(120).await;
+        assert_eq!(tree(&south), tree(&north));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_graceful_shutdown_answers_every_request() {
+    explore_some(100, async |cluster: Cluster| -> Outcome {
+        let (sender, requests) = mpsc::channel(16);
+        let mut answers = Vec::new();
+        for number in 1..=3 {
+            let (answer, answered) = oneshot::channel();
+            sender.send((number, answer)).await?;
+            answers.push(answered);
+        }
+
+        graceful_shutdown::serve(cluster.connect().await?, requests, pass(1)).await?;
+
+        // If a fault outlasts the limits of the shutdown, the node goes when its session expires.
+        pass(120).await;
+        assert_eq!(count(&cluster, "/services/orders"), 0);
+        for answered in answers {
+            answered.await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn workers_empty_a_work_queue() {
+    explore_some(100, async |cluster: Cluster| -> Outcome {
+        let queue = WorkQueue::new(&cluster.reliable().connect().await?, "/queues/orders")?;
+        for number in 0..work_queue::ITEMS {
+            assert_eq!(queue.put(format!("order {number}").as_bytes()).await?, Put::Done);
+        }
+        let done = work_queue::Done::default();
+        let (bert, cleo) = (cluster.connect().await?, cluster.reliable().connect().await?);
+
+        tokio::try_join!(work_queue::work("bert", bert, done.clone()), work_queue::work("cleo", cleo, done.clone()))?;
+
+        assert_eq!(done.lock().await.len(), work_queue::ITEMS);
+        assert!(queue.try_take().await?.is_none());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_dashboard_sees_its_members_come_and_go() {
+    // Most of the requests report a load, and are alike.
+    explore_some(40, async |cluster: Cluster| -> Outcome {
+        let members = Group::new(&cluster.connect().await?, "/workers")?.members()?;
+        let mut workers = JoinSet::new();
+        for (number, name) in ["anna", "bert"].into_iter().enumerate() {
+            workers.spawn(dashboard::work(name, number, cluster.connect().await?));
+        }
+
+        assert!(workers.join_all().await.iter().all(|left| left.as_ref().err().is_none_or(is_fault)));
+
+        pass(120).await;
+        assert!(members.synced().await?.is_empty());
+        Ok(())
+    });
+}

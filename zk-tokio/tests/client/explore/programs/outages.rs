@@ -17,7 +17,7 @@ use super::{
     dashboard, export_tree, fenced_lock, graceful_shutdown, leader_worker, quickstart, sequential_ids, subtree,
     sync_ensembles, work_queue,
 };
-use crate::explore::support::{Outcome, count, pass, prepare};
+use crate::explore::{Outcome, count, pass, prepare};
 
 /// How long each reply takes, so that an outage can begin between any two.
 const REPLY: Duration = Duration::from_millis(10);
