@@ -164,10 +164,9 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [LastingSessions $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [NullData $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ListsAsGiven $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [ZxidOfDeletion $($rest:ident)*] $body:tt) => {};
 
     (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
-    (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
+    (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
     (RealInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
 
     ($setting:ident [$need:ident $($rest:ident)*] $body:tt) => {

@@ -47,19 +47,32 @@
 mod adapter;
 mod clock;
 mod context;
-mod faults;
 mod group;
 mod macros;
 mod need;
 pub mod process;
 #[doc(hidden)]
 pub mod scenarios;
-mod servers;
 mod setting;
 mod spawned;
 mod suite;
 mod table;
 mod waiting;
+
+/// Faults that scenarios inject into the adapter's IO or into a connection. Most use a `line`.
+mod faults {
+    pub(super) mod faulty_io;
+    pub(super) mod hostile;
+    pub(super) mod line;
+    pub(super) mod lost_replies;
+}
+
+/// Servers that a scenario starts for itself, and the four-letter words that inspect a server.
+mod servers {
+    pub(super) mod own_server;
+    pub(super) mod secure;
+    pub(super) mod words;
+}
 
 pub use adapter::{Adapter, AdapterWithIo};
 pub use clock::{pause, within};
@@ -86,6 +99,6 @@ pub use crate::renamed::{Bend, Bent, Ground};
 
 use need::Need;
 use waiting::{
-    EVENT_TIMEOUT, child_names, error_code, in_time, is_connected, is_suspended, next_event, received_events,
-    wait_for_resume, wait_for_state, wait_until,
+    EVENT_TIMEOUT, child_names, error_code, in_time, is_connected, is_suspended, next_event, poll_once,
+    received_events, wait_for_resume, wait_for_state, wait_until,
 };

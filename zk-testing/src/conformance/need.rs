@@ -42,8 +42,6 @@ pub(super) enum Need {
     NullData,
     /// Access control lists that are stored as given. ClickHouse Keeper drops entries.
     ListsAsGiven,
-    /// A `pzxid` that also changes when a child is deleted, which ClickHouse Keeper's does not.
-    ZxidOfDeletion,
     /// Several servers that elect a leader.
     Ensemble,
     /// A server in memory, which injects faults on request.
@@ -55,9 +53,13 @@ pub(super) enum Need {
     DefaultSetting,
     /// A connection that is fast enough for large amounts of data.
     FastConnection,
-    /// Many seconds of processor time. Without a filter, the scenario runs in memory only, on one
-    /// adapter.
+    /// Many seconds of processor time. The scenario runs only with a filter or
+    /// `--include-ignored`.
     MuchProcessorTime,
+    /// Servers of its own, of which each real one takes seconds of processor time. On real servers,
+    /// the scenario runs only with a filter or `--include-ignored`. One scenario each for TLS,
+    /// SASL, a restart and a failover is not marked, so that it always runs.
+    SlowIfReal,
     /// Signals, `/proc`, or a listener that drops connection attempts when its queue is full.
     Linux,
 }
@@ -71,7 +73,10 @@ impl Need {
             Self::ServerInMemory => setting == Setting::Memory,
             Self::Resolver => setting == Setting::MemoryByIo,
             Self::DefaultSetting => matches!(setting, Setting::Memory | Setting::Real),
-            Self::FastConnection => !matches!(setting, Setting::MemoryBySingleBytes | Setting::RealInRandomPieces),
+            Self::FastConnection => !matches!(
+                setting,
+                Setting::MemoryBySingleBytes | Setting::MemoryByIoOfSingleBytes | Setting::RealInRandomPieces
+            ),
             _ => true,
         }
     }
@@ -109,14 +114,14 @@ impl Need {
             Self::LastingSessions => (is_keeper, "a session of ClickHouse Keeper ends with its connection"),
             Self::NullData => (is_keeper, "ClickHouse Keeper returns null data as empty"),
             Self::ListsAsGiven => (is_keeper, "ClickHouse Keeper drops entries of access control lists"),
-            Self::ZxidOfDeletion => (is_keeper, "ClickHouse Keeper keeps the pzxid when a child is deleted"),
             Self::Linux => (cfg!(not(target_os = "linux")), "the scenario needs Linux"),
             Self::Ensemble
             | Self::ServerInMemory
             | Self::Resolver
             | Self::DefaultSetting
             | Self::FastConnection
-            | Self::MuchProcessorTime => (false, ""),
+            | Self::MuchProcessorTime
+            | Self::SlowIfReal => (false, ""),
         };
         is_lacking.then_some(reason)
     }

@@ -16,6 +16,7 @@ use super::{
     Adapter, AdapterWithIo, Need, Setting, TestContext, context,
     group::{Group, Layer, Running, Scenario},
     process,
+    setting::Kind,
     table::GROUPS,
 };
 
@@ -52,7 +53,8 @@ type Run<A> = fn(A, Setting, fn(TestContext) -> Running);
 ///
 /// Arguments and output are those of the standard test harness. Without a filter, the suite runs
 /// the scenarios in which adapters can differ, and a fixed sample of the others, which a number in
-/// `ZK_TEST_ROTATION` changes. With a filter, it runs all that match. `--include-ignored` runs
+/// `ZK_TEST_ROTATION` changes. It leaves out the heaviest, and most of those that start real
+/// servers of their own. With a filter, it runs all that match. `--include-ignored` runs
 /// everything. Scenarios that a server does not support are reported as ignored, with the reason.
 ///
 /// On Windows, it runs on servers in memory only. `ZK_TESTING_TIMES=1` lists how long each scenario
@@ -134,8 +136,8 @@ impl<A: Adapter> Suite<A> {
     /// Returns whether a scenario runs when no argument selects any.
     fn runs_by_default(&self, setting: Setting, group: &Group, scenario: &Scenario) -> bool {
         let needs = |need| group.needs.contains(&need) || scenario.needs.contains(&need);
-        if needs(Need::MuchProcessorTime) {
-            return self.is_reference && setting == Setting::Memory;
+        if needs(Need::MuchProcessorTime) || (needs(Need::SlowIfReal) && setting.kind() == Kind::Real) {
+            return false;
         }
         let is_chosen = match (setting, group.layer) {
             (Setting::Memory, Layer::Link | Layer::Core) => true,

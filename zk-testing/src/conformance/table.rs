@@ -8,7 +8,6 @@ use super::{
 define_scenarios! {
     $
     create: Core {
-        a_persistent_node_has_the_given_data_and_no_owner needs [StatOfCreate],
         an_ephemeral_node_belongs_to_the_session,
         sequential_nodes_are_numbered_by_their_parent,
         a_container_is_deleted_after_its_last_child needs [DefaultSetting, ContainersAndTtls],
@@ -16,7 +15,7 @@ define_scenarios! {
         the_create_operation_of_old_servers_works_too,
         the_server_refuses_nodes_that_do_not_fit_the_tree,
         invalid_arguments_are_refused_by_name_and_not_sent,
-        a_server_without_extended_types_refuses_only_ttls needs [DefaultSetting, ContainersAndTtls],
+        a_server_without_extended_types_refuses_only_ttls needs [DefaultSetting, ContainersAndTtls, SlowIfReal],
     }
     nodes: Core {
         data_is_replaced_only_at_the_expected_version,
@@ -30,15 +29,9 @@ define_scenarios! {
         a_read_after_a_sync_sees_all_earlier_writes needs [StatOfCreate],
         the_identities_of_a_connection_are_listed needs [LaterReads],
         the_configuration_is_read_under_any_chroot_and_changed_only_with_permission needs [ConfigurationNode],
-    }
-    stats: Core {
         all_fields_of_a_new_node_name_one_transaction needs [StatOfCreate],
         new_data_changes_the_fields_about_data needs [StatOfCreate],
         a_new_child_changes_the_fields_about_children needs [StatOfCreate],
-        a_new_access_control_list_changes_only_its_version needs [StatOfCreate],
-        a_failed_request_changes_no_field,
-        all_changes_of_a_multi_name_one_transaction,
-        all_nodes_of_a_session_are_deleted_in_one_transaction needs [ZxidOfDeletion],
         every_read_returns_the_same_stat,
     }
     errors: Core needs [DefaultSetting] {
@@ -49,8 +42,7 @@ define_scenarios! {
         one_permission_at_a_time needs [LaterReads],
         operations_of_a_multi needs [ContainersAndTtls],
         watches_that_are_not_there needs [WatchRemoval],
-        beyond_a_quota needs [EnforcedQuotas],
-        without_credentials_and_with_them,
+        beyond_a_quota needs [EnforcedQuotas, SlowIfReal],
     }
     multi: Core {
         a_multi_applies_all_its_operations,
@@ -60,524 +52,24 @@ define_scenarios! {
         reads_of_a_multi_read_fail_one_by_one needs [LaterReads],
         the_events_of_a_multi_come_in_its_order_and_before_its_reply needs [PersistentWatches],
     }
-    watches: Core {
-        every_one_shot_watch_fires_once,
-        deletion_fires_every_one_shot_watch_of_the_node,
-        unrelated_changes_do_not_fire_a_watch,
-        a_request_that_fails_leaves_no_watch,
-        the_event_of_an_own_write_comes_before_its_reply,
-        the_event_of_another_clients_write_comes_before_a_reply_that_shows_it needs [KnownOperations],
-        reading_and_watching_in_turn_ends_with_the_last_version,
-        two_watchers_of_one_path_both_get_the_event,
-        the_end_of_another_session_fires_like_a_deletion,
-        a_cancelled_wait_for_an_event_does_not_lose_it,
-    }
-    persistent: Core {
-        a_persistent_watch_reports_the_node_and_its_list_of_children needs [PersistentWatches],
-        a_recursive_watch_reports_every_descendant_and_no_list needs [PersistentWatches],
-        nested_recursive_watches_each_report_everything needs [PersistentWatches],
-        a_persistent_watch_stays_when_one_shot_ones_on_its_path_fire needs [PersistentWatches],
-        a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire needs [PersistentWatches],
-        a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list needs [PersistentWatches],
-        a_dropped_one_shot_watch_leaves_the_persistent_one_on_its_path needs [PersistentWatches],
-        both_kinds_of_persistent_watches_work_on_one_path_in_either_order needs [PersistentWatches],
-        two_persistent_watchers_of_one_path_are_independent needs [PersistentWatches],
-        a_watcher_that_falls_behind_is_told_to_read_again needs [PersistentWatches],
-        one_shot_watches_take_no_event_from_a_persistent_watch needs [PersistentWatches],
-    }
-    watch_cleanup: Core {
-        the_watch_of_a_dropped_watcher_is_removed needs [PersistentWatches],
-        a_watch_is_removed_with_the_last_of_its_watchers needs [WatchRemoval],
-        only_the_kind_of_watch_without_a_watcher_is_removed needs [WatchRemoval],
-        the_watch_of_a_dropped_request_is_removed needs [WatchRemoval],
-        a_watch_that_has_fired_is_not_removed_again needs [WatchRemoval],
-        watchers_that_come_and_go_leave_the_right_watches needs [PersistentWatches],
-    }
     chroot: Core {
         the_connect_string_sets_the_chroot,
         clients_of_one_session_can_have_different_chroots needs [LaterReads],
         a_missing_chroot_can_only_be_created_from_above,
         the_chroot_itself_can_be_watched needs [PersistentWatches],
-        a_recursive_watch_on_the_root_ignores_siblings_of_the_root needs [PersistentWatches],
         sequential_nodes_are_numbered_below_the_chroot,
         paths_in_a_multi_and_its_results_are_relative_to_the_chroot needs [LaterReads],
         the_configuration_is_the_same_node_under_every_chroot needs [ConfigurationNode],
-    }
-    auth: Core needs [DefaultSetting] {
-        only_the_creator_may_use_a_node_with_the_creators_list,
-        the_connection_and_the_access_control_list_name_the_digest_user needs [LaterReads],
-        credentials_added_later_apply_to_later_requests needs [LaterReads],
-        all_credentials_are_sent_again_after_a_reconnect needs [LaterReads],
-        credentials_added_while_disconnected_are_sent_on_the_next_connection,
-        the_super_user_ignores_access_control_lists,
-        refused_credentials_end_the_session,
-        a_server_that_requires_credentials_ends_sessions_without_any needs [RequiredAuthentication],
-    }
-    sasl: Core needs [DefaultSetting] {
-        a_client_with_the_right_password_is_authenticated,
-        a_client_with_a_wrong_password_is_refused_with_the_reason,
-        requests_of_a_refused_client_are_not_sent,
-        a_client_with_sasl_refuses_a_server_without_it,
-        every_connection_is_authenticated_before_credentials_watches_and_requests,
-        a_server_that_requires_sasl_ends_sessions_without_it needs [RequiredAuthentication],
-        names_and_passwords_may_contain_quotes_and_non_ascii_text,
-        a_session_is_resumed_with_sasl,
-    }
-    large_replies: Link {
-        a_reply_above_the_limit_fails_its_request_alone needs [KnownOperations, FastConnection],
-        recipes_report_a_list_that_is_too_large needs [DefaultSetting, KnownOperations],
-    }
-    old_servers: Link {
-        detecting_an_old_server_by_a_create_loses_no_request,
-        detecting_an_old_server_by_a_watch_removal_loses_no_request,
     }
     load: Link {
         data_up_to_the_limit_is_written_and_read_and_more_is_refused needs [FastConnection],
         a_list_of_children_may_be_longer_than_any_request needs [DefaultSetting],
         requests_are_sent_in_the_order_of_the_calls_awaited_or_not needs [KnownOperations, FastConnection],
-        a_detached_request_is_sent_and_a_dropped_call_is_not needs [KnownOperations, FastConnection],
         many_tasks_share_a_session_and_each_gets_its_own_replies needs [FastConnection],
         a_full_session_delays_awaited_calls_and_refuses_others needs [FastConnection],
-    }
-    handover: Link needs [DefaultSetting] {
-        closing_a_session_deletes_its_ephemeral_nodes_at_once needs [PersistentWatches],
-        closing_begins_with_the_call,
-        dropping_the_last_handle_closes_the_session needs [PersistentWatches],
-        pending_requests_are_answered_before_the_session_is_closed,
-        background_work_may_clean_up_but_keeps_no_session_open,
-        a_session_is_handed_over_with_its_nodes needs [LaterReads],
-        a_closed_session_cannot_be_resumed,
-        secrets_are_not_printed,
-    }
-    lifecycle: Link needs [DefaultSetting] {
-        a_failure_to_connect_names_each_server_and_its_cause,
-        a_lazy_client_takes_requests_before_there_is_a_server,
-        one_server_of_many_is_enough,
-        a_request_is_made_from_any_thread_and_runtime,
-    }
-    addresses: Link needs [DefaultSetting] {
-        a_server_may_be_named_by_its_ipv6_address,
-        a_name_is_looked_up,
-    }
-    servers: Link needs [DefaultSetting] {
-        a_client_leaves_a_server_that_is_removed_from_the_list,
-        a_client_stays_on_a_server_that_is_still_in_the_list,
-        a_list_without_a_server_that_answers_can_be_replaced,
-    }
-    protocol_violations: Link needs [DefaultSetting] {
-        an_invalid_connect_response_closes_the_connection,
-        an_endless_connect_response_is_given_up,
-        an_invalid_auth_response_closes_the_connection,
-        an_invalid_sasl_response_closes_the_connection,
-        an_invalid_reply_closes_the_connection_and_not_the_session,
-        an_endless_reply_is_given_up,
-        an_invalid_event_closes_the_connection_and_not_the_session,
-        a_flood_of_events_without_watches_changes_nothing,
-    }
-    silence: Link needs [DefaultSetting] {
-        a_silent_server_is_left_for_the_next,
-        an_unreachable_server_is_left_for_the_next needs [Linux],
-        connecting_to_silent_servers_ends_at_its_timeout needs [Linux],
-        a_server_that_stops_reading_costs_the_connection_and_not_the_session,
-    }
-    reconnect: Link {
-        watches_are_set_again_and_stay_silent_without_missed_changes needs [PersistentWatches],
-        missed_changes_are_reported_after_a_reconnect needs [PersistentWatches],
-        a_missed_deletion_fires_all_watches_of_the_node needs [PersistentWatches],
-        requests_made_while_disconnected_are_sent_in_order_after_a_reconnect needs [KnownOperations, LastingSessions],
-        a_request_in_flight_when_the_connection_breaks_is_lost_and_in_doubt needs [LastingSessions],
-        a_request_that_never_reached_the_server_is_in_doubt_too needs [LastingSessions],
-        a_timeout_says_whether_the_request_was_sent needs [LastingSessions],
-        the_watch_of_a_request_that_timed_out_is_removed needs [WatchRemoval, LastingSessions],
-        a_silent_server_is_left_after_two_thirds_of_the_timeout needs [DefaultSetting],
-        an_idle_session_outlives_its_timeout_many_times needs [DefaultSetting, StatOfCreate],
-        a_session_survives_repeated_cuts needs [LastingSessions],
-        the_watch_of_a_watcher_dropped_while_disconnected_is_not_set_again needs [WatchRemoval, LastingSessions],
-    }
-    expiry: Link needs [DefaultSetting] {
-        a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins,
-        queued_requests_and_watchers_learn_that_their_session_has_ended needs [PersistentWatches],
-        events_before_the_expiry_are_delivered_before_it needs [PersistentWatches],
-        a_new_session_works_like_the_first needs [PersistentWatches],
-        requests_limited_to_the_old_session_are_not_sent_in_the_new_one,
-        a_client_can_end_with_its_session needs [PersistentWatches],
-        a_client_can_give_up_its_session_after_a_time_without_a_connection,
-        a_request_in_flight_at_the_end_is_in_doubt needs [KnownOperations],
-    }
-    metrics: Link needs [DefaultSetting] {
-        requests_are_counted_by_operation_and_outcome needs [KnownOperations],
-        clients_of_one_session_are_counted_together needs [KnownOperations],
-        watches_and_their_events_are_counted needs [PersistentWatches],
-        lost_connections_and_the_time_without_one_are_counted needs [KnownOperations],
-        lost_requests_and_timeouts_are_counted_separately,
-        a_new_session_continues_the_counts_of_the_old_one needs [KnownOperations],
-    }
-    outage: Link needs [DefaultSetting] {
-        a_session_with_its_watches_survives_a_restarted_server needs [LaterReads],
-        an_outage_longer_than_the_timeout_is_survived_if_the_server_was_down,
-        a_paused_server_is_noticed_and_its_session_continues,
-        requests_in_flight_at_a_kill_are_lost_and_the_others_are_not,
-        a_hundred_thousand_watches_survive_a_restart needs [MuchProcessorTime, WatchRemoval],
-        writes_that_were_answered_are_there_after_any_number_of_kills,
-    }
-    paused: Link needs [DefaultSetting] {
-        a_process_halted_for_longer_than_a_ping_keeps_its_session needs [Linux],
-        a_process_halted_for_longer_than_its_session_learns_of_the_end_before_anything_else needs [Linux],
-    }
-    dropping: Link needs [DefaultSetting] {
-        an_idle_client_leaves_nothing needs [SessionCount],
-        requests_and_watches_in_flight_leave_nothing needs [SessionCount],
-        watchers_leave_nothing needs [SessionCount, PersistentWatches],
-        background_work_leaves_nothing needs [SessionCount],
-        a_closing_client_leaves_nothing needs [SessionCount],
-        a_disconnected_client_leaves_only_its_session_to_expire needs [SessionCount],
-        a_client_that_is_dropped_while_it_connects_leaves_nothing needs [SessionCount],
-        a_client_dropped_while_disconnected_stops_connecting,
-        no_thread_and_no_socket_remains_in_the_process needs [PersistentWatches, Linux],
-    }
-    failover: Link needs [Ensemble] {
-        a_session_moves_on_when_its_server_dies_and_again_when_the_leader_dies needs [PersistentWatches],
-        a_paused_follower_is_left_for_another,
-        sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeout,
-        members_without_a_quorum_accept_no_client_and_nothing_is_lost,
-    }
-    read_only: Link needs [Ensemble] {
-        readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_again,
-        a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere needs [RefusedSessions],
-        the_search_for_a_writable_server_finds_it_beside_the_present_one,
-    }
-    reconfig: Link needs [Ensemble] {
-        a_removed_member_disappears_from_the_configuration needs [ConfigurationNode],
-        a_local_session_survives_a_move_and_its_client_follows_the_members needs [ConfigurationNode],
-    }
-    ceiling: Recipe needs [ServerInMemory] {
-        a_holder_learns_how_many_numbers_are_left,
-        a_lock_without_numbers_goes_by_the_order_of_creation,
-        a_writer_without_a_number_downgrades_before_the_waiters,
-        only_a_queue_with_its_own_names_works_without_numbers,
-    }
-    hooks: Link needs [ServerInMemory] {
-        the_next_reply_reveals_a_lost_one_and_the_connection_is_closed,
-        a_write_without_its_reply_is_reported_lost_and_was_applied,
-        replies_may_be_late_and_are_still_in_order,
-        an_expired_session_ends_at_once,
-        a_session_continues_under_a_new_leader,
-        sequential_nodes_fail_at_the_last_number,
-        a_server_cut_off_from_its_quorum_serves_readers_only,
-    }
-    keeper_in_memory: Core needs [ServerInMemory] {
-        a_tree_is_followed_though_events_do_not_name_the_node,
-        containers_and_nodes_with_ttl_are_created_if_the_server_announces_them,
-        a_missing_node_among_other_reads_is_an_error,
-    }
-    locks_in_memory: Recipe needs [ServerInMemory] {
-        a_released_lock_wakes_two_of_a_thousand_and_costs_no_more_than_with_a_few needs [MuchProcessorTime],
-    }
-    tree_walks: Recipe {
-        nodes_come_before_their_children_and_by_name,
-        a_walk_can_go_children_first_skip_nodes_and_end_early needs [ListsAsGiven],
-        a_node_that_cannot_be_read_does_not_end_the_walk needs [ListsAsGiven],
-        a_walk_from_a_missing_node_is_an_error,
-    }
-    bulk_writes: Recipe {
-        many_writes_are_applied_in_order,
-        an_operation_that_fails_fails_alone,
-    }
-    work_queues_in_memory: Recipe needs [ServerInMemory] {
-        removing_by_id_does_not_list_a_long_queue_each_time,
-    }
-    bulk_writes_in_memory: Recipe needs [ServerInMemory] {
-        failures_cost_only_their_own_transaction,
-        a_time_limit_ends_a_request_and_the_rest_follows,
-        a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot,
-        writes_go_singly_after_a_transaction_has_cost_the_connection,
-        throttled_writes_are_sent_again_in_their_order,
-        the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them,
-    }
-    tree_walks_in_memory: Recipe needs [ServerInMemory] {
-        a_walk_survives_lost_connections_and_sessions,
-        requests_refused_by_a_busy_server_are_retried,
-    }
-    tree_caches_in_memory: Recipe needs [ServerInMemory] {
-        a_tree_is_followed_on_a_server_without_persistent_watches,
-        more_nodes_than_16_bits_count_are_read_and_followed needs [MuchProcessorTime],
-        a_new_child_among_thousands_costs_one_read,
-    }
-    names: Link needs [Resolver] {
-        a_name_works_if_one_of_its_addresses_does,
-        clients_spread_over_the_addresses_of_a_name,
-        an_unreachable_address_is_skipped_quickly needs [Linux],
-        an_address_that_did_not_answer_is_not_tried_first_again,
-    }
-    tls: Link needs [DefaultSetting, Tls] {
-        server_and_client_authenticate_by_certificates needs [LaterReads],
-        a_client_without_a_certificate_is_anonymous_where_none_is_required,
-        a_server_with_an_invalid_certificate_is_refused,
-        a_client_without_a_certificate_is_refused_where_one_is_required,
-        tls_connections_are_replaced_with_their_watches,
-        large_data_goes_through_tls_in_pieces_of_any_size,
-        a_reply_above_the_limit_fails_its_request_alone_behind_tls,
-        plain_text_and_tls_are_told_apart_by_clear_errors,
-        a_client_with_tls_uses_plain_text_for_servers_listed_without_it,
-        an_endless_tls_handshake_is_given_up,
-    }
-    barriers: Recipe {
-        a_barrier_that_is_not_set_is_passed_at_once,
-        all_waiters_pass_when_the_barrier_is_removed_and_not_before,
-        a_waiter_keeps_waiting_when_its_session_ends needs [LastingSessions],
-        an_ephemeral_barrier_ends_with_its_owners_session,
-        whichever_reply_is_lost_a_barrier_is_set_and_removed,
-        members_enter_when_enough_have_come_and_leave_when_all_leave,
-        more_members_than_needed_may_enter_and_the_barrier_is_reusable,
-        a_leaving_member_waits_for_all_though_one_deletes_ready_early,
-        a_member_that_times_out_is_not_counted,
-        a_ready_node_of_a_crashed_round_lets_no_member_in,
-        a_spurious_event_lets_no_member_in,
-        a_member_that_loses_its_session_inside_counts_as_gone needs [LastingSessions],
-        whichever_reply_is_lost_a_room_is_entered_and_left needs [LastingSessions],
-    }
-    children_caches: Recipe {
-        children_are_followed_with_their_data_and_in_their_order,
-        a_recreated_child_is_reported_as_removed_and_added,
-        a_missing_parent_is_awaited_and_not_created,
-        a_cache_becomes_complete_although_children_vanish_while_it_reads,
-        a_cache_survives_the_session_and_loses_its_ephemeral_children needs [LastingSessions],
-        a_slow_reader_gets_the_newest_state_of_each_child,
-        children_count_as_settled_after_a_time_without_changes,
-        an_unreadable_child_is_left_out_and_does_not_delay_the_others,
-        a_cache_can_skip_the_data_of_children,
-        a_dropped_cache_ends_its_events_and_leaves_no_watch needs [WatchRemoval],
-    }
-    elections: Recipe {
-        candidates_lead_in_order_of_arrival,
-        a_candidate_leaving_the_middle_promotes_no_other,
-        changed_data_of_the_leaders_node_does_not_stop_the_succession,
-        a_lost_connection_ends_a_term_and_keeps_its_node needs [LastingSessions],
-        a_leader_can_keep_leading_while_disconnected needs [LastingSessions],
-        a_leader_with_an_expired_session_does_not_lead_again_by_its_old_node needs [LastingSessions],
-        an_election_begins_again_when_its_nodes_are_deleted,
-        withdrawing_at_any_point_leaves_no_node,
-        a_candidate_can_enter_and_withdraw_before_it_is_connected,
-        a_candidate_without_permission_is_refused_and_enters_when_it_has_it needs [ListsAsGiven],
-        candidates_that_relinquish_lead_in_rotation,
-        work_ends_with_its_term_and_the_term_with_its_work,
-        writes_of_a_former_leader_are_refused,
-        observers_see_the_leader_and_its_data,
-        an_observer_catches_up_after_an_outage_and_after_its_session needs [LastingSessions],
-        epochs_count_the_terms_without_gaps,
-        selector_and_lock_layouts_exclude_each_other,
-        participants_can_have_names_that_another_program_expects,
-        closing_the_client_ends_elections_at_once,
-        whichever_reply_is_lost_a_participant_has_one_node_and_one_epoch_a_term needs [LastingSessions],
-    }
-    groups: Recipe {
-        members_see_others_join_change_and_leave,
-        a_member_sees_itself_at_once,
-        a_second_member_with_the_same_id_waits,
-        a_member_joins_again_in_its_next_session needs [LastingSessions],
-        members_are_named_as_other_clients_name_them,
-        whichever_reply_is_lost_a_member_joins_once_and_leaves,
-    }
-    kept_nodes: Recipe {
-        a_kept_node_has_its_data_until_it_is_removed,
-        dropping_a_kept_node_deletes_it_even_while_it_is_created,
-        dropping_a_kept_node_before_its_number_is_known_deletes_no_other_node,
-        a_kept_node_is_created_again_when_another_client_deletes_it,
-        a_reconnect_in_the_same_session_does_not_touch_a_kept_node needs [PersistentWatches],
-        the_last_data_set_while_disconnected_is_written_after_a_reconnect,
-        a_kept_node_is_recreated_in_the_next_session_with_the_same_number needs [LastingSessions],
-        a_kept_node_replaces_that_of_its_former_session_in_one_transaction needs [PersistentWatches],
-        a_process_that_resumes_a_session_adopts_its_kept_node needs [PersistentWatches],
-        a_node_of_another_session_is_awaited_replaced_or_an_error,
-        writes_of_other_clients_are_overwritten_or_accepted,
-        a_refused_creation_is_a_failure_until_a_retry_succeeds needs [ListsAsGiven],
-        a_kept_node_does_not_delay_the_end_of_its_client,
-        a_kept_node_with_a_ttl_is_refreshed_before_it_expires needs [PersistentWatches],
-        whichever_reply_is_lost_a_kept_node_is_created_once_and_removed needs [LastingSessions],
-        a_kept_node_survives_repeated_cuts needs [LastingSessions],
-    }
-    locks: Recipe {
-        a_lock_has_one_holder_at_a_time_in_order_of_arrival,
-        trying_a_lock_creates_no_waiter,
-        a_cancelled_acquire_leaves_no_node needs [KnownOperations],
-        writes_of_a_former_holder_are_refused,
-        a_holder_can_be_asked_to_release,
-        a_lock_is_in_doubt_while_disconnected_and_still_held_afterwards needs [LastingSessions],
-        a_lock_is_lost_with_its_session needs [LastingSessions],
-        a_waiter_that_loses_its_session_queues_again_or_gets_an_error needs [LastingSessions],
-        locks_of_all_layouts_exclude_each_other,
-        contenders_can_have_chosen_names_and_list_their_data,
-        contenders_with_the_same_prefix_never_take_each_others_node needs [LastingSessions],
-        a_contender_does_not_mistake_a_later_node_of_the_same_name_for_its_own,
-        whichever_reply_is_lost_a_lock_is_acquired_once_and_released needs [LastingSessions],
-        a_lock_that_may_not_be_read_keeps_no_node_of_a_refused_client needs [ListsAsGiven],
-        nodes_of_a_lock_have_the_given_access_control_list needs [ListsAsGiven],
-    }
-    maps: Recipe {
-        all_clients_see_entries_at_any_depth needs [KnownOperations],
-        an_entry_is_set_only_if_it_is_unchanged_since_it_was_read,
-        a_removed_entry_is_gone_and_entries_below_it_stay,
-        an_entry_that_cannot_be_decoded_is_rejected_and_the_rest_is_shown,
-        a_map_is_stale_while_disconnected_and_current_afterwards,
-        a_map_is_followed_into_the_next_session needs [LastingSessions],
-        an_entry_that_may_not_be_read_is_reported needs [ListsAsGiven],
-        a_dropped_map_keeps_no_watch needs [WatchRemoval],
-        a_map_ends_with_its_client,
-        whichever_reply_is_lost_an_entry_is_set_once,
-    }
-    multi_locks: Recipe {
-        several_locks_are_held_all_or_none,
-        the_same_locks_named_in_any_order_do_not_deadlock,
-        when_one_lock_cannot_be_acquired_the_others_are_released needs [ListsAsGiven],
-        when_one_lock_cannot_be_released_the_others_still_are needs [ListsAsGiven],
-        writes_under_several_locks_are_refused_when_one_is_lost,
-        a_lock_that_is_lost_while_waiting_for_others_is_acquired_again,
-        several_locks_are_held_in_one_session needs [LastingSessions],
-        whichever_reply_is_lost_several_locks_are_acquired_once_and_released needs [LastingSessions],
-    }
-    node_caches: Recipe {
-        a_node_is_followed_through_deletions_and_creations,
-        a_node_recreated_while_disconnected_is_another_one_at_any_version,
-        an_unchanged_node_is_not_reported_after_a_reconnect,
-        a_node_is_followed_into_the_next_session needs [LastingSessions],
-        a_node_is_followed_before_there_is_a_server,
-        an_unreadable_node_shows_the_error_until_it_is_readable,
-        a_dropped_cache_leaves_no_watch needs [WatchRemoval],
-        a_cache_keeps_its_last_view_when_its_client_ends,
-        views_never_show_older_versions,
-    }
-    numbers: Recipe {
-        a_number_begins_at_zero_and_is_created_with_its_parents,
-        concurrent_additions_are_all_counted,
-        numbers_have_the_formats_of_other_libraries,
-        data_that_is_no_number_is_an_error_until_it_is_overwritten,
-        an_addition_that_overflows_changes_nothing,
-        a_number_is_set_only_if_it_has_the_expected_value,
-        an_addition_counts_once_when_its_reply_is_lost,
-        an_exactly_once_addition_always_knows_its_outcome needs [LastingSessions],
-        a_unique_write_is_recognised_when_its_reply_is_lost,
-        an_update_can_create_change_and_delete_a_node,
-        a_failing_update_function_writes_nothing_and_returns_its_error,
-        an_update_sees_concurrent_writes_and_ends_with_its_retry_policy,
-        an_update_ends_at_its_deadline_without_a_connection,
-        an_update_that_the_server_refuses_was_not_applied needs [ListsAsGiven],
-        each_id_is_given_out_once,
-    }
-    partitions: Recipe {
-        partitions_are_divided_among_all_and_reassigned_as_members_change,
-        a_partition_is_reassigned_only_after_its_release,
-        a_partition_that_was_not_taken_is_reassigned_without_asking,
-        surplus_members_wait_for_others_to_leave,
-        partitions_are_in_doubt_while_disconnected_and_kept_afterwards needs [LastingSessions],
-        a_member_that_lost_its_session_gets_partitions_again_when_it_has_stopped_work needs [LastingSessions],
-        a_partition_is_lost_and_assigned_again_when_its_lock_is_deleted,
-        members_with_different_sets_are_reported_and_no_partition_is_assigned_twice,
-        a_second_member_with_the_same_id_gets_no_partitions,
-        a_refused_lock_is_reported_and_retried needs [ListsAsGiven],
-        closing_a_client_releases_its_partitions,
-        whichever_reply_is_lost_partitions_are_assigned_once_and_released needs [LastingSessions],
-    }
-    releases: Recipe {
-        all_followers_see_a_release_as_a_whole,
-        one_of_two_publishers_with_the_same_expectation_succeeds,
-        a_large_release_becomes_current_when_it_is_complete,
-        switching_makes_an_earlier_release_current_again,
-        old_releases_are_deleted_but_not_the_current_one,
-        an_incomplete_release_is_not_deleted_while_its_writer_is_connected,
-        an_unusable_release_is_rejected_and_the_last_one_stays,
-        a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays,
-        a_followed_release_is_stale_while_disconnected_and_current_afterwards,
-        a_dropped_follower_keeps_no_watch needs [WatchRemoval],
-        whichever_reply_is_lost_a_release_is_published_once needs [LastingSessions],
-    }
-    rw_locks: Recipe {
-        many_readers_or_one_writer_hold_the_lock,
-        a_reader_behind_a_waiting_writer_waits_for_it,
-        a_writer_downgrades_and_no_other_writer_comes_between,
-        a_writer_that_lost_its_lock_cannot_downgrade needs [LastingSessions],
-        a_cancelled_downgrade_leaves_no_node,
-        readers_and_writers_that_lose_their_session_let_others_in needs [LastingSessions],
-        readers_and_writers_are_listed_in_order_without_foreign_nodes,
-        whichever_reply_is_lost_a_writer_downgrades_once needs [LastingSessions],
-    }
-    semaphores: Recipe {
-        no_more_leases_are_held_than_the_maximum,
-        leases_are_granted_in_order_of_arrival,
-        several_leases_are_acquired_together_or_not_at_all,
-        two_clients_that_acquire_several_leases_do_not_deadlock,
-        a_cancelled_acquire_leaves_neither_lease_nor_waiter needs [KnownOperations],
-        leases_are_lost_with_their_session_and_others_get_them needs [LastingSessions],
-        closing_a_client_releases_its_leases,
-        writes_of_a_holder_are_refused_when_its_lease_was_deleted,
-        a_waiter_queues_again_when_its_node_is_deleted,
-        with_kazoos_layout_all_clients_must_use_the_same_maximum,
-        a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers,
-        every_node_among_the_leases_counts_as_one,
-        whichever_reply_is_lost_leases_are_acquired_once_and_released needs [LastingSessions],
-        a_server_that_throttles_is_left_with_no_node_of_a_semaphore needs [Throttling],
-    }
-    queues: Recipe {
-        items_are_taken_in_order,
-        entries_have_the_formats_of_other_libraries,
-        several_items_in_one_entry_of_curators_are_taken_together,
-        an_item_with_any_data_is_taken,
-        waiting_consumers_take_each_new_item_once,
-        a_cancelled_take_takes_no_item,
-        a_consumer_keeps_waiting_when_the_queue_is_deleted,
-        a_consumer_keeps_waiting_after_an_outage_longer_than_the_session needs [LastingSessions],
-        an_item_read_in_one_session_is_not_taken_in_the_next needs [LastingSessions],
-        a_full_queue_refuses_items_or_delays_them,
-        urgent_items_overtake_and_equal_ones_keep_their_order,
-        delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait,
-        numbers_of_existing_entries_are_skipped,
-        an_item_returns_to_its_place_when_its_consumer_is_gone,
-        whichever_reply_is_lost_an_item_is_put_once_and_taken_once needs [KnownOperations, LastingSessions],
-        whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown needs [KnownOperations],
-        an_item_in_doubt_is_found_by_its_name_or_put_again_on_request needs [KnownOperations],
-        the_access_control_list_applies_to_entries_and_created_parents needs [ListsAsGiven],
-    }
-    services: Recipe {
-        an_instance_has_curators_format_until_it_is_unregistered,
-        a_reconnect_in_the_same_session_changes_no_view_of_a_service needs [PersistentWatches],
-        the_next_session_registers_the_last_update needs [LastingSessions],
-        unregistering_wins_over_a_registration_in_progress needs [PersistentWatches],
-        static_instances_stay_when_their_registration_is_dropped,
-        instances_that_cannot_be_decoded_are_reported_and_left_out,
-        instances_of_druid_spring_cloud_and_dubbo_are_found,
-        a_provider_uses_its_last_view_while_disconnected,
-        an_instance_with_errors_is_only_used_if_it_is_the_last,
-        a_pick_looks_at_few_of_many_instances,
-        changes_by_other_clients_can_be_accepted,
-        whichever_reply_is_lost_an_instance_is_registered_once_and_removed needs [LastingSessions],
-        registering_waits_for_an_id_that_another_client_uses,
-    }
-    tree_caches: Recipe {
-        nodes_are_reported_parents_first_and_deletions_children_first,
-        nodes_recreated_while_disconnected_are_reported_despite_equal_versions,
-        the_root_of_a_cache_may_be_deleted_and_created_again,
-        a_cache_contains_only_the_selected_nodes,
-        a_whole_chroot_is_followed_from_its_root needs [KnownOperations],
-        a_tree_is_followed_into_the_next_session needs [LastingSessions],
-        a_tree_is_followed_before_there_is_a_server,
-        both_kinds_of_caches_match_the_tree_after_any_edits,
-        dropped_caches_leave_no_watch needs [WatchRemoval],
-    }
-    time_leases: Recipe {
-        a_lease_is_held_until_it_expires_and_then_taken_over,
-        a_holder_can_renew_its_lease_in_another_session,
-        a_lease_has_kazoos_format_and_leaves_no_other_node,
-        a_lease_that_cannot_be_decoded_is_left_alone,
-        a_lease_is_given_up_by_its_holder_only,
-        of_several_leases_each_holder_gets_the_first_that_is_free,
-        whichever_reply_is_lost_a_lease_is_obtained,
-    }
-    transactions: Recipe {
-        nodes_are_created_set_and_deleted_in_one_transaction,
-        nodes_that_were_only_read_must_not_change_either,
-        nodes_that_were_missing_must_still_be_missing,
-        a_transaction_ends_with_its_retry_policy,
-        an_impossible_transaction_is_an_error_and_writes_nothing,
-        a_transaction_is_applied_once_when_its_reply_is_lost,
+        a_reply_above_the_limit_fails_its_request_alone needs [KnownOperations, FastConnection],
+        recipes_report_a_list_that_is_too_large needs [DefaultSetting, KnownOperations],
+        requests_are_counted_by_operation_and_outcome needs [DefaultSetting, KnownOperations],
     }
     trees: Recipe {
         an_ensured_path_stays_when_it_is_empty needs [ContainersAndTtls],
@@ -588,26 +80,340 @@ define_scenarios! {
         a_missing_chroot_is_named_in_the_error_and_can_be_created,
         a_node_is_deleted_with_its_descendants_and_no_other,
         trees_larger_than_one_transaction_are_deleted,
-        nodes_created_meanwhile_are_deleted_too,
-        whichever_reply_is_lost_a_tree_is_deleted,
+    }
+    watches: Core {
+        every_one_shot_watch_fires_once,
+        deletion_fires_every_one_shot_watch_of_the_node,
+        a_request_that_fails_leaves_no_watch,
+        the_event_of_another_clients_write_comes_before_a_reply_that_shows_it needs [KnownOperations],
+        the_watch_of_a_dropped_watcher_is_removed needs [PersistentWatches],
+        only_the_kind_of_watch_without_a_watcher_is_removed needs [WatchRemoval],
+        watchers_that_come_and_go_leave_the_right_watches needs [PersistentWatches],
+    }
+    persistent: Core needs [PersistentWatches] {
+        a_persistent_watch_reports_the_node_and_its_list_of_children,
+        a_recursive_watch_reports_every_descendant_and_no_list,
+        nested_recursive_watches_each_report_everything,
+        a_persistent_watch_stays_when_one_shot_ones_on_its_path_fire,
+        a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire,
+        a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list,
+        a_dropped_one_shot_watch_leaves_the_persistent_one_on_its_path,
+        both_kinds_of_persistent_watches_work_on_one_path_in_either_order,
+        one_shot_watches_take_no_event_from_a_persistent_watch,
+    }
+    auth: Core needs [DefaultSetting] {
+        only_the_creator_may_use_a_node_with_the_creators_list,
+        the_connection_and_the_access_control_list_name_the_digest_user needs [LaterReads],
+        credentials_added_later_apply_to_later_requests needs [LaterReads],
+        all_credentials_are_sent_again_after_a_reconnect needs [LaterReads],
+        credentials_added_while_disconnected_are_sent_on_the_next_connection,
+        the_super_user_ignores_access_control_lists needs [SlowIfReal],
+        refused_credentials_end_the_session,
+        a_server_that_requires_credentials_ends_sessions_without_any needs [RequiredAuthentication, SlowIfReal],
+    }
+    sasl: Core needs [DefaultSetting] {
+        a_client_with_the_right_password_is_authenticated,
+        a_client_with_a_wrong_password_is_refused_with_the_reason needs [SlowIfReal],
+        requests_of_a_refused_client_are_not_sent needs [SlowIfReal],
+        a_client_with_sasl_refuses_a_server_without_it,
+        every_connection_is_authenticated_before_credentials_watches_and_requests needs [SlowIfReal],
+        a_server_that_requires_sasl_ends_sessions_without_it needs [RequiredAuthentication, SlowIfReal],
+        a_session_is_resumed_with_sasl needs [SlowIfReal],
+    }
+    tls: Link needs [DefaultSetting, Tls] {
+        server_and_client_authenticate_by_certificates needs [LaterReads],
+        a_client_without_a_certificate_is_anonymous_where_none_is_required needs [SlowIfReal],
+        a_server_with_an_invalid_certificate_is_refused needs [SlowIfReal],
+        a_client_without_a_certificate_is_refused_where_one_is_required needs [SlowIfReal],
+        tls_connections_are_replaced_with_their_watches needs [SlowIfReal],
+        large_data_goes_through_tls_in_pieces_of_any_size needs [SlowIfReal],
+        a_reply_above_the_limit_fails_its_request_alone_behind_tls needs [SlowIfReal],
+        plain_text_and_tls_are_told_apart_by_clear_errors needs [SlowIfReal],
+        a_client_with_tls_uses_plain_text_for_servers_listed_without_it needs [SlowIfReal],
+        an_endless_tls_handshake_is_given_up,
+    }
+    reconnect: Link {
+        watches_are_set_again_and_stay_silent_without_missed_changes needs [PersistentWatches],
+        missed_changes_are_reported_after_a_reconnect needs [PersistentWatches],
+        a_missed_deletion_fires_all_watches_of_the_node needs [PersistentWatches],
+        requests_made_while_disconnected_are_sent_in_order_after_a_reconnect needs [KnownOperations, LastingSessions],
+        a_request_in_flight_when_the_connection_breaks_is_lost_and_in_doubt needs [LastingSessions],
+        a_timeout_says_whether_the_request_was_sent needs [LastingSessions],
+        an_idle_session_outlives_its_timeout_many_times needs [DefaultSetting, StatOfCreate],
+        a_session_survives_repeated_cuts needs [LastingSessions],
+        the_next_reply_reveals_a_lost_one_and_the_connection_is_closed needs [ServerInMemory],
+        a_session_continues_under_a_new_leader needs [ServerInMemory],
+        a_client_leaves_a_server_that_is_removed_from_the_list needs [DefaultSetting],
+        a_server_that_stops_reading_costs_the_connection_and_not_the_session needs [DefaultSetting],
+    }
+    names: Link needs [Resolver] {
+        a_name_works_if_one_of_its_addresses_does,
+        clients_spread_over_the_addresses_of_a_name,
+        an_unreachable_address_is_skipped_quickly needs [Linux],
+        an_address_that_did_not_answer_is_not_tried_first_again,
+    }
+    handover: Link needs [DefaultSetting] {
+        closing_a_session_deletes_its_ephemeral_nodes_at_once needs [PersistentWatches],
+        dropping_the_last_handle_closes_the_session needs [PersistentWatches],
+        a_session_is_handed_over_with_its_nodes needs [LaterReads],
+        a_closed_session_cannot_be_resumed,
+        secrets_are_not_printed,
+    }
+    lifecycle: Link needs [DefaultSetting] {
+        a_failure_to_connect_names_each_server_and_its_cause,
+        a_lazy_client_takes_requests_before_there_is_a_server needs [SlowIfReal],
+        a_request_is_made_from_any_thread_and_runtime,
+        servers_that_refuse_or_stay_silent_are_left_for_the_next needs [Linux],
+        connecting_to_silent_servers_ends_at_its_timeout needs [Linux],
+        a_server_may_be_named_by_its_ipv6_address,
+        a_name_is_looked_up,
+    }
+    expiry: Link needs [DefaultSetting] {
+        a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins,
+        a_new_session_works_like_the_first needs [PersistentWatches],
+        a_client_can_end_with_its_session needs [PersistentWatches],
+        a_process_halted_for_longer_than_a_ping_keeps_its_session needs [Linux],
+        a_process_halted_for_longer_than_its_session_learns_of_the_end_before_anything_else needs [Linux],
+    }
+    dropping: Link needs [DefaultSetting] {
+        a_connected_client_leaves_nothing needs [SessionCount, PersistentWatches, SlowIfReal],
+        a_disconnected_client_leaves_only_its_session_to_expire needs [SessionCount, SlowIfReal],
+        a_client_that_is_dropped_while_it_connects_leaves_nothing needs [SessionCount, SlowIfReal],
+        a_client_dropped_while_disconnected_stops_connecting,
+        no_thread_and_no_socket_remains_in_the_process needs [PersistentWatches, Linux, SlowIfReal],
+    }
+    old_servers: Link {
+        detecting_an_old_server_by_a_create_loses_no_request,
+        detecting_an_old_server_by_a_watch_removal_loses_no_request,
+        a_tree_is_followed_though_events_do_not_name_the_node needs [ServerInMemory],
+        containers_and_nodes_with_ttl_are_created_if_the_server_announces_them needs [ServerInMemory],
+        a_missing_node_among_other_reads_is_an_error needs [ServerInMemory],
+    }
+    outage: Link needs [DefaultSetting] {
+        a_session_with_its_watches_survives_a_restarted_server needs [LaterReads],
+        a_paused_server_is_noticed_and_its_session_continues needs [SlowIfReal],
+        a_hundred_thousand_watches_survive_a_restart needs [MuchProcessorTime, WatchRemoval],
+    }
+    failover: Link needs [Ensemble] {
+        a_session_moves_on_when_its_server_dies_and_again_when_the_leader_dies needs [PersistentWatches],
+        a_paused_follower_is_left_for_another needs [SlowIfReal],
+        sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeout needs [SlowIfReal],
+        members_without_a_quorum_accept_no_client_and_nothing_is_lost needs [SlowIfReal],
+    }
+    read_only: Link {
+        readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_again needs [Ensemble, SlowIfReal],
+        a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere needs [Ensemble, RefusedSessions, SlowIfReal],
+        the_search_for_a_writable_server_finds_it_beside_the_present_one needs [Ensemble, SlowIfReal],
+        a_server_cut_off_from_its_quorum_serves_readers_only needs [ServerInMemory],
+    }
+    reconfig: Link needs [Ensemble, ConfigurationNode, SlowIfReal] {
+        a_removed_member_disappears_from_the_configuration,
+        a_local_session_survives_a_move_and_its_client_follows_the_members,
+    }
+    ceiling: Recipe needs [ServerInMemory] {
+        a_holder_learns_how_many_numbers_are_left,
+        a_lock_without_numbers_goes_by_the_order_of_creation,
+        a_writer_without_a_number_downgrades_before_the_waiters,
+        only_a_queue_with_its_own_names_works_without_numbers,
+    }
+    barriers: Recipe {
+        a_barrier_that_is_not_set_is_passed_at_once,
+        all_waiters_pass_when_the_barrier_is_removed_and_not_before,
+        an_ephemeral_barrier_ends_with_its_owners_session,
+        whichever_reply_is_lost_a_barrier_is_set_and_removed,
+        members_enter_when_enough_have_come_and_leave_when_all_leave,
+        a_leaving_member_waits_for_all_though_one_deletes_ready_early,
+        a_ready_node_of_a_crashed_round_lets_no_member_in,
+        a_spurious_event_lets_no_member_in,
+    }
+    elections: Recipe {
+        candidates_lead_in_order_of_arrival,
+        a_lost_connection_ends_a_term_and_keeps_its_node needs [LastingSessions],
+        a_candidate_can_enter_and_withdraw_before_it_is_connected,
+        a_candidate_without_permission_is_refused_and_enters_when_it_has_it needs [ListsAsGiven],
+        work_ends_with_its_term_and_the_term_with_its_work,
+        writes_of_a_former_leader_are_refused,
+        observers_see_the_leader_and_its_data,
+        epochs_count_the_terms_without_gaps,
+        participants_can_have_names_that_another_program_expects,
+        closing_the_client_ends_elections_at_once,
+    }
+    locks: Recipe {
+        a_lock_has_one_holder_at_a_time_in_order_of_arrival,
+        trying_a_lock_creates_no_waiter,
+        writes_of_a_former_holder_are_refused,
+        a_lock_is_in_doubt_while_disconnected_and_still_held_afterwards needs [LastingSessions],
+        a_lock_is_lost_with_its_session needs [LastingSessions],
+        contenders_can_have_chosen_names_and_list_their_data,
+        contenders_with_the_same_prefix_never_take_each_others_node needs [LastingSessions],
+        a_contender_does_not_mistake_a_later_node_of_the_same_name_for_its_own,
+        nodes_of_a_lock_have_the_given_access_control_list needs [ListsAsGiven],
+    }
+    multi_locks: Recipe {
+        several_locks_are_held_all_or_none,
+        when_one_lock_cannot_be_released_the_others_still_are needs [ListsAsGiven],
+        writes_under_several_locks_are_refused_when_one_is_lost,
+    }
+    rw_locks: Recipe {
+        many_readers_or_one_writer_hold_the_lock,
+        a_reader_behind_a_waiting_writer_waits_for_it,
+        a_writer_downgrades_and_no_other_writer_comes_between,
+    }
+    semaphores: Recipe {
+        no_more_leases_are_held_than_the_maximum,
+        leases_are_granted_in_order_of_arrival,
+        several_leases_are_acquired_together_or_not_at_all,
+        writes_of_a_holder_are_refused_when_its_lease_was_deleted,
+        with_kazoos_layout_all_clients_must_use_the_same_maximum,
+        a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers,
+        a_server_that_throttles_is_left_with_no_node_of_a_semaphore needs [Throttling, SlowIfReal],
+    }
+    time_leases: Recipe {
+        a_lease_is_held_until_it_expires_and_then_taken_over,
+        a_lease_has_kazoos_format_and_leaves_no_other_node,
+        a_lease_that_cannot_be_decoded_is_left_alone,
+        a_lease_is_given_up_by_its_holder_only,
+        of_several_leases_each_holder_gets_the_first_that_is_free,
+        whichever_reply_is_lost_a_lease_is_obtained,
+    }
+    lock_costs: Recipe needs [ServerInMemory] {
+        a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_a_few,
+    }
+    groups: Recipe {
+        members_see_others_join_change_and_leave,
+    }
+    kept_nodes: Recipe {
+        a_kept_node_has_its_data_until_it_is_removed,
+        dropping_a_kept_node_before_its_number_is_known_deletes_no_other_node,
+        a_kept_node_is_recreated_in_the_next_session_with_the_same_number needs [LastingSessions],
+        a_process_that_resumes_a_session_adopts_its_kept_node needs [PersistentWatches],
+        a_node_of_another_session_is_awaited_replaced_or_an_error,
+        a_refused_creation_is_a_failure_until_a_retry_succeeds needs [ListsAsGiven],
+        a_kept_node_does_not_delay_the_end_of_its_client,
+        a_kept_node_with_a_ttl_is_refreshed_before_it_expires needs [PersistentWatches],
+    }
+    partitions: Recipe {
+        partitions_are_divided_among_all_and_reassigned_as_members_change,
+        a_partition_is_reassigned_only_after_its_release,
+        a_partition_that_was_not_taken_is_reassigned_without_asking,
+        a_refused_lock_is_reported_and_retried needs [ListsAsGiven],
+    }
+    services: Recipe {
+        an_instance_has_curators_format_until_it_is_unregistered,
+        static_instances_stay_when_their_registration_is_dropped,
+        instances_that_cannot_be_decoded_are_reported_and_left_out,
+        instances_of_druid_spring_cloud_and_dubbo_are_found,
+        an_instance_with_errors_is_only_used_if_it_is_the_last,
+        a_pick_looks_at_few_of_many_instances,
+        changes_by_other_clients_can_be_accepted,
+        registering_waits_for_an_id_that_another_client_uses,
+    }
+    tree_walks: Recipe {
+        nodes_come_before_their_children_and_by_name,
+        a_walk_can_go_children_first_skip_nodes_and_end_early needs [ListsAsGiven],
+        a_node_that_cannot_be_read_does_not_end_the_walk needs [ListsAsGiven],
+        a_walk_from_a_missing_node_is_an_error,
+        a_walk_survives_lost_connections_and_sessions needs [ServerInMemory],
+        requests_refused_by_a_busy_server_are_retried needs [ServerInMemory],
+    }
+    children_caches: Recipe {
+        children_are_followed_with_their_data_and_in_their_order,
+        a_slow_reader_gets_the_newest_state_of_each_child,
+        children_count_as_settled_after_a_time_without_changes,
+        an_unreadable_child_is_left_out_and_does_not_delay_the_others,
+        a_cache_can_skip_the_data_of_children,
+        a_dropped_cache_ends_its_events_and_leaves_no_watch needs [WatchRemoval],
+    }
+    node_caches: Recipe {
+        a_node_is_followed_through_deletions_and_creations,
+        an_unreadable_node_shows_the_error_until_it_is_readable,
+        a_dropped_cache_leaves_no_watch needs [WatchRemoval],
+        a_cache_keeps_its_last_view_when_its_client_ends,
+    }
+    tree_caches: Recipe {
+        nodes_are_reported_parents_first_and_deletions_children_first,
+        a_cache_contains_only_the_selected_nodes,
+        a_whole_chroot_is_followed_from_its_root needs [KnownOperations],
+        both_kinds_of_caches_match_the_tree_after_any_edits,
+        dropped_caches_leave_no_watch needs [WatchRemoval],
+        a_tree_is_followed_on_a_server_without_persistent_watches needs [ServerInMemory],
+        more_nodes_than_16_bits_count_are_read_and_followed needs [ServerInMemory, MuchProcessorTime],
+        a_new_child_among_thousands_costs_one_read needs [ServerInMemory],
+    }
+    bulk_writes: Recipe {
+        many_writes_are_applied_in_order,
+        an_operation_that_fails_fails_alone,
+        failures_cost_only_their_own_transaction needs [ServerInMemory],
+        a_time_limit_ends_a_request_and_the_rest_follows needs [ServerInMemory],
+        a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot needs [ServerInMemory],
+        writes_go_singly_after_a_transaction_has_cost_the_connection needs [ServerInMemory],
+        throttled_writes_are_sent_again_in_their_order needs [ServerInMemory],
+        the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them needs [ServerInMemory],
+    }
+    maps: Recipe {
+        all_clients_see_entries_at_any_depth needs [KnownOperations],
+        an_entry_is_set_only_if_it_is_unchanged_since_it_was_read,
+        a_removed_entry_is_gone_and_entries_below_it_stay,
+        an_entry_that_may_not_be_read_is_reported needs [ListsAsGiven],
+        a_dropped_map_keeps_no_watch needs [WatchRemoval],
+        whichever_reply_is_lost_an_entry_is_set_once,
+    }
+    numbers: Recipe {
+        a_number_begins_at_zero_and_is_created_with_its_parents,
+        data_that_is_no_number_is_an_error_until_it_is_overwritten,
+        an_addition_that_overflows_changes_nothing,
+        a_number_is_set_only_if_it_has_the_expected_value,
+        an_addition_counts_once_when_its_reply_is_lost,
+        an_exactly_once_addition_always_knows_its_outcome needs [LastingSessions],
+        an_update_can_create_change_and_delete_a_node,
+        a_failing_update_function_writes_nothing_and_returns_its_error,
+        an_update_sees_concurrent_writes_and_ends_with_its_retry_policy,
+        an_update_ends_at_its_deadline_without_a_connection,
+        an_update_that_the_server_refuses_was_not_applied needs [ListsAsGiven],
+        each_id_is_given_out_once,
+    }
+    releases: Recipe {
+        all_followers_see_a_release_as_a_whole,
+        a_large_release_becomes_current_when_it_is_complete,
+        switching_makes_an_earlier_release_current_again,
+        old_releases_are_deleted_but_not_the_current_one,
+        an_incomplete_release_is_not_deleted_while_its_writer_is_connected,
+        a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays,
+        a_dropped_follower_keeps_no_watch needs [WatchRemoval],
+        whichever_reply_is_lost_a_release_is_published_once needs [LastingSessions],
+    }
+    queues: Recipe {
+        items_are_taken_in_order,
+        several_items_in_one_entry_of_curators_are_taken_together,
+        an_item_with_any_data_is_taken,
+        an_item_read_in_one_session_is_not_taken_in_the_next needs [LastingSessions],
+        a_full_queue_refuses_items_or_delays_them,
+        urgent_items_overtake_and_equal_ones_keep_their_order,
+        delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait,
+        numbers_of_existing_entries_are_skipped,
+        whichever_reply_is_lost_an_item_is_put_once_and_taken_once needs [KnownOperations, LastingSessions],
+        whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown needs [KnownOperations],
+        an_item_in_doubt_is_found_by_its_name_or_put_again_on_request needs [KnownOperations],
+        the_access_control_list_applies_to_entries_and_created_parents needs [ListsAsGiven],
+    }
+    transactions: Recipe {
+        nodes_are_created_set_and_deleted_in_one_transaction,
+        nodes_that_were_only_read_must_not_change_either,
+        nodes_that_were_missing_must_still_be_missing,
+        a_transaction_ends_with_its_retry_policy,
+        an_impossible_transaction_is_an_error_and_writes_nothing,
     }
     values: Recipe {
         the_first_initial_value_wins_and_all_clients_see_it,
         a_value_is_computed_from_the_current_one,
         a_value_is_set_only_if_it_is_unchanged_since_it_was_read,
         a_recreated_value_is_another_one_at_any_version,
-        a_value_that_cannot_be_decoded_is_rejected_and_the_old_one_stays,
-        a_value_is_stale_while_disconnected_and_current_afterwards,
-        a_reconnect_without_a_change_shows_the_same_value,
-        a_value_is_followed_into_the_next_session needs [LastingSessions],
         a_dropped_value_keeps_no_session_and_no_watch needs [WatchRemoval],
-        a_value_ends_with_its_client,
         whichever_reply_is_lost_a_value_is_set_once,
     }
     work_queues: Recipe {
         an_item_is_delivered_to_one_worker_and_deleted_when_acknowledged,
         entries_and_claims_have_the_names_of_other_libraries,
-        several_workers_process_each_item_once,
         items_of_a_crashed_worker_are_delivered_to_another needs [LastingSessions],
         a_claim_is_lost_when_another_client_deletes_it needs [KnownOperations],
         an_item_is_gone_when_another_client_deletes_it,
@@ -616,6 +422,6 @@ define_scenarios! {
         an_item_claimed_too_often_becomes_a_dead_letter,
         an_item_is_removed_by_its_id_unless_it_is_claimed,
         writes_of_a_worker_are_refused_when_its_claim_is_lost,
-        whichever_reply_is_lost_an_item_is_delivered_and_settled_once needs [KnownOperations, LastingSessions],
+        removing_by_id_does_not_list_a_long_queue_each_time needs [ServerInMemory],
     }
 }

@@ -72,12 +72,17 @@ pub(super) fn next_event(watcher: &mut Watcher) -> impl Future<Output = EventAnd
     in_time(async move { event_and_path(watcher.changed().await.unwrap()) })
 }
 
+/// Polls a future once.
+pub(super) fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
+    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
+}
+
 /// Returns all events that a watcher has ready.
 ///
 /// Events of earlier changes come before every reply, so after any request these are all of them.
 pub(super) fn received_events(watcher: &mut Watcher) -> Vec<EventAndPath> {
     let mut all = Vec::new();
-    while let Poll::Ready(Some(event)) = pin!(watcher.next()).poll(&mut Context::from_waker(Waker::noop())) {
+    while let Poll::Ready(Some(event)) = poll_once(watcher.next()) {
         all.push(event_and_path(event.unwrap()));
     }
     all

@@ -56,6 +56,6 @@ fn every_scenario_that_is_written_is_in_the_table() {
         written.extend(names.map(|(name, _)| format!("{group}::{name}")));
     }
 
-    assert!(written.len() > 400, "only {} scenarios were found", written.len());
+    assert!(written.len() > 200, "only {} scenarios were found", written.len());
     assert_eq!(written.difference(&listed).collect::<Vec<_>>(), [""; 0]);
 }

@@ -6,29 +6,12 @@ use zk_proto::{
     AuthInfo,
     client::{Client, Error},
     code::ErrorCode,
-    recipes::{CacheEvent, CacheEvents, ChildrenCache, ChildrenView},
+    recipes::{ChildrenCache, ChildrenView},
     record::Acl,
 };
 
+use super::tree_caches::expect_events;
 use crate::conformance::{TestContext, in_time, wait_until};
-
-/// Waits for the next event, and returns it as text.
-async fn next_event(events: &mut CacheEvents) -> String {
-    match in_time(events.next()).await.expect("there is more to come") {
-        CacheEvent::Added { path, node } => format!("+{path}={}", String::from_utf8_lossy(&node.data)),
-        CacheEvent::Updated { path, node, .. } => format!("*{path}={}", String::from_utf8_lossy(&node.data)),
-        CacheEvent::Removed { path, .. } => format!("-{path}"),
-        CacheEvent::Synced { .. } => "synced".to_owned(),
-        CacheEvent::Stale => "stale".to_owned(),
-        other => format!("{other:?}"),
-    }
-}
-
-async fn expect_events<const N: usize>(events: &mut CacheEvents, expected: [&str; N]) {
-    for expected in expected {
-        assert_eq!(next_event(events).await, expected);
-    }
-}
 
 /// Waits until the cache shows exactly these children, and is not stale.
 async fn wait_for_children<const N: usize>(cache: &ChildrenCache, names: [&str; N]) -> ChildrenView {
@@ -61,88 +44,6 @@ pub async fn children_are_followed_with_their_data_and_in_their_order(context: T
     assert_eq!(view.get("b").unwrap().data, "2");
     assert_eq!((cache.get("b").unwrap().stat.version, cache.get("a")), (0, None));
     assert!(ChildrenCache::new(&client, "/parent/").is_err(), "no path");
-}
-
-pub async fn a_recreated_child_is_reported_as_removed_and_added(context: TestContext) {
-    let line = context.line();
-    let (client, other) = (context.connect(&line.through).await, context.client().await);
-    other.create("/parent", b"").await.unwrap();
-    other.create("/parent/a", b"old").await.unwrap();
-    let cache = ChildrenCache::new(&client, "/parent").unwrap();
-    let mut events = cache.events();
-    expect_events(&mut events, ["+/parent/a=old", "synced"]).await;
-
-    line.sever();
-    expect_events(&mut events, ["stale"]).await;
-    other.delete("/parent/a").await.unwrap();
-    other.create("/parent/a", b"new").await.unwrap();
-    assert_eq!(cache.get("a").unwrap().data, "old", "it shows what it has");
-    line.mend();
-
-    expect_events(&mut events, ["-/parent/a", "+/parent/a=new", "synced"]).await;
-    other.multi().delete("/parent/a", None).create("/parent/a", b"newer").await.unwrap();
-    expect_events(&mut events, ["-/parent/a", "+/parent/a=newer"]).await;
-}
-
-pub async fn a_missing_parent_is_awaited_and_not_created(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
-    let cache = ChildrenCache::new(&client, "/above/parent").unwrap();
-    let mut events = cache.events();
-    expect_events(&mut events, ["synced"]).await;
-    assert!(!cache.snapshot().has_parent());
-
-    for round in ["1", "2"] {
-        _ = other.create("/above", b"").await;
-        other.create("/above/parent", b"").await.unwrap();
-        other.create("/above/parent/a", round.as_bytes()).await.unwrap();
-        expect_events(&mut events, [&*format!("+/above/parent/a={round}")]).await;
-        assert!(cache.snapshot().has_parent());
-        other.delete("/above/parent/a").await.unwrap();
-        other.delete("/above/parent").await.unwrap();
-        expect_events(&mut events, ["-/above/parent/a"]).await;
-        let mut view = cache.snapshot();
-        while view.has_parent() {
-            view = in_time(cache.changed(&view)).await.unwrap();
-        }
-    }
-    assert_eq!(other.exists("/above/parent").await.unwrap(), None);
-}
-
-pub async fn a_cache_becomes_complete_although_children_vanish_while_it_reads(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
-    other.create("/parent", b"").await.unwrap();
-    for _ in 0..20 {
-        for name in 0..10 {
-            other.create(&format!("/parent/{name}"), b"").await.unwrap();
-        }
-        let cache = ChildrenCache::new(&client, "/parent").unwrap();
-        let deleted: Vec<_> = (0..10).map(|name| other.delete(&format!("/parent/{name}")).send()).collect();
-
-        in_time(cache.synced()).await.unwrap();
-
-        for deleted in deleted {
-            in_time(deleted).await.unwrap();
-        }
-        wait_for_children(&cache, []).await;
-    }
-}
-
-pub async fn a_cache_survives_the_session_and_loses_its_ephemeral_children(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    client.create("/parent", b"").await.unwrap();
-    client.create("/parent/mine", b"").ephemeral().await.unwrap();
-    client.create("/parent/kept", b"").await.unwrap();
-    let cache = ChildrenCache::new(&client, "/parent").unwrap();
-    let mut events = cache.events();
-    expect_events(&mut events, ["+/parent/kept=", "+/parent/mine=", "synced"]).await;
-
-    line.expire(&client).await;
-    line.mend();
-
-    expect_events(&mut events, ["stale", "-/parent/mine", "synced"]).await;
-    client.create("/parent/again", b"").ephemeral().await.unwrap();
-    expect_events(&mut events, ["+/parent/again="]).await;
 }
 
 pub async fn a_slow_reader_gets_the_newest_state_of_each_child(context: TestContext) {
@@ -227,7 +128,8 @@ pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestCo
     let cache = ChildrenCache::new(&client, "/parent").unwrap();
     let absent = ChildrenCache::new(&client, "/absent").unwrap();
     wait_for_children(&cache, ["a"]).await;
-    wait_for_children(&absent, []).await;
+    assert!(!wait_for_children(&absent, []).await.has_parent());
+    assert_eq!(client.exists("/absent").await.unwrap(), None, "a cache creates no node");
     let mut events = cache.events();
     expect_events(&mut events, ["+/parent/a=", "synced"]).await;
 

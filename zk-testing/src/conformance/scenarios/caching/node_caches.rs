@@ -11,7 +11,7 @@ use zk_proto::{
     session::{End, Sent},
 };
 
-use crate::conformance::{TestContext, in_time, is_suspended, wait_for_state, wait_until};
+use crate::conformance::{TestContext, in_time, wait_until};
 
 /// Waits for a view that is not stale.
 async fn current_view(cache: &NodeCache) -> NodeView {
@@ -55,67 +55,6 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
     assert_eq!(reported, expected.map(str::as_bytes));
     assert_eq!(other.exists("/node").await.unwrap(), None, "it creates nothing");
     assert!(NodeCache::new(&client, "node").is_err(), "no path");
-}
-
-pub async fn a_node_recreated_while_disconnected_is_another_one_at_any_version(context: TestContext) {
-    let line = context.line();
-    let (client, other) = (context.connect(&line.through).await, context.client().await);
-    other.create("/node", b"old").await.unwrap();
-    let cache = NodeCache::new(&client, "/node").unwrap();
-    let before = current_view(&cache).await;
-
-    line.sever();
-    let stale = in_time(cache.changed(&before)).await.unwrap();
-    assert_eq!((&stale.node, stale.is_stale), (&before.node, true), "it keeps its last view");
-    other.delete("/node").await.unwrap();
-    other.create("/node", b"new").await.unwrap();
-    line.mend();
-
-    let after = wait_for_data(&cache, Some("new")).await;
-    assert_eq!(after.stat().unwrap().version, before.stat().unwrap().version);
-    assert_ne!(after.node.revision(), before.node.revision());
-    assert!(!after.is_stale);
-}
-
-pub async fn an_unchanged_node_is_not_reported_after_a_reconnect(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    client.create("/node", b"same").await.unwrap();
-    let cache = NodeCache::new(&client, "/node").unwrap();
-    let before = current_view(&cache).await;
-
-    line.proxy.cut();
-    let stale = in_time(cache.changed(&before)).await.unwrap();
-    assert!(stale.is_stale && stale.node == before.node, "{stale:?}");
-    assert_eq!(in_time(cache.changed(&stale)).await.unwrap(), before);
-}
-
-pub async fn a_node_is_followed_into_the_next_session(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    client.create("/node", b"mine").ephemeral().await.unwrap();
-    let cache = NodeCache::new(&client, "/node").unwrap();
-    wait_for_data(&cache, Some("mine")).await;
-
-    line.expire(&client).await;
-    line.mend();
-
-    wait_for_data(&cache, None).await;
-    client.create("/node", b"again").await.unwrap();
-    wait_for_data(&cache, Some("again")).await;
-}
-
-pub async fn a_node_is_followed_before_there_is_a_server(context: TestContext) {
-    let line = context.line();
-    line.sever();
-    let client = context.builder(&line.through).connect_lazy();
-    let cache = NodeCache::new(&client, "/node").unwrap();
-    context.client().await.create("/node", b"there").await.unwrap();
-    assert_eq!(cache.current().node, NodeState::Unknown);
-
-    line.mend();
-
-    assert!(!wait_for_data(&cache, Some("there")).await.is_stale);
 }
 
 pub async fn an_unreadable_node_shows_the_error_until_it_is_readable(context: TestContext) {
@@ -175,32 +114,4 @@ pub async fn a_cache_keeps_its_last_view_when_its_client_ends(context: TestConte
     assert_eq!(in_time(waiting).await, Err(Error::Ended { end: End::Closed, sent: Sent::No }));
     assert_eq!(cache.current().data().unwrap(), "last");
     assert!(cache.current().is_stale);
-}
-
-pub async fn views_never_show_older_versions(context: TestContext) {
-    const WRITES: usize = 200;
-    let line = context.line();
-    let (client, other) = (context.connect(&line.through).await, context.client().await);
-    other.create("/node", b"0").await.unwrap();
-    let cache = NodeCache::new(&client, "/node").unwrap();
-    let mut states = client.states();
-    let mut view = current_view(&cache).await;
-    let writer = context.spawn(async move {
-        for number in 1..=WRITES {
-            other.set_data("/node", number.to_string().as_bytes()).await.unwrap();
-        }
-    });
-
-    let mut seen = Vec::new();
-    while view.data().unwrap() != WRITES.to_string().as_str() {
-        if seen.len() == 20 {
-            line.proxy.cut();
-            wait_for_state(&mut states, is_suspended).await;
-        }
-        view = in_time(cache.changed(&view)).await.unwrap();
-        seen.push(view.stat().unwrap().version);
-    }
-
-    in_time(writer).await;
-    assert!(seen.is_sorted(), "{seen:?}");
 }

@@ -1,14 +1,17 @@
 //! Caches of a tree, with a recursive watch and with one-shot watches.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use zk_proto::{
     client::{Client, Error},
-    recipes::{CacheEvent, CacheEvents, CacheView, CachedNode, TreeCache, TreeCacheBuilder},
-    request::{Op, Version},
+    code::OpCode,
+    metrics::Metrics,
+    recipes::{CacheEvent, CacheEvents, CacheView, CachedNode, ChildrenCache, TreeCache, TreeCacheBuilder},
+    request::{Create2, Op, Version},
 };
 
 use crate::{
+    TestServer,
     conformance::{TestContext, in_time, wait_until},
     sim::Rng,
 };
@@ -31,19 +34,11 @@ fn written(event: CacheEvent) -> String {
     }
 }
 
-async fn expect_events<const N: usize>(events: &mut CacheEvents, expected: [&str; N]) {
+/// Asserts that these are the next events.
+pub(super) async fn expect_events<const N: usize>(events: &mut CacheEvents, expected: [&str; N]) {
     for expected in expected {
         assert_eq!(written(in_time(events.next()).await.expect("there is more to come")), expected);
     }
-}
-
-/// Returns the events until the whole tree was read.
-async fn until_synced(events: &mut CacheEvents) -> Vec<String> {
-    let mut reported: Vec<String> = Vec::new();
-    while reported.last().is_none_or(|last| last != "synced") {
-        reported.push(written(in_time(events.next()).await.expect("there is more to come")));
-    }
-    reported
 }
 
 /// Waits until the cache shows a view that meets a condition, and is not stale.
@@ -100,66 +95,6 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
     }
 }
 
-pub async fn nodes_recreated_while_disconnected_are_reported_despite_equal_versions(context: TestContext) {
-    for kind in 0..2 {
-        let line = context.line();
-        let (client, other) = (context.connect(&line.through).await, context.client().await);
-        create(&other, ["/root", "/root/dir", "/root/dir/old", "/root/leaf", "/root/same"]).await;
-        let [one, each] = builders(&client, "/root");
-        let cache = [one, each].into_iter().nth(kind).unwrap().start();
-        let mut events = cache.events();
-        let mut begun = until_synced(&mut events).await;
-        begun.sort_unstable();
-        assert_eq!(begun, ["+/root/dir/old=", "+/root/dir=", "+/root/leaf=", "+/root/same=", "+/root=", "synced"]);
-
-        line.sever();
-        expect_events(&mut events, ["stale"]).await;
-        let before = ["/root/leaf", "/root/dir"].map(|path| cache.get(path).unwrap().stat);
-        for path in ["/root/leaf", "/root/dir/old", "/root/dir"] {
-            other.delete(path).await.unwrap();
-        }
-        create(&other, ["/root/leaf", "/root/dir", "/root/dir/new"]).await;
-        line.mend();
-
-        let gone = ["-/root/leaf", "-/root/dir/old", "-/root/dir"];
-        let come = ["+/root/dir=", "+/root/dir/new=", "+/root/leaf="];
-        let reported = until_synced(&mut events).await;
-        for expected in gone.iter().chain(&come) {
-            assert_eq!(reported.iter().filter(|event| event == expected).count(), 1, "{reported:?}");
-        }
-        assert_eq!(reported.len(), 7, "nothing else: {reported:?}");
-        let after = ["/root/leaf", "/root/dir"].map(|path| cache.get(path).unwrap().stat);
-        for (before, after) in before.iter().zip(after) {
-            assert_eq!((before.version, before.cversion.max(1)), (after.version, after.cversion.max(1)));
-            assert_ne!(before.czxid, after.czxid);
-        }
-        for path in ["/root/dir/new", "/root/dir", "/root/leaf", "/root/same", "/root"] {
-            other.delete(path).await.unwrap();
-        }
-    }
-}
-
-pub async fn the_root_of_a_cache_may_be_deleted_and_created_again(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
-    for builder in builders(&client, "/above/root") {
-        let cache = builder.start();
-        let mut events = cache.events();
-        expect_events(&mut events, ["synced"]).await;
-        for _ in 0..3 {
-            create(&other, ["/above", "/above/root"]).await;
-            expect_events(&mut events, ["+/above/root="]).await;
-            other.create("/above/root/a", b"").await.unwrap();
-            expect_events(&mut events, ["+/above/root/a="]).await;
-            for path in ["/above/root/a", "/above/root", "/above"] {
-                other.delete(path).await.unwrap();
-            }
-            expect_events(&mut events, ["-/above/root/a", "-/above/root"]).await;
-        }
-        assert!(!cache.snapshot().has_root());
-        assert_eq!(other.exists("/above").await.unwrap(), None, "it creates nothing");
-    }
-}
-
 pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
     let (client, other) = (context.client().await, context.client().await);
     create(&other, ["/root", "/root/a", "/root/a/b", "/root/a/b/c", "/root/closed", "/root/closed/x"]).await;
@@ -199,40 +134,6 @@ pub async fn a_whole_chroot_is_followed_from_its_root(context: TestContext) {
         client.delete("/a/b").await.unwrap();
         client.delete("/a").await.unwrap();
         expect_events(&mut events, ["-/a/b", "-/a"]).await;
-    }
-}
-
-pub async fn a_tree_is_followed_into_the_next_session(context: TestContext) {
-    for kind in 0..2 {
-        let line = context.line();
-        let client = context.connect(&line.through).await;
-        let root = format!("/root{kind}");
-        client.create(&root, b"").await.unwrap();
-        client.create(&format!("{root}/mine"), b"").ephemeral().await.unwrap();
-        let cache = builders(&client, &root).into_iter().nth(kind).unwrap().start();
-        let mut events = cache.events();
-        let mine = format!("{root}/mine");
-        expect_events(&mut events, [&*format!("+{root}="), &*format!("+{mine}="), "synced"]).await;
-
-        line.expire(&client).await;
-        line.mend();
-
-        expect_events(&mut events, ["stale", &*format!("-{mine}"), "synced"]).await;
-        client.create(&mine, b"").ephemeral().await.unwrap();
-        expect_events(&mut events, [&*format!("+{mine}=")]).await;
-    }
-}
-
-pub async fn a_tree_is_followed_before_there_is_a_server(context: TestContext) {
-    let line = context.line();
-    line.sever();
-    let client = context.builder(&line.through).connect_lazy();
-    let caches = builders(&client, "/root").map(TreeCacheBuilder::start);
-    create(&context.client().await, ["/root", "/root/a"]).await;
-    line.mend();
-
-    for cache in caches {
-        assert_eq!(paths(&in_time(cache.synced()).await.unwrap()), ["/root", "/root/a"]);
     }
 }
 
@@ -297,14 +198,150 @@ pub async fn dropped_caches_leave_no_watch(context: TestContext) {
     let client = context.client().await;
     let session = client.session().unwrap();
     create(&client, ["/root", "/root/a"]).await;
-    let each = builders(&client, "/root").map(TreeCacheBuilder::start);
-    for cache in &each {
-        in_time(cache.synced()).await.unwrap();
+    let builders = ["/root", "/absent"].into_iter().flat_map(|root| builders(&client, root));
+    let each: Vec<_> = builders.map(TreeCacheBuilder::start).collect();
+    for (cache, has_root) in each.iter().zip([true, true, false, false]) {
+        assert_eq!(in_time(cache.synced()).await.unwrap().has_root(), has_root);
     }
+    assert_eq!(client.exists("/absent").await.unwrap(), None, "a cache creates no node");
     assert!(!context.watched_paths(session).is_empty());
 
     drop(each);
 
     wait_until(|| context.watched_paths(session).is_empty()).await;
     in_time(Client::close(&client)).await;
+}
+
+pub async fn a_tree_is_followed_on_a_server_without_persistent_watches(context: TestContext) {
+    // One server does not support persistent watches, the other sends their events in another form.
+    for is_old in [true, false] {
+        let builder = TestServer::builder().options(move |options| {
+            options.persistent_watches = !is_old;
+            options.optimized_watches = !is_old;
+        });
+        let server = builder.start().unwrap();
+        let client = context.connect(&server.address().to_string()).await;
+        client.create("/root", b"").await.unwrap();
+        client.create("/root/a", b"").await.unwrap();
+        let cache = TreeCache::new(&client, "/root").unwrap();
+        let mut events = cache.events();
+
+        // An old server closes the connection over the unsupported request, and the session
+        // continues.
+        assert_eq!(in_time(cache.synced()).await.unwrap().len(), 2);
+        let session = client.session();
+        let first = next_changes(&mut events, 2).await;
+        client.create("/root/b", b"1").await.unwrap();
+        client.set_data("/root/a", b"2").await.unwrap();
+        let mut then = next_changes(&mut events, 2).await;
+
+        then.sort_unstable();
+        assert_eq!(first, ["+/root", "+/root/a"]);
+        assert_eq!(then, ["*/root/a", "+/root/b"]);
+        assert_eq!(client.session(), session);
+    }
+}
+
+pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
+    for count in [200, 2_000] {
+        let server = context.test_server();
+        let client = context.connect(&server.address().to_string()).await;
+        let parent = format!("/{count}");
+        client.create(&parent, b"").await.unwrap();
+        let paths: Vec<String> = (0..count).map(|number| format!("{parent}/{number}")).collect();
+        let ops = paths.iter().map(|path| Op::Create(Create2::new(path, b"1")));
+        ops.fold(client.multi(), |multi, op| multi.op(op)).await.unwrap();
+        let children = ChildrenCache::new(&client, &parent).unwrap();
+        let tree = TreeCache::new(&client, &parent).unwrap();
+        in_time(children.synced()).await.unwrap();
+        in_time(tree.synced()).await.unwrap();
+        let before = client.metrics();
+
+        client.create(&format!("{parent}/new"), b"1").await.unwrap();
+        let mut view = children.snapshot();
+        while view.get("new").is_none() {
+            view = in_time(children.changed(&view)).await.unwrap();
+        }
+        let mut whole = tree.snapshot();
+        while whole.len() < count + 2 {
+            whole = in_time(tree.changed(&whole)).await.unwrap();
+        }
+
+        let after = client.metrics();
+        let cost = |op| answered_requests(&after, op) - answered_requests(&before, op);
+        assert_eq!(
+            (cost(OpCode::GetData), cost(OpCode::GetChildren2)),
+            (2, 0),
+            "of {count} children, one for each cache"
+        );
+        assert_eq!(view.len(), count + 1);
+    }
+}
+
+/// Returns the number of answered requests of an operation. Reads count one by one, although
+/// several may share a frame.
+fn answered_requests(metrics: &Metrics, op: OpCode) -> u64 {
+    metrics.operations.iter().find(|tally| tally.op == op).map_or(0, |tally| tally.ok + tally.errors)
+}
+
+/// Returns the next changes.
+async fn next_changes(events: &mut CacheEvents, count: usize) -> Vec<String> {
+    let mut reported = Vec::new();
+    while reported.len() < count {
+        match in_time(events.next()).await.unwrap() {
+            CacheEvent::Added { path, .. } => reported.push(format!("+{path}")),
+            CacheEvent::Updated { path, .. } => reported.push(format!("*{path}")),
+            CacheEvent::Removed { path, .. } => reported.push(format!("-{path}")),
+            _ => {}
+        }
+    }
+    reported
+}
+
+/// Creates a tree of 300 nodes with 233 children each.
+async fn create_tree(client: &Client) -> usize {
+    const NODES: usize = 300;
+    const CHILDREN: usize = 233;
+    client.create("/big", b"").await.unwrap();
+    let mut count = 1;
+    for node in 0..NODES {
+        let parent = format!("/big/{node}");
+        let paths: Vec<String> = (0..CHILDREN).map(|child| format!("{parent}/{child}")).collect();
+        let mut multi = client.multi().create(&parent, b"");
+        for path in &paths {
+            multi = multi.op(Op::Create(Create2::new(path, b"data")));
+        }
+        count += multi.await.unwrap().len();
+    }
+    count
+}
+
+/// CURATOR-690: with a counter of 16 bits, caches of larger trees were never complete.
+pub async fn more_nodes_than_16_bits_count_are_read_and_followed(context: TestContext) {
+    let server = context.test_server();
+    let client = context.connect(&server.address().to_string()).await;
+    let count = create_tree(&client).await;
+    assert!(count > 1 << 16, "{count}");
+    let session = client.session();
+
+    for builder in
+        [TreeCache::builder(&client, "/big"), TreeCache::builder(&client, "/big").map(|b| b.watch_each_node())]
+    {
+        let begun = Instant::now();
+        let cache = builder.unwrap().start();
+        let view = in_time(cache.synced()).await.unwrap();
+        assert_eq!(view.len(), count);
+        eprintln!("{count} nodes are read in {:?}", begun.elapsed());
+
+        let mut events = cache.events();
+        let mut reported = 0;
+        while !matches!(in_time(events.next()).await, Some(CacheEvent::Synced { .. })) {
+            reported += 1;
+        }
+        assert_eq!(reported, count);
+        client.set_data("/big/299/232", b"last").await.unwrap();
+        let changed = in_time(events.next()).await.unwrap();
+        assert_eq!(changed.path(), Some("/big/299/232"));
+    }
+    assert_eq!(client.session(), session);
 }

@@ -8,19 +8,24 @@ use std::{
     time::Duration,
 };
 
-use crate::ensemble::Direction;
 use zk_proto::{
     client::{Client, Error, Watcher},
-    code::{AddWatchMode::Persistent, AddWatchMode::PersistentRecursive},
+    code::{
+        AddWatchMode::{Persistent, PersistentRecursive},
+        OpCode,
+    },
     session::{
-        DisconnectReason, Sent, State, WatchedEventKind::NodeChildrenChanged, WatchedEventKind::NodeCreated,
-        WatchedEventKind::NodeDataChanged, WatchedEventKind::NodeDeleted, WatchedEventKind::Resync,
+        DisconnectReason, Sent, State,
+        WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted, Resync},
     },
 };
 
-use crate::conformance::{
-    TestContext, in_time, is_connected, is_suspended, next_event, received_events, wait_for_resume, wait_for_state,
-    wait_until,
+use crate::{
+    conformance::{
+        TestContext, in_time, is_connected, is_suspended, next_event, received_events, wait_for_resume, wait_for_state,
+        wait_until,
+    },
+    ensemble::Direction,
 };
 
 /// One watch of each kind on `/node`, and one on its absence on `/missing`.
@@ -185,25 +190,6 @@ pub async fn a_request_in_flight_when_the_connection_breaks_is_lost_and_in_doubt
     assert_eq!(in_time(watched_again).await.unwrap().0, "data");
 }
 
-pub async fn a_request_that_never_reached_the_server_is_in_doubt_too(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    let mut states = client.states();
-
-    line.proxy.black_hole(Direction::ToServer);
-    let written = client.create("/node", b"").send();
-    // Requests go out in order, so this one is sent when the timeout has passed.
-    let limit = Duration::from_millis(50);
-    let error = in_time(client.exists("/").resend().timeout(limit)).await.unwrap_err();
-    assert_eq!(error, Error::TimedOut { sent: Sent::Perhaps });
-    line.sever();
-    wait_for_state(&mut states, is_suspended).await;
-    line.mend();
-
-    assert_eq!(in_time(written).await.unwrap_err(), Error::Lost);
-    assert_eq!(in_time(client.exists("/node")).await.unwrap(), None);
-}
-
 pub async fn a_timeout_says_whether_the_request_was_sent(context: TestContext) {
     let line = context.line();
     let client = context.connect(&line.through).await;
@@ -218,38 +204,6 @@ pub async fn a_timeout_says_whether_the_request_was_sent(context: TestContext) {
     line.mend();
 
     assert_eq!(in_time(client.get_children("/")).await.unwrap().0.len(), 0);
-}
-
-pub async fn the_watch_of_a_request_that_timed_out_is_removed(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-
-    line.proxy.black_hole(Direction::ToClient);
-    let limit = Duration::from_millis(50);
-    let error = in_time(client.exists("/node").watch().timeout(limit)).await.unwrap_err();
-    assert_eq!(error, Error::TimedOut { sent: Sent::Perhaps });
-    line.mend();
-    in_time(client.sync("/")).await.unwrap();
-    in_time(client.sync("/")).await.unwrap();
-
-    assert_eq!(context.watched_paths(client.session().unwrap()), Vec::<String>::new());
-}
-
-pub async fn a_silent_server_is_left_after_two_thirds_of_the_timeout(context: TestContext) {
-    let line = context.line();
-    let timeout = Duration::from_secs(3);
-    let client = in_time(context.builder(&line.through).session_timeout(timeout).connect()).await.unwrap();
-    let session = client.session();
-    let mut states = client.states();
-
-    line.proxy.black_hole(Direction::ToClient);
-    let state = wait_for_state(&mut states, is_suspended).await;
-    assert!(matches!(state, State::Suspended { cause: DisconnectReason::Silence, .. }), "{state:?}");
-    line.mend();
-
-    let state = wait_for_state(&mut states, is_connected).await;
-    assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
-    assert_eq!(client.session(), session);
 }
 
 pub async fn an_idle_session_outlives_its_timeout_many_times(context: TestContext) {
@@ -307,22 +261,94 @@ pub async fn a_session_survives_repeated_cuts(context: TestContext) {
     assert_eq!(received_events(&mut absent), [(NodeCreated, "/list/last".to_string())]);
 }
 
-pub async fn the_watch_of_a_watcher_dropped_while_disconnected_is_not_set_again(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    let (_, dropped) = client.exists("/dropped").watch().await.unwrap();
-    let (_, kept) = client.exists("/kept").watch().await.unwrap();
-    let session = client.session().unwrap();
+pub async fn the_next_reply_reveals_a_lost_one_and_the_connection_is_closed(context: TestContext) {
+    let server = context.test_server();
+    let client = context.connect(&server.connect_string()).await;
+    let session = client.session();
     let mut states = client.states();
 
-    line.sever();
-    wait_for_state(&mut states, is_suspended).await;
-    drop(dropped);
-    line.mend();
-    in_time(client.sync("/")).await.unwrap();
+    server.swallow_reply(OpCode::Create2);
+    let written = client.create("/node", b"").send();
+    let behind = client.exists("/node").resend().send();
 
-    let expected = client.root().to_server("/kept").into_owned();
-    assert_eq!(context.watched_paths(session), [expected]);
-    drop(kept);
-    wait_until(|| context.watched_paths(session).is_empty()).await;
+    let state = wait_for_state(&mut states, is_suspended).await;
+    assert!(matches!(state, State::Suspended { cause: DisconnectReason::Violation(_), .. }), "{state:?}");
+    assert_eq!(in_time(written).await.unwrap_err(), Error::Lost);
+    wait_for_state(&mut states, is_connected).await;
+    assert!(in_time(behind).await.unwrap().is_some(), "it was applied");
+    assert_eq!(client.session(), session);
+}
+
+pub async fn a_session_continues_under_a_new_leader(context: TestContext) {
+    let server = context.test_server();
+    let client = context.connect(&server.connect_string()).await;
+    let (_, before) = client.create("/before", b"").ephemeral().await.unwrap();
+    let mut states = client.states();
+
+    server.begin_epoch();
+    server.restart();
+    wait_for_resume(&mut states).await;
+
+    let (_, after) = client.create("/after", b"").await.unwrap();
+    assert_eq!(after.czxid.0 >> 32, (before.czxid.0 >> 32) + 1);
+    assert_eq!(client.exists("/before").await.unwrap(), Some(before));
+}
+
+pub async fn a_client_leaves_a_server_that_is_removed_from_the_list(context: TestContext) {
+    let (old, new) = (context.proxy(), context.proxy());
+    let client = context.connect(&old.connect_string()).await;
+    let session = client.session();
+    let (_, mut watcher) = client.exists("/nowhere").watch().await.unwrap();
+    let mut states = client.states();
+
+    let before: Vec<_> = (0..50).map(|_| client.exists("/").send()).collect();
+    client.set_servers(new.connect_string().parse().unwrap());
+    let behind: Vec<_> = (0..50).map(|_| client.exists("/").send()).collect();
+
+    let state = wait_for_state(&mut states, is_suspended).await;
+    assert!(matches!(state, State::Suspended { cause: DisconnectReason::Left, .. }), "{state:?}");
+    let state = wait_for_state(&mut states, is_connected).await;
+    assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
+    assert_eq!((client.server().unwrap().port, client.session()), (new.port(), session));
+    for request in before.into_iter().chain(behind) {
+        assert!(in_time(request).await.unwrap().is_some(), "nothing is lost by moving");
+    }
+    assert_eq!(received_events(&mut watcher), []);
+    wait_until(|| old.connections() == 0).await;
+}
+
+pub async fn a_server_that_stops_reading_costs_the_connection_and_not_the_session(context: TestContext) {
+    let line = context.line();
+    let client =
+        in_time(context.builder(&line.through).session_timeout(Duration::from_secs(2)).connect()).await.unwrap();
+    let session = client.session();
+    client.create("/node", b"").await.unwrap();
+    let mut states = client.states();
+
+    // More than all buffers on the way can hold.
+    line.proxy.black_hole(Direction::ToServer);
+    let large = vec![b'x'; 900_000];
+    let stuck: Vec<_> = (0..16).map(|_| client.set_data("/node", &large).send()).collect();
+    let state = wait_for_state(&mut states, is_suspended).await;
+    assert!(matches!(state, State::Suspended { cause: DisconnectReason::Silence, .. }), "{state:?}");
+    line.sever();
+    line.mend();
+
+    let (mut done, mut lost) = (0, 0);
+    for pending in stuck {
+        match in_time(pending).await {
+            Ok(_) => done += 1,
+            Err(Error::Lost) => lost += 1,
+            // More than the backlog can hold.
+            Err(error) => assert_eq!(error, Error::Full),
+        }
+    }
+    assert!(
+        lost > 0 && done > 0,
+        "{lost} were sent and {done} were still queued when the client gave up the connection"
+    );
+    assert_eq!(client.session(), session);
+    let (data, stat) = in_time(client.get_data("/node")).await.unwrap();
+    assert_eq!(data, large);
+    assert!((done..=done + lost).contains(&stat.version), "{} of {done} and {lost} in doubt", stat.version);
 }

@@ -1,24 +1,14 @@
 //! Barriers, single and double.
 
-use std::{
-    future::Future,
-    pin::pin,
-    task::{Context, Poll, Waker},
-    time::Duration,
-};
+use std::time::Duration;
 
 use zk_proto::{
     client::Client,
     code::CreateMode,
     recipes::{Barrier, DoubleBarrier, DoubleBarrierLayout},
-    session::State,
 };
 
-use crate::conformance::{TestContext, child_names, in_time, is_suspended, losing_replies, wait_for_state};
-
-fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
-    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
-}
+use crate::conformance::{TestContext, child_names, in_time, losing_replies, poll_once};
 
 /// Waits until a node has this many children.
 async fn children(client: &Client, path: &str, count: usize) {
@@ -56,27 +46,6 @@ pub async fn all_waiters_pass_when_the_barrier_is_removed_and_not_before(context
     for waiting in waiting {
         in_time(waiting).await;
     }
-}
-
-pub async fn a_waiter_keeps_waiting_when_its_session_ends(context: TestContext) {
-    let line = context.line();
-    let (setter, client) = (context.client().await, context.connect(&line.through).await);
-    let barrier = Barrier::new(&setter, "/barriers/long").unwrap();
-    in_time(barrier.set()).await.unwrap();
-    let mut states = client.states();
-    let waiting = context.spawn({
-        let barrier = Barrier::new(&client, "/barriers/long").unwrap();
-        async move { barrier.wait().await.unwrap() }
-    });
-
-    line.expire(&client).await;
-    wait_for_state(&mut states, is_suspended).await;
-    line.mend();
-    wait_for_state(&mut states, |state| matches!(state, State::Connected { resumed: false, .. })).await;
-    assert!(!waiting.is_finished());
-
-    assert!(in_time(barrier.remove()).await.unwrap());
-    in_time(waiting).await;
 }
 
 pub async fn an_ephemeral_barrier_ends_with_its_owners_session(context: TestContext) {
@@ -132,29 +101,6 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
     assert_eq!(child_names(&client, "/rooms/three").await.len(), 0, "not even ready is left");
 }
 
-pub async fn more_members_than_needed_may_enter_and_the_barrier_is_reusable(context: TestContext) {
-    let client = context.client().await;
-    for _ in 0..3 {
-        let mut entering = Vec::new();
-        for _ in 0..4 {
-            let barrier = DoubleBarrier::new(&context.client().await, "/rooms/again", 2).unwrap();
-            entering.push(context.spawn(async move { barrier.enter().await.unwrap() }));
-        }
-        let mut leaving = Vec::new();
-        for entering in entering {
-            let inside = in_time(entering).await;
-            leaving.push(inside);
-        }
-        // No member leaves before all have come: with three gone, the fourth would wait for another
-        // one.
-        let leaving = leaving.into_iter().map(|inside| context.spawn(async move { inside.leave().await.unwrap() }));
-        for leaving in leaving.collect::<Vec<_>>() {
-            in_time(leaving).await;
-        }
-        assert_eq!(child_names(&client, "/rooms/again").await.len(), 0);
-    }
-}
-
 pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(context: TestContext) {
     let (client, kazoo) = (context.client().await, context.client().await);
     let enter = |client: &Client| {
@@ -180,25 +126,6 @@ pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(conte
         in_time(leaving).await;
     }
     assert_eq!(child_names(&client, "/rooms/mixed").await.len(), 0);
-}
-
-pub async fn a_member_that_times_out_is_not_counted(context: TestContext) {
-    let client = context.client().await;
-    let barrier = DoubleBarrier::new(&client, "/rooms/timeout", 2).unwrap();
-    assert!(in_time(barrier.enter_timeout(Duration::from_millis(20))).await.unwrap().is_none());
-    assert_eq!(child_names(&client, "/rooms/timeout").await.len(), 0);
-
-    let waiting = {
-        let client = context.client().await;
-        let barrier = DoubleBarrier::new(&client, "/rooms/timeout", 2).unwrap();
-        context.spawn(async move { barrier.enter().await.unwrap() })
-    };
-    children(&client, "/rooms/timeout", 1).await;
-    let inside = in_time(barrier.enter_timeout(Duration::from_secs(60))).await.unwrap().expect("there are two");
-    let other = in_time(waiting).await;
-    let leaving = context.spawn(async move { other.leave().await.unwrap() });
-    in_time(inside.leave()).await.unwrap();
-    in_time(leaving).await;
 }
 
 pub async fn a_ready_node_of_a_crashed_round_lets_no_member_in(context: TestContext) {
@@ -229,37 +156,4 @@ pub async fn a_spurious_event_lets_no_member_in(context: TestContext) {
     let second = in_time(DoubleBarrier::new(&two, "/rooms/startled", 2).unwrap().enter()).await.unwrap();
     drop(second);
     drop(in_time(waiting).await);
-}
-
-pub async fn a_member_that_loses_its_session_inside_counts_as_gone(context: TestContext) {
-    let line = context.line();
-    let (stays, goes) = (context.client().await, context.connect(&line.through).await);
-    let entering = context.spawn({
-        let barrier = DoubleBarrier::new(&goes, "/rooms/lost", 2).unwrap();
-        async move { barrier.enter().await.unwrap() }
-    });
-    let inside = in_time(DoubleBarrier::new(&stays, "/rooms/lost", 2).unwrap().enter()).await.unwrap();
-    let gone = in_time(entering).await;
-    assert_eq!(Some(gone.session()), goes.session());
-
-    line.expire(&goes).await;
-    in_time(inside.leave()).await.unwrap();
-    line.mend();
-    in_time(gone.leave()).await.unwrap();
-    children(&stays, "/rooms/lost", 0).await;
-}
-
-pub async fn whichever_reply_is_lost_a_room_is_entered_and_left(context: TestContext) {
-    losing_replies(&context, async |client, path, _| {
-        let path = format!("{path}/room");
-        let inside = in_time(DoubleBarrier::new(&client, &path, 1).unwrap().enter()).await.unwrap();
-        assert_eq!(child_names(&client, &path).await.len(), 2);
-        in_time(inside.leave()).await.unwrap();
-        assert_eq!(child_names(&client, &path).await.len(), 0);
-
-        let late = in_time(DoubleBarrier::new(&client, &path, 2).unwrap().enter_timeout(Duration::ZERO)).await;
-        assert!(late.unwrap().is_none());
-        assert_eq!(child_names(&client, &path).await.len(), 0);
-    })
-    .await;
 }

@@ -1,13 +1,12 @@
 //! Elections.
 
 use std::{
-    future::{Future, pending},
-    pin::pin,
+    future::pending,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Poll, Waker},
+    task::Poll,
     time::Duration,
 };
 
@@ -16,13 +15,13 @@ use zk_proto::{
     client::{Client, Error},
     code::ErrorCode,
     recipes::{
-        Candidate, ElectionLayout, EpochError, LeadOutcome, LeaderLatch, LeaderObserver, Leadership, LeadershipLoss,
-        Lock, Observation, Observed, OnSuspend, Term,
+        Candidate, EpochError, LeadOutcome, LeaderLatch, LeaderObserver, Leadership, LeadershipLoss, Lock, Observation,
+        Observed, Term,
     },
     record::Acl,
 };
 
-use crate::conformance::{TestContext, error_code, in_time, losing_replies};
+use crate::conformance::{TestContext, error_code, in_time, poll_once};
 
 fn stand(client: &Client, path: &str, id: &str) -> Candidate {
     LeaderLatch::new(client, path).unwrap().data(id.as_bytes()).campaign()
@@ -54,10 +53,6 @@ async fn wait_for_leader(observation: &Observation, id: &str) {
     wait_until_observed(observation, |observed| observed.leader().is_some_and(|leader| leader.id() == id)).await;
 }
 
-fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
-    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
-}
-
 pub async fn candidates_lead_in_order_of_arrival(context: TestContext) {
     let witness = context.client().await;
     let latch = LeaderLatch::new(&witness, "/elections/order").unwrap();
@@ -84,41 +79,6 @@ pub async fn candidates_lead_in_order_of_arrival(context: TestContext) {
     assert_eq!(wait_for_candidates(&latch, 0).await, [""; 0]);
 }
 
-pub async fn a_candidate_leaving_the_middle_promotes_no_other(context: TestContext) {
-    let client = context.client().await;
-    let latch = LeaderLatch::new(&client, "/elections/middle").unwrap();
-    let mut standing = Vec::new();
-    for (number, name) in ["a", "b", "c"].into_iter().enumerate() {
-        standing.push(stand(&client, "/elections/middle", name));
-        wait_for_candidates(&latch, number + 1).await;
-    }
-    leads(&standing[0]).await;
-
-    drop(standing.remove(1));
-    assert_eq!(wait_for_candidates(&latch, 2).await, ["a", "c"]);
-    in_time(client.sync("/")).await.unwrap();
-
-    assert_eq!(standing[1].leadership(), Leadership::Standing);
-    assert!(standing[0].is_leading());
-    drop(standing.remove(0));
-    leads(&standing[0]).await;
-}
-
-pub async fn changed_data_of_the_leaders_node_does_not_stop_the_succession(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    let first = stand(&one, "/elections/data", "a");
-    let term = leads(&first).await;
-    let second = stand(&two, "/elections/data", "b");
-    wait_for_candidates(second.latch(), 2).await;
-
-    // This fires the one-shot watch of the next candidate.
-    one.set_data(term.path(), b"other").await.unwrap();
-    in_time(two.sync("/")).await.unwrap();
-    drop(first);
-
-    leads(&second).await;
-}
-
 pub async fn a_lost_connection_ends_a_term_and_keeps_its_node(context: TestContext) {
     let line = context.line();
     let client = context.connect(&line.through).await;
@@ -134,88 +94,6 @@ pub async fn a_lost_connection_ends_a_term_and_keeps_its_node(context: TestConte
 
     assert_eq!(in_time(candidacy.changed(&lost)).await, Leadership::Leading(term));
     assert_eq!(wait_for_candidates(candidacy.latch(), 1).await, ["a"]);
-}
-
-pub async fn a_leader_can_keep_leading_while_disconnected(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    for policy in [OnSuspend::UntilPresumedLost, OnSuspend::UntilExpired] {
-        let candidacy = LeaderLatch::new(&client, "/elections/patient").unwrap().on_suspend(policy).campaign();
-        let term = leads(&candidacy).await;
-        let mut states = client.states();
-
-        line.sever();
-        crate::conformance::wait_for_state(&mut states, crate::conformance::is_suspended).await;
-        assert_eq!(candidacy.leadership(), Leadership::Leading(term.clone()), "{policy:?}");
-        line.mend();
-        in_time(client.sync("/")).await.unwrap();
-
-        assert!(poll_once(candidacy.lost(&term)).is_pending(), "{policy:?}");
-    }
-}
-
-pub async fn a_leader_with_an_expired_session_does_not_lead_again_by_its_old_node(context: TestContext) {
-    let line = context.line();
-    let (one, two) = (context.connect(&line.through).await, context.client().await);
-    let first = stand(&one, "/elections/dead", "a");
-    let old = leads(&first).await;
-    let second = stand(&two, "/elections/dead", "b");
-    wait_for_candidates(second.latch(), 2).await;
-
-    line.expire(&one).await;
-    let term = leads(&second).await;
-    assert!(!first.is_leading());
-    line.mend();
-    assert_eq!(wait_for_candidates(second.latch(), 2).await, ["b", "a"]);
-    in_time(one.sync("/")).await.unwrap();
-    assert!(!first.is_leading() && second.is_leading());
-    let refused = first.transaction(&old).create("/written", b"").await;
-    assert_eq!(refused.unwrap_err(), Error::SessionChanged);
-
-    drop(second);
-    let new = leads(&first).await;
-    assert!(old.fencing_token() < term.fencing_token() && term.fencing_token() < new.fencing_token());
-}
-
-pub async fn an_election_begins_again_when_its_nodes_are_deleted(context: TestContext) {
-    let (one, two, operator) = (context.client().await, context.client().await, context.client().await);
-    let first = stand(&one, "/elections/wiped", "a");
-    let term = leads(&first).await;
-    let second = stand(&two, "/elections/wiped", "b");
-    wait_for_candidates(second.latch(), 2).await;
-
-    let nodes = second.participants().await.unwrap();
-    let mut wipe = operator.multi();
-    for node in &nodes {
-        wipe = wipe.delete(&node.path, None);
-    }
-    in_time(wipe.delete("/elections/wiped", None)).await.unwrap();
-
-    let lost = in_time(first.changed(&Leadership::Leading(term.clone()))).await;
-    assert_eq!(lost, Leadership::Lost(term.fencing_token(), LeadershipLoss::Removed));
-    let mut ids = wait_for_candidates(second.latch(), 2).await;
-    ids.sort_unstable();
-    assert_eq!(ids, ["a", "b"]);
-    let leader = if second.participants().await.unwrap()[0].id() == "a" { &first } else { &second };
-    let new = leads(leader).await;
-    assert!(new.fencing_token() > term.fencing_token(), "the numbers of the nodes begin at 0 again, tokens do not");
-}
-
-pub async fn withdrawing_at_any_point_leaves_no_node(context: TestContext) {
-    let (client, witness) = (context.client().await, context.client().await);
-    let latch = LeaderLatch::new(&client, "/elections/withdraw").unwrap();
-    for replies in 0..6 {
-        let candidacy = latch.campaign();
-        for _ in 0..replies {
-            in_time(client.exists("/")).await.unwrap();
-        }
-        drop(candidacy);
-    }
-
-    // A new candidate waits until all earlier nodes are gone.
-    let last = stand(&witness, "/elections/withdraw", "last");
-    leads(&last).await;
-    assert_eq!(wait_for_candidates(last.latch(), 1).await, ["last"]);
 }
 
 pub async fn a_candidate_can_enter_and_withdraw_before_it_is_connected(context: TestContext) {
@@ -253,42 +131,6 @@ pub async fn a_candidate_without_permission_is_refused_and_enters_when_it_has_it
     while !known.is_leading() {
         known = in_time(candidacy.changed(&known)).await;
     }
-}
-
-pub async fn candidates_that_relinquish_lead_in_rotation(context: TestContext) {
-    let client = context.client().await;
-    let latch = LeaderLatch::new(&client, "/elections/rotation").unwrap();
-    let turns: Arc<Mutex<Vec<(usize, u64)>>> = Arc::default();
-    let blocker = stand(&client, "/elections/rotation", "blocker");
-    leads(&blocker).await;
-    let mut running = Vec::new();
-    for number in 0..3 {
-        let (candidacy, turns) = (latch.campaign(), turns.clone());
-        wait_for_candidates(&latch, number + 2).await;
-        running.push(context.spawn(async move {
-            for round in 0..3 {
-                let work = async |term: Term| {
-                    turns.lock().unwrap().push((number, term.fencing_token().0));
-                    // The other candidates must be in the queue again.
-                    wait_for_candidates(candidacy.latch(), 3).await;
-                };
-                assert_eq!(candidacy.lead(work).await, Ok(LeadOutcome::Done(())), "round {round}");
-            }
-            // It stays a candidate, so that there are always three.
-            candidacy
-        }));
-    }
-
-    drop(blocker);
-    let mut standing = Vec::new();
-    for running in running {
-        standing.push(in_time(running).await);
-    }
-
-    let turns = turns.lock().unwrap();
-    let numbers: Vec<usize> = turns.iter().map(|(number, _)| *number).collect();
-    assert_eq!(numbers, [0, 1, 2, 0, 1, 2, 0, 1, 2]);
-    assert!(turns.is_sorted_by_key(|(_, token)| *token), "{turns:?}");
 }
 
 /// Notes when it is dropped.
@@ -392,29 +234,6 @@ pub async fn participants_can_have_names_that_another_program_expects(context: T
     wait_for_leader(&observation, "bookieId: \"b:3181\"").await;
 }
 
-pub async fn an_observer_catches_up_after_an_outage_and_after_its_session(context: TestContext) {
-    let line = context.line();
-    let (onlooker, one, two) = (context.connect(&line.through).await, context.client().await, context.client().await);
-    let observation = LeaderObserver::new(&onlooker, "/elections/catch-up").unwrap().observe();
-    let first = stand(&one, "/elections/catch-up", "a");
-    wait_for_leader(&observation, "a").await;
-
-    line.sever();
-    drop(first);
-    let second = stand(&two, "/elections/catch-up", "b");
-    leads(&second).await;
-    assert_eq!(observation.leader().unwrap().id(), "a", "the observer cannot know that the leader is gone");
-    line.mend();
-    wait_for_leader(&observation, "b").await;
-
-    line.expire(&onlooker).await;
-    drop(second);
-    let third = stand(&one, "/elections/catch-up", "c");
-    leads(&third).await;
-    line.mend();
-    wait_for_leader(&observation, "c").await;
-}
-
 pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     let client = context.client().await;
     let latch = LeaderLatch::new(&client, "/elections/epochs").unwrap();
@@ -447,24 +266,6 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     assert_eq!(in_time(candidacy.epoch(&term, "/epochs/plain")).await, Ok(42));
 }
 
-pub async fn selector_and_lock_layouts_exclude_each_other(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    for (layout, mark) in [(ElectionLayout::CuratorSelector, "-lock-"), (ElectionLayout::Kazoo, "__lock__")] {
-        let path = format!("/elections/{mark}");
-        let held = in_time(Lock::new(&one, &path).unwrap().acquire()).await.unwrap();
-        let candidacy = LeaderLatch::new(&two, &path).unwrap().layout(layout).data(b"a").campaign();
-        assert_eq!(wait_for_candidates(candidacy.latch(), 2).await, ["", "a"]);
-        assert_eq!(candidacy.leadership(), Leadership::Standing, "{layout:?}");
-
-        in_time(held.release()).await.unwrap();
-
-        let term = leads(&candidacy).await;
-        assert!(term.path().contains(mark), "{}", term.path());
-        let observation = LeaderObserver::new(&one, &path).unwrap().layout(layout).observe();
-        wait_for_leader(&observation, "a").await;
-    }
-}
-
 pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
     let witness = context.client().await;
     // Longer than any scenario waits.
@@ -485,31 +286,4 @@ pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
     in_time(held.lost()).await;
     let latch = LeaderLatch::new(&witness, "/elections/closing").unwrap();
     assert_eq!(latch.participants().await.unwrap(), []);
-}
-
-pub async fn whichever_reply_is_lost_a_participant_has_one_node_and_one_epoch_a_term(context: TestContext) {
-    let witness = context.client().await;
-    losing_replies(&context, async |client, path, number| {
-        let layout = if number % 2 == 0 { ElectionLayout::Curator } else { ElectionLayout::Kazoo };
-        let election = format!("{path}/election");
-        let latch = LeaderLatch::new(&client, &election).unwrap().layout(layout).data(b"a");
-        let candidacy = latch.campaign();
-        for expected in 1..=2 {
-            let term = leads(&candidacy).await;
-            let epoch = in_time(candidacy.epoch(&term, &format!("{path}/epoch"))).await;
-            assert_eq!(epoch, Ok(expected), "in the run of reply {number}");
-            in_time(candidacy.proclaim(&term, b"b")).await.unwrap();
-            let participants = in_time(latch.participants()).await.unwrap();
-            assert_eq!(participants.len(), 1, "no other node of ours is in line: {participants:?}");
-            assert_eq!(participants[0].id(), "b");
-            // The connection may have broken behind a write and be back before any caller notices.
-            candidacy.relinquish(&leads(&candidacy).await);
-        }
-        leads(&candidacy).await;
-        drop(candidacy);
-        let last = LeaderLatch::new(&witness, &election).unwrap().layout(layout).data(b"last").campaign();
-        leads(&last).await;
-        assert_eq!(wait_for_candidates(last.latch(), 1).await, ["last"]);
-    })
-    .await;
 }

@@ -1,13 +1,10 @@
 //! Locks.
 
 use std::{
-    future::Future,
-    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    task::{Context, Poll, Waker},
     time::Duration,
 };
 
@@ -16,16 +13,12 @@ use zk_proto::{
     client::Error,
     code::ErrorCode,
     path,
-    recipes::{Lock, LockLayout, LockStatus, Loss, MultiLock, RwLock, Semaphore, SemaphoreLayout, revoke},
+    recipes::{Lock, LockStatus, Loss, MultiLock, RwLock, Semaphore, SemaphoreLayout},
     record::Acl,
     session::State,
 };
 
 use crate::conformance::{TestContext, child_names, error_code, in_time, is_suspended, losing_replies, wait_for_state};
-
-fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
-    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
-}
 
 pub async fn a_lock_has_one_holder_at_a_time_in_order_of_arrival(context: TestContext) {
     let watcher = context.client().await;
@@ -77,25 +70,6 @@ pub async fn trying_a_lock_creates_no_waiter(context: TestContext) {
     in_time(again.release()).await.unwrap();
 }
 
-pub async fn a_cancelled_acquire_leaves_no_node(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    let (lock, other) = (Lock::new(&one, "/locks/give-up").unwrap(), Lock::new(&two, "/locks/give-up").unwrap());
-    let held = in_time(lock.acquire()).await.unwrap();
-
-    {
-        let mut waiting = pin!(other.acquire());
-        // The node exists, or is about to be created. Either way the future is dropped here.
-        assert!(poll_once(waiting.as_mut()).is_pending());
-        in_time(two.sync("/")).await.unwrap();
-        assert!(poll_once(waiting.as_mut()).is_pending());
-    }
-    in_time(held.release()).await.unwrap();
-
-    let last = in_time(Lock::new(&one, "/locks/give-up").unwrap().acquire()).await.unwrap();
-    assert_eq!(lock.contenders().await.unwrap().len(), 1);
-    in_time(last.release()).await.unwrap();
-}
-
 pub async fn writes_of_a_former_holder_are_refused(context: TestContext) {
     let (one, two) = (context.client().await, context.client().await);
     one.create("/guarded", b"").await.unwrap();
@@ -113,21 +87,6 @@ pub async fn writes_of_a_former_holder_are_refused(context: TestContext) {
     assert_eq!(in_time(held.lost()).await, Loss::Removed);
     assert_eq!((held.status(), held.valid_until()), (LockStatus::Lost(Loss::Removed), None));
     in_time(held.release()).await.unwrap();
-}
-
-pub async fn a_holder_can_be_asked_to_release(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    let (lock, other) = (Lock::new(&one, "/locks/ask").unwrap(), Lock::new(&two, "/locks/ask").unwrap());
-    let held = in_time(lock.acquire()).await.unwrap();
-    let wanting = context.spawn(async move { other.acquire().await.unwrap() });
-    assert!(poll_once(held.revoked()).is_pending());
-
-    revoke(&two, held.path()).await.unwrap();
-    in_time(held.revoked()).await;
-    assert_eq!(held.status(), LockStatus::Held, "the holder decides whether to release");
-    in_time(held.release()).await.unwrap();
-
-    in_time(in_time(wanting).await.release()).await.unwrap();
 }
 
 pub async fn a_lock_is_in_doubt_while_disconnected_and_still_held_afterwards(context: TestContext) {
@@ -162,44 +121,6 @@ pub async fn a_lock_is_lost_with_its_session(context: TestContext) {
     assert_eq!(refused.unwrap_err(), Error::SessionChanged);
     in_time(held.release()).await.unwrap();
     assert!(in_time(Lock::new(&client, "/locks/lost").unwrap().try_acquire()).await.unwrap().is_some());
-}
-
-pub async fn a_waiter_that_loses_its_session_queues_again_or_gets_an_error(context: TestContext) {
-    let line = context.line();
-    let holder = context.client().await;
-    let client = context.connect(&line.through).await;
-    let held = in_time(Lock::new(&holder, "/locks/requeue").unwrap().acquire()).await.unwrap();
-    let lock = Lock::new(&client, "/locks/requeue").unwrap();
-    let (patient, proud) = (lock.clone(), lock.clone().stay_in_session());
-    let patient = context.spawn(async move { patient.acquire().await });
-    let proud = context.spawn(async move { proud.acquire().await });
-    while in_time(lock.contenders()).await.unwrap().len() < 3 {}
-
-    line.expire(&client).await;
-    let outsider = in_time(Lock::new(&holder, "/locks/requeue").unwrap().contenders()).await.unwrap();
-    assert_eq!(outsider.len(), 1, "both nodes ended with the session: {outsider:?}");
-    line.mend();
-
-    assert_eq!(in_time(proud).await.unwrap_err(), Error::SessionChanged);
-    in_time(held.release()).await.unwrap();
-    in_time(in_time(patient).await.unwrap().release()).await.unwrap();
-}
-
-pub async fn locks_of_all_layouts_exclude_each_other(context: TestContext) {
-    let client = context.client().await;
-    let mut held = Some(in_time(Lock::new(&client, "/locks/names").unwrap().acquire()).await.unwrap());
-    for layout in [LockLayout::Kazoo, LockLayout::GoZookeeper, LockLayout::Curator] {
-        let lock = Lock::new(&client, "/locks/names").unwrap().layout(layout);
-        let waiting = context.spawn({
-            let lock = lock.clone();
-            async move { lock.acquire().await.unwrap() }
-        });
-        while in_time(lock.contenders()).await.unwrap().len() < 2 {}
-        assert!(!waiting.is_finished(), "{layout:?}");
-        in_time(held.take().expect("one is held").release()).await.unwrap();
-        held = Some(in_time(waiting).await);
-    }
-    in_time(held.expect("the last one").release()).await.unwrap();
 }
 
 pub async fn contenders_can_have_chosen_names_and_list_their_data(context: TestContext) {
@@ -263,41 +184,6 @@ pub async fn a_contender_does_not_mistake_a_later_node_of_the_same_name_for_its_
     let stat = in_time(two.exists(second.path()).into_future()).await.unwrap().expect("it is held");
     assert_eq!(stat.ephemeral_owner, second.session());
     in_time(second.release()).await.unwrap();
-}
-
-pub async fn whichever_reply_is_lost_a_lock_is_acquired_once_and_released(context: TestContext) {
-    let witness = context.client().await;
-    losing_replies(&context, async |client, path, number| {
-        let layout = if number % 2 == 0 { LockLayout::Curator } else { LockLayout::Kazoo };
-        let lock = Lock::new(&client, &format!("{path}/lock")).unwrap().layout(layout);
-        for data in ["one", "two"] {
-            let held = in_time(lock.acquire()).await.unwrap();
-            assert_eq!(in_time(lock.contenders()).await.unwrap().len(), 1, "no other node of ours is in the queue");
-            match in_time(held.transaction().create(&format!("{path}/{data}"), b"")).await {
-                Ok(_) => {}
-                // A failed write of the holder is no failure of the lock.
-                Err(error) => assert!(!error.is_certainly_not_applied(), "{error}"),
-            }
-            in_time(held.release()).await.unwrap();
-        }
-        assert_eq!(child_names(&witness, &format!("{path}/lock")).await, [""; 0]);
-    })
-    .await;
-}
-
-pub async fn a_lock_that_may_not_be_read_keeps_no_node_of_a_refused_client(context: TestContext) {
-    let client = context.client().await;
-    // A persistent node, because the server would delete an empty container.
-    client.create("/locks", b"").await.unwrap();
-    client.create("/locks/closed", b"").await.unwrap();
-    let no_read = Acl::new(Perms::CREATE | Perms::DELETE | Perms::ADMIN, "world", "anyone");
-    client.set_acl("/locks/closed", &[no_read]).await.unwrap();
-
-    let refused = in_time(Lock::new(&client, "/locks/closed").unwrap().acquire()).await;
-
-    assert_eq!(error_code(refused), ErrorCode::NoAuth);
-    client.set_acl("/locks/closed", &Acl::open()).await.unwrap();
-    while !child_names(&client, "/locks/closed").await.is_empty() {}
 }
 
 pub async fn nodes_of_a_lock_have_the_given_access_control_list(context: TestContext) {

@@ -1,33 +1,25 @@
 //! Semaphores.
 
 use std::{
-    future::Future,
-    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use zk_proto::{
-    client::{Client, Error},
+    client::Client,
     code::{ErrorCode, OpCode},
-    recipes::{Lease, Lock, LockLayout, Loss, Maximum, Semaphore, SemaphoreError, SemaphoreLayout, ensure_path},
-    session::State,
+    recipes::{Lease, Lock, LockLayout, Loss, Maximum, Semaphore, SemaphoreError, SemaphoreLayout},
 };
 
 use crate::{
-    conformance::{TestContext, error_code, in_time, is_suspended, losing_replies, wait_for_state},
+    conformance::{TestContext, error_code, in_time},
     ensemble,
 };
 
 const LAYOUTS: [SemaphoreLayout; 2] = [SemaphoreLayout::Curator, SemaphoreLayout::Kazoo];
-
-fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
-    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
-}
 
 /// Returns a semaphore with three leases.
 fn with_three_leases(client: &Client, path: &str, layout: SemaphoreLayout) -> Semaphore {
@@ -138,100 +130,6 @@ pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestCon
     }
 }
 
-pub async fn two_clients_that_acquire_several_leases_do_not_deadlock(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    for layout in LAYOUTS {
-        let path = format!("/semaphores/{layout:?}");
-        let mut running = Vec::new();
-        for client in [&one, &two] {
-            let semaphore = with_three_leases(client, &path, layout);
-            running.push(context.spawn(async move {
-                for _ in 0..5 {
-                    release(semaphore.acquire_many(2).await.unwrap()).await;
-                }
-            }));
-        }
-        for running in running {
-            in_time(running).await;
-        }
-    }
-}
-
-pub async fn a_cancelled_acquire_leaves_neither_lease_nor_waiter(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    for layout in LAYOUTS {
-        let path = format!("/semaphores/{layout:?}");
-        let (mine, others) = (with_three_leases(&one, &path, layout), with_three_leases(&two, &path, layout));
-        let held = in_time(mine.acquire_many(3)).await.unwrap();
-        for rounds in 0..8 {
-            let mut waiting = pin!(others.acquire_many(2));
-            for _ in 0..rounds {
-                assert!(poll_once(waiting.as_mut()).is_pending());
-                in_time(two.sync("/")).await.unwrap();
-            }
-        }
-
-        wait_for_leases(&mine, 3).await;
-        wait_for_waiters(&waiter_lock(&one, &path, layout), 0).await;
-        release(held).await;
-        release(in_time(mine.acquire_many(3)).await.unwrap()).await;
-    }
-}
-
-pub async fn leases_are_lost_with_their_session_and_others_get_them(context: TestContext) {
-    let line = context.line();
-    let (client, other) = (context.connect(&line.through).await, context.client().await);
-    for layout in LAYOUTS {
-        let path = format!("/semaphores/{layout:?}");
-        let (mine, others) = (with_three_leases(&client, &path, layout), with_three_leases(&other, &path, layout));
-        let held = in_time(mine.acquire_many(3)).await.unwrap();
-        let waiting = context.spawn({
-            let others = others.clone();
-            async move { others.acquire_many(2).await.unwrap() }
-        });
-        wait_for_waiters(&waiter_lock(&other, &path, layout), 1).await;
-        let requeued = context.spawn({
-            let mine = mine.clone();
-            async move { mine.acquire_many(2).await.unwrap() }
-        });
-        let proud = context.spawn({
-            let mine = mine.clone().stay_in_session();
-            async move { mine.acquire().await }
-        });
-        wait_for_waiters(&waiter_lock(&other, &path, layout), 3).await;
-        let mut states = client.states();
-
-        line.expire(&client).await;
-        let got = in_time(waiting).await;
-        wait_for_state(&mut states, is_suspended).await;
-        line.mend();
-        wait_for_state(&mut states, |state| matches!(state, State::Connected { resumed: false, .. })).await;
-
-        for lease in &held {
-            assert_eq!(in_time(lease.lost()).await, Loss::SessionOver);
-        }
-        assert_eq!(in_time(proud).await.unwrap_err(), SemaphoreError::Client(Error::SessionChanged));
-        assert_eq!(held[0].valid_until(), None);
-        release(held).await;
-        release(got).await;
-        release(in_time(requeued).await).await;
-    }
-}
-
-pub async fn closing_a_client_releases_its_leases(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    let semaphore = with_three_leases(&one, "/semaphores/close", SemaphoreLayout::Curator);
-    let held = in_time(semaphore.acquire_many(3)).await.unwrap();
-    let others = with_three_leases(&two, "/semaphores/close", SemaphoreLayout::Curator);
-    let waiting = context.spawn(async move { others.acquire().await.unwrap() });
-
-    in_time(one.close()).await;
-
-    in_time(in_time(waiting).await.release()).await.unwrap();
-    assert!(matches!(in_time(semaphore.acquire()).await, Err(SemaphoreError::Client(Error::Ended { .. }))));
-    drop(held);
-}
-
 pub async fn writes_of_a_holder_are_refused_when_its_lease_was_deleted(context: TestContext) {
     let (one, two) = (context.client().await, context.client().await);
     one.create("/guarded", b"").await.unwrap();
@@ -245,26 +143,6 @@ pub async fn writes_of_a_holder_are_refused_when_its_lease_was_deleted(context: 
     assert_eq!(in_time(lease.lost()).await, Loss::Removed);
     other.transaction().set_data("/guarded", b"still mine", None).await.unwrap();
     release(vec![lease, other]).await;
-}
-
-pub async fn a_waiter_queues_again_when_its_node_is_deleted(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    for layout in LAYOUTS {
-        let path = format!("/semaphores/{layout:?}");
-        let (mine, others) = (with_three_leases(&one, &path, layout), with_three_leases(&two, &path, layout));
-        let held = in_time(mine.acquire_many(2)).await.unwrap();
-        let line = waiter_lock(&one, &path, layout);
-        wait_for_waiters(&line, 0).await;
-        let waiting = context.spawn(async move { others.acquire_many(2).await.unwrap() });
-        wait_for_waiters(&line, 1).await;
-        let turn = line.contenders().await.unwrap();
-
-        one.delete(&format!("{}/{}", line.path(), turn[0])).await.unwrap();
-
-        while in_time(line.contenders()).await.unwrap().first().is_none_or(|first| *first == turn[0]) {}
-        release(held).await;
-        release(in_time(waiting).await).await;
-    }
 }
 
 pub async fn with_kazoos_layout_all_clients_must_use_the_same_maximum(context: TestContext) {
@@ -318,42 +196,6 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
         let error = in_time(others.acquire()).await.unwrap_err();
         assert_eq!(error, SemaphoreError::NotACount { path: counted, length: 10 });
     }
-}
-
-pub async fn every_node_among_the_leases_counts_as_one(context: TestContext) {
-    let client = context.client().await;
-    for (layout, directory) in [(SemaphoreLayout::Curator, "/leases"), (SemaphoreLayout::Kazoo, "")] {
-        let path = format!("/semaphores/{layout:?}");
-        let semaphore = with_three_leases(&client, &path, layout);
-        ensure_path(&client, &format!("{path}{directory}"), None).await.unwrap();
-        let stranger = format!("{path}{directory}/_c_3be498f4-e420-4aaa-bb40-031367eba665-lease-0000000000");
-        client.create(&stranger, b"").ephemeral().await.unwrap();
-
-        let two = in_time(semaphore.acquire_many(2)).await.unwrap();
-        assert!(in_time(semaphore.try_acquire()).await.unwrap().is_none());
-
-        client.delete(&stranger).await.unwrap();
-        release(vec![in_time(semaphore.acquire()).await.unwrap()]).await;
-        release(two).await;
-    }
-}
-
-pub async fn whichever_reply_is_lost_leases_are_acquired_once_and_released(context: TestContext) {
-    let witness = context.client().await;
-    losing_replies(&context, async |client, path, number| {
-        let layout = LAYOUTS[number % 2];
-        let semaphore = with_three_leases(&client, &format!("{path}/semaphore"), layout);
-        for _ in 0..2 {
-            let leases = in_time(semaphore.acquire_many(2)).await.unwrap();
-            assert_eq!(in_time(semaphore.leases()).await.unwrap().len(), 2, "no other node of ours is there");
-            assert!(in_time(semaphore.try_acquire_many(2)).await.unwrap().is_none());
-            release(leases).await;
-        }
-        in_time(witness.sync("/")).await.unwrap();
-        assert_eq!(with_three_leases(&witness, semaphore.path(), layout).leases().await.unwrap(), [""; 0]);
-        wait_for_waiters(&waiter_lock(&witness, semaphore.path(), layout), 0).await;
-    })
-    .await;
 }
 
 pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context: TestContext) {

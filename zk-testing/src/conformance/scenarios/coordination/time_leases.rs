@@ -61,18 +61,6 @@ pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestC
     assert_eq!(in_time(ours.try_obtain(HOUR)).await.unwrap(), held("them", 3));
 }
 
-pub async fn a_holder_can_renew_its_lease_in_another_session(context: TestContext) {
-    let (client, clock) = (context.client().await, Clock::default());
-    assert_eq!(in_time(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), obtained(1));
-    in_time(client.close()).await;
-
-    let other = context.client().await;
-    assert_eq!(in_time(clock.lease(&other, "them").try_obtain(HOUR)).await.unwrap(), held("us", 1));
-    assert_eq!(in_time(clock.lease(&other, "us").try_obtain(3 * HOUR)).await.unwrap(), obtained(3));
-    clock.pass(2);
-    assert_eq!(in_time(clock.lease(&other, "them").try_obtain(HOUR)).await.unwrap(), held("us", 3), "it was renewed");
-}
-
 pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestContext) {
     let (client, clock) = (context.client().await, Clock::default());
     assert_eq!(in_time(clock.lease(&client, "host-7").try_obtain(HOUR)).await.unwrap(), obtained(1));

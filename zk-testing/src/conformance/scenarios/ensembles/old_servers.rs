@@ -1,6 +1,20 @@
-//! Detecting which operations a server supports, which must cost no request of the caller.
+//! Servers that lack operations: old ones, and ClickHouse Keeper. Detecting that must cost no
+//! request of the caller.
 
-use crate::conformance::{TestContext, in_time};
+use std::time::Duration;
+
+use zk_proto::{
+    client::Error,
+    code::{AddWatchMode, CreateMode, ErrorCode, OpCode},
+    recipes::TreeCache,
+    request::{Create2, Op, ReadResult},
+};
+
+use crate::{
+    TestServer,
+    conformance::{TestContext, in_time},
+    server::Version,
+};
 
 /// The number of clients, each of which detects it again.
 const CLIENTS: usize = 40;
@@ -33,4 +47,65 @@ pub async fn detecting_an_old_server_by_a_watch_removal_loses_no_request(context
         assert!(in_time(client.exists("/").send()).await.unwrap().is_some());
         in_time(client.close()).await;
     }
+}
+
+/// Starts a server in memory that imitates a current ClickHouse Keeper.
+fn start_keeper() -> TestServer {
+    TestServer::builder().version(Version::Keeper26).start().unwrap()
+}
+
+pub async fn a_tree_is_followed_though_events_do_not_name_the_node(context: TestContext) {
+    let server = start_keeper();
+    let client = context.connect(&server.connect_string()).await;
+    client.create("/a", b"").await.unwrap();
+    client.create("/a/b", b"").await.unwrap();
+    let cache = TreeCache::new(&client, "/a").unwrap();
+    let mut view = in_time(cache.synced()).await.unwrap();
+    assert_eq!(view.len(), 2);
+
+    client.delete("/a/b").await.unwrap();
+    while view.get("/a/b").is_some() {
+        view = in_time(cache.changed(&view)).await.unwrap();
+    }
+    client.create("/a/c", b"").await.unwrap();
+    while view.get("/a/c").is_none() {
+        assert!(view.get("/a").is_some(), "only a node below it has gone");
+        view = in_time(cache.changed(&view)).await.unwrap();
+    }
+
+    let refused = client.add_watch("/a", AddWatchMode::PersistentRecursive).await;
+    assert_eq!(refused.err(), Some(Error::Server(ErrorCode::Unimplemented)));
+}
+
+pub async fn containers_and_nodes_with_ttl_are_created_if_the_server_announces_them(context: TestContext) {
+    let server = start_keeper();
+    let client = context.connect(&server.connect_string()).await;
+
+    client.create("/container", b"").mode(CreateMode::Container).await.unwrap();
+    client.create("/ttl", b"").ttl(Duration::from_secs(60)).await.unwrap();
+
+    let below = client.create("/ttl/below", b"").await;
+    assert_eq!(below.err(), Some(Error::Server(ErrorCode::BadArguments)), "there it has no children");
+}
+
+pub async fn a_missing_node_among_other_reads_is_an_error(context: TestContext) {
+    const NO_NODE: Error = Error::Server(ErrorCode::NoNode);
+    let server = start_keeper();
+    let client = context.connect(&server.connect_string()).await;
+    let container = Op::Create(Create2::new("/a", b"hello").mode(CreateMode::Container));
+    client.multi().ops([container]).await.unwrap();
+
+    // Reads share a request only if the driver finds them together.
+    let client = client.with_small_nodes(100);
+    while !server.requests().contains_key(&OpCode::MultiRead) {
+        let missing = client.get_data("/missing").send();
+        let present = client.get_data("/a").send();
+
+        assert_eq!(missing.await.err(), Some(NO_NODE));
+        assert_eq!(present.await.unwrap().0, "hello");
+    }
+
+    let results = client.multi_read().get_data("/missing").get_data("/a").await.unwrap();
+    let [ReadResult::Error(ErrorCode::NoNode), ReadResult::Data(node)] = &results[..] else { panic!("{results:?}") };
+    assert_eq!(node.data.as_deref(), Some(&b"hello"[..]));
 }

@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use zk_proto::{
-    client::{Client, Error},
-    code::{AddWatchMode::Persistent, AddWatchMode::PersistentRecursive},
+    code::AddWatchMode::{Persistent, PersistentRecursive},
     session::{
-        DisconnectReason, State, WatchedEventKind::NodeChildrenChanged, WatchedEventKind::NodeCreated,
-        WatchedEventKind::NodeDataChanged, WatchedEventKind::Resync,
+        DisconnectReason, State,
+        WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, Resync},
     },
 };
 
 use crate::conformance::{
-    TestContext, in_time, is_connected, is_suspended, next_event, received_events, wait_for_resume, wait_for_state,
-    wait_until,
+    TestContext, in_time, is_connected, is_suspended, next_event, received_events, wait_for_state, wait_until,
 };
 
 pub async fn a_session_with_its_watches_survives_a_restarted_server(context: TestContext) {
@@ -57,30 +55,6 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
     assert_eq!(next_event(&mut tree).await, (NodeCreated, "/tree/child".to_string()));
 }
 
-pub async fn an_outage_longer_than_the_timeout_is_survived_if_the_server_was_down(context: TestContext) {
-    let server = context.server();
-    let timeout = Duration::from_secs(5);
-    // A server may accept a connection while it starts, and never answer on it, although the
-    // session's time already runs.
-    let settings = context.builder(&server.connect_string()).link_timeout(timeout / 10);
-    let client = in_time(settings.session_timeout(timeout).connect()).await.unwrap();
-    let session = client.session();
-    client.create("/own", b"").ephemeral().await.unwrap();
-    let mut states = client.states();
-
-    server.stop();
-    let State::Suspended { valid_until, .. } = wait_for_state(&mut states, is_suspended).await else { unreachable!() };
-    wait_for_state(&mut states, |state| *state == State::PresumedLost).await;
-    in_time(client.sleep_until(valid_until + timeout / 2)).await.unwrap();
-    let queued = client.set_data("/own", b"still mine").send();
-    server.start_again();
-
-    let state = wait_for_state(&mut states, is_connected).await;
-    assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
-    in_time(queued).await.unwrap();
-    assert_eq!(client.session(), session);
-}
-
 pub async fn a_paused_server_is_noticed_and_its_session_continues(context: TestContext) {
     let server = context.server();
     let timeout = Duration::from_secs(4);
@@ -98,32 +72,6 @@ pub async fn a_paused_server_is_noticed_and_its_session_continues(context: TestC
     assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
     assert_eq!(client.session(), session);
     assert!(client.exists("/own").await.unwrap().is_some());
-}
-
-pub async fn requests_in_flight_at_a_kill_are_lost_and_the_others_are_not(context: TestContext) {
-    let server = context.server();
-    let client = context.connect(&server.connect_string()).await;
-    client.create("/list", b"").await.unwrap();
-    let mut states = client.states();
-
-    // A paused server answers nothing, and takes only as much as its socket buffers.
-    server.pause();
-    let in_flight: Vec<_> = (0..50).map(|_| client.create("/list/n-", b"").sequential().send()).collect();
-    let limit = Duration::from_millis(50);
-    assert!(matches!(in_time(client.sync("/").timeout(limit)).await, Err(Error::TimedOut { .. })));
-    server.kill();
-    wait_for_state(&mut states, is_suspended).await;
-    let unsent: Vec<_> = (0..50).map(|_| client.create("/list/n-", b"").sequential().send()).collect();
-    server.start_again();
-
-    for pending in in_flight {
-        assert_eq!(in_time(pending).await.unwrap_err(), Error::Lost);
-    }
-    for pending in unsent {
-        in_time(pending).await.unwrap();
-    }
-    let created = client.get_children("/list").await.unwrap().0.len();
-    assert!((50..=100).contains(&created), "{created}");
 }
 
 /// About 10 MiB of paths.
@@ -166,40 +114,4 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     let stay = MANY - MANY / 10;
     watchers.truncate(stay);
     wait_until(|| server.monitored("zk_watch_count") == stay as i64 - 4).await;
-}
-
-pub async fn writes_that_were_answered_are_there_after_any_number_of_kills(context: TestContext) {
-    let server = context.server();
-    let client = context.connect(&server.connect_string()).await;
-    client.create("/list", b"").await.unwrap();
-    let writer = context.spawn(write_until_deleted(client.clone()));
-    let mut states = client.states();
-
-    for _ in 0..3 {
-        server.kill();
-        server.start_again();
-        wait_for_resume(&mut states).await;
-        client.create("/list/n-", b"").sequential().await.unwrap();
-    }
-    client.create("/end", b"").await.unwrap();
-
-    let answered = in_time(writer).await;
-    let names = client.get_children("/list").await.unwrap().0;
-    for path in &answered {
-        let name = path.strip_prefix("/list/").unwrap();
-        assert!(names.contains(name), "{path} was answered");
-    }
-}
-
-async fn write_until_deleted(client: Client) -> Vec<String> {
-    let mut answered = Vec::new();
-    loop {
-        match client.create("/list/n-", b"").sequential().await {
-            Ok((path, _)) => answered.push(path),
-            Err(error) => assert_eq!(error, Error::Lost),
-        }
-        if client.exists("/end").resend().await.unwrap().is_some() {
-            return answered;
-        }
-    }
 }

@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
-use crate::ensemble::{Builder, Ensemble, Mode};
 use zk_proto::{
     client::Error,
     code::ErrorCode,
     session::{State, WatchedEventKind::NodeDataChanged},
 };
 
-use crate::conformance::{
-    EVENT_TIMEOUT, TestContext, error_code, in_time, is_connected, next_event, received_events, wait_for_resume,
-    wait_for_state,
+use crate::{
+    conformance::{
+        EVENT_TIMEOUT, TestContext, error_code, in_time, is_connected, is_suspended, next_event, received_events,
+        wait_for_resume, wait_for_state,
+    },
+    ensemble::{Builder, Ensemble, Mode},
+    server::ReadOnly,
 };
 
 const LEFT: usize = 0;
@@ -111,4 +114,30 @@ pub async fn the_search_for_a_writable_server_finds_it_beside_the_present_one(co
     in_time(client.create("/own", b"").ephemeral()).await.unwrap();
     ensemble.server(LEFT).resume().unwrap();
     ensemble.server(LEFT).wait_mode(Mode::Follower, EVENT_TIMEOUT).unwrap();
+}
+
+pub async fn a_server_cut_off_from_its_quorum_serves_readers_only(context: TestContext) {
+    let server = context.test_server();
+    let writer = context.connect(&server.connect_string()).await;
+    writer.create("/node", b"data").await.unwrap();
+    let mut states = writer.states();
+    server.set_read_only(Some(ReadOnly::LocalSessions));
+    // An earlier request could go out on the connection that is being cut.
+    wait_for_state(&mut states, is_suspended).await;
+
+    let reader = in_time(context.builder(&server.connect_string()).read_only().connect()).await.unwrap();
+    assert!(matches!(reader.state(), State::Connected { read_only: true, .. }), "{:?}", reader.state());
+    assert_eq!(reader.get_data("/node").await.unwrap().0, "data");
+    assert_eq!(error_code(reader.set_data("/node", b"").await), ErrorCode::NotReadOnly);
+    assert_eq!(error_code(reader.create("/new", b"").await), ErrorCode::NotReadOnly);
+    assert_eq!(error_code(reader.delete("/node").await), ErrorCode::NotReadOnly);
+    assert_eq!(error_code(reader.sync("/").await), ErrorCode::NotReadOnly);
+    assert_eq!(error_code(reader.multi().check("/node", None).await), ErrorCode::NotReadOnly);
+    let queued = writer.set_data("/node", b"queued").send();
+    let mut states = reader.states();
+    server.set_read_only(None);
+
+    in_time(queued).await.unwrap();
+    wait_for_state(&mut states, |state| matches!(state, State::Connected { read_only: false, .. })).await;
+    in_time(reader.create("/new", b"")).await.unwrap();
 }

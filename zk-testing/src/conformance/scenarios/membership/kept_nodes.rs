@@ -7,16 +7,13 @@ use zk_proto::{
     acl::Perms,
     client::{Client, Watcher},
     code::{AddWatchMode, ErrorCode},
-    recipes::{Kept, KeptMode, KeptNode, KeptState, OnChange, OnForeign, Presence},
+    recipes::{Kept, KeptMode, KeptNode, KeptState, OnForeign, Presence},
     record::Acl,
-    session::{State, WatchedEventKind},
+    session::WatchedEventKind,
 };
 
 use crate::{
-    conformance::{
-        TestContext, child_names, in_time, is_suspended, losing_replies, next_event, pause, received_events,
-        wait_for_resume, wait_for_state, wait_until,
-    },
+    conformance::{TestContext, child_names, in_time, next_event, pause, received_events},
     ensemble::Direction,
 };
 
@@ -66,21 +63,6 @@ pub async fn a_kept_node_has_its_data_until_it_is_removed(context: TestContext) 
     assert_eq!(child_names(&other, "/up/here").await, [""; 0]);
 }
 
-pub async fn dropping_a_kept_node_deletes_it_even_while_it_is_created(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
-    other.create("/quick", b"").await.unwrap();
-    for mode in [KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
-        let kept = KeptNode::new(&client, "/quick/node").unwrap().mode(mode).keep();
-        drop(kept);
-        let kept = KeptNode::new(&client, "/quick/node").unwrap().mode(mode).keep();
-        in_time(client.sync("/")).await.unwrap();
-        drop(kept);
-        let kept = KeptNode::new(&client, "/quick/last").unwrap().mode(mode).keep();
-        in_time(kept.remove()).await.unwrap();
-    }
-    in_time(async { while !child_names(&other, "/quick").await.is_empty() {} }).await;
-}
-
 pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_node(context: TestContext) {
     let (line, other) = (context.line(), context.client().await);
     // A server that is silent for long must not make the client lose a reply.
@@ -107,70 +89,6 @@ pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_no
     }
 }
 
-pub async fn a_kept_node_is_created_again_when_another_client_deletes_it(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
-    let plan = || KeptNode::new(&client, "/again").unwrap();
-    for (mode, data) in [(KeptMode::Ephemeral, "one"), (KeptMode::Persistent, "two")] {
-        let kept = plan().mode(mode).data(data).keep();
-        let mut last = wait_until_present(&kept).await;
-        for _ in 0..3 {
-            other.delete("/again").await.unwrap();
-            last = wait_until_recreated(&kept, last.created).await;
-            assert_eq!(other.get_data("/again").await.unwrap().0, data);
-        }
-        // Also after a write of its own, which fires its watch.
-        kept.set_data(b"other");
-        last = wait_until_present(&kept).await;
-        other.delete("/again").await.unwrap();
-        wait_until_recreated(&kept, last.created).await;
-        assert_eq!(other.get_data("/again").await.unwrap().0, "other");
-        in_time(kept.remove()).await.unwrap();
-    }
-}
-
-pub async fn a_reconnect_in_the_same_session_does_not_touch_a_kept_node(context: TestContext) {
-    let (line, other) = (context.line(), context.client().await);
-    let client = context.connect(&line.through).await;
-    let sequential = KeptNode::new(&client, "/calm/seq-").unwrap().mode(KeptMode::EphemeralSequential).protected();
-    let kept = [KeptNode::new(&client, "/calm/node").unwrap().keep(), sequential.keep()];
-    let before = [wait_until_present(&kept[0]).await, wait_until_present(&kept[1]).await];
-    let mut changes = watch_tree(&other, "/calm").await;
-    let mut states = client.states();
-
-    for _ in 0..2 {
-        line.sever();
-        wait_for_state(&mut states, is_suspended).await;
-        line.mend();
-        wait_for_state(&mut states, |state| matches!(state, State::Connected { resumed: true, .. })).await;
-    }
-
-    kept[0].set_data(b"last");
-    wait_until_present(&kept[0]).await;
-    assert_eq!(next_event(&mut changes).await, (WatchedEventKind::NodeDataChanged, "/calm/node".to_string()));
-    assert_eq!(received_events(&mut changes), []);
-    assert_eq!(
-        [wait_until_present(&kept[0]).await.created, wait_until_present(&kept[1]).await.created],
-        before.map(|was| was.created)
-    );
-}
-
-pub async fn the_last_data_set_while_disconnected_is_written_after_a_reconnect(context: TestContext) {
-    let (line, other) = (context.line(), context.client().await);
-    let client = context.connect(&line.through).await;
-    let kept = KeptNode::new(&client, "/offline").unwrap().data(b"first").keep();
-    wait_until_present(&kept).await;
-    let mut states = client.states();
-
-    line.sever();
-    wait_for_state(&mut states, is_suspended).await;
-    kept.set_data(b"lost");
-    kept.set_data(b"last");
-    line.mend();
-
-    wait_until_present(&kept).await;
-    assert_eq!(other.get_data("/offline").await.unwrap().0, "last");
-}
-
 pub async fn a_kept_node_is_recreated_in_the_next_session_with_the_same_number(context: TestContext) {
     let (line, other) = (context.line(), context.client().await);
     let client = context.connect(&line.through).await;
@@ -191,26 +109,6 @@ pub async fn a_kept_node_is_recreated_in_the_next_session_with_the_same_number(c
         assert_eq!(child_names(&other, "/next").await, all);
         assert_eq!(other.get_data("/next/node").await.unwrap().0, "newer");
     }
-}
-
-pub async fn a_kept_node_replaces_that_of_its_former_session_in_one_transaction(context: TestContext) {
-    let (client, other, third) = (context.client().await, context.client().await, context.client().await);
-    let old = KeptNode::new(&client, "/place/node").unwrap().data(b"old").keep();
-    let before = wait_until_present(&old).await;
-    let mut changes = watch_tree(&third, "/place").await;
-
-    let plan = KeptNode::new(&other, "/place/node").unwrap().data(b"new");
-    let kept = plan.replaces_session(client.session().unwrap()).keep();
-    // The old registration would recreate its node if it were not given up.
-    old.leave();
-    let there = wait_until_present(&kept).await;
-
-    assert!(there.created > before.created);
-    // Both happen in one transaction, so every list of the parent shows one of the two nodes.
-    assert_eq!(next_event(&mut changes).await, (WatchedEventKind::NodeDeleted, "/place/node".to_string()));
-    assert_eq!(next_event(&mut changes).await, (WatchedEventKind::NodeCreated, "/place/node".to_string()));
-    let (data, stat) = third.get_data("/place/node").await.unwrap();
-    assert_eq!((&*data, Some(stat.ephemeral_owner), stat.czxid), (&b"new"[..], other.session(), there.created));
 }
 
 pub async fn a_process_that_resumes_a_session_adopts_its_kept_node(context: TestContext) {
@@ -261,28 +159,6 @@ pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: 
     wait_for_kept_state(&waiting, |state| *state == robbed).await;
 }
 
-pub async fn writes_of_other_clients_are_overwritten_or_accepted(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
-    let plan = |path| KeptNode::new(&client, path).unwrap().data(b"ours");
-    let (stern, lenient) = (plan("/stern").keep(), plan("/lenient").on_change(OnChange::Accept).keep());
-    let before = [wait_until_present(&stern).await, wait_until_present(&lenient).await];
-
-    for path in ["/stern", "/lenient"] {
-        other.set_data(path, b"theirs").await.unwrap();
-    }
-
-    in_time(async { while other.get_data("/stern").await.unwrap().0 != "ours" {} }).await;
-    wait_until(|| lenient.data() == "theirs").await;
-    // The accepted data is also what a later session creates.
-    for path in ["/stern", "/lenient"] {
-        other.delete(path).await.unwrap();
-    }
-    wait_until_recreated(&stern, before[0].created).await;
-    wait_until_recreated(&lenient, before[1].created).await;
-    assert_eq!(other.get_data("/stern").await.unwrap().0, "ours");
-    assert_eq!(other.get_data("/lenient").await.unwrap().0, "theirs");
-}
-
 pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: TestContext) {
     let (owner, client) = (context.client().await, context.client().await);
     owner.create("/closed", b"").await.unwrap();
@@ -305,14 +181,13 @@ pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: Tes
 }
 
 pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    // Closing gives work in the background this much time. A kept node must not use it.
+    let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(3600));
+    let (client, other) = (context.connect_by(builder).await, context.client().await);
     let kept = KeptNode::new(&client, "/end").unwrap().keep();
     wait_until_present(&kept).await;
 
-    // Shorter than the time that work in the background gets.
-    let closed = crate::conformance::within(Duration::from_millis(1_500), client.close()).await;
-
-    assert!(closed.is_some(), "it has waited for the kept node");
+    in_time(client.close()).await;
     wait_for_kept_state(&kept, |state| *state == KeptState::Ended).await;
     assert!(in_time(kept.remove()).await.is_err());
     in_time(other.sync("/")).await.unwrap();
@@ -345,39 +220,4 @@ pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: Test
     in_time(kept.remove()).await.unwrap();
     in_time(other.sync("/")).await.unwrap();
     assert_eq!(child_names(&other, "/ttl").await, [""; 0]);
-}
-
-pub async fn whichever_reply_is_lost_a_kept_node_is_created_once_and_removed(context: TestContext) {
-    let witness = context.client().await;
-    losing_replies(&context, async |client, path, _| {
-        for mode in [KeptMode::Ephemeral, KeptMode::EphemeralSequential, KeptMode::Persistent] {
-            let plan = KeptNode::new(&client, &format!("{path}/below/node-")).unwrap().mode(mode);
-            let kept = plan.data(b"one").keep();
-            let there = wait_until_present(&kept).await;
-            kept.set_data(b"two");
-            assert_eq!(wait_until_present(&kept).await.created, there.created, "a lost reply must not recreate it");
-            assert_eq!(child_names(&witness, &format!("{path}/below")).await.len(), 1);
-            assert_eq!(witness.get_data(&there.path).await.unwrap().0, "two");
-            in_time(kept.remove()).await.unwrap();
-            assert_eq!(child_names(&witness, &format!("{path}/below")).await, [""; 0]);
-        }
-    })
-    .await;
-}
-
-pub async fn a_kept_node_survives_repeated_cuts(context: TestContext) {
-    let (line, other) = (context.line(), context.client().await);
-    let client = context.connect(&line.through).await;
-    let kept = KeptNode::new(&client, "/links").unwrap().keep();
-    let there = wait_until_present(&kept).await;
-    let mut states = client.states();
-
-    for round in 0..5 {
-        kept.set_data(format!("{round}"));
-        line.proxy.cut();
-        wait_for_resume(&mut states).await;
-    }
-
-    assert_eq!(wait_until_present(&kept).await.created, there.created);
-    assert_eq!(other.get_data("/links").await.unwrap().0, "4");
 }

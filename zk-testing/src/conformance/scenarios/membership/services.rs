@@ -12,21 +12,19 @@ use std::{
 use zk_proto::{
     AuthInfo,
     client::Error,
-    code::{AddWatchMode, ErrorCode},
-    recipes::discovery::{
-        Discovery, DownPolicy, InstanceError, ServiceDirectory, ServiceInstance, ServiceRegistration, ServiceType,
-        ServiceView, Strategy,
+    code::ErrorCode,
+    recipes::{
+        BulkWrites, KeptState, OnChange,
+        discovery::{
+            Discovery, DownPolicy, InstanceError, ServiceDirectory, ServiceInstance, ServiceRegistration, ServiceType,
+            ServiceView, Strategy,
+        },
     },
-    recipes::{BulkWrites, KeptState, OnChange},
     record::Acl,
     request::Op,
-    session::{State, WatchedEventKind},
 };
 
-use crate::conformance::{
-    TestContext, child_names, in_time, is_suspended, losing_replies, next_event, received_events, wait_for_state,
-    wait_until,
-};
+use crate::conformance::{TestContext, in_time, wait_until};
 
 /// Waits until the view meets a condition.
 async fn wait_for_view(directory: &ServiceDirectory, is_met: impl Fn(&ServiceView) -> bool) -> ServiceView {
@@ -67,70 +65,6 @@ pub async fn an_instance_has_curators_format_until_it_is_unregistered(context: T
     in_time(registration.unregister()).await.unwrap();
     wait_for_view(&directory, ServiceView::is_empty).await;
     assert_eq!(Discovery::new(&other, "/nothing").unwrap().services().await.unwrap(), [""; 0]);
-}
-
-pub async fn a_reconnect_in_the_same_session_changes_no_view_of_a_service(context: TestContext) {
-    let (line, other) = (context.line(), context.client().await);
-    let client = context.connect(&line.through).await;
-    let discovery = Discovery::new(&client, "/base").unwrap();
-    let sequential = instance("seq-").service_type(ServiceType::DynamicSequential);
-    let registrations = [discovery.register(&instance("id1")).unwrap(), discovery.register(&sequential).unwrap()];
-    let paths = [registered(&registrations[0]).await, registered(&registrations[1]).await];
-    let mut changes = other.add_watch("/base/svc", AddWatchMode::PersistentRecursive).await.unwrap();
-    let mut states = client.states();
-
-    line.sever();
-    wait_for_state(&mut states, is_suspended).await;
-    line.mend();
-    wait_for_state(&mut states, |state| matches!(state, State::Connected { resumed: true, .. })).await;
-    registrations[0].update(|instance| instance.port = Some(81));
-
-    registered(&registrations[0]).await;
-    assert_eq!(next_event(&mut changes).await, (WatchedEventKind::NodeDataChanged, paths[0].clone()));
-    assert_eq!(received_events(&mut changes), []);
-    let [one, two] = registrations;
-    in_time(one.unregister()).await.unwrap();
-    in_time(two.unregister()).await.unwrap();
-    assert_eq!(in_time(child_names(&other, "/base/svc")).await, [""; 0], "the sequential one is not left");
-}
-
-pub async fn the_next_session_registers_the_last_update(context: TestContext) {
-    let (line, other) = (context.line(), context.client().await);
-    let client = context.connect(&line.through).await;
-    let discovery = Discovery::new(&client, "/base").unwrap();
-    let registration = discovery.register(&instance("id1")).unwrap();
-    registered(&registration).await;
-    let directory = Discovery::new(&other, "/base").unwrap().directory("svc").unwrap();
-    registration.update(|instance| instance.port = Some(81));
-    wait_for_view(&directory, |view| view.iter().any(|found| found.port == Some(81))).await;
-
-    line.expire(&client).await;
-    registration.update(|instance| (instance.name, instance.enabled) = ("other".to_string(), false));
-    wait_for_view(&directory, ServiceView::is_empty).await;
-    line.mend();
-
-    let view = wait_for_view(&directory, |view| view.len() == 1).await;
-    let found = view.iter().next().unwrap();
-    assert_eq!((&*found.name, found.port, found.enabled), ("svc", Some(81), false), "a service keeps its name");
-    assert!(directory.provider(Strategy::Random).pick().is_none(), "it is disabled");
-}
-
-pub async fn unregistering_wins_over_a_registration_in_progress(context: TestContext) {
-    let (line, other) = (context.line(), context.client().await);
-    let client = context.connect(&line.through).await;
-    let registration = Discovery::new(&client, "/base").unwrap().register(&instance("id1")).unwrap();
-    registered(&registration).await;
-    let mut changes = other.add_watch("/base/svc", AddWatchMode::PersistentRecursive).await.unwrap();
-
-    line.expire(&client).await;
-    assert_eq!(next_event(&mut changes).await.0, WatchedEventKind::NodeDeleted);
-    let unregistering = context.spawn(registration.unregister());
-    line.mend();
-    in_time(unregistering).await.unwrap();
-
-    in_time(client.sync("/")).await.unwrap();
-    in_time(other.sync("/")).await.unwrap();
-    assert_eq!(other.exists("/base/svc/id1").await.unwrap(), None);
 }
 
 pub async fn static_instances_stay_when_their_registration_is_dropped(context: TestContext) {
@@ -184,30 +118,6 @@ pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context:
     );
     client.set_data("/base/svc/empty", instance("empty").to_json()).await.unwrap();
     wait_for_view(&directory, |view| view.len() == 3).await;
-}
-
-pub async fn a_provider_uses_its_last_view_while_disconnected(context: TestContext) {
-    let line = context.line();
-    let (client, other) = (context.connect(&line.through).await, context.client().await);
-    let discovery = Discovery::new(&other, "/base").unwrap();
-    let (one, two) = (discovery.register(&instance("one")).unwrap(), discovery.register(&instance("two")).unwrap());
-    registered(&one).await;
-    registered(&two).await;
-    let directory = Discovery::new(&client, "/base").unwrap().directory("svc").unwrap();
-    let provider = directory.provider(Strategy::RoundRobin);
-    wait_for_view(&directory, |view| view.len() == 2).await;
-    let mut states = client.states();
-
-    line.sever();
-    wait_for_state(&mut states, is_suspended).await;
-    in_time(one.unregister()).await.unwrap();
-    wait_until(|| directory.snapshot().is_stale()).await;
-    let picked: Vec<String> = (0..4).filter_map(|_| Some(provider.pick()?.id.clone())).collect();
-    assert_eq!(picked, ["one", "two", "one", "two"]);
-    line.mend();
-
-    wait_for_view(&directory, |view| view.len() == 1).await;
-    assert_eq!(provider.pick().unwrap().id, "two");
 }
 
 pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
@@ -293,29 +203,13 @@ pub async fn changes_by_other_clients_can_be_accepted(context: TestContext) {
     other.set_data(&path, instance("id1").port(99).to_json()).await.unwrap();
     wait_until(|| registration.instance().port == Some(99)).await;
 
-    registration.update(|instance| instance.enabled = false);
+    registration.update(|instance| {
+        instance.name = "other".to_string();
+        instance.enabled = false;
+    });
     registered(&registration).await;
     let found = ServiceInstance::from_json(&other.get_data(&path).await.unwrap().0).unwrap();
-    assert_eq!((found.port, found.enabled), (Some(99), false));
-}
-
-pub async fn whichever_reply_is_lost_an_instance_is_registered_once_and_removed(context: TestContext) {
-    let witness = context.client().await;
-    losing_replies(&context, async |client, path, _| {
-        let discovery = Discovery::new(&client, &path).unwrap();
-        for service_type in [ServiceType::Dynamic, ServiceType::DynamicSequential, ServiceType::Static] {
-            let registration = discovery.register(&instance("id").service_type(service_type)).unwrap();
-            registered(&registration).await;
-            registration.update(|instance| instance.port = Some(81));
-            let found = registered(&registration).await;
-            assert_eq!(in_time(child_names(&witness, &format!("{path}/svc"))).await.len(), 1);
-            let data = witness.get_data(&found).await.unwrap().0;
-            assert_eq!(ServiceInstance::from_json(&data).unwrap().port, Some(81));
-            in_time(registration.unregister()).await.unwrap();
-            assert_eq!(in_time(child_names(&witness, &format!("{path}/svc"))).await, [""; 0]);
-        }
-    })
-    .await;
+    assert_eq!((&*found.name, found.port, found.enabled), ("svc", Some(99), false), "a service keeps its name");
 }
 
 pub async fn registering_waits_for_an_id_that_another_client_uses(context: TestContext) {

@@ -2,13 +2,10 @@
 
 use zk_proto::{
     client::Error,
-    code::{AddWatchMode::Persistent, AddWatchMode::PersistentRecursive, CreateMode, ErrorCode},
+    code::{AddWatchMode::Persistent, CreateMode, ErrorCode},
     path::CONFIG_NODE,
     request::{Create2, OpResult, ReadResult},
-    session::{
-        WatchedEventKind::NodeChildrenChanged, WatchedEventKind::NodeCreated, WatchedEventKind::NodeDataChanged,
-        WatchedEventKind::NodeDeleted,
-    },
+    session::WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
 use crate::conformance::{TestContext, error_code, received_events};
@@ -76,24 +73,6 @@ pub async fn the_chroot_itself_can_be_watched(context: TestContext) {
     assert_eq!(received_events(&mut list), root(&[NodeChildrenChanged]));
     let all = [NodeCreated, NodeDataChanged, NodeChildrenChanged, NodeChildrenChanged, NodeDeleted];
     assert_eq!(received_events(&mut persistent), root(&all));
-}
-
-pub async fn a_recursive_watch_on_the_root_ignores_siblings_of_the_root(context: TestContext) {
-    let client = context.client().await;
-    client.create("/app", b"").await.unwrap();
-    let app = client.chroot("/app").unwrap();
-    let mut tree = app.add_watch("/", PersistentRecursive).await.unwrap();
-    let mut above = client.add_watch("/", PersistentRecursive).await.unwrap();
-
-    client.create("/apple", b"").await.unwrap();
-    client.create("/app/le", b"").await.unwrap();
-    client.set_data("/app", b"").await.unwrap();
-    client.delete("/apple").await.unwrap();
-
-    assert_eq!(received_events(&mut tree), [(NodeCreated, "/le".to_string()), (NodeDataChanged, "/".to_string())]);
-    let expected =
-        [(NodeCreated, "/apple"), (NodeCreated, "/app/le"), (NodeDataChanged, "/app"), (NodeDeleted, "/apple")];
-    assert_eq!(received_events(&mut above), expected.map(|(kind, path)| (kind, path.to_string())));
 }
 
 pub async fn sequential_nodes_are_numbered_below_the_chroot(context: TestContext) {

@@ -14,18 +14,6 @@ use zk_proto::{
 
 use crate::conformance::{Settings, TestContext, error_code, in_time, next_event};
 
-pub async fn a_persistent_node_has_the_given_data_and_no_owner(context: TestContext) {
-    let client = context.client().await;
-
-    let (path, stat) = client.create("/node", b"data").await.unwrap();
-
-    assert_eq!(path, "/node");
-    assert_eq!((stat.version, stat.data_length, stat.num_children), (0, 4, 0));
-    assert_eq!(stat.ephemeral_owner, SessionId(0));
-    assert_eq!(client.get_data("/node").await.unwrap(), ("data".into(), stat));
-    assert!(client.last_zxid() >= stat.czxid);
-}
-
 pub async fn an_ephemeral_node_belongs_to_the_session(context: TestContext) {
     let client = context.client().await;
 

@@ -1,13 +1,12 @@
 //! Every operation with every error code that a single server can return, in tables.
 //!
 //! Other scenarios cover the rest: refused credentials end the session (`auth`), and a server may
-//! not support TTL nodes (`create`) or be read-only (`hooks`, `read_only`). No server returns
-//! `SessionMoved` to a client: it closes the connection.
+//! not support TTL nodes (`create`) or be read-only (`read_only`). No server returns `SessionMoved`
+//! to a client: it closes the connection.
 
 use std::time::Duration;
 
 use zk_proto::{
-    AuthInfo,
     acl::Perms,
     client::{Client, Error},
     code::{
@@ -19,7 +18,7 @@ use zk_proto::{
     request::{CheckWatches, Create, Create2, GetChildren, ReadResult, RemoveWatches},
 };
 
-use crate::conformance::{Settings, TestContext, error_code, in_time};
+use crate::conformance::{Settings, TestContext};
 
 /// Compares the outcome of each call with the expected error code.
 macro_rules! table {
@@ -299,19 +298,4 @@ pub async fn beyond_a_quota(context: TestContext) {
         client.create("/limited/3", b"") => Ok,
         client.create("/unlimited", &large) => Ok,
     }
-}
-
-pub async fn without_credentials_and_with_them(context: TestContext) {
-    let client = context.client().await;
-    assert_eq!(error_code(client.create("/mine", b"").acl(&Acl::creator_all()).await), InvalidAcl);
-
-    in_time(client.add_auth(AuthInfo::digest("alice", "open sesame"))).await.unwrap();
-
-    table! {
-        client.create("/mine", b"").acl(&Acl::creator_all()) => Ok,
-        client.get_data("/mine") => Ok,
-        client.set_acl("/mine", &Acl::creator_all()) => Ok,
-    }
-    let stranger = context.client().await;
-    assert_eq!(outcome_code(stranger.get_data("/mine").await), NoAuth);
 }

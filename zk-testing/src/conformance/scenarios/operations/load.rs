@@ -1,10 +1,15 @@
-//! Load: large nodes, long lists, many requests in flight, and many tasks on one session.
+//! Load: large nodes, long lists, replies above the limit, many requests in flight, many tasks on
+//! one session, and the metrics that count them.
 
 use std::{sync::Arc, time::Duration};
 
 use zk_proto::{
     Limits,
     client::{Client, Error},
+    code::{ErrorCode, OpCode},
+    metrics::{Metrics, OperationMetrics},
+    recipes::{IdQueue, PriorityQueue, Queue, WorkQueue},
+    session::State,
 };
 
 use crate::conformance::{TestContext, in_time};
@@ -78,15 +83,6 @@ pub async fn requests_are_sent_in_the_order_of_the_calls_awaited_or_not(context:
     assert_eq!(in_time(created).await.unwrap().0, "/node");
 }
 
-pub async fn a_detached_request_is_sent_and_a_dropped_call_is_not(context: TestContext) {
-    let client = context.client().await;
-
-    client.create("/detached", b"").send().detach();
-    drop(client.create("/never", b""));
-
-    assert_eq!(client.get_children("/").await.unwrap().0.to_sorted(), ["detached"]);
-}
-
 pub async fn many_tasks_share_a_session_and_each_gets_its_own_replies(context: TestContext) {
     let client = context.client().await;
     client.create("/counter", b"0").await.unwrap();
@@ -141,4 +137,109 @@ pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: Tes
 
     assert!((8..100).contains(&done), "{done} requests were accepted");
     assert_eq!(client.exists("/node").await.unwrap().unwrap().version, done + 100);
+}
+
+const LIMIT_BYTES: usize = 10_000;
+
+/// The limits of a client in these scenarios.
+pub(crate) fn limits() -> Limits {
+    let mut limits = Limits::default();
+    limits.receive_frame_bytes = LIMIT_BYTES;
+    limits
+}
+
+/// Creates a node with a list of children that is three times as long as the limit.
+async fn create_children(client: &Client, path: &str) {
+    client.create(path, b"").await.unwrap();
+    let children: Vec<_> = (0..300).map(|number| format!("{path}/{number:0100}")).collect();
+    let created: Vec<_> = children.iter().map(|path| client.create(path, b"").send()).collect();
+    for created in created {
+        in_time(created).await.unwrap();
+    }
+}
+
+#[track_caller]
+fn assert_too_large<T>(outcome: Result<T, Error>) {
+    match outcome {
+        Err(Error::ReplyTooLarge { bytes, limit: LIMIT_BYTES }) if bytes > 30_000 => {}
+        Err(error) => panic!("{error:?}"),
+        Ok(_) => panic!("a reply above the limit was taken"),
+    }
+}
+
+/// Requests a reply above the limit, between other requests.
+pub(crate) async fn fails_alone(client: &Client) {
+    create_children(client, "/large").await;
+    let session = client.session();
+
+    for _ in 0..3 {
+        let (before, list) = (client.get_data("/").send(), client.get_children("/large").send());
+        let (watched, behind) = (client.get_children("/large").watch().send(), client.exists("/large").send());
+        in_time(before).await.unwrap();
+        assert_too_large(in_time(list).await);
+        assert_too_large(in_time(watched).await);
+        assert_eq!(in_time(behind).await.unwrap().unwrap().num_children, 300);
+    }
+
+    let metrics = client.metrics();
+    assert_eq!((metrics.links_lost, metrics.watches, client.session()), (0, 0, session));
+}
+
+pub async fn a_reply_above_the_limit_fails_its_request_alone(context: TestContext) {
+    let servers = context.servers();
+    let client = in_time(context.builder(&servers).limits(limits()).connect()).await.unwrap();
+    fails_alone(&client).await;
+}
+
+pub async fn recipes_report_a_list_that_is_too_large(context: TestContext) {
+    let servers = context.servers();
+    let client = in_time(context.builder(&servers).limits(limits()).connect()).await.unwrap();
+    create_children(&client, "/queue").await;
+    // A work queue has its entries there.
+    create_children(&client, "/queue/entries").await;
+    let limit = Duration::from_secs(3600);
+
+    assert_too_large(in_time(WorkQueue::new(&client, "/queue").unwrap().take()).await);
+    assert_too_large(in_time(WorkQueue::new(&client, "/queue").unwrap().take_timeout(limit)).await);
+    assert_too_large(in_time(WorkQueue::new(&client, "/queue").unwrap().try_take()).await);
+    assert_too_large(in_time(IdQueue::new(&client, "/queue").unwrap().take()).await);
+    assert_too_large(in_time(Queue::new(&client, "/queue").unwrap().take()).await);
+    assert_too_large(in_time(PriorityQueue::new(&client, "/queue").unwrap().take()).await);
+    assert_eq!(client.metrics().links_lost, 0);
+}
+
+fn of(metrics: &Metrics, op: OpCode) -> OperationMetrics {
+    let found = metrics.operations.iter().find(|operation| operation.op == op);
+    found.unwrap_or_else(|| panic!("there was a {op}: {metrics:?}")).clone()
+}
+
+fn outcomes(client: &Client, op: OpCode) -> [u64; 6] {
+    let OperationMetrics { ok, errors, lost, timed_out, ended, withdrawn, .. } = of(&client.metrics(), op);
+    [ok, errors, lost, timed_out, ended, withdrawn]
+}
+
+pub async fn requests_are_counted_by_operation_and_outcome(context: TestContext) {
+    let client = context.client().await;
+    client.create("/node", b"12345").await.unwrap();
+    for _ in 0..9 {
+        client.get_data("/node").await.unwrap();
+    }
+    let missing = client.get_data("/missing").await;
+    assert!(matches!(missing, Err(Error::Server(ErrorCode::NoNode))), "{missing:?}");
+
+    let metrics = client.metrics();
+
+    assert_eq!(metrics.operations.len(), 2, "{metrics:?}");
+    assert_eq!(outcomes(&client, OpCode::Create2), [1, 0, 0, 0, 0, 0]);
+    assert_eq!(outcomes(&client, OpCode::GetData), [9, 1, 0, 0, 0, 0]);
+    let latency = of(&metrics, OpCode::GetData).latency;
+    assert_eq!(latency.count(), 10);
+    assert!(latency.longest() > Duration::ZERO && latency.sum() >= latency.longest(), "{latency:?}");
+    assert!(latency.percentile(50) <= latency.percentile(99) && latency.percentile(99) <= Some(latency.longest()));
+    // Ten requests of at least 17 bytes, and nine answers with a Stat.
+    assert!(metrics.bytes_sent > 170 && metrics.bytes_received > 9 * 68, "{metrics:?}");
+    assert_eq!((metrics.queued, metrics.queued_bytes, metrics.in_flight, metrics.waiting), (0, 0, 0, 0));
+    assert_eq!((metrics.sessions, metrics.resumed, metrics.links_lost, metrics.expired), (1, 0, 0, 0));
+    assert_eq!((metrics.session, metrics.last_zxid), (client.session(), client.last_zxid()));
+    assert!(matches!(metrics.state, State::Connected { .. }) && metrics.server.is_some(), "{metrics:?}");
 }

@@ -1,11 +1,12 @@
-//! Reading, changing and deleting nodes, and information about the server.
+//! Reading, changing and deleting nodes, their `Stat`, and information about the server.
 
 use zk_proto::{
+    SessionId,
     acl::Perms,
-    client::Error,
+    client::{Client, Error},
     code::ErrorCode,
     path::CONFIG_NODE,
-    record::Acl,
+    record::{Acl, Stat},
     request::{Create2, GetChildren, GetData, InvalidRequest, SetData, Version},
 };
 
@@ -184,4 +185,93 @@ pub async fn the_configuration_is_read_under_any_chroot_and_changed_only_with_pe
     assert!(config.is_empty());
     assert_eq!(client.get_data(CONFIG_NODE).await.unwrap(), (config, stat));
     assert_eq!(error_code(client.reconfig().leaving("3").await), ErrorCode::ReconfigDisabled);
+}
+
+async fn stat(client: &Client, path: &str) -> Stat {
+    client.exists(path).await.unwrap().unwrap()
+}
+
+pub async fn all_fields_of_a_new_node_name_one_transaction(context: TestContext) {
+    let client = context.client().await;
+
+    let (_, persistent) = client.create("/persistent", b"12345").await.unwrap();
+    let zxid = client.last_zxid();
+    let (_, ephemeral) = client.create("/ephemeral", b"").ephemeral().await.unwrap();
+
+    let expected = Stat {
+        czxid: zxid,
+        mzxid: zxid,
+        ctime: persistent.ctime,
+        mtime: persistent.ctime,
+        version: 0,
+        cversion: 0,
+        aversion: 0,
+        ephemeral_owner: SessionId(0),
+        data_length: 5,
+        num_children: 0,
+        pzxid: zxid,
+    };
+    assert_eq!(persistent, expected);
+    assert!(persistent.ctime > 1_600_000_000_000, "{} ms since 1970", persistent.ctime);
+    let zxid = client.last_zxid();
+    let expected = Stat {
+        czxid: zxid,
+        mzxid: zxid,
+        pzxid: zxid,
+        ctime: ephemeral.ctime,
+        mtime: ephemeral.ctime,
+        ephemeral_owner: client.session().unwrap(),
+        data_length: 0,
+        ..persistent
+    };
+    assert_eq!(ephemeral, expected);
+    assert!(ephemeral.czxid > persistent.czxid && ephemeral.ctime >= persistent.ctime);
+}
+
+pub async fn new_data_changes_the_fields_about_data(context: TestContext) {
+    let client = context.client().await;
+    let (_, before) = client.create("/node", b"1").await.unwrap();
+    let parent = stat(&client, "/").await;
+
+    let set = client.set_data("/node", b"123").await.unwrap();
+
+    let expected = Stat { mzxid: client.last_zxid(), mtime: set.mtime, version: 1, data_length: 3, ..before };
+    assert_eq!(set, expected);
+    assert!(set.mzxid > before.mzxid && set.mtime >= before.mtime);
+    assert_eq!(client.get_data("/node").await.unwrap().1, set);
+    assert_eq!(stat(&client, "/").await, parent, "its parent does not change");
+}
+
+pub async fn a_new_child_changes_the_fields_about_children(context: TestContext) {
+    let client = context.client().await;
+    client.create("/above", b"").await.unwrap();
+    let (_, before) = client.create("/above/node", b"").await.unwrap();
+    let above = stat(&client, "/above").await;
+
+    let (_, child) = client.create("/above/node/child", b"").await.unwrap();
+    let with_child = stat(&client, "/above/node").await;
+    client.set_data("/above/node/child", b"1").await.unwrap();
+    let with_changed_child = stat(&client, "/above/node").await;
+    client.delete("/above/node/child").await.unwrap();
+    let deleted = client.last_zxid();
+    let without_child = stat(&client, "/above/node").await;
+
+    assert_eq!(with_child, Stat { cversion: 1, num_children: 1, pzxid: child.czxid, ..before });
+    assert_eq!(with_changed_child, with_child);
+    assert_eq!(without_child, Stat { cversion: 2, num_children: 0, pzxid: deleted, ..before });
+    assert!(deleted > child.czxid);
+    assert_eq!(stat(&client, "/above").await, above, "its parent does not change");
+}
+
+pub async fn every_read_returns_the_same_stat(context: TestContext) {
+    let client = context.client().await;
+    client.create("/node", b"").await.unwrap();
+    client.create("/node/child", b"").await.unwrap();
+    client.set_acl("/node", &Acl::open()).await.unwrap();
+    let set = client.set_data("/node", b"data").await.unwrap();
+
+    assert_eq!(client.exists("/node").await.unwrap(), Some(set));
+    assert_eq!(client.get_data("/node").await.unwrap().1, set);
+    assert_eq!(client.get_children("/node").await.unwrap().1, set);
+    assert_eq!(client.get_acl("/node").await.unwrap().1, set);
 }

@@ -11,7 +11,7 @@ use zk_proto::{
     session::WatchedEventKind,
 };
 
-use crate::conformance::{TestContext, error_code, in_time, losing_replies, next_event};
+use crate::conformance::{TestContext, error_code, in_time, next_event};
 
 pub async fn an_ensured_path_stays_when_it_is_empty(context: TestContext) {
     let client = context.client().await;
@@ -103,40 +103,6 @@ pub async fn trees_larger_than_one_transaction_are_deleted(context: TestContext)
         in_time(made).await.unwrap();
     }
     assert_eq!(in_time(delete_recursive(&client, "/wide")).await.unwrap(), NODES + 1);
-}
-
-pub async fn nodes_created_meanwhile_are_deleted_too(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
-    client.create("/busy", b"").await.unwrap();
-    let making = context.spawn(async move {
-        let mut made = 0;
-        while made < 30 {
-            match other.create("/busy/node-", b"").sequential().await {
-                Ok(_) => made += 1,
-                Err(error) => {
-                    assert_eq!(error.code(), Some(ErrorCode::NoNode), "the parent has gone");
-                    break;
-                }
-            }
-        }
-        made
-    });
-
-    let deleted = in_time(delete_recursive(&client, "/busy")).await.unwrap();
-    let made = in_time(making).await;
-    assert!(client.exists("/busy").await.unwrap().is_none());
-    assert_eq!(deleted, made + 1);
-}
-
-pub async fn whichever_reply_is_lost_a_tree_is_deleted(context: TestContext) {
-    losing_replies(&context, async |client, path, _| {
-        let tree = format!("{path}/tree");
-        in_time(ensure_path(&client, &format!("{tree}/a/b"), None)).await.unwrap();
-        in_time(delete_recursive(&client, &tree)).await.unwrap();
-        assert!(client.exists(&tree).await.unwrap().is_none());
-        assert!(client.exists(&path).await.unwrap().is_some());
-    })
-    .await;
 }
 
 pub async fn the_parents_of_a_read_only_node_take_other_children(context: TestContext) {

@@ -47,6 +47,12 @@ pub async fn a_client_with_the_right_password_is_authenticated(context: TestCont
     let infos = bob.who_am_i().await;
     // Servers before 3.7 do not support `whoAmI`.
     assert!(infos.is_err() || infos.unwrap().iter().any(|info| info.user.as_deref() == Some("bob")));
+
+    // Names and passwords may contain quotes, and text outside of ASCII.
+    let login = DigestMd5::new(ODD_USER, ODD_PASSWORD);
+    let odd = in_time(context.builder(&servers).sasl(Arc::new(login)).connect()).await.unwrap();
+    odd.create("/odd", b"").acl(&Acl::creator_all()).await.unwrap();
+    assert_eq!(odd.get_acl("/odd").await.unwrap().0, [Acl::sasl(Perms::ALL, ODD_USER)]);
 }
 
 pub async fn a_client_with_a_wrong_password_is_refused_with_the_reason(context: TestContext) {
@@ -137,16 +143,6 @@ pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestC
     assert_eq!(error, AuthFailure::Refused(ErrorCode::SessionClosedRequireSaslAuth).into());
     let authorized = in_time(bob(&context, &servers).connect()).await.unwrap();
     authorized.create("/node", b"").await.unwrap();
-}
-
-pub async fn names_and_passwords_may_contain_quotes_and_non_ascii_text(context: TestContext) {
-    let server = context.server_with(Settings::Sasl);
-    let login = DigestMd5::new(ODD_USER, ODD_PASSWORD);
-
-    let client = in_time(context.builder(&server.connect_string()).sasl(Arc::new(login)).connect()).await.unwrap();
-
-    client.create("/mine", b"").acl(&Acl::creator_all()).await.unwrap();
-    assert_eq!(client.get_acl("/mine").await.unwrap().0, [Acl::sasl(Perms::ALL, ODD_USER)]);
 }
 
 pub async fn a_session_is_resumed_with_sasl(context: TestContext) {

@@ -15,7 +15,7 @@ use crate::{
     Authority, Identity,
     conformance::{
         Clients, SecureServer, TestContext, error_code, in_time, is_connected, is_suspended, next_event,
-        scenarios::connections::large_replies, wait_for_state,
+        scenarios::load, wait_for_state,
     },
     ensemble::{Direction, Pieces},
 };
@@ -165,8 +165,8 @@ pub async fn large_data_goes_through_tls_in_pieces_of_any_size(context: TestCont
 pub async fn a_reply_above_the_limit_fails_its_request_alone_behind_tls(context: TestContext) {
     let server = server(&context, Clients::Anybody);
     let builder = context.builder(&server.address().to_string()).tls(server.trusting().build().unwrap());
-    let client = in_time(builder.limits(large_replies::limits()).connect()).await.unwrap();
-    large_replies::fails_alone(&client).await;
+    let client = in_time(builder.limits(load::limits()).connect()).await.unwrap();
+    load::fails_alone(&client).await;
 }
 
 pub async fn plain_text_and_tls_are_told_apart_by_clear_errors(context: TestContext) {

@@ -1,6 +1,6 @@
 //! Clients that are dropped in any state, and leave nothing behind.
 
-use std::{future::IntoFuture, time::Duration};
+use std::time::Duration;
 
 use zk_proto::{
     client::{Builder, Client},
@@ -53,34 +53,24 @@ async fn connect(context: &TestContext, server: &OwnServer) -> Client {
     in_time(builder_with_long_timeout(context, &server.connect_string()).connect()).await.unwrap()
 }
 
-pub async fn an_idle_client_leaves_nothing(context: TestContext) {
+pub async fn a_connected_client_leaves_nothing(context: TestContext) {
     let server = context.server();
     let idle = Baseline::new(&context, &server);
 
     let client = connect(&context, &server).await;
     assert_eq!(server.monitored("zk_global_sessions"), 1);
     drop(client);
-
     idle.wait_until_restored().await;
-}
 
-pub async fn requests_and_watches_in_flight_leave_nothing(context: TestContext) {
-    let server = context.server();
-    let idle = Baseline::new(&context, &server);
-
+    // With requests and a watch in flight.
     let client = connect(&context, &server).await;
     let pending: Vec<_> = (0..100).map(|_| client.create("/n-", b"").ephemeral().sequential().send()).collect();
     let watched = client.exists("/node").watch().send();
     assert!(within(Duration::ZERO, client.get_data("/").into_future()).await.is_none());
     drop((client, watched, pending));
-
     idle.wait_until_restored().await;
-}
 
-pub async fn watchers_leave_nothing(context: TestContext) {
-    let server = context.server();
-    let idle = Baseline::new(&context, &server);
-
+    // With watchers.
     let client = connect(&context, &server).await;
     let watchers = [
         client.add_watch("/", Persistent).await.unwrap(),
@@ -88,16 +78,11 @@ pub async fn watchers_leave_nothing(context: TestContext) {
         client.exists("/absent").watch().await.unwrap().1,
     ];
     drop((client, watchers));
-
     idle.wait_until_restored().await;
-}
 
-pub async fn background_work_leaves_nothing(context: TestContext) {
-    let server = context.server();
-    let idle = Baseline::new(&context, &server);
-
-    let settings = builder_with_long_timeout(&context, &server.connect_string()).close_timeout(Duration::from_secs(1));
-    let client = in_time(settings.connect()).await.unwrap();
+    // With work in the background that never ends.
+    let settings = builder_with_long_timeout(&context, &server.connect_string());
+    let client = in_time(settings.close_timeout(Duration::from_secs(1)).connect()).await.unwrap();
     client.spawn(|client| async move {
         while client.create("/n-", b"").ephemeral().sequential().await.is_ok() {
             client.delete("/none").await.unwrap_err();
@@ -106,19 +91,13 @@ pub async fn background_work_leaves_nothing(context: TestContext) {
     client.spawn(|_| std::future::pending());
     client.exists("/").await.unwrap();
     drop(client);
-
     idle.wait_until_restored().await;
-}
 
-pub async fn a_closing_client_leaves_nothing(context: TestContext) {
-    let server = context.server();
-    let idle = Baseline::new(&context, &server);
-
+    // While it closes.
     let client = connect(&context, &server).await;
     client.create("/own", b"").ephemeral().await.unwrap();
     drop(client.close());
     drop(client);
-
     idle.wait_until_restored().await;
 }
 

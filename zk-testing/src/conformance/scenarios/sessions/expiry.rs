@@ -1,15 +1,20 @@
-//! Sessions that end on the server, and what follows.
+//! Sessions that end on the server, and processes that are halted with their clients, as by a
+//! debugger, an overloaded machine, or the migration of a virtual one.
 
 use std::time::Duration;
 
 use zk_proto::{
     client::{Client, Error, OnExpiry, WatchEnd},
     code::AddWatchMode::Persistent,
-    session::{End, Sent, State, WatchedEventKind::NodeDeleted, WatchedEventKind::Resync},
+    session::{
+        End, Sent, State,
+        WatchedEventKind::{NodeDeleted, Resync},
+    },
 };
 
 use crate::conformance::{
-    TestContext, in_time, is_connected, is_suspended, next_event, received_events, wait_for_state,
+    TestContext, in_time, is_connected, is_suspended, next_event, pause, process::Process, received_events,
+    wait_for_state,
 };
 
 /// Waits until a client has a new session.
@@ -48,57 +53,6 @@ pub async fn a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins
     assert_eq!(client.exists("/own").await.unwrap(), None);
 }
 
-pub async fn queued_requests_and_watchers_learn_that_their_session_has_ended(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    client.create("/node", b"").await.unwrap();
-    let (_, _, mut one_shot) = client.get_data("/node").watch().await.unwrap();
-    let mut persistent = client.add_watch("/node", Persistent).await.unwrap();
-    let mut states = client.states();
-
-    line.expire(&client).await;
-    wait_for_state(&mut states, is_suspended).await;
-    let queued = client.create("/queued", b"").send();
-    let watched = client.exists("/queued").watch().send();
-    let auth = client.add_auth(zk_proto::AuthInfo::digest("user", "password"));
-    line.mend();
-
-    let ended = Error::Ended { end: End::Expired, sent: Sent::No };
-    let error = in_time(queued).await.unwrap_err();
-    assert_eq!(error, ended);
-    assert!(error.is_certainly_not_applied());
-    assert_eq!(in_time(watched).await.unwrap_err(), ended);
-    assert_eq!(in_time(auth).await.unwrap_err(), ended);
-    let end = WatchEnd::Session(End::Expired);
-    for watcher in [&mut one_shot, &mut persistent] {
-        assert_eq!(in_time(watcher.next()).await, Some(Err(end)));
-        assert_eq!(in_time(watcher.next()).await, None);
-        assert_eq!(in_time(watcher.changed()).await, Err(end));
-    }
-    wait_for_new_session(&client, &mut states).await;
-    assert_eq!(client.exists("/queued").await.unwrap(), None);
-}
-
-pub async fn events_before_the_expiry_are_delivered_before_it(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    client.create("/node", b"").await.unwrap();
-    let (_, _, mut one_shot) = client.get_data("/node").watch().await.unwrap();
-    let mut persistent = client.add_watch("/other", Persistent).await.unwrap();
-    client.set_data("/node", b"").await.unwrap();
-    client.create("/other", b"").await.unwrap();
-    let mut states = client.states();
-
-    line.expire(&client).await;
-    line.mend();
-    wait_for_state(&mut states, |state| *state == State::Ended(End::Expired)).await;
-
-    assert!(in_time(one_shot.next()).await.unwrap().is_ok());
-    assert_eq!(in_time(one_shot.next()).await, None);
-    assert!(in_time(persistent.next()).await.unwrap().is_ok());
-    assert_eq!(in_time(persistent.next()).await, Some(Err(WatchEnd::Session(End::Expired))));
-}
-
 pub async fn a_new_session_works_like_the_first(context: TestContext) {
     let line = context.line();
     let user = zk_proto::AuthInfo::digest("user", "password");
@@ -128,25 +82,6 @@ pub async fn a_new_session_works_like_the_first(context: TestContext) {
     }
 }
 
-pub async fn requests_limited_to_the_old_session_are_not_sent_in_the_new_one(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    let old = client.session().unwrap();
-    client.create("/node", b"").in_session(old).await.unwrap();
-    let mut states = client.states();
-
-    line.expire(&client).await;
-    line.mend();
-    wait_for_state(&mut states, |state| *state == State::Ended(End::Expired)).await;
-    wait_for_new_session(&client, &mut states).await;
-
-    let error = in_time(client.delete("/node").in_session(old)).await.unwrap_err();
-    assert_eq!(error, Error::SessionChanged);
-    assert!(error.is_certainly_not_applied());
-    assert_eq!(in_time(client.delete("/node").in_session(old).send()).await.unwrap_err(), Error::SessionChanged);
-    in_time(client.delete("/node").in_session(client.session().unwrap())).await.unwrap();
-}
-
 pub async fn a_client_can_end_with_its_session(context: TestContext) {
     let line = context.line();
     let client = in_time(context.builder(&line.through).on_expiry(OnExpiry::End).connect()).await.unwrap();
@@ -168,31 +103,36 @@ pub async fn a_client_can_end_with_its_session(context: TestContext) {
     assert_eq!(client.state(), State::Ended(End::Expired));
 }
 
-pub async fn a_client_can_give_up_its_session_after_a_time_without_a_connection(context: TestContext) {
-    let line = context.line();
-    let limit = Duration::from_millis(200);
-    let settings = context.builder(&line.through).on_expiry(OnExpiry::End).give_up_after(limit);
-    let client = in_time(settings.connect()).await.unwrap();
-    let mut states = client.states();
+pub async fn a_process_halted_for_longer_than_a_ping_keeps_its_session(context: TestContext) {
+    let observer = context.client().await;
+    // A third of it is the time between pings.
+    let timeout = Duration::from_secs(3);
+    let mut process = Process::hold_a_session(&context.servers(), timeout);
+    let session = process.wait_for_line("connected ");
+    let (_, stat) = observer.get_data("/own").await.unwrap();
+    assert_eq!(stat.ephemeral_owner.to_string(), session);
 
-    line.sever();
+    process.pause();
+    observer.create("/watched", b"").await.unwrap();
+    pause(timeout / 2).await;
+    process.resume();
 
-    wait_for_state(&mut states, |state| *state == State::Ended(End::Expired)).await;
-    assert!(matches!(in_time(client.exists("/")).await, Err(Error::Ended { end: End::Expired, .. })));
-    line.mend();
+    process.wait_for_line("told NodeCreated");
+    observer.create("/ask", b"").await.unwrap();
+    assert_eq!(process.wait_for_line("session "), session);
+    assert_eq!(observer.exists("/own").await.unwrap(), Some(stat));
 }
 
-pub async fn a_request_in_flight_at_the_end_is_in_doubt(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    let other = context.connect(&line.direct).await;
+pub async fn a_process_halted_for_longer_than_its_session_learns_of_the_end_before_anything_else(context: TestContext) {
+    let observer = context.client().await;
+    let mut process = Process::hold_a_session(&context.servers(), Duration::from_secs(1));
+    let session = process.wait_for_line("connected ");
+    let (_, mut gone) = observer.exists("/own").watch().await.unwrap();
 
-    line.proxy.black_hole(crate::ensemble::Direction::ToClient);
-    let written = client.create("/node", b"").send();
-    while in_time(other.exists("/node")).await.unwrap().is_none() {}
-    line.expire(&client).await;
-    line.mend();
+    process.pause();
+    assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
+    process.resume();
 
-    let error = in_time(written).await.unwrap_err();
-    assert!(!error.is_certainly_not_applied(), "{error}");
+    process.wait_for_line("ended expired");
+    assert_ne!(process.wait_for_line("connected "), session);
 }

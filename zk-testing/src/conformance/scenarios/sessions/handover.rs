@@ -45,17 +45,6 @@ pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: Test
     in_time(clone.close()).await;
 }
 
-pub async fn closing_begins_with_the_call(context: TestContext) {
-    let servers = context.servers();
-    let (owner, observer) = (connect_for_long(&context, &servers).await, context.connect(&servers).await);
-    let mut gone = own_node(&owner, &observer).await;
-
-    drop(owner.close());
-
-    assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
-    assert!(matches!(in_time(owner.exists("/")).await, Err(Error::Ended { end: End::Closed, .. })));
-}
-
 pub async fn dropping_the_last_handle_closes_the_session(context: TestContext) {
     let servers = context.servers();
     let (owner, observer) = (connect_for_long(&context, &servers).await, context.connect(&servers).await);
@@ -70,41 +59,6 @@ pub async fn dropping_the_last_handle_closes_the_session(context: TestContext) {
     assert!(observer.exists("/own").await.unwrap().is_some(), "a watcher keeps it open");
     drop(watcher);
 
-    assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
-}
-
-pub async fn pending_requests_are_answered_before_the_session_is_closed(context: TestContext) {
-    let servers = context.servers();
-    let (owner, observer) = (connect_for_long(&context, &servers).await, context.connect(&servers).await);
-    let mut gone = own_node(&owner, &observer).await;
-
-    let pending: Vec<_> = (0..100).map(|_| owner.create("/n-", b"").sequential().send()).collect();
-    owner.create("/last", b"").send().detach();
-    drop(owner);
-    for pending in pending {
-        in_time(pending).await.unwrap();
-    }
-
-    assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
-    assert_eq!(observer.get_children("/").await.unwrap().0.len(), 101);
-}
-
-pub async fn background_work_may_clean_up_but_keeps_no_session_open(context: TestContext) {
-    let servers = context.servers();
-    let settings = context.builder(&servers).session_timeout(Duration::from_secs(60));
-    let owner = in_time(settings.close_timeout(Duration::from_millis(500)).connect()).await.unwrap();
-    let observer = context.connect(&servers).await;
-    let mut gone = own_node(&owner, &observer).await;
-    let (_, mut cleaned) = observer.exists("/cleaned").watch().await.unwrap();
-
-    owner.spawn(|client| async move {
-        // The other client checks the node, so the outcome does not matter here.
-        let _ = client.create("/cleaned", b"").await;
-    });
-    owner.spawn(|_| std::future::pending());
-    drop(owner);
-
-    assert_eq!(next_event(&mut cleaned).await.1, "/cleaned");
     assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
 }
 

@@ -1,4 +1,4 @@
-//! Clients that connect, with and without a server.
+//! Clients that connect: by name and address, and to servers that refuse, are silent or start late.
 
 use std::{
     future::Future,
@@ -6,14 +6,14 @@ use std::{
     sync::Arc,
     task::{Context, Poll, Wake, Waker},
     thread::{self, Thread},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use zk_proto::{client::Error, session::State};
 
 use crate::conformance::{
     TestContext,
-    faults::hostile::{ClosedPort, SilentListener, closing_listener},
+    faults::hostile::{self, BlackHole, ClosedPort, SilentListener, closing_listener},
     in_time, received_events,
 };
 
@@ -56,15 +56,6 @@ pub async fn a_lazy_client_takes_requests_before_there_is_a_server(context: Test
     assert_eq!(received_events(&mut watcher).len(), 1);
 }
 
-pub async fn one_server_of_many_is_enough(context: TestContext) {
-    let closed = ClosedPort::new();
-    for _ in 0..5 {
-        let client = context.connect(&format!("{},{}", closed.address(), context.servers())).await;
-        client.exists("/").await.unwrap();
-        assert_ne!(client.server().unwrap().port, closed.address().port());
-    }
-}
-
 pub async fn a_request_is_made_from_any_thread_and_runtime(context: TestContext) {
     let client = context.client().await;
 
@@ -99,4 +90,53 @@ fn block_on<F: Future>(future: F) -> F::Output {
             Poll::Pending => thread::park(),
         }
     }
+}
+
+/// Long enough for a working server to answer on a busy machine.
+const SHORT: Duration = Duration::from_millis(400);
+
+pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: TestContext) {
+    let (closed, silent, black_hole) = (ClosedPort::new(), SilentListener::new(), BlackHole::new());
+    let servers = format!("{},{},{},{}", closed.address(), silent.address(), black_hole.address(), context.servers());
+
+    for _ in 0..8 {
+        let client = in_time(context.builder(&servers).link_timeout(SHORT).connect()).await.unwrap();
+        assert_eq!(client.server().unwrap().port, context.address().port());
+        assert!(client.exists("/").await.unwrap().is_some());
+    }
+}
+
+pub async fn connecting_to_silent_servers_ends_at_its_timeout(context: TestContext) {
+    let (silent, black_hole) = (SilentListener::new(), BlackHole::new());
+    let servers = format!("{},{}", silent.address(), black_hole.address());
+    let limit = 3 * SHORT;
+
+    let begin = Instant::now();
+    let settings = context.builder(&servers).link_timeout(SHORT / 4).connect_timeout(limit);
+    let error = in_time(settings.connect()).await.unwrap_err();
+
+    assert!(begin.elapsed() >= limit);
+    let Error::Connect(failure) = &error else { panic!("{error:?}") };
+    assert_eq!(failure.waited, limit);
+    for (server, cause) in &failure.servers {
+        assert!(cause.as_deref().is_some_and(|cause| cause.contains("no answer in time")), "{server}: {cause:?}");
+    }
+}
+
+pub async fn a_server_may_be_named_by_its_ipv6_address(context: TestContext) {
+    let address = hostile::ipv6(context.address());
+
+    let client = context.connect(&context.below(&address.to_string())).await;
+
+    assert!(client.exists("/").await.unwrap().is_some());
+    assert_eq!(client.server().unwrap().to_string(), address.to_string());
+}
+
+pub async fn a_name_is_looked_up(context: TestContext) {
+    let server = format!("localhost:{}", context.address().port());
+
+    let client = context.connect(&context.below(&server)).await;
+
+    assert!(client.exists("/").await.unwrap().is_some());
+    assert_eq!(client.server().unwrap().to_string(), server);
 }

@@ -123,73 +123,6 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
     assert_eq!(stat.ephemeral_owner, SessionId(0));
 }
 
-pub async fn an_entry_that_cannot_be_decoded_is_rejected_and_the_rest_is_shown(context: TestContext) {
-    let client = context.client().await;
-    let map = map(&client, "/settings");
-    for key in ["good", "spoilt"] {
-        set(&map, key, "1").await;
-    }
-    wait_for_entries(&map, &[("good", "1"), ("spoilt", "1")]).await;
-
-    client.set_data("/settings/spoilt", b"\xFF").await.unwrap();
-    client.create("/settings/never-good", b"\xFF").await.unwrap();
-    set(&map, "good", "2").await;
-    let seen = wait_for_entries(&map, &[("good", "2"), ("spoilt", "1")]).await;
-    let seen = if seen.rejected().count() == 2 {
-        seen
-    } else {
-        wait_for_view(&map, |seen| seen.rejected().count() == 2).await
-    };
-    assert_eq!(seen.rejected().map(|(key, _)| key).collect::<Vec<_>>(), ["never-good", "spoilt"]);
-    assert!(seen.entry("never-good").is_some_and(|entry| entry.value().is_none()));
-
-    for key in ["spoilt", "never-good"] {
-        assert!(in_time(map.compare_and_set(&seen, key, &"3".into())).await.unwrap().applied().is_some(), "{key}");
-    }
-    let seen = wait_for_entries(&map, &[("good", "2"), ("never-good", "3"), ("spoilt", "3")]).await;
-    assert!(seen.rejected().next().is_none());
-}
-
-pub async fn a_map_is_stale_while_disconnected_and_current_afterwards(context: TestContext) {
-    let line = context.line();
-    let (client, writer) = (context.connect(&line.through).await, context.client().await);
-    let (followed, other) = (map(&client, "/gap"), map(&writer, "/gap"));
-    for key in ["anew", "goes", "set", "stays"] {
-        set(&other, key, "before").await;
-    }
-    let before =
-        wait_for_entries(&followed, &[("anew", "before"), ("goes", "before"), ("set", "before"), ("stays", "before")])
-            .await;
-
-    line.sever();
-    let seen = wait_for_view(&followed, SharedMapView::is_stale).await;
-    assert!(seen.iter().eq(before.iter()));
-    writer.multi().delete("/gap/anew", None).create("/gap/anew", b"after").delete("/gap/goes", None).await.unwrap();
-    set(&other, "set", "after").await;
-    set(&other, "comes", "after").await;
-    line.mend();
-
-    let after = [("anew", "after"), ("comes", "after"), ("set", "after"), ("stays", "before")];
-    let seen = wait_for_entries(&followed, &after).await;
-    let set_by = |seen: &View| seen.entry("stays").map(|entry| entry.set_by());
-    assert_eq!(set_by(&seen), set_by(&before));
-}
-
-pub async fn a_map_is_followed_into_the_next_session(context: TestContext) {
-    let line = context.line();
-    let (client, writer) = (context.connect(&line.through).await, context.client().await);
-    let (followed, other) = (map(&client, "/next"), map(&writer, "/next"));
-    set(&other, "a", "one").await;
-    wait_for_entries(&followed, &[("a", "one")]).await;
-
-    line.expire(&client).await;
-    set(&other, "a", "two").await;
-    line.mend();
-    wait_for_entries(&followed, &[("a", "two")]).await;
-    set(&other, "b", "three").await;
-    wait_for_entries(&followed, &[("a", "two"), ("b", "three")]).await;
-}
-
 pub async fn an_entry_that_may_not_be_read_is_reported(context: TestContext) {
     let client = context.client().await;
     client.create("/settings", b"").await.unwrap();
@@ -221,28 +154,6 @@ pub async fn a_dropped_map_keeps_no_watch(context: TestContext) {
 
     drop(clone);
     wait_until(|| context.watched_paths(session).is_empty()).await;
-}
-
-pub async fn a_map_ends_with_its_client(context: TestContext) {
-    let client = context.client().await;
-    let map = map(&client, "/over");
-    set(&map, "a", "x").await;
-    let seen = wait_for_entries(&map, &[("a", "x")]).await;
-
-    in_time(client.close()).await;
-    let error = in_time(async {
-        let mut seen = seen;
-        loop {
-            match map.changed(&seen).await {
-                Ok(newer) => seen = newer,
-                Err(error) => return error,
-            }
-        }
-    })
-    .await;
-    assert!(matches!(error, Error::Ended { .. }), "{error:?}");
-    let last = map.current();
-    assert_eq!((last.get("a").map(String::as_str), last.is_stale()), (Some("x"), true));
 }
 
 pub async fn whichever_reply_is_lost_an_entry_is_set_once(context: TestContext) {

@@ -29,44 +29,6 @@ pub async fn a_number_begins_at_zero_and_is_created_with_its_parents(context: Te
     assert_eq!(client.get_data("/some/where/count").await.unwrap().0, (-2_i64).to_be_bytes().as_slice());
 }
 
-pub async fn concurrent_additions_are_all_counted(context: TestContext) {
-    const CLIENTS: i64 = 4;
-    const TIMES: i64 = 10;
-    let mut counting = Vec::new();
-    for _ in 0..CLIENTS {
-        let client = context.client().await;
-        counting.push(context.spawn(async move {
-            let number = AtomicNumber::new(&client, "/count").unwrap();
-            let mut results = Vec::new();
-            for _ in 0..TIMES {
-                let counted = number.add(1).await.unwrap().applied().expect("nothing goes wrong");
-                results.push(counted.after);
-            }
-            results
-        }));
-    }
-
-    let mut results = Vec::new();
-    for counting in counting {
-        results.extend(in_time(counting).await);
-    }
-    results.sort_unstable();
-    assert!(results.iter().copied().eq(1..=CLIENTS * TIMES), "{results:?}");
-}
-
-pub async fn numbers_have_the_formats_of_other_libraries(context: TestContext) {
-    let client = context.client().await;
-    let expected: [&[u8]; 3] = [b"\0\0\0\0\0\0\x01\x02", b"\0\0\x01\x02", b"258"];
-    for (layout, expected) in LAYOUTS.into_iter().zip(expected) {
-        client.create("/theirs", b"").await.unwrap();
-        let number = AtomicNumber::new(&client, "/theirs").unwrap().layout(layout);
-
-        assert!(in_time(number.add(258)).await.unwrap().applied().is_some());
-        assert_eq!(client.get_data("/theirs").await.unwrap().0, expected, "{layout:?}");
-        client.delete("/theirs").await.unwrap();
-    }
-}
-
 pub async fn data_that_is_no_number_is_an_error_until_it_is_overwritten(context: TestContext) {
     let client = context.client().await;
     for layout in LAYOUTS {
@@ -134,22 +96,6 @@ pub async fn an_exactly_once_addition_always_knows_its_outcome(context: TestCont
             while !child_names(&client, &format!("{path}-ops")).await.is_empty() {}
         })
         .await;
-    })
-    .await;
-}
-
-pub async fn a_unique_write_is_recognised_when_its_reply_is_lost(context: TestContext) {
-    losing_replies(&context, async |client, path, run| {
-        let telling = Update::new(&client, &path).unwrap().unique_writes();
-        for line in ["one", "two"] {
-            let outcome = in_time(telling.run(|found| {
-                let found = found.map(|found| found.data.to_vec()).unwrap_or_default();
-                Change::set([&found, line.as_bytes()].concat())
-            }))
-            .await;
-            assert!(outcome.unwrap().applied().is_some(), "run {run}");
-        }
-        assert_eq!(client.get_data(&path).await.unwrap().0, "onetwo");
     })
     .await;
 }

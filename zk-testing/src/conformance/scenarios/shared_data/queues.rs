@@ -1,13 +1,12 @@
 //! Queues that delete an item when it is taken.
 
 use std::{
-    future::Future,
     pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Poll, Waker},
+    task::{Context, Waker},
     time::{Duration, SystemTime},
 };
 
@@ -15,12 +14,9 @@ use zk_proto::{
     code::ErrorCode,
     recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue, QueueLayout, Taken, WhenFull, delete_recursive},
     record::Acl,
-    session::State,
 };
 
-use crate::conformance::{
-    TestContext, child_names, error_code, in_time, is_suspended, losing_replies, wait_for_state, wait_until,
-};
+use crate::conformance::{TestContext, child_names, error_code, in_time, losing_replies, wait_until};
 
 const LAYOUTS: [QueueLayout; 4] = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
 
@@ -49,31 +45,6 @@ pub async fn items_are_taken_in_order(context: TestContext) {
         assert_eq!(text(in_time(queue.take_timeout(limit)).await.unwrap().expect("there is one left")), "three");
         assert_eq!(in_time(queue.try_take()).await.unwrap(), None, "{layout:?}");
     }
-}
-
-pub async fn entries_have_the_formats_of_other_libraries(context: TestContext) {
-    let client = context.client().await;
-    let framed = &b"\x00\x01\x00\x01\x01\x00\x00\x00\x05hello\x02"[..];
-    let table = [
-        (QueueLayout::Simple, "qn-0000000000", &b"hello"[..]),
-        (QueueLayout::Kazoo, "entry-100-0000000000", b"hello"),
-        (QueueLayout::Curator, "queue-0000000000", framed),
-    ];
-    for (number, (layout, name, data)) in table.into_iter().enumerate() {
-        let path = format!("/queues/names-{number}");
-        let queue = Queue::new(&client, &path).unwrap().layout(layout);
-        assert_eq!(queue.put(b"hello").await.unwrap(), Put::Done);
-        assert_eq!(child_names(&client, &path).await, [name]);
-        assert_eq!(client.get_data(&format!("{path}/{name}")).await.unwrap().0, data);
-        assert_eq!(text(queue.take().await.unwrap()), "hello");
-    }
-    let priorities = PriorityQueue::new(&client, "/queues/names-priority").unwrap();
-    for (layout, priority) in [(PriorityLayout::Curator, 5), (PriorityLayout::Curator, -1), (PriorityLayout::Kazoo, 5)]
-    {
-        assert_eq!(priorities.clone().layout(layout).put(priority, b"").await.unwrap(), Put::Done);
-    }
-    let expected = ["entry-005-0000000002", "queue-0FFFFFFFF0000000001", "queue-1000000050000000000"];
-    assert_eq!(child_names(&client, "/queues/names-priority").await, expected);
 }
 
 pub async fn several_items_in_one_entry_of_curators_are_taken_together(context: TestContext) {
@@ -123,84 +94,6 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
     );
     client.delete(&format!("{first}/child")).await.unwrap();
     assert_eq!(in_time(curator.take()).await.unwrap().into_item().path(), first);
-}
-
-pub async fn waiting_consumers_take_each_new_item_once(context: TestContext) {
-    let putter = context.client().await;
-    let queue = Queue::new(&putter, "/queues/wait").unwrap();
-    let mut takers = Vec::new();
-    for number in 0..4 {
-        let client = context.client().await;
-        let mut mine = Queue::new(&client, "/queues/wait").unwrap();
-        mine = match number {
-            0 => mine.exact(),
-            1 => mine.among(3),
-            _ => mine.in_turn(),
-        };
-        takers.push(context.spawn(async move {
-            let mut taken = Vec::new();
-            for _ in 0..5 {
-                taken.push(text(mine.take().await.unwrap()));
-            }
-            taken
-        }));
-    }
-    for number in 0..20 {
-        assert_eq!(in_time(queue.put(format!("{number:02}").as_bytes())).await.unwrap(), Put::Done);
-    }
-
-    let mut all = Vec::new();
-    for taker in takers {
-        all.extend(in_time(taker).await);
-    }
-    all.sort();
-    assert_eq!(all, (0..20).map(|number| format!("{number:02}")).collect::<Vec<_>>());
-    assert_eq!(queue.len().await.unwrap(), 0);
-}
-
-pub async fn a_cancelled_take_takes_no_item(context: TestContext) {
-    let client = context.client().await;
-    let queue = Queue::new(&client, "/queues/give-up").unwrap();
-    assert_eq!(in_time(queue.take_timeout(Duration::from_millis(50))).await.unwrap(), None);
-    {
-        let mut waiting = pin!(queue.take());
-        assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        in_time(client.sync("/")).await.unwrap();
-        assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-    }
-    assert_eq!(queue.put(b"late").await.unwrap(), Put::Done);
-    assert_eq!(text(in_time(queue.take()).await.unwrap()), "late");
-}
-
-pub async fn a_consumer_keeps_waiting_when_the_queue_is_deleted(context: TestContext) {
-    let client = context.client().await;
-    let queue = Queue::new(&client, "/queues/vanishing").unwrap().layout(QueueLayout::Simple);
-    let waiting = context.spawn({
-        let queue = queue.clone();
-        async move { queue.take().await.unwrap() }
-    });
-    // Servers delete an empty container in this way.
-    while client.delete("/queues/vanishing").await.is_err() {}
-    assert_eq!(in_time(queue.put(b"after all")).await.unwrap(), Put::Done);
-    assert_eq!(text(in_time(waiting).await), "after all");
-}
-
-pub async fn a_consumer_keeps_waiting_after_an_outage_longer_than_the_session(context: TestContext) {
-    let line = context.line();
-    let putter = context.client().await;
-    let client = context.connect(&line.through).await;
-    let queue = Queue::new(&client, "/queues/outage").unwrap();
-    let waiting = context.spawn(async move { queue.take().await.unwrap() });
-    while putter.exists("/queues/outage").await.unwrap().is_none() {}
-    let mut states = client.states();
-
-    line.expire(&client).await;
-    wait_for_state(&mut states, is_suspended).await;
-    assert_eq!(Queue::new(&putter, "/queues/outage").unwrap().put(b"meanwhile").await.unwrap(), Put::Done);
-    line.mend();
-
-    assert_eq!(text(in_time(waiting).await), "meanwhile");
-    wait_for_state(&mut states, |state| matches!(state, State::Connected { resumed: false, .. })).await;
 }
 
 pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestContext) {
@@ -314,38 +207,6 @@ pub async fn numbers_of_existing_entries_are_skipped(context: TestContext) {
     for expected in ["old", "old", "new", "newer"] {
         assert_eq!(text(in_time(queue.take()).await.unwrap()), expected);
     }
-}
-
-pub async fn an_item_returns_to_its_place_when_its_consumer_is_gone(context: TestContext) {
-    let (client, witness) = (context.client().await, context.client().await);
-    let queue = Queue::new(&client, "/queues/back").unwrap().exact();
-    let names_of = || async { child_names(&witness, "/queues/back").await };
-    for data in ["one", "two"] {
-        assert_eq!(queue.put(data.as_bytes()).await.unwrap(), Put::Done);
-    }
-    let before = names_of().await;
-    // A take that is dropped at any of its awaits leaves everything as it was.
-    for polls in 0.. {
-        let taken = {
-            let mut taking = pin!(queue.take());
-            let mut taken = None;
-            for _ in 0..polls {
-                if let Poll::Ready(item) = taking.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                    taken = Some(item.unwrap());
-                    break;
-                }
-                in_time(client.sync("/")).await.unwrap();
-            }
-            taken
-        };
-        if let Some(taken) = taken {
-            assert!(polls > 2, "it takes some steps");
-            assert_eq!(text(taken), "one");
-            break;
-        }
-        while names_of().await != before {}
-    }
-    assert_eq!(text(in_time(queue.take()).await.unwrap()), "two");
 }
 
 pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context: TestContext) {

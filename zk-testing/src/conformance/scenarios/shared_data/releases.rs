@@ -4,10 +4,7 @@ use bytes::Bytes;
 use zk_proto::{
     client::Client,
     code::CreateMode,
-    recipes::{
-        CodecError, ConfigReleases, FollowedRelease, Outcome, RawSettings, Reason, ReleaseCodec, ReleaseView, Settings,
-        Utf8, ValueCodec,
-    },
+    recipes::{ConfigReleases, FollowedRelease, Outcome, RawSettings, Reason, ReleaseCodec, ReleaseView, Settings},
 };
 
 use crate::conformance::{TestContext, in_time, losing_replies, wait_until};
@@ -62,20 +59,6 @@ pub async fn all_followers_see_a_release_as_a_whole(context: TestContext) {
     let seen = wait_for_release(&reader, |seen| seen.name() == Some(&nothing)).await;
     assert_eq!(seen.value(), Some(&Settings::new()));
     assert_eq!(in_time(publisher.list()).await.unwrap(), [first, second, nothing]);
-}
-
-pub async fn one_of_two_publishers_with_the_same_expectation_succeeds(context: TestContext) {
-    let client = context.client().await;
-    let releases = raw(&client, "/config");
-    let followed = releases.follow().unwrap();
-    let nothing = in_time(followed.ready()).await.unwrap();
-
-    assert!(in_time(releases.publish_after(&nothing, &settings(1, "a"))).await.unwrap().applied().is_some());
-    let late = in_time(releases.publish_after(&nothing, &settings(1, "b"))).await.unwrap();
-    assert_eq!(late, Outcome::NotApplied(Reason::Declined));
-    let seen = wait_for_release(&followed, |seen| seen.value().is_some()).await;
-    assert_eq!(seen.value(), Some(&settings(1, "a")));
-    assert!(in_time(releases.publish_after(&seen, &settings(1, "b"))).await.unwrap().applied().is_some());
 }
 
 pub async fn a_large_release_becomes_current_when_it_is_complete(context: TestContext) {
@@ -158,42 +141,6 @@ pub async fn an_incomplete_release_is_not_deleted_while_its_writer_is_connected(
     assert!(client.exists(&release).await.unwrap().is_none());
 }
 
-/// A decoder that accepts a single setting with a name that is not empty.
-struct Name;
-
-impl ReleaseCodec for Name {
-    type Value = String;
-
-    fn read(&self, settings: &Settings) -> Result<String, CodecError> {
-        let name = settings.get("name").ok_or_else(|| CodecError::new("no name"))?;
-        Utf8.read(name)
-    }
-
-    fn write(&self, name: &String) -> Settings {
-        Settings::from([("name".into(), Utf8.write(name))])
-    }
-}
-
-pub async fn an_unusable_release_is_rejected_and_the_last_one_stays(context: TestContext) {
-    let client = context.client().await;
-    let (releases, other) = (ConfigReleases::new(&client, "/config", Name).unwrap(), raw(&client, "/config"));
-    let followed = releases.follow().unwrap();
-    let good = publish(&releases, &"good".into()).await;
-    wait_for_release(&followed, |seen| seen.value().is_some()).await;
-
-    publish(&other, &settings(1, "no name")).await;
-    let seen = wait_for_release(&followed, |seen| seen.rejected().is_some()).await;
-    assert_eq!((seen.name(), seen.value().map(String::as_str)), (Some(&*good), Some("good")));
-
-    publish(&releases, &"better".into()).await;
-    let seen = wait_for_release(&followed, |seen| seen.value().is_some_and(|value| value == "better")).await;
-    assert!(seen.rejected().is_none());
-    client.delete("/config/current").await.unwrap();
-    wait_for_release(&followed, |seen| seen.value().is_none()).await;
-    publish(&releases, &"best".into()).await;
-    wait_for_release(&followed, |seen| seen.value().is_some_and(|value| value == "best")).await;
-}
-
 pub async fn a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays(context: TestContext) {
     let client = context.client().await;
     let releases = raw(&client, "/config");
@@ -216,22 +163,6 @@ pub async fn a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays(c
     publish(&releases, &settings(1, "b")).await;
     let seen = wait_for_release(&followed, |seen| seen.rejected().is_none()).await;
     assert_eq!(seen.value(), Some(&settings(1, "b")));
-}
-
-pub async fn a_followed_release_is_stale_while_disconnected_and_current_afterwards(context: TestContext) {
-    let line = context.line();
-    let (client, writer) = (context.connect(&line.through).await, context.client().await);
-    let publisher = raw(&writer, "/config");
-    publish(&publisher, &settings(1, "before")).await;
-    let followed = raw(&client, "/config").follow().unwrap();
-    wait_for_release(&followed, |seen| seen.value().is_some() && !seen.is_stale()).await;
-
-    line.sever();
-    let seen = wait_for_release(&followed, ReleaseView::is_stale).await;
-    assert_eq!(seen.value(), Some(&settings(1, "before")));
-    publish(&publisher, &settings(2, "missed")).await;
-    line.mend();
-    wait_for_release(&followed, |seen| seen.value() == Some(&settings(2, "missed")) && !seen.is_stale()).await;
 }
 
 pub async fn a_dropped_follower_keeps_no_watch(context: TestContext) {

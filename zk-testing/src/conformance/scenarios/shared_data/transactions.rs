@@ -8,7 +8,7 @@ use zk_proto::{
     recipes::{Outcome, Reason, RetryPolicy, Transaction, transact},
 };
 
-use crate::conformance::{TestContext, in_time, losing_replies};
+use crate::conformance::{TestContext, in_time};
 
 const POLICY: RetryPolicy = RetryPolicy::fixed(Duration::ZERO).attempts(3);
 
@@ -124,32 +124,4 @@ pub async fn an_impossible_transaction_is_an_error_and_writes_nothing(context: T
     });
     assert_eq!(in_time(parent).await.unwrap_err(), Error::Server(ErrorCode::NotEmpty));
     assert_eq!(data(&client, "/act").await.unwrap(), "");
-}
-
-pub async fn a_transaction_is_applied_once_when_its_reply_is_lost(context: TestContext) {
-    losing_replies(&context, async |client, path, run| {
-        let (a, b) = (format!("{path}/a"), format!("{path}/b"));
-        let mut known = 0;
-        for _ in 0..2 {
-            let outcome = in_time(transact(&client, POLICY, async |nodes: &mut Transaction| {
-                for path in [&a, &b] {
-                    let data = nodes.read(path).await?.unwrap_or_default();
-                    nodes.write(path, [&data, &b"x"[..]].concat())?;
-                }
-                Ok(())
-            }))
-            .await
-            .unwrap();
-            match outcome {
-                Outcome::Applied(()) => known += 1,
-                Outcome::Unknown => {}
-                Outcome::NotApplied(reason) => panic!("run {run}: {reason}"),
-            }
-        }
-        assert!(known >= 1, "one reply is lost at most");
-        for path in [a, b] {
-            assert_eq!(data(&client, &path).await.unwrap(), "xx", "each was applied once");
-        }
-    })
-    .await;
 }

@@ -1,21 +1,11 @@
 //! Shared values.
 
-use std::{
-    future::Future,
-    pin::pin,
-    task::{Context, Poll, Waker},
-};
-
 use zk_proto::{
     client::{Client, Error},
     recipes::{Count, Outcome, Raw, Reason, SharedCount, SharedValue, SharedView, Utf8, ValueCodec},
 };
 
 use crate::conformance::{TestContext, in_time, losing_replies, wait_until};
-
-fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
-    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
-}
 
 /// Waits until a value is shown that meets a condition.
 async fn wait_for_value<C: ValueCodec>(
@@ -109,70 +99,6 @@ pub async fn a_recreated_value_is_another_one_at_any_version(context: TestContex
     wait_for_value(&shared, has_value("newest".into())).await;
 }
 
-pub async fn a_value_that_cannot_be_decoded_is_rejected_and_the_old_one_stays(context: TestContext) {
-    let client = context.client().await;
-    client.create("/setting", b"\0\0\0\x05").await.unwrap();
-    let shared = count(&client, "/setting");
-    wait_for_value(&shared, has_value(5)).await;
-
-    client.set_data("/setting", b"seven").await.unwrap();
-    let seen = wait_for_value(&shared, |seen| seen.rejected().is_some()).await;
-    assert_eq!(seen.value(), Some(&5));
-    client.set_data("/setting", b"?").await.unwrap();
-    let seen = in_time(shared.changed(&seen)).await.unwrap();
-    assert_eq!((seen.value(), seen.rejected().is_some()), (Some(&5), true));
-
-    assert!(in_time(shared.compare_and_set(&seen, &6)).await.unwrap().applied().is_some());
-    let seen = wait_for_value(&shared, has_value(6)).await;
-    assert!(seen.rejected().is_none());
-}
-
-pub async fn a_value_is_stale_while_disconnected_and_current_afterwards(context: TestContext) {
-    let line = context.line();
-    let (client, writer) = (context.connect(&line.through).await, context.client().await);
-    writer.create("/gap", b"before").await.unwrap();
-    let shared = SharedValue::new(&client, "/gap", Utf8).unwrap();
-    wait_for_value(&shared, |seen| seen.value().is_some() && !seen.is_stale()).await;
-
-    line.sever();
-    let seen = wait_for_value(&shared, SharedView::is_stale).await;
-    assert_eq!(seen.value().map(String::as_str), Some("before"));
-    writer.set_data("/gap", b"missed").await.unwrap();
-    line.mend();
-
-    wait_for_value(&shared, |seen| seen.value().is_some_and(|value| value == "missed") && !seen.is_stale()).await;
-}
-
-pub async fn a_reconnect_without_a_change_shows_the_same_value(context: TestContext) {
-    let line = context.line();
-    let client = context.connect(&line.through).await;
-    client.create("/same", b"x").await.unwrap();
-    let shared = SharedValue::new(&client, "/same", Raw).unwrap();
-    let before = wait_for_value(&shared, |seen| seen.value().is_some() && !seen.is_stale()).await;
-
-    line.sever();
-    let stale = wait_for_value(&shared, SharedView::is_stale).await;
-    line.mend();
-    let after = wait_for_value(&shared, |seen| !seen.is_stale()).await;
-    assert_eq!([before.set_by(), stale.set_by()], [after.set_by(); 2]);
-    assert!(poll_once(shared.changed(&after)).is_pending());
-}
-
-pub async fn a_value_is_followed_into_the_next_session(context: TestContext) {
-    let line = context.line();
-    let (client, writer) = (context.connect(&line.through).await, context.client().await);
-    writer.create("/next", b"one").await.unwrap();
-    let shared = SharedValue::new(&client, "/next", Utf8).unwrap();
-    wait_for_value(&shared, has_value("one".into())).await;
-
-    line.expire(&client).await;
-    writer.set_data("/next", b"two").await.unwrap();
-    line.mend();
-    wait_for_value(&shared, has_value("two".into())).await;
-    writer.set_data("/next", b"three").await.unwrap();
-    wait_for_value(&shared, has_value("three".into())).await;
-}
-
 pub async fn a_dropped_value_keeps_no_session_and_no_watch(context: TestContext) {
     let client = context.client().await;
     client.create("/dropped", b"x").await.unwrap();
@@ -185,27 +111,6 @@ pub async fn a_dropped_value_keeps_no_session_and_no_watch(context: TestContext)
 
     drop(clone);
     wait_until(|| context.watched_paths(session).is_empty()).await;
-}
-
-pub async fn a_value_ends_with_its_client(context: TestContext) {
-    let client = context.client().await;
-    client.create("/over", b"x").await.unwrap();
-    let shared = SharedValue::new(&client, "/over", Raw).unwrap();
-    let seen = wait_for_value(&shared, |seen| seen.value().is_some()).await;
-
-    in_time(client.close()).await;
-    let error = in_time(async {
-        let mut seen = seen;
-        loop {
-            match shared.changed(&seen).await {
-                Ok(newer) => seen = newer,
-                Err(error) => return error,
-            }
-        }
-    })
-    .await;
-    assert!(matches!(error, Error::Ended { .. }), "{error:?}");
-    assert_eq!(shared.current().value().map(|value| &**value), Some(b"x".as_slice()));
 }
 
 pub async fn whichever_reply_is_lost_a_value_is_set_once(context: TestContext) {

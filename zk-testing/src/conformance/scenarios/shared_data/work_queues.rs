@@ -5,12 +5,12 @@ use std::time::Duration;
 use zk_proto::{
     SessionId,
     client::Client,
-    code::ErrorCode,
+    code::{ErrorCode, OpCode},
     recipes::{Delivery, IdQueue, LockStatus, Loss, Put, Settled, WorkLayout, WorkQueue},
     session::State,
 };
 
-use crate::conformance::{TestContext, child_names, in_time, is_suspended, losing_replies, wait_for_state};
+use crate::conformance::{TestContext, child_names, in_time, is_suspended, wait_for_state};
 
 const LAYOUTS: [WorkLayout; 4] =
     [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
@@ -80,35 +80,6 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
     let ids = IdQueue::new(&client, "/ids").unwrap();
     assert_eq!(ids.put("a/b", b"").await.unwrap(), Put::Done);
     assert_eq!(child_names(&client, "/ids").await, ["queue-|a_b|0000000000"]);
-}
-
-pub async fn several_workers_process_each_item_once(context: TestContext) {
-    let client = context.client().await;
-    let items: Vec<String> = (0..24).map(|number| format!("{number:02}")).collect();
-    let queue = WorkQueue::new(&client, "/work/many").unwrap();
-    let all: Vec<&[u8]> = items.iter().map(String::as_bytes).collect();
-    assert_eq!(queue.put_all(&all).await.unwrap(), Put::Done);
-    let mut workers = Vec::new();
-    for number in 0..4 {
-        let client = context.client().await;
-        let queue = WorkQueue::new(&client, "/work/many").unwrap().among(1 + number);
-        workers.push(context.spawn(async move {
-            let mut done = Vec::new();
-            // `None` means that workers have claimed all remaining items.
-            while let Some(delivery) = queue.try_take().await.unwrap() {
-                done.push(text(&delivery));
-                assert_eq!(delivery.ack().await.unwrap(), Settled::Done);
-            }
-            done
-        }));
-    }
-
-    let mut done = Vec::new();
-    for worker in workers {
-        done.extend(in_time(worker).await);
-    }
-    done.sort();
-    assert_eq!(done, items);
 }
 
 pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestContext) {
@@ -261,32 +232,33 @@ pub async fn writes_of_a_worker_are_refused_when_its_claim_is_lost(context: Test
     assert_eq!(client.get_data("/result").await.unwrap().0, "half");
 }
 
-pub async fn whichever_reply_is_lost_an_item_is_delivered_and_settled_once(context: TestContext) {
-    let witness = context.client().await;
-    losing_replies(&context, async |client, path, number| {
-        let path = format!("{path}/work");
-        let mut queue = WorkQueue::new(&client, &path).unwrap().layout(LAYOUTS[number % LAYOUTS.len()]).exact();
-        if number % 3 == 0 {
-            queue = queue.divert_after(5);
-        }
-        for data in ["one", "two"] {
-            assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
-        }
-        let one = in_time(queue.take()).await.unwrap();
-        let two = in_time(queue.take()).await.unwrap();
-        assert_eq!((text(&one), text(&two)), ("one".into(), "two".into()));
-        assert_eq!(in_time(one.requeue_at_tail()).await.unwrap(), Settled::Done);
-        assert_eq!(in_time(two.ack()).await.unwrap(), Settled::Done);
-        let one = in_time(queue.take()).await.unwrap();
-        in_time(one.nack()).await.unwrap();
-        let one = in_time(queue.take()).await.unwrap();
-        assert_eq!(text(&one), "one");
-        assert_eq!(in_time(one.ack()).await.unwrap(), Settled::Done);
-        assert_eq!(queue.len().await.unwrap(), 0);
-        assert!(in_time(queue.try_take()).await.unwrap().is_none());
-        for claims in [format!("{path}/taken"), format!("{path}-claims"), format!("{path}-receipts")] {
-            while witness.exists(&claims).await.unwrap().is_some_and(|stat| stat.num_children > 0) {}
-        }
-    })
-    .await;
+pub async fn removing_by_id_does_not_list_a_long_queue_each_time(context: TestContext) {
+    const ENTRIES: usize = 500;
+    let server = context.test_server();
+    let client = context.connect(&server.address().to_string()).await;
+    let queue = IdQueue::new(&client, "/long").unwrap();
+    for number in 0..ENTRIES {
+        assert_eq!(in_time(queue.put(&number.to_string(), b"")).await.unwrap(), Put::Done);
+    }
+    // The first call finds that the queue is long, and the second one begins to keep the list.
+    for id in ["1", "2"] {
+        assert_eq!(in_time(queue.remove(id)).await.unwrap(), 1);
+    }
+    let lists = || {
+        let requests = server.requests();
+        [OpCode::GetChildren, OpCode::GetChildren2].iter().filter_map(|op| requests.get(op)).sum::<u64>()
+    };
+    let before = lists();
+
+    for number in 3..40 {
+        assert_eq!(in_time(queue.remove(&number.to_string())).await.unwrap(), 1);
+    }
+
+    assert_eq!(in_time(queue.remove("3")).await.unwrap(), 0, "it was removed");
+    assert_eq!(lists(), before);
+    // Another client's entries are in the list, too.
+    let other = context.connect(&server.address().to_string()).await;
+    assert_eq!(IdQueue::new(&other, "/long").unwrap().put("late", b"").await.unwrap(), Put::Done);
+    assert_eq!(in_time(queue.remove("late")).await.unwrap(), 1);
+    assert_eq!(queue.len().await.unwrap(), ENTRIES - 39);
 }

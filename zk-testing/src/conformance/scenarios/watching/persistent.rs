@@ -6,12 +6,9 @@ use std::time::{Duration, Instant};
 use zk_proto::{
     AuthInfo,
     client::Watcher,
-    code::{AddWatchMode::Persistent, AddWatchMode::PersistentRecursive},
+    code::AddWatchMode::{Persistent, PersistentRecursive},
     record::Acl,
-    session::{
-        WatchedEventKind, WatchedEventKind::NodeChildrenChanged, WatchedEventKind::NodeCreated,
-        WatchedEventKind::NodeDataChanged, WatchedEventKind::NodeDeleted, WatchedEventKind::Resync,
-    },
+    session::WatchedEventKind::{self, NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
 use crate::conformance::{TestContext, in_time, next_event, received_events};
@@ -199,33 +196,6 @@ pub async fn both_kinds_of_persistent_watches_work_on_one_path_in_either_order(c
             assert_events(tree, [(NodeCreated, &*child), (NodeDataChanged, node), (NodeDeleted, &*child)]);
         }
     }
-}
-
-pub async fn two_persistent_watchers_of_one_path_are_independent(context: TestContext) {
-    let client = context.client().await;
-    let mut first = client.add_watch("/node", Persistent).await.unwrap();
-    let second = client.add_watch("/node", Persistent).await.unwrap();
-
-    drop(second);
-    client.create("/node", b"").await.unwrap();
-
-    assert_events(&mut first, [(NodeCreated, "/node")]);
-}
-
-pub async fn a_watcher_that_falls_behind_is_told_to_read_again(context: TestContext) {
-    let servers = context.servers();
-    let client = in_time(context.builder(&servers).watcher_queue(4).connect()).await.unwrap();
-    let mut tree = client.add_watch("/", PersistentRecursive).await.unwrap();
-
-    for number in 0..100 {
-        client.create(&format!("/{number}"), b"").await.unwrap();
-    }
-
-    let reported = received_events(&mut tree);
-    assert_eq!(reported[0], (Resync, "/".to_string()));
-    assert!(reported.len() <= 5, "{reported:?}");
-    client.create("/next", b"").await.unwrap();
-    assert_eq!(next_event(&mut tree).await, (NodeCreated, "/next".to_string()));
 }
 
 pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: TestContext) {

@@ -1,15 +1,16 @@
-//! One-shot watches.
+//! One-shot watches, and the removal of watches that no watcher needs any more.
 
 use zk_proto::{
-    client::{Error, WatchEnd, Watcher},
-    code::ErrorCode,
-    session::{
-        WatchedEventKind::NodeChildrenChanged, WatchedEventKind::NodeCreated, WatchedEventKind::NodeDataChanged,
-        WatchedEventKind::NodeDeleted,
+    client::{Client, Error, WatchEnd, Watcher},
+    code::{
+        AddWatchMode::{Persistent, PersistentRecursive},
+        ErrorCode, WatcherType,
     },
+    request::CheckWatches,
+    session::WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
-use crate::conformance::{TestContext, error_code, in_time, next_event, received_events};
+use crate::conformance::{TestContext, error_code, in_time, received_events};
 
 async fn assert_fired(mut watcher: Watcher) {
     assert_eq!(in_time(watcher.changed()).await, Err(WatchEnd::Fired));
@@ -58,24 +59,6 @@ pub async fn deletion_fires_every_one_shot_watch_of_the_node(context: TestContex
     assert_eq!(received_events(&mut parent), [(NodeChildrenChanged, "/".to_string())]);
 }
 
-pub async fn unrelated_changes_do_not_fire_a_watch(context: TestContext) {
-    let client = context.client().await;
-    client.create("/node", b"").await.unwrap();
-    let (_, _, mut data) = client.get_data("/node").watch().await.unwrap();
-    let (_, _, mut children) = client.get_children("/node").watch().await.unwrap();
-
-    client.create("/node/child", b"").await.unwrap();
-    assert_eq!(received_events(&mut data), []);
-    assert_eq!(received_events(&mut children), [(NodeChildrenChanged, "/node".to_string())]);
-
-    let (_, _, mut children) = client.get_children("/node").watch().await.unwrap();
-    client.set_data("/node/child", b"").await.unwrap();
-    client.create("/node/child/deep", b"").await.unwrap();
-    client.set_acl("/node", &zk_proto::record::Acl::open()).await.unwrap();
-    client.create("/nodes", b"").await.unwrap();
-    assert_eq!((received_events(&mut data), received_events(&mut children)), (vec![], vec![]));
-}
-
 pub async fn a_request_that_fails_leaves_no_watch(context: TestContext) {
     let client = context.client().await;
 
@@ -83,18 +66,6 @@ pub async fn a_request_that_fails_leaves_no_watch(context: TestContext) {
     assert_eq!(error_code(client.get_children("/node").watch().await), ErrorCode::NoNode);
 
     assert_eq!(context.watched_paths(client.session().unwrap()), Vec::<String>::new());
-}
-
-pub async fn the_event_of_an_own_write_comes_before_its_reply(context: TestContext) {
-    let client = context.client().await;
-    client.create("/node", b"").await.unwrap();
-    for _ in 0..50 {
-        let (_, stat, mut watcher) = client.get_data("/node").watch().await.unwrap();
-
-        client.set_data("/node", b"").version(stat.version).await.unwrap();
-
-        assert_eq!(received_events(&mut watcher), [(NodeDataChanged, "/node".to_string())]);
-    }
 }
 
 pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_it(context: TestContext) {
@@ -119,61 +90,82 @@ pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_
     in_time(write).await.unwrap();
 }
 
-pub async fn reading_and_watching_in_turn_ends_with_the_last_version(context: TestContext) {
-    let servers = context.servers();
-    let (reader, writer) = (context.connect(&servers).await, context.connect(&servers).await);
-    writer.create("/node", b"").await.unwrap();
-    let follow = context.spawn(async move {
-        loop {
-            let (_, stat, mut watcher) = reader.get_data("/node").watch().await?;
-            if stat.version == 300 {
-                return Ok::<_, Error>(());
-            }
-            watcher.changed().await?;
+/// Asks the server whether this connection has a watch. The server handles requests in order, so it
+/// has removed the watches of watchers that were dropped before.
+async fn has_watch(client: &Client, path: &str, watcher_type: WatcherType) -> bool {
+    match client.request(CheckWatches { path, watcher_type }).await {
+        Ok(()) => true,
+        outcome @ Err(_) => {
+            assert_eq!(error_code(outcome), ErrorCode::NoWatcher);
+            false
         }
-    });
-
-    for write in (0..300).map(|_| writer.set_data("/node", b"").send()).collect::<Vec<_>>() {
-        in_time(write).await.unwrap();
     }
-
-    in_time(follow).await.unwrap();
 }
 
-pub async fn two_watchers_of_one_path_both_get_the_event(context: TestContext) {
+pub async fn the_watch_of_a_dropped_watcher_is_removed(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();
-    let (_, _, mut first) = client.get_data("/node").watch().await.unwrap();
-    let (_, _, mut second) = client.clone().get_data("/node").watch().await.unwrap();
-    let below = client.chroot("/node").unwrap();
-    let (_, mut third) = below.exists("/").watch().await.unwrap();
+    let watchers = [
+        client.get_data("/node").watch().await.unwrap().2,
+        client.exists("/node").watch().await.unwrap().1,
+        client.exists("/missing").watch().await.unwrap().1,
+        client.get_children("/node").watch().await.unwrap().2,
+        client.add_watch("/kept", Persistent).await.unwrap(),
+        client.add_watch("/tree", PersistentRecursive).await.unwrap(),
+    ];
+    let paths = ["/node", "/missing", "/kept", "/tree"];
+    let session = client.session().unwrap();
+    for path in paths {
+        assert!(has_watch(&client, path, WatcherType::Any).await, "{path}");
+    }
+    let root = client.root().as_str().to_string();
+    let mut expected = paths.map(|path| root.clone() + path);
+    expected.sort_unstable();
+    assert_eq!(context.watched_paths(session), expected);
 
-    client.set_data("/node", b"").await.unwrap();
+    drop(watchers);
 
-    assert_eq!(next_event(&mut first).await, (NodeDataChanged, "/node".to_string()));
-    assert_eq!(next_event(&mut second).await, (NodeDataChanged, "/node".to_string()));
-    assert_eq!(next_event(&mut third).await, (NodeDataChanged, "/".to_string()));
+    for path in paths {
+        assert!(!has_watch(&client, path, WatcherType::Any).await, "{path}");
+    }
+    assert_eq!(context.watched_paths(session), Vec::<String>::new());
 }
 
-pub async fn the_end_of_another_session_fires_like_a_deletion(context: TestContext) {
-    let servers = context.servers();
-    let (observer, owner) = (context.connect(&servers).await, context.connect(&servers).await);
-    owner.create("/node", b"").ephemeral().await.unwrap();
-    let (_, mut watcher) = observer.exists("/node").watch().await.unwrap();
-
-    in_time(owner.close()).await;
-
-    assert_eq!(next_event(&mut watcher).await, (NodeDeleted, "/node".to_string()));
-}
-
-pub async fn a_cancelled_wait_for_an_event_does_not_lose_it(context: TestContext) {
+pub async fn only_the_kind_of_watch_without_a_watcher_is_removed(context: TestContext) {
     let client = context.client().await;
-    let (_, mut watcher) = client.exists("/node").watch().await.unwrap();
-    for _ in 0..10 {
-        assert_eq!(received_events(&mut watcher), []);
+    client.create("/node", b"").await.unwrap();
+    let (_, _, data) = client.get_data("/node").watch().await.unwrap();
+    let (_, _, mut list) = client.get_children("/node").watch().await.unwrap();
+
+    drop(data);
+
+    assert!(!has_watch(&client, "/node", WatcherType::Data).await);
+    assert!(has_watch(&client, "/node", WatcherType::Children).await);
+    client.create("/node/child", b"").await.unwrap();
+    assert_eq!(received_events(&mut list).len(), 1);
+}
+
+pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestContext) {
+    let client = context.client().await;
+    client.create("/node", b"").await.unwrap();
+    let mut kept = Vec::new();
+    for round in 0..50 {
+        let (_, _, data) = client.get_data("/node").watch().await.unwrap();
+        let (_, _, list) = client.get_children("/node").watch().await.unwrap();
+        let persistent = client.add_watch("/node", Persistent).await.unwrap();
+        let tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
+        // Each round keeps another watch, and drops the others in another order.
+        let mut all = [data, list, persistent, tree];
+        all.rotate_left(round % 4);
+        let [stays, rest @ ..] = all;
+        drop(rest);
+        kept = vec![stays];
+        client.set_data("/node", b"").await.unwrap();
+        client.delete("/node").await.unwrap();
+        client.create("/node", b"").await.unwrap();
+        assert!(!received_events(&mut kept[0]).is_empty(), "round {round}");
     }
 
-    client.create("/node", b"").await.unwrap();
-
-    assert_eq!(next_event(&mut watcher).await, (NodeCreated, "/node".to_string()));
+    drop(kept);
+    assert!(!has_watch(&client, "/node", WatcherType::Any).await);
 }

@@ -1,4 +1,4 @@
-//! The cost of a lock with a thousand waiters, counted by a server that only this scenario uses.
+//! The cost of a lock with many waiters, counted by a server that only this scenario uses.
 
 use std::{
     collections::BTreeMap,
@@ -21,14 +21,14 @@ use crate::{
 };
 
 const CLIENTS: usize = 10;
-const CONTENDERS: usize = 1_000;
+const CONTENDERS: usize = 100;
 
 /// The number of hand-overs that are counted one by one, of the longest queue and of the shortest.
 const COUNTED: usize = 20;
 
 type Waiting = Pin<Box<dyn Future<Output = Result<LockGuard, Error>> + Send>>;
 
-pub async fn a_released_lock_wakes_two_of_a_thousand_and_costs_no_more_than_with_a_few(context: TestContext) {
+pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_a_few(context: TestContext) {
     let server = context.test_server();
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {

@@ -1,5 +1,0 @@
-//! Authentication and encryption.
-
-pub mod auth;
-pub mod sasl;
-pub mod tls;

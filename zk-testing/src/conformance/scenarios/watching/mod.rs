@@ -1,5 +1,0 @@
-//! Watches and their events.
-
-pub mod persistent;
-pub mod watch_cleanup;
-pub mod watches;
