@@ -1,5 +1,58 @@
-//! The client on async-std: what this adapter could break.
+//! The client on async-std: what the conformance suite cannot show.
 
 mod connector;
-mod smoke;
 mod under_smol;
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use async_std::task::{block_on, spawn};
+use zk_async_std::{End, Error, ErrorCode, OnExpiry, WatchedEventKind};
+use zk_testing::TestServer;
+
+#[test]
+fn nodes_are_made_watched_changed_and_deleted() {
+    let server = TestServer::start().unwrap();
+    block_on(async {
+        let client = zk_async_std::connect(&server.connect_string()).await.unwrap();
+        let (path, stat) = client.create("/a", b"1").await.unwrap();
+        assert_eq!((&path[..], stat.version), ("/a", 0));
+        let (data, _, mut watcher) = client.get_data("/a").watch().await.unwrap();
+        assert_eq!(data, "1");
+
+        let stat = client.set_data("/a", b"2").version(0).await.unwrap();
+
+        assert_eq!((stat.version, server.get("/a").unwrap().0), (1, Some("2".into())));
+        let event = watcher.changed().await.unwrap();
+        assert_eq!((event.kind, &event.path[..]), (WatchedEventKind::NodeDataChanged, "/a"));
+        client.delete("/a").version(1).await.unwrap();
+        assert_eq!(client.get_data("/a").await.unwrap_err().code(), Some(ErrorCode::NoNode));
+    });
+}
+
+#[test]
+fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked() {
+    const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+    let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
+    let builder = || zk_async_std::builder(&server.connect_string()).unwrap().session_timeout(SESSION_TIMEOUT);
+    block_on(async {
+        let apart = builder().dedicated_thread().connect().await.unwrap();
+        let among_tasks = builder().on_expiry(OnExpiry::End).connect().await.unwrap();
+        let session = apart.session();
+
+        let end = Instant::now() + 2 * SESSION_TIMEOUT;
+        let block = move || thread::sleep(end.saturating_duration_since(Instant::now()));
+        let workers = thread::available_parallelism().map_or(1, usize::from);
+        let tasks: Vec<_> = (0..10 * workers).map(|_| spawn(async move { block() })).collect();
+        for task in tasks {
+            task.await;
+        }
+
+        apart.sync("/").await.unwrap();
+        assert_eq!(apart.session(), session);
+        let error = among_tasks.sync("/").await.unwrap_err();
+        assert!(matches!(error, Error::Ended { end: End::Expired, .. }), "{error}");
+    });
+}

@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 
-use zk_blocking::{Error, State, Wait};
+use zk_blocking::{State, Wait};
 use zk_testing::TestServer;
 
 use crate::{TIMEOUT, connect, soon};
@@ -37,29 +37,6 @@ fn a_link_that_is_cut_is_noticed_by_the_thread_that_waits_for_its_bytes() {
         });
         assert!(matches!(soon(client.exists("/")), Ok(Some(_))));
     }
-}
-
-#[test]
-fn a_write_that_was_sent_is_lost_and_reads_are_sent_again() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
-    let mut states = client.states();
-    assert!(matches!(soon(states.next()), Some(State::Connected { .. })));
-    server.swallow_reply(zk_blocking::code::OpCode::Exists);
-    server.swallow_reply(zk_blocking::code::OpCode::Exists);
-    let (read, other) = (client.exists("/").send(), client.exists("/").send());
-    // This request comes after both, so the client has accepted them.
-    let behind = client.create("/a", b"").send();
-    crate::eventually(|| server.get("/a").is_some());
-
-    let waiting = thread::spawn(move || soon(read));
-
-    // A missing reply closes the connection.
-    assert_eq!(soon(behind), Err(Error::Lost));
-    assert!(matches!(waiting.join().unwrap(), Ok(Some(_))));
-    assert!(matches!(soon(other), Ok(Some(_))));
-    assert!(matches!(soon(states.next()), Some(State::Suspended { .. })));
-    assert!(matches!(soon(states.next()), Some(State::Connected { resumed: true, .. })));
 }
 
 #[test]

@@ -3,8 +3,6 @@
 //! A heartbeat would hide a lost wake-up. So sessions have long timeouts, and every test must end
 //! before the next heartbeat.
 
-mod connector;
-mod dependencies;
 mod leaving;
 mod limits;
 mod lost;

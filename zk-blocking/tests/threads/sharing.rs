@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use zk_blocking::{AddWatchMode, End, Error, State, Wait, WaitForEvents, WatchedEventKind};
+use zk_blocking::{AddWatchMode, End, Error, WaitForEvents, WatchedEventKind};
 use zk_testing::TestServer;
 
 use crate::{connect, eventually, soon};
@@ -190,20 +190,6 @@ fn a_request_that_is_waited_for_by_hand_and_one_that_is_awaited_elsewhere_go_tog
         awaiting.join().unwrap();
         assert_eq!(server.children("/").unwrap().len(), 1 + 500 + count);
     });
-}
-
-#[test]
-fn states_are_waited_for_through_a_reconnect() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
-    let mut states = client.states();
-    assert!(matches!(states.next().wait(), Some(State::Connected { resumed: false, .. })));
-
-    server.cut_connections();
-
-    assert!(matches!(soon(states.next()), Some(State::Suspended { .. })));
-    assert!(matches!(soon(states.next()), Some(State::Connected { resumed: true, .. })));
-    assert!(states.next().wait_timeout(Duration::from_millis(1)).is_err());
 }
 
 /// An ordinary executor, which knows nothing of this crate.

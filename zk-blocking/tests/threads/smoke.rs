@@ -1,13 +1,9 @@
-//! Each feature once.
+//! What only this adapter offers, each feature once.
 
-use std::{
-    net::{Ipv4Addr, TcpListener, TcpStream},
-    time::Duration,
-};
+use std::{env, io, net::TcpStream, process::Command, time::Duration};
 
 use zk_blocking::{
-    AddWatchMode, Elapsed, End, Error, ErrorCode, OnExpiry, Sent, State, Wait, WaitForEvents, WatchEnd,
-    WatchedEventKind,
+    AddWatchMode, Connector, Elapsed, End, Error, ErrorCode, Sent, Wait, WaitForEvents, WatchEnd, WatchedEventKind,
 };
 use zk_testing::TestServer;
 
@@ -101,55 +97,6 @@ fn a_reply_as_large_as_any_may_be_is_received() {
 }
 
 #[test]
-fn names_are_resolved() {
-    let server = TestServer::start().unwrap();
-    let client = zk_blocking::connect(&format!("localhost:{}/app", server.port())).unwrap();
-
-    assert_eq!(soon(client.exists("/")).unwrap(), None, "the chroot is not there yet");
-}
-
-#[test]
-fn a_name_that_does_not_resolve_fails_in_time_and_by_name() {
-    let builder = zk_blocking::builder("no-such-host.invalid:2181").unwrap();
-
-    let failure = builder.connect_timeout(Duration::from_millis(300)).connect().wait().unwrap_err();
-
-    assert!(matches!(failure, Error::Connect(_)), "{failure:?}");
-    assert!(failure.to_string().contains("no-such-host.invalid"), "{failure}");
-}
-
-#[test]
-fn a_server_that_is_not_there_fails_in_time_and_by_name() {
-    let refusing = {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        listener.local_addr().unwrap()
-    };
-    let builder = zk_blocking::builder(&refusing.to_string()).unwrap();
-
-    let failure = builder.connect_timeout(Duration::from_millis(300)).connect().wait().unwrap_err().to_string();
-
-    let refused = TcpStream::connect(refusing).unwrap_err().to_string();
-    assert!(failure.contains(&refused) && failure.contains(&refusing.to_string()), "{failure}");
-}
-
-#[test]
-fn an_expired_session_is_followed_by_another_or_ends_as_was_chosen() {
-    let server = TestServer::start().unwrap();
-    let renewed = connect(&server);
-    let builder = zk_blocking::builder(&server.connect_string()).unwrap();
-    let ended = soon(builder.on_expiry(OnExpiry::End).connect()).unwrap();
-    let (mut renewals, mut ends) = (renewed.states(), ended.states());
-    let Some(State::Connected { session: first, .. }) = soon(renewals.next()) else { panic!("it is connected") };
-
-    server.expire_sessions();
-    while !matches!(soon(renewals.next()), Some(State::Connected { session, .. }) if session != first) {}
-    while soon(ends.next()).is_some() {}
-
-    assert!(soon(renewed.exists("/")).is_ok());
-    assert!(matches!(soon(ended.exists("/")), Err(Error::Ended { end: End::Expired, sent: Sent::No })));
-}
-
-#[test]
 fn a_timed_out_write_is_an_error_that_says_it_may_have_been_applied() {
     let server = TestServer::start().unwrap();
     let client = connect(&server);
@@ -164,4 +111,53 @@ fn a_timed_out_write_is_an_error_that_says_it_may_have_been_applied() {
     assert_eq!(error, Error::TimedOut { sent: Sent::Perhaps });
     assert!(!error.is_certainly_not_applied());
     server.resume();
+}
+
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+#[test]
+fn a_connector_gets_names_unresolved() -> Outcome {
+    let server = TestServer::start()?;
+    let address = server.connect_string();
+    let connector = Connector::new(move |host, port| {
+        assert_eq!((host, port), ("zk1.not-known-here", 2181));
+        TcpStream::connect(&address)
+    });
+
+    let client = zk_blocking::builder("zk1.not-known-here")?.with_runtime(connector).connect().wait()?;
+
+    client.create("/a", b"1").wait()?;
+    assert_eq!(client.get_data("/a").wait()?.0, "1");
+    Ok(())
+}
+
+#[test]
+fn the_error_of_a_connector_is_named() -> Outcome {
+    let connector = Connector::new(|_, _| Err(io::Error::other("the proxy says no")));
+    let builder = zk_blocking::builder("zk1.not-known-here")?.connect_timeout(Duration::from_millis(100));
+
+    let refused = builder.with_runtime(connector).connect().wait().unwrap_err();
+
+    assert!(matches!(refused, Error::Connect(_)));
+    assert!(refused.to_string().contains("the proxy says no"), "{refused}");
+    Ok(())
+}
+
+#[test]
+fn there_is_no_async_runtime_among_the_dependencies() {
+    let cargo = env::var("CARGO").unwrap_or_else(|_| "cargo".into());
+    let tree = Command::new(cargo)
+        .args(["tree", "--edges=normal", "--prefix=none", "--format={p}", "--offline", "--manifest-path"])
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"))
+        .output()
+        .unwrap();
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+
+    let tree = String::from_utf8(tree.stdout).unwrap();
+    let names: Vec<&str> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
+
+    assert!(names.contains(&"zk-blocking") && names.contains(&"mio"), "{names:?}");
+    for runtime in ["tokio", "async-std", "smol", "async-executor", "async-io", "async-global-executor", "glommio"] {
+        assert!(!names.contains(&runtime), "{runtime} is among {names:?}");
+    }
 }
