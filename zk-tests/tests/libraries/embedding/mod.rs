@@ -25,20 +25,35 @@ mod toy_executor;
 
 mod by_hand;
 mod clocks;
-mod in_a_calloop;
 mod in_a_mio_loop;
 mod on_an_executor;
-mod on_completions;
 mod pages;
 mod through_a_proxy;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
+use zk_proto::{
+    client::Client,
+    session::{DisconnectReason, State},
+};
 use zk_testing::TestServer;
 
 /// Returns an address that refuses connections.
 fn refusing_address() -> SocketAddr {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap()
+}
+
+/// Lets a client resume its session after a cut connection and after a silent server.
+async fn survive_a_cut_and_silence(client: &Client, server: &TestServer) {
+    client.connected().await.unwrap();
+    let mut states = client.states();
+
+    server.cut_connections();
+    while !matches!(states.next().await, Some(State::Connected { resumed: true, .. })) {}
+    server.pause();
+    while !matches!(states.next().await, Some(State::Suspended { cause: DisconnectReason::Silence, .. })) {}
+    server.resume();
+    client.connected().await.unwrap();
 }
 
 /// Asserts that the server has no session and no connection, and no node but its own.

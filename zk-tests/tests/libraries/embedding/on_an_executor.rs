@@ -1,7 +1,9 @@
-//! The client on executors that it has no adapter for.
+//! The client on executors that it has no adapter for: smol, a toy, and compio, a runtime of
+//! completions.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
+use compio::runtime::Runtime;
 use zk_proto::{
     client::{Builder, drive},
     session::{DisconnectReason, State},
@@ -9,7 +11,9 @@ use zk_proto::{
 use zk_testing::TestServer;
 
 use super::{
-    assert_nothing_is_left, refusing_address, smol_io,
+    assert_nothing_is_left,
+    compio_io::{self, OnCompio},
+    refusing_address, smol_io, survive_a_cut_and_silence,
     toy_executor::{count, executor::Executor, io::ToyIo},
 };
 
@@ -28,15 +32,7 @@ fn a_client_on_smol_survives_a_cut_connection_and_a_silent_server() {
     smol::block_on(async {
         let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(1));
         let client = builder.with_runtime(smol_io::OnSmol).connect().await.unwrap();
-        let mut states = client.states();
-
-        server.cut_connections();
-        while !matches!(states.next().await, Some(State::Connected { resumed: true, .. })) {}
-
-        server.pause();
-        while !matches!(states.next().await, Some(State::Suspended { cause: DisconnectReason::Silence, .. })) {}
-        server.resume();
-        client.connected().await.unwrap();
+        survive_a_cut_and_silence(&client, &server).await;
         client.close().await;
     });
     assert_nothing_is_left(&server);
@@ -90,5 +86,44 @@ fn the_toy_executor_watches_the_clock() {
     executor.run().unwrap();
 
     assert!(is_done.get());
+    assert_nothing_is_left(&server);
+}
+
+#[test]
+fn the_example_on_compio_runs_to_its_end_and_leaves_nothing() {
+    let server = TestServer::start().unwrap();
+
+    let servers = format!("{},localhost:{}", refusing_address(), server.port());
+    Runtime::new().unwrap().block_on(compio_io::run(&servers)).unwrap();
+
+    assert_nothing_is_left(&server);
+}
+
+#[test]
+fn large_requests_and_replies_arrive_whole_on_compio() {
+    let server = TestServer::start().unwrap();
+    Runtime::new().unwrap().block_on(async {
+        let client = Builder::new(&server.connect_string()).unwrap().with_runtime(OnCompio).connect().await.unwrap();
+        let data: Vec<u8> = (0..900_000_u32).map(|number| number as u8).collect();
+        client.create("/large", &data).ephemeral().await.unwrap();
+
+        let reads: Vec<_> = (0..4).map(|_| client.get_data("/large").send()).collect();
+        for read in reads {
+            assert!(read.await.unwrap().0 == data);
+        }
+        client.close().await;
+    });
+    assert_nothing_is_left(&server);
+}
+
+#[test]
+fn a_client_on_compio_survives_a_cut_connection_and_a_silent_server() {
+    let server = TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap();
+    Runtime::new().unwrap().block_on(async {
+        let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(1));
+        let client = builder.with_runtime(OnCompio).connect().await.unwrap();
+        survive_a_cut_and_silence(&client, &server).await;
+        client.close().await;
+    });
     assert_nothing_is_left(&server);
 }

@@ -32,7 +32,7 @@ const PAGES: &[(&str, &[&str], Option<&str>)] = &[
         ],
         None,
     ),
-    ("proxy", &["zk-tests/examples/printing_proxy.rs"], Some("zk-testing/examples/printing_proxy.rs")),
+    ("proxy", &["zk-tests/examples/printing_proxy.rs"], Some("zk-tests/examples/printing_proxy.rs")),
     ("runtime", &["zk-proto/examples/smol_io.rs"], Some("zk-proto/examples/smol_io.rs")),
 ];
 

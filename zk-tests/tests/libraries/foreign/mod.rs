@@ -7,27 +7,6 @@
 
 #![cfg(unix)]
 
-mod c;
 mod command_line;
-mod java;
 mod prometheus;
-mod python;
 mod script;
-
-/// The steps that every client performs, in this order.
-pub(crate) const STEPS: [&str; 14] = [
-    "create",
-    "sequential",
-    "ephemeral",
-    "children",
-    "watches",
-    "bad version",
-    "multi",
-    "multi that fails",
-    "access list",
-    "sync",
-    "reconnect",
-    "close",
-    "expiry",
-    "end",
-];

@@ -1,4 +1,4 @@
-//! The process of a script, and the server that it uses.
+//! The scripts of the C client, the Java client and kazoo, and the process that runs one.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -11,8 +11,28 @@ use std::{
 
 use zk_testing::TestServer;
 
+use crate::foreign::command_line::java;
+
 /// Longer than any step of a script takes.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
+
+/// The steps that every client performs, in this order.
+const STEPS: [&str; 14] = [
+    "create",
+    "sequential",
+    "ephemeral",
+    "children",
+    "watches",
+    "bad version",
+    "multi",
+    "multi that fails",
+    "access list",
+    "sync",
+    "reconnect",
+    "close",
+    "expiry",
+    "end",
+];
 
 /// A process with output that is read line by line. It does not outlive the test.
 pub(crate) struct Process {
@@ -74,7 +94,7 @@ pub(crate) fn file(name: &str) -> PathBuf {
 
 /// Runs a command with the server's connect string as its last argument, and compares the steps
 /// that it has completed.
-pub(crate) fn run(mut command: Command, steps: &[&str]) {
+fn run(mut command: Command) {
     let server = TestServer::start().expect("a port is free");
     command.arg(server.connect_string());
     let mut process = Process::start(command);
@@ -92,10 +112,38 @@ pub(crate) fn run(mut command: Command, steps: &[&str]) {
     }
     let status = process.end();
     assert!(status.success(), "the script ended with {status} behind {done:?}");
-    assert_eq!(done, steps);
+    assert_eq!(done, STEPS);
 }
 
 /// Panics if a file is missing that `.ci/install foreign` installs.
 pub(crate) fn require(path: &Path) {
     assert!(path.exists(), "there is no {}: run .ci/install foreign", path.display());
+}
+
+#[test]
+fn the_c_client_runs_its_script() {
+    let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("foreign-session-c");
+    let mut compiler = Command::new("gcc");
+    compiler.args(["-std=gnu11", "-Wall", "-Werror", "-O1", "-DTHREADED", "-o"]).arg(&program);
+    compiler.arg(file("session.c")).args(["-lzookeeper_mt", "-lpthread"]);
+    let compiled = compiler.output().expect("gcc is there: run .ci/install foreign");
+    let reported = String::from_utf8_lossy(&compiled.stderr);
+    assert!(compiled.status.success(), "the script does not compile: run .ci/install foreign?\n{reported}");
+    run(Command::new(program));
+}
+
+#[test]
+fn the_java_client_runs_its_script() {
+    let mut command = java();
+    command.arg(file("Session.java"));
+    run(command);
+}
+
+#[test]
+fn kazoo_runs_its_script() {
+    let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/foreign/bin/python");
+    require(&python);
+    let mut command = Command::new(python);
+    command.arg(file("session.py"));
+    run(command);
 }

@@ -8,10 +8,7 @@ use zk_blocking::{
 
 use crate::peers::support::{
     context::TestContext,
-    languages::{
-        Library,
-        Library::{Curator, Kazoo},
-    },
+    languages::Library::{self, Curator, Kazoo},
     polled_future::{PolledFuture, block_on},
 };
 
@@ -49,19 +46,6 @@ fn any_client_removes_a_barrier_for_all_waiters() {
         for theirs in theirs {
             assert_eq!(theirs.answer(), "yes");
         }
-    }
-}
-
-#[test]
-fn an_ephemeral_barrier_ends_with_its_session() {
-    let context = TestContext::new();
-    let proxied_client = context.proxied_client();
-    block_on(Barrier::new(&proxied_client.client, "/barrier").unwrap().ephemeral().set()).unwrap();
-    let waiting = LIBRARIES.map(|library| context.peer(library).start_request("barrier wait /barrier"));
-    waiting.iter().for_each(|waiting| waiting.assert_waiting());
-    proxied_client.cut_off();
-    for waiting in waiting {
-        assert_eq!(waiting.answer(), "yes");
     }
 }
 
@@ -121,17 +105,9 @@ fn all_enter_and_leave_together(layout: DoubleBarrierLayout, last: usize) {
 }
 
 #[test]
-fn all_enter_and_leave_together_and_curator_is_last() {
+fn all_enter_and_leave_together_whichever_library_is_last() {
     all_enter_and_leave_together(DoubleBarrierLayout::Curator, 0);
-}
-
-#[test]
-fn all_enter_and_leave_together_and_kazoo_is_last() {
     all_enter_and_leave_together(DoubleBarrierLayout::Kazoo, 1);
-}
-
-#[test]
-fn all_enter_and_leave_together_and_our_client_is_last() {
     all_enter_and_leave_together(DoubleBarrierLayout::Curator, 2);
 }
 

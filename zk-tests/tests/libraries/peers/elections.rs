@@ -121,17 +121,9 @@ fn candidates_lead_in_turn(kind: Kind) {
 }
 
 #[test]
-fn our_candidates_and_curators_latches_lead_in_turn() {
+fn our_candidates_and_those_of_each_other_recipe_lead_in_turn() {
     candidates_lead_in_turn(Kind::Latch);
-}
-
-#[test]
-fn our_candidates_and_curators_selectors_lead_in_turn() {
     candidates_lead_in_turn(Kind::Selector);
-}
-
-#[test]
-fn our_candidates_and_kazoos_lead_in_turn() {
     candidates_lead_in_turn(Kind::Kazoo);
 }
 
@@ -190,12 +182,8 @@ fn all_candidates_see_the_data_of_the_leader(kind: Kind) {
 }
 
 #[test]
-fn selectors_see_the_data_of_the_leader() {
+fn selectors_and_kazoo_see_the_data_of_the_leader() {
     all_candidates_see_the_data_of_the_leader(Kind::Selector);
-}
-
-#[test]
-fn kazoo_sees_the_data_of_the_leader() {
     all_candidates_see_the_data_of_the_leader(Kind::Kazoo);
 }
 

@@ -1,15 +1,20 @@
 //! Locks: Curator's `InterProcessMutex`, kazoo's `Lock`, and recipes built on them.
 
-mod exclusion;
-mod lost_clients;
+use std::fmt;
 
 use zk_blocking::{
     Client, Wait,
-    recipes::{Lock, LockGuard, LockLayout, revoke},
+    recipes::{
+        Lock, LockGuard,
+        LockLayout::{self, Curator as CuratorNames, GoZookeeper as GoNames, Kazoo as KazooNames},
+        revoke,
+    },
 };
 
 use crate::peers::support::{
     context::TestContext,
+    exclusion::{self, Contender, acquire_by_peer, assert_exclusion},
+    languages::Library,
     polled_future::{PolledFuture, block_on},
 };
 
@@ -152,4 +157,207 @@ fn other_nodes_below_a_lock_only_block_curator() {
     let held = block_on(lock(&client, LockLayout::Kazoo).acquire()).unwrap();
     held.release().wait().unwrap();
     assert_eq!(kazoo.request("lock acquire /lock"), "held");
+}
+
+/// Returns the layout that is compatible with a library.
+fn layout(library: Library) -> LockLayout {
+    match library {
+        Library::Curator => LockLayout::Curator,
+        Library::Kazoo => LockLayout::Kazoo,
+    }
+}
+
+fn our_waiter_gets_the_lock_of_a_killed_peer(library: Library) {
+    let context = TestContext::new();
+    let client = context.client();
+    let layout = layout(library);
+    let killable_peer = context.killable_peer(library);
+    assert_eq!(killable_peer.request("lock acquire /lock"), "held");
+    let mut waiting = acquire(&client, layout);
+    waiting.assert_waiting();
+
+    killable_peer.kill();
+    let held = waiting.finish();
+    assert_eq!(contenders(&client), [held.path().strip_prefix("/lock/").unwrap()]);
+}
+
+#[test]
+fn our_waiter_gets_the_lock_of_a_killed_curator() {
+    our_waiter_gets_the_lock_of_a_killed_peer(Library::Curator);
+}
+
+#[test]
+fn our_waiter_gets_the_lock_of_a_killed_kazoo() {
+    our_waiter_gets_the_lock_of_a_killed_peer(Library::Kazoo);
+}
+
+fn a_peer_gets_the_lock_of_our_expired_session(library: Library) {
+    let context = TestContext::new();
+    let proxied_client = context.proxied_client();
+    let peer = context.peer(library);
+    let layout = layout(library);
+    let held = block_on(lock(&proxied_client.client, layout).acquire()).unwrap();
+    let waiting = peer.start_request("lock acquire /lock");
+    waiting.assert_waiting();
+
+    proxied_client.cut_off();
+    assert_eq!(waiting.answer(), "held");
+    // The holder notices without a server that would tell it.
+    block_on(held.lost());
+}
+
+#[test]
+fn curator_gets_the_lock_of_our_expired_session() {
+    a_peer_gets_the_lock_of_our_expired_session(Library::Curator);
+}
+
+#[test]
+fn kazoo_gets_the_lock_of_our_expired_session() {
+    a_peer_gets_the_lock_of_our_expired_session(Library::Kazoo);
+}
+
+fn a_killed_waiter_lets_no_waiter_overtake(library: Library) {
+    let context = TestContext::new();
+    let client = context.client();
+    let layout = layout(library);
+    let (killable_peer, peer) = (context.killable_peer(library), context.peer(library));
+    let held = block_on(lock(&client, layout).acquire()).unwrap();
+    let middle = killable_peer.start_request("lock acquire /lock");
+    middle.assert_waiting();
+    let last = peer.start_request("lock acquire /lock");
+    last.assert_waiting();
+
+    killable_peer.kill();
+    while contenders(&client).len() > 2 {}
+    last.assert_waiting();
+    held.release().wait().unwrap();
+    assert_eq!(last.answer(), "held");
+}
+
+#[test]
+fn a_killed_waiter_lets_no_waiter_of_curator_overtake() {
+    a_killed_waiter_lets_no_waiter_overtake(Library::Curator);
+}
+
+#[test]
+fn a_killed_waiter_lets_no_waiter_of_kazoo_overtake() {
+    a_killed_waiter_lets_no_waiter_overtake(Library::Kazoo);
+}
+
+fn our_cancelled_waiter_lets_no_waiter_overtake(library: Library) {
+    let context = TestContext::new();
+    let client = context.client();
+    let layout = layout(library);
+    let (first, last) = (context.peer(library), context.peer(library));
+    assert_eq!(first.request("lock acquire /lock"), "held");
+    let mut middle = acquire(&client, layout);
+    middle.assert_waiting();
+    let waiting = last.start_request("lock acquire /lock");
+    waiting.assert_waiting();
+
+    drop(middle);
+    while contenders(&client).len() > 2 {}
+    waiting.assert_waiting();
+    first.request("lock release /lock");
+    assert_eq!(waiting.answer(), "held");
+
+    // The same again, with the lock held by our client.
+    let mut ours = acquire(&client, layout);
+    ours.assert_waiting();
+    last.request("lock release /lock");
+    let held = ours.finish();
+    let waiting = first.start_request("lock acquire /lock");
+    waiting.assert_waiting();
+    drop(held);
+    assert_eq!(waiting.answer(), "held");
+}
+
+#[test]
+fn our_cancelled_waiter_lets_no_waiter_of_either_library_overtake() {
+    our_cancelled_waiter_lets_no_waiter_overtake(Library::Curator);
+    our_cancelled_waiter_lets_no_waiter_overtake(Library::Kazoo);
+}
+
+/// The library and node names that a contender uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Ours(LockLayout),
+    Curator,
+    Kazoo,
+    /// With `extra_lock_patterns=["lock-"]`.
+    KazooWithPattern,
+    /// With a subclass of its lock that names nodes as Curator does.
+    KazooAsCurator,
+}
+
+use Kind::{Curator, Kazoo, KazooAsCurator, KazooWithPattern, Ours};
+
+const KINDS: [Kind; 7] =
+    [Ours(CuratorNames), Ours(KazooNames), Ours(GoNames), Curator, Kazoo, KazooWithPattern, KazooAsCurator];
+
+/// Returns whether `challenger` waits while `holder` holds the lock.
+fn waits_for(challenger: Kind, holder: Kind) -> bool {
+    match challenger {
+        Ours(_) | KazooWithPattern => true,
+        Curator | KazooAsCurator => matches!(holder, Curator | KazooAsCurator | Ours(CuratorNames | GoNames)),
+        Kazoo => matches!(holder, Kazoo | KazooWithPattern | Ours(KazooNames)),
+    }
+}
+
+fn contender(context: &TestContext, kind: Kind) -> Contender {
+    let (peer, acquire, rest) = match kind {
+        Ours(layout) => {
+            let client = context.client();
+            return Box::new(move |path| {
+                let lock = Lock::new(&client, path).unwrap().layout(layout);
+                exclusion::acquire_by_client(&client, async move { lock.acquire().await.unwrap() }, LockGuard::release)
+            });
+        }
+        Curator => (context.curator(), "acquire", ""),
+        Kazoo => (context.kazoo(), "acquire", ""),
+        KazooWithPattern => (context.kazoo(), "acquire", " somebody lock-"),
+        KazooAsCurator => (context.kazoo(), "acquire-as-curator", ""),
+    };
+    Box::new(move |path| {
+        acquire_by_peer(&peer, &format!("lock {acquire} {path}{rest}"), format!("lock release {path}"))
+    })
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Ours(layout) => write!(f, "ours with names as {layout:?}"),
+            Curator | Kazoo => write!(f, "{self:?}"),
+            KazooWithPattern => write!(f, "kazoo with a pattern"),
+            KazooAsCurator => write!(f, "kazoo named as Curator"),
+        }
+    }
+}
+
+#[test]
+fn contenders_wait_for_each_other_as_documented() {
+    assert_exclusion(&KINDS, contender, waits_for);
+}
+
+/// Returns the number that go-zookeeper reads from the name of a child, as `parseSeq` of its
+/// `lock.go` does. It waits for children with lower numbers, and fails if a name has none.
+fn number_by_go(name: &str) -> Option<usize> {
+    let mut parts: Vec<_> = name.split('-').collect();
+    if parts.len() == 1 {
+        parts = name.split("__").collect();
+    }
+    parts.last()?.parse().ok()
+}
+
+#[test]
+fn go_zookeeper_can_read_the_numbers_of_all_layouts() {
+    let context = TestContext::new();
+    let client = context.client();
+    let mut wanting = KINDS.map(|kind| contender(&context, kind)("/lock"));
+    wanting.iter_mut().for_each(|wanting| _ = wanting.is_waiting());
+
+    let (names, _) = client.get_children("/lock").wait().unwrap();
+    let mut numbers: Vec<_> = names.iter().map(number_by_go).collect();
+    numbers.sort();
+    assert_eq!(numbers, (0..KINDS.len()).map(Some).collect::<Vec<_>>(), "{names:?}");
 }

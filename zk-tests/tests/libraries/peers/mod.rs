@@ -11,15 +11,22 @@
 
 mod barriers;
 mod elections;
-mod groups;
-mod kept_nodes;
 mod locks;
+mod membership;
 mod names;
-mod numbers;
 mod queues;
 mod rw_locks;
 mod semaphores;
-mod services;
-mod support;
 mod time_leases;
 mod values;
+
+/// Runs the other libraries. `languages` starts a `process`, which holds the session of a `peer`.
+/// Begin reading at `context`, which each test gets.
+mod support {
+    pub(crate) mod context;
+    pub(crate) mod exclusion;
+    pub(crate) mod languages;
+    pub(crate) mod peer;
+    pub(crate) mod polled_future;
+    pub(crate) mod process;
+}

@@ -10,8 +10,7 @@ use zk_blocking::{
 
 use crate::peers::support::{
     context::TestContext,
-    exclusion,
-    exclusion::{Acquisition, Contender, acquire_by_peer, assert_exclusion},
+    exclusion::{self, Acquisition, Contender, acquire_by_peer, assert_exclusion},
     languages::Library,
     peer::Peer,
     polled_future::{PolledFuture, block_on},
@@ -140,12 +139,8 @@ fn readers_and_writers_get_the_lock_in_order(library: Library) {
 }
 
 #[test]
-fn our_waiters_and_curators_get_the_lock_in_order() {
+fn our_waiters_and_those_of_either_library_get_the_lock_in_order() {
     readers_and_writers_get_the_lock_in_order(Library::Curator);
-}
-
-#[test]
-fn our_waiters_and_kazoos_get_the_lock_in_order() {
     readers_and_writers_get_the_lock_in_order(Library::Kazoo);
 }
 
@@ -175,12 +170,8 @@ fn our_downgraded_writer_admits_only_readers(library: Library) {
 }
 
 #[test]
-fn our_downgraded_writer_admits_only_readers_of_curator() {
+fn our_downgraded_writer_admits_only_readers_of_either_library() {
     our_downgraded_writer_admits_only_readers(Library::Curator);
-}
-
-#[test]
-fn our_downgraded_writer_admits_only_readers_of_kazoo() {
     our_downgraded_writer_admits_only_readers(Library::Kazoo);
 }
 

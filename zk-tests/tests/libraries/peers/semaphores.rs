@@ -10,8 +10,7 @@ use zk_blocking::{
 
 use crate::peers::support::{
     context::TestContext,
-    exclusion,
-    exclusion::{Acquisition, Contender, acquire_by_peer, assert_exclusion},
+    exclusion::{self, Acquisition, Contender, acquire_by_peer, assert_exclusion},
     languages::Library,
     peer::Peer,
     polled_future::{PolledFuture, block_on},
@@ -120,12 +119,8 @@ fn leases_are_shared_in_the_order_of_arrival(library: Library) {
 }
 
 #[test]
-fn leases_are_shared_with_curator_in_the_order_of_arrival() {
+fn leases_are_shared_with_either_library_in_the_order_of_arrival() {
     leases_are_shared_in_the_order_of_arrival(Library::Curator);
-}
-
-#[test]
-fn leases_are_shared_with_kazoo_in_the_order_of_arrival() {
     leases_are_shared_in_the_order_of_arrival(Library::Kazoo);
 }
 
@@ -180,12 +175,8 @@ fn our_cancelled_waiter_is_skipped(library: Library) {
 }
 
 #[test]
-fn our_cancelled_waiter_is_skipped_by_curator() {
+fn our_cancelled_waiter_is_skipped_by_either_library() {
     our_cancelled_waiter_is_skipped(Library::Curator);
-}
-
-#[test]
-fn our_cancelled_waiter_is_skipped_by_kazoo() {
     our_cancelled_waiter_is_skipped(Library::Kazoo);
 }
 

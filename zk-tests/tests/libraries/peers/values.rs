@@ -1,11 +1,18 @@
-//! Shared values: Curator's `SharedCount` and `SharedValue`, kazoo's `Counter` with
-//! `support_curator`, and Curator's compressed data.
+//! Shared values and numbers: Curator's `SharedCount`, `SharedValue`, `DistributedAtomicLong`,
+//! `DistributedAtomicInteger` and compressed data, and kazoo's `Counter`.
 
 use std::fmt::Debug;
 
-use zk_blocking::recipes::{Count, Gzip, SharedValue, Utf8, ValueCodec};
+use zk_blocking::{
+    Client,
+    recipes::{AtomicNumber, Count, Gzip, NumberLayout, Outcome, Reason, SharedValue, Utf8, ValueCodec},
+};
 
-use crate::peers::support::{context::TestContext, polled_future::block_on};
+use crate::peers::support::{
+    context::TestContext,
+    languages::Library::{self, Curator, Kazoo},
+    polled_future::block_on,
+};
 
 /// Waits until our client shows a value.
 #[track_caller]
@@ -94,4 +101,70 @@ fn compressed_data_is_read_and_written_by_both() {
         assert!(block_on(ours.set(&"Maße".repeat(times))).unwrap().applied().is_some());
         assert_eq!(curator.request(&format!("compressed is {path} Maße {times}")), "yes");
     }
+}
+
+fn number(client: &Client, layout: NumberLayout) -> AtomicNumber {
+    AtomicNumber::new(client, "/number").unwrap().layout(layout)
+}
+
+/// Lets both libraries count, by turns and at the same time. `recipe` has a `get` and an `add`.
+fn our_client_and_peers_count_together(library: Library, recipe: &str, layout: NumberLayout) {
+    let context = TestContext::new();
+    let client = context.client();
+    let (one, two) = (context.peer(library), context.peer(library));
+    let number = number(&client, layout);
+    let applied = |outcome: Outcome<_>| outcome.applied().expect("nothing was lost");
+
+    assert_eq!(applied(block_on(number.add(-7)).unwrap()).after, -7);
+    assert_eq!(one.request(&format!("{recipe} get /number")), "-7");
+    assert_eq!(one.request(&format!("{recipe} add /number 300")), "293");
+    assert_eq!(block_on(number.get()).unwrap(), 293);
+
+    let add = format!("{recipe} add /number 1");
+    let theirs: Vec<_> = (0..20).flat_map(|_| [one.start_request(&add), two.start_request(&add)]).collect();
+    for _ in 0..20 {
+        applied(block_on(number.add(1)).unwrap());
+    }
+    theirs.into_iter().for_each(|theirs| _ = theirs.answer());
+    assert_eq!(block_on(number.get()).unwrap(), 353);
+    assert_eq!(two.request(&format!("{recipe} get /number")), "353");
+}
+
+#[test]
+fn our_client_counts_together_with_each_counter_of_the_other_libraries() {
+    our_client_and_peers_count_together(Curator, "long", NumberLayout::CuratorLong);
+    our_client_and_peers_count_together(Curator, "integer", NumberLayout::CuratorInt);
+    our_client_and_peers_count_together(Kazoo, "counter", NumberLayout::Decimal);
+    our_client_and_peers_count_together(Kazoo, "curator-counter", NumberLayout::CuratorInt);
+}
+
+#[test]
+fn a_number_is_set_only_if_it_has_the_expected_value() {
+    let context = TestContext::new();
+    let client = context.client();
+    let curator = context.curator();
+    let number = number(&client, NumberLayout::CuratorLong);
+    assert_eq!(curator.request(&format!("long set /number {}", i64::MIN)), i64::MIN.to_string());
+    let outcome = block_on(number.compare_and_set(5, 6)).unwrap();
+    assert_eq!(outcome, Outcome::NotApplied(Reason::Declined));
+    assert!(block_on(number.compare_and_set(i64::MIN, i64::MAX)).unwrap().applied().is_some());
+    assert_eq!(curator.request("long cas /number 5 6"), "no");
+    assert_eq!(curator.request(&format!("long cas /number {} 6", i64::MAX)), "yes");
+    assert_eq!(block_on(number.get()).unwrap(), 6);
+}
+
+#[test]
+fn curators_shared_count_sees_our_additions() {
+    let context = TestContext::new();
+    let client = context.client();
+    let (curator, kazoo) = (context.curator(), context.kazoo());
+    let number = number(&client, NumberLayout::CuratorInt);
+    curator.request("count start /number 7");
+    assert_eq!(block_on(number.get()).unwrap(), 7);
+    assert!(block_on(number.add(1)).unwrap().applied().is_some());
+    assert_eq!(curator.request("count hear /number 8"), "8");
+    assert_eq!(kazoo.request("curator-counter add /number 1"), "9");
+    assert_eq!(curator.request("count hear /number 9"), "9");
+    assert_eq!(curator.request("count try /number 10"), "yes");
+    assert_eq!(block_on(number.get()).unwrap(), 10);
 }

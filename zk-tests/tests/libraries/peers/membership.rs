@@ -1,0 +1,222 @@
+//! Nodes that show which clients are alive: Curator's `GroupMember`, `PersistentNode` and
+//! `ServiceDiscovery`, kazoo's `Party` and `ShallowParty`.
+
+use zk_blocking::{
+    Client, Wait,
+    recipes::{
+        Group, GroupLayout, GroupView, KeptNode, KeptState, Members,
+        discovery::{Discovery, ServiceDirectory, ServiceInstance, ServiceType, ServiceView, UriSpec},
+    },
+};
+
+use crate::peers::support::{context::TestContext, languages::Library, polled_future::block_on};
+
+fn group(client: &Client, layout: GroupLayout) -> Group {
+    Group::new(client, "/g").unwrap().layout(layout)
+}
+
+/// Waits until the members have these ids, and returns their data.
+#[track_caller]
+fn wait_for_members(members: &Members, expected: &[&str]) -> Vec<String> {
+    let shown = |view: &GroupView| -> Vec<String> {
+        let mut all: Vec<_> =
+            view.iter().map(|one| format!("{}={}", one.id, String::from_utf8_lossy(&one.payload))).collect();
+        all.sort();
+        all
+    };
+    block_on(async {
+        let mut view = members.synced().await.unwrap();
+        while view.iter().map(|member| &*member.id).collect::<std::collections::BTreeSet<_>>()
+            != expected.iter().copied().collect()
+        {
+            view = members.changed(&view).await.unwrap();
+        }
+        shown(&view)
+    })
+}
+
+#[test]
+fn our_members_and_curators_see_each_others_data() {
+    let context = TestContext::new();
+    let (client, peer) = (context.client(), context.curator());
+    let group = group(&client, GroupLayout::Curator);
+    let members = group.members().unwrap();
+    let ours = group.join("ours", "from us").unwrap();
+    block_on(ours.joined()).unwrap();
+
+    peer.request("group join /g theirs here");
+
+    assert_eq!(peer.request("group members /g 2"), "ours=from us theirs=here");
+    assert_eq!(wait_for_members(&members, &["ours", "theirs"]), ["ours=from us", "theirs=here"]);
+    block_on(ours.leave()).unwrap();
+    assert_eq!(peer.request("group members /g 1"), "theirs=here");
+    peer.request("group leave /g");
+    wait_for_members(&members, &[]);
+}
+
+#[test]
+fn our_members_and_kazoos_see_each_other() {
+    let context = TestContext::new();
+    for (layout, kind, payload) in
+        [(GroupLayout::KazooParty, "party", ""), (GroupLayout::KazooShallowParty, "shallow", "x")]
+    {
+        let (client, peer) = (context.client(), context.kazoo());
+        let path = format!("/{kind}");
+        let group = Group::new(&client, &path).unwrap().layout(layout);
+        let members = group.members().unwrap();
+        let ours = group.join("ours-1", payload).unwrap();
+        block_on(ours.joined()).unwrap();
+
+        peer.request(&format!("{kind} join {path} theirs-2"));
+
+        wait_for_members(&members, &["ours-1", "theirs-2"]);
+        let theirs = peer.request(&format!("{kind} members {path}"));
+        assert!(theirs.contains("ours-1") && theirs.contains("theirs-2"), "{theirs}");
+        block_on(ours.leave()).unwrap();
+        let theirs = peer.request(&format!("{kind} members {path}"));
+        assert!(!theirs.contains("ours-1"), "{theirs}");
+        peer.request(&format!("{kind} leave {path}"));
+        wait_for_members(&members, &[]);
+    }
+}
+
+#[test]
+fn members_leave_when_their_sessions_end() {
+    let context = TestContext::new();
+    let client = context.client();
+    let members = group(&client, GroupLayout::Curator).members().unwrap();
+    let killable_peer = context.killable_peer(Library::Curator);
+    killable_peer.request("group join /g theirs here");
+    let proxied_client = context.proxied_client();
+    let ours = group(&proxied_client.client, GroupLayout::Curator).join("ours", "").unwrap();
+    block_on(ours.joined()).unwrap();
+    let observer = context.curator();
+    observer.request("group join /g observer here");
+    wait_for_members(&members, &["observer", "ours", "theirs"]);
+
+    killable_peer.kill();
+    proxied_client.cut_off();
+
+    wait_for_members(&members, &["observer"]);
+    assert_eq!(observer.request("group members /g 1"), "observer=here");
+}
+
+#[test]
+fn our_client_recreates_the_node_when_curators_session_ends() {
+    let context = TestContext::new();
+    let client = context.client();
+    let killable_peer = context.killable_peer(Library::Curator);
+    assert_eq!(killable_peer.request("node keep /node theirs"), "yes");
+    let kept = KeptNode::new(&client, "/node").unwrap().data("ours").keep();
+    while !matches!(kept.state(), KeptState::Blocked { .. }) {
+        block_on(kept.changed(&kept.state()));
+    }
+    killable_peer.kill();
+    block_on(kept.established()).unwrap();
+    assert_eq!(client.get_data("/node").wait().unwrap().0, "ours");
+}
+
+#[test]
+fn curator_recreates_the_node_when_our_session_ends() {
+    let context = TestContext::new();
+    let (client, proxied_client) = (context.client(), context.proxied_client());
+    let curator = context.curator();
+    let kept = KeptNode::new(&proxied_client.client, "/node").unwrap().data("ours").keep();
+    block_on(kept.established()).unwrap();
+    let ours = client.get_data("/node").wait().unwrap().1.ephemeral_owner;
+    curator.request("node keep /node theirs");
+    proxied_client.cut_off();
+    loop {
+        let (stat, mut watcher) = client.exists("/node").watch().wait().unwrap();
+        match stat {
+            Some(stat) if stat.ephemeral_owner != ours => break,
+            Some(_) | None => _ = block_on(watcher.changed()),
+        }
+    }
+    assert_eq!(client.get_data("/node").wait().unwrap().0, "theirs");
+}
+
+fn discovery(client: &Client) -> Discovery {
+    Discovery::new(client, "/s").unwrap()
+}
+
+fn ours(id: &str) -> ServiceInstance {
+    let spec: UriSpec = "http://{address}:{port}".parse().unwrap();
+    ServiceInstance::new("web", id).address("host").port(80).payload("text").uri_spec(spec)
+}
+
+#[track_caller]
+fn wait_until(directory: &ServiceDirectory, is_met: impl Fn(&ServiceView) -> bool) -> ServiceView {
+    block_on(async {
+        let mut view = directory.synced().await.unwrap();
+        while !is_met(&view) {
+            view = directory.changed(&view).await.unwrap();
+        }
+        view
+    })
+}
+
+#[test]
+fn curator_reads_our_instances() {
+    let context = TestContext::new();
+    let (client, peer) = (context.client(), context.curator());
+    let registration = discovery(&client).register(&ours("one")).unwrap();
+    let lasting = discovery(&client).register(&ours("two").service_type(ServiceType::Permanent)).unwrap();
+    block_on(registration.registered()).unwrap();
+    block_on(lasting.registered()).unwrap();
+
+    assert_eq!(peer.request("service names /s"), "web");
+    assert_eq!(peer.request("service list /s web"), "one=http://host:80=text two=http://host:80=text");
+
+    registration.update(|instance| (instance.port, instance.enabled) = (Some(81), false));
+    block_on(registration.registered()).unwrap();
+    block_on(lasting.unregister()).unwrap();
+    assert_eq!(peer.request("service list /s web"), "one=http://host:81=text=disabled");
+    block_on(registration.unregister()).unwrap();
+    assert_eq!(peer.request("service list /s web"), "");
+}
+
+#[test]
+fn our_client_reads_curators_instances() {
+    let context = TestContext::new();
+    let (client, peer) = (context.client(), context.curator());
+    let directory = discovery(&client).directory("web").unwrap();
+
+    peer.request("service register /s web one host 80 text");
+    let view = wait_until(&directory, |view| view.len() == 1);
+    let found = view.iter().next().unwrap();
+    let expected = ours("one").registered_at_ms(found.registered_at_ms);
+    assert_eq!((&found.instance, &*found.node), (&expected, "one"));
+    assert!(found.registered_at_ms > 1_500_000_000_000);
+    assert_eq!(found.uri(|_| None).as_deref(), Some("http://host:80"));
+
+    peer.request("service update /s web one host 81 other");
+    let view = wait_until(&directory, |view| view.iter().any(|found| found.port == Some(81)));
+    assert_eq!(view.iter().next().unwrap().payload, Some("other".into()));
+    peer.request("service register /s web two host 80 text static");
+    let view = wait_until(&directory, |view| view.len() == 2);
+    assert!(view.iter().any(|found| found.service_type == ServiceType::Static && found.id == "two"));
+    assert!(view.unreadable().is_empty());
+    peer.request("service unregister /s web one host 81 other");
+    wait_until(&directory, |view| view.len() == 1);
+}
+
+#[test]
+fn instances_disappear_when_their_sessions_end() {
+    let context = TestContext::new();
+    let (client, observer) = (context.client(), context.curator());
+    let killable_peer = context.killable_peer(Library::Curator);
+    killable_peer.request("service register /s web theirs host 80 text");
+    let proxied_client = context.proxied_client();
+    let registration = discovery(&proxied_client.client).register(&ours("ours")).unwrap();
+    block_on(registration.registered()).unwrap();
+    let directory = discovery(&client).directory("web").unwrap();
+    wait_until(&directory, |view| view.len() == 2);
+    assert_eq!(observer.request("service list /s web"), "ours=http://host:80=text theirs=http://host:80=text");
+
+    killable_peer.kill();
+    proxied_client.cut_off();
+
+    wait_until(&directory, ServiceView::is_empty);
+    assert_eq!(observer.request("service list /s web"), "");
+}
