@@ -1,13 +1,10 @@
 //! Tests of the server in memory, and of the control of real servers.
 
 mod memory_client;
-mod memory_differential;
 mod memory_hooks;
 mod memory_hostile;
 mod memory_random;
-mod memory_transcripts;
 mod proxy;
 mod quorum;
 mod scenarios;
 mod server;
-mod watchdog;

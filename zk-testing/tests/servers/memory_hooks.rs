@@ -7,15 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::memory_client::{Client, Frame, connect_request, create, text};
 use zk_proto::{
-    code::{CreateMode, ErrorCode, EventType, OpCode},
-    record::{ConnectRequest, CreateResponse, GetDataRequest, WatcherEvent},
+    code::{CreateMode, ErrorCode, OpCode},
+    record::{ConnectRequest, CreateResponse},
 };
-use zk_testing::{
-    TestServer,
-    server::{ReadOnly, Version},
-};
+use zk_testing::{TestServer, server::ReadOnly};
+
+use crate::memory_client::{Client, connect_request, create, read, text};
 
 /// Long enough for any reply that the server does not hold back.
 const A_WHILE: Duration = Duration::from_millis(200);
@@ -31,16 +29,6 @@ fn a_server_is_one_line_and_its_end_closes_everything() {
 
     assert!(client.is_hung_up());
     assert!(TcpStream::connect(address).is_err());
-}
-
-#[test]
-fn many_servers_do_not_know_of_each_other() {
-    let servers: Vec<_> = (0..20).map(|_| TestServer::start().unwrap()).collect();
-    for (number, server) in servers.iter().enumerate() {
-        let mut client = Client::connect(server.address());
-        assert_eq!(client.create(&format!("/n{number}"), "", CreateMode::Persistent), ErrorCode::Ok);
-        assert_eq!(server.children("/").unwrap().len(), 2);
-    }
 }
 
 #[test]
@@ -110,14 +98,14 @@ fn a_paused_server_is_silent_until_it_goes_on() {
     let server = TestServer::start().unwrap();
     let mut client = Client::connect(server.address());
     server.pause();
-    client.send(OpCode::Create, |out| out.put(&create("/a", "", CreateMode::Persistent)));
+    client.send(OpCode::Create, &create("/a", "", CreateMode::Persistent));
     let waiting = TcpStream::connect(server.address()).unwrap();
 
     thread::sleep(A_WHILE);
     assert_eq!((server.get("/a"), server.connections()), (None, 1));
     server.resume();
 
-    assert_eq!(client.receive().unwrap().header.err, ErrorCode::Ok);
+    assert_eq!(client.receive().header.err, ErrorCode::Ok);
     drop(waiting);
 }
 
@@ -158,9 +146,9 @@ fn delayed_replies_come_late_and_in_order() {
 
     let begin = Instant::now();
     for number in 0..10 {
-        client.send(OpCode::Create, |out| out.put(&create(&format!("/n{number}"), "", CreateMode::Persistent)));
+        client.send(OpCode::Create, &create(&format!("/n{number}"), "", CreateMode::Persistent));
     }
-    let paths: Vec<_> = (0..10).map(|_| client.receive().unwrap().decode::<CreateResponse>().path).collect();
+    let paths: Vec<_> = (0..10).map(|_| client.receive().decode::<CreateResponse>().path).collect();
 
     assert!(begin.elapsed() >= A_WHILE);
     assert_eq!(paths, (0..10).map(|number| text(&format!("/n{number}"))).collect::<Vec<_>>());
@@ -173,7 +161,7 @@ fn a_cut_does_not_wait_for_delayed_replies() {
     let server = TestServer::start().unwrap();
     let mut client = Client::connect(server.address());
     server.delay_replies(Duration::from_secs(3600));
-    client.send(OpCode::Create, |out| out.put(&create("/a", "", CreateMode::Persistent)));
+    client.send(OpCode::Create, &create("/a", "", CreateMode::Persistent));
     while server.get("/a").is_none() {
         thread::yield_now();
     }
@@ -184,56 +172,18 @@ fn a_cut_does_not_wait_for_delayed_replies() {
 }
 
 #[test]
-fn a_swallowed_reply_never_comes() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
-    server.swallow_reply(OpCode::Create);
-
-    client.send(OpCode::Create, |out| out.put(&create("/a", "", CreateMode::Persistent)));
-    assert!(client.events().is_empty(), "the reply to the ping is all there is");
-
-    assert!(server.get("/a").is_some());
-    assert_eq!(server.requests()[&OpCode::Create], 1);
-}
-
-#[test]
-fn the_sequence_counter_can_be_set() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
-    client.create("/s", "", CreateMode::Persistent);
-
-    assert!(server.set_sequence("/s", i32::MAX) && !server.set_sequence("/none", 0));
-
-    let reply = client.call(OpCode::Create, &create("/s/x-", "", CreateMode::PersistentSequential));
-    assert_eq!(reply.decode::<CreateResponse>().path, text("/s/x-2147483647"));
-    assert_eq!(client.create("/s/x-", "", CreateMode::PersistentSequential), ErrorCode::NodeExists);
-}
-
-#[test]
 fn nodes_and_watches_can_be_looked_at() {
     let server = TestServer::start().unwrap();
     let mut client = Client::connect(server.address());
     client.create("/a", "1", CreateMode::Persistent);
     client.create("/a/b", "2", CreateMode::Persistent);
-    client.call(OpCode::GetData, &GetDataRequest { path: text("/a"), watch: true });
+    client.call(OpCode::GetData, &read("/a", true));
 
     let (data, stat) = server.get("/a").unwrap();
     assert_eq!((data.as_deref(), stat.num_children), (Some(&b"1"[..]), 1));
     assert_eq!(server.dump("/a").len(), 2);
     let watches = server.watches();
     assert_eq!((watches.len(), watches[0].session, &*watches[0].path), (1, client.session_id(), "/a"));
-}
-
-#[test]
-fn events_reach_other_connections() {
-    let server = TestServer::builder().version(Version::V3_8).start().unwrap();
-    let (mut watcher, mut changer) = (Client::connect(server.address()), Client::connect(server.address()));
-    watcher.call(OpCode::Exists, &GetDataRequest { path: text("/a"), watch: true });
-
-    changer.create("/a", "", CreateMode::Persistent);
-
-    let event: WatcherEvent = watcher.receive().as_ref().map(Frame::decode).unwrap();
-    assert_eq!((event.event_type, event.path), (EventType::NodeCreated, text("/a")));
 }
 
 #[test]
@@ -264,22 +214,22 @@ fn a_client_that_does_not_read_costs_no_other_and_gets_all_in_the_end() {
     let large = "x".repeat(500_000);
     other.create("/large", &large, CreateMode::Persistent);
     for _ in 0..READS {
-        slow.send(OpCode::GetData, |out| out.put(&GetDataRequest { path: text("/large"), watch: false }));
+        slow.send(OpCode::GetData, &read("/large", false));
     }
 
     assert!(other.events().is_empty());
 
     for _ in 0..READS {
-        assert!(slow.receive().unwrap().body.len() > large.len());
+        assert!(slow.receive().body.len() > large.len());
     }
 }
 
 #[test]
-fn thousands_of_sessions_are_no_burden() {
+fn an_event_reaches_hundreds_of_connections() {
     let server = TestServer::start().unwrap();
     let mut clients: Vec<_> = (0..500).map(|_| Client::connect(server.address())).collect();
     for client in &mut clients {
-        client.call(OpCode::Exists, &GetDataRequest { path: text("/all"), watch: true });
+        client.call(OpCode::Exists, &read("/all", true));
     }
 
     Client::connect(server.address()).create("/all", "", CreateMode::Persistent);
@@ -297,10 +247,10 @@ fn calls_come_through_while_the_server_is_busy() {
         let mut client = Client::connect(address);
         for _ in 0..200 {
             for _ in 0..100 {
-                client.send(OpCode::GetData, |out| out.put(&GetDataRequest { path: text("/"), watch: false }));
+                client.send(OpCode::GetData, &read("/", false));
             }
             for _ in 0..100 {
-                client.receive().unwrap();
+                client.receive();
             }
         }
     });

@@ -1,17 +1,17 @@
 //! Invalid input to the server in memory, which must only close that connection.
 
-use crate::memory_client::{connect_request, create, text};
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use zk_proto::{
     Instant,
     code::{CreateMode, OpCode},
-    record::{GetDataRequest, MultiEntry, MultiHeader, MultiOp, MultiRequest, RequestHeader},
-    wire::{Encoder, Jute},
+    record::{MultiEntry, MultiHeader, MultiOp, MultiRequest},
 };
 use zk_testing::{
     server::{ConnectionId, Options, Server, Version},
     sim::Rng,
 };
+
+use crate::memory_client::{NOTHING, connect_request, create, encoded, framed, read, request, text};
 
 const VERSIONS: [Version; 5] = [Version::Keeper, Version::V3_4, Version::V3_5, Version::V3_8, Version::V3_9];
 
@@ -34,7 +34,7 @@ impl World {
 
     fn connect(&mut self) -> ConnectionId {
         let connection = self.dial();
-        assert!(self.input(connection, &frame(|out| out.put(&connect_request(10_000)))) > 0);
+        assert!(self.input(connection, &framed(&encoded(&connect_request(10_000)))) > 0);
         connection
     }
 
@@ -63,9 +63,8 @@ impl World {
     /// Returns whether a well-behaved client is served.
     fn is_well(&mut self) -> bool {
         let connection = self.connect();
-        let read = GetDataRequest { path: text("/"), watch: false };
-        let is_served = self.input(connection, &request(OpCode::GetData, &read)) > 80;
-        self.input(connection, &request(OpCode::CloseSession, &None::<bool>));
+        let is_served = self.input(connection, &request(1, OpCode::GetData, &read("/", false))) > 80;
+        self.input(connection, &request(1, OpCode::CloseSession, &NOTHING));
         is_served
     }
 }
@@ -81,8 +80,7 @@ fn noise_costs_at_most_its_connection() {
             // Most inputs have a valid length in front, because otherwise none would pass the
             // framing.
             if rng.below(8) > 0 {
-                let len = u32::try_from(bytes.len()).unwrap();
-                bytes.splice(0..0, len.to_be_bytes());
+                bytes = framed(&bytes);
             }
             world.input(connection, &bytes);
         }
@@ -101,18 +99,16 @@ fn spoilt_requests_cost_at_most_their_connection() {
             if world.server.wants_close(connection) {
                 connection = world.connect();
             }
-            let mut bytes = samples[rng.below(samples.len())].to_vec();
+            let mut bytes = samples[rng.below(samples.len())].clone();
             for _ in 0..rng.below(4) {
                 let place = 4 + rng.below(bytes.len() - 4);
                 bytes[place] = byte(&mut rng);
             }
             if rng.below(4) == 0 {
-                bytes.truncate(4 + rng.below(bytes.len() - 4));
-                let len = u32::try_from(bytes.len() - 4).unwrap();
-                bytes[..4].copy_from_slice(&len.to_be_bytes());
+                bytes = framed(&bytes[4..4 + rng.below(bytes.len() - 4)]);
             }
             world.input(connection, &bytes);
-            world.now = world.now + std::time::Duration::from_millis(u64::try_from(rng.below(500)).unwrap());
+            world.now = world.now + rng.millis(0, 500);
             world.server.handle_timeout(world.now);
         }
         assert!(world.is_well(), "seed {seed}");
@@ -125,8 +121,7 @@ fn every_truncation_of_a_good_request_is_survived() {
         for len in 0..sample.len() - 4 {
             let mut world = World::new(Version::V3_9);
             let connection = world.connect();
-            let bytes = [&u32::try_from(len).unwrap().to_be_bytes()[..], &sample[4..4 + len]].concat();
-            world.input(connection, &bytes);
+            world.input(connection, &framed(&sample[4..4 + len]));
             assert!(world.is_well());
         }
     }
@@ -137,13 +132,11 @@ fn a_small_request_for_gigabytes_costs_the_connection() {
     let mut world = World::new(Version::V3_9);
     let connection = world.connect();
     let data = "x".repeat(100_000);
-    world.input(connection, &request(OpCode::Create, &create("/large", &data, CreateMode::Persistent)));
+    world.input(connection, &request(1, OpCode::Create, &create("/large", &data, CreateMode::Persistent)));
     let header = MultiHeader { op: OpCode::GetData, done: false, ..MultiHeader::END };
-    let read = MultiOp::GetData(GetDataRequest { path: text("/large"), watch: false });
-    let entry = MultiEntry { header, body: read };
-    let entries = vec![entry; 10_000];
+    let entries = vec![MultiEntry { header, body: MultiOp::GetData(read("/large", false)) }; 10_000];
 
-    world.input(connection, &request(OpCode::MultiRead, &MultiRequest { entries, end: MultiHeader::END }));
+    world.input(connection, &request(1, OpCode::MultiRead, &MultiRequest { entries, end: MultiHeader::END }));
 
     assert!(world.server.wants_close(connection));
     assert!(world.is_well());
@@ -162,9 +155,8 @@ fn the_same_calls_give_the_same_outputs() {
             let mut input = BytesMut::from(&samples[rng.below(samples.len())][..]);
             world.server.handle_input(connection, &mut input, world.now);
             while let Some(ready) = world.server.poll_ready() {
-                while let Some(mut bytes) = world.server.poll_transmit(ready) {
+                while let Some(bytes) = world.server.poll_transmit(ready) {
                     output.extend_from_slice(&bytes);
-                    bytes.advance(bytes.len());
                 }
             }
         }
@@ -181,12 +173,12 @@ fn byte(rng: &mut Rng) -> u8 {
     const LIKELY: [u8; 12] = [0, 0, 0, 1, 2, 4, 14, b'/', b'a', 0x7F, 0xFE, 0xFF];
     match rng.below(3) {
         0 => u8::try_from(rng.below(256)).unwrap(),
-        _ => LIKELY[rng.below(LIKELY.len())],
+        _ => rng.choose(&LIKELY),
     }
 }
 
 /// Returns a valid request for each operation.
-fn samples() -> Vec<BytesMut> {
+fn samples() -> Vec<Vec<u8>> {
     use zk_proto::record::*;
     let multi = |op, body| {
         let header = MultiHeader { op, done: false, ..MultiHeader::END };
@@ -194,7 +186,7 @@ fn samples() -> Vec<BytesMut> {
         MultiRequest { entries, end: MultiHeader::END }
     };
     let node = create("/a", "data", CreateMode::Persistent);
-    let read = GetDataRequest { path: text("/a"), watch: true };
+    let read = read("/a", true);
     let paths = || Some(vec![text("/a"), text("/b")]);
     let watches = SetWatches2 {
         relative_zxid: zk_proto::Zxid(1),
@@ -207,46 +199,31 @@ fn samples() -> Vec<BytesMut> {
     let CreateRequest { path, data, acl, .. } = node.clone();
     let ttl = CreateTtlRequest { path, data, acl, mode: CreateMode::PersistentWithTtl, ttl: 1000 };
     vec![
-        request(OpCode::Create, &node),
-        request(OpCode::Create2, &create("/a/x-", "", CreateMode::EphemeralSequential)),
-        request(OpCode::CreateContainer, &create("/c", "", CreateMode::Container)),
-        request(OpCode::CreateTtl, &ttl),
-        request(OpCode::Delete, &DeleteRequest { path: text("/a"), version: -1 }),
-        request(OpCode::SetData, &SetDataRequest { path: text("/a"), data: None, version: -1 }),
-        request(OpCode::GetData, &read),
-        request(OpCode::Exists, &read),
-        request(OpCode::GetChildren, &read),
-        request(OpCode::GetChildren2, &read),
-        request(OpCode::GetAcl, &GetAclRequest { path: text("/a") }),
-        request(OpCode::SetAcl, &SetAclRequest { path: text("/a"), acl: Some(Acl::open()), version: -1 }),
-        request(OpCode::Sync, &SyncRequest { path: text("/a") }),
-        request(OpCode::Multi, &multi(OpCode::Create, MultiOp::Create(node))),
-        request(OpCode::MultiRead, &multi(OpCode::GetData, MultiOp::GetData(read))),
-        request(OpCode::Reconfig, &ReconfigRequest::default()),
-        request(OpCode::AddWatch, &AddWatchRequest { path: text("/a"), mode: 1.into() }),
-        request(OpCode::CheckWatches, &CheckWatchesRequest { path: text("/a"), watcher_type: 3.into() }),
-        request(OpCode::RemoveWatches, &RemoveWatchesRequest { path: text("/a"), watcher_type: 3.into() }),
-        request(OpCode::SetWatches2, &watches),
-        request(OpCode::GetEphemerals, &GetEphemeralsRequest { prefix_path: text("/") }),
-        request(OpCode::GetAllChildrenNumber, &GetAllChildrenNumberRequest { path: text("/") }),
-        request(OpCode::WhoAmI, &None::<bool>),
-        request(OpCode::Ping, &None::<bool>),
-        request(OpCode::Auth, &AuthPacket { auth_type: 0, scheme: text("digest"), auth: "a:b".into() }),
-        request(OpCode::Sasl, &GetSaslRequest { token: "token".into() }),
+        request(1, OpCode::Create, &node),
+        request(1, OpCode::Create2, &create("/a/x-", "", CreateMode::EphemeralSequential)),
+        request(1, OpCode::CreateContainer, &create("/c", "", CreateMode::Container)),
+        request(1, OpCode::CreateTtl, &ttl),
+        request(1, OpCode::Delete, &DeleteRequest { path: text("/a"), version: -1 }),
+        request(1, OpCode::SetData, &SetDataRequest { path: text("/a"), data: None, version: -1 }),
+        request(1, OpCode::GetData, &read),
+        request(1, OpCode::Exists, &read),
+        request(1, OpCode::GetChildren, &read),
+        request(1, OpCode::GetChildren2, &read),
+        request(1, OpCode::GetAcl, &GetAclRequest { path: text("/a") }),
+        request(1, OpCode::SetAcl, &SetAclRequest { path: text("/a"), acl: Some(Acl::open()), version: -1 }),
+        request(1, OpCode::Sync, &SyncRequest { path: text("/a") }),
+        request(1, OpCode::Multi, &multi(OpCode::Create, MultiOp::Create(node))),
+        request(1, OpCode::MultiRead, &multi(OpCode::GetData, MultiOp::GetData(read))),
+        request(1, OpCode::Reconfig, &ReconfigRequest::default()),
+        request(1, OpCode::AddWatch, &AddWatchRequest { path: text("/a"), mode: 1.into() }),
+        request(1, OpCode::CheckWatches, &CheckWatchesRequest { path: text("/a"), watcher_type: 3.into() }),
+        request(1, OpCode::RemoveWatches, &RemoveWatchesRequest { path: text("/a"), watcher_type: 3.into() }),
+        request(1, OpCode::SetWatches2, &watches),
+        request(1, OpCode::GetEphemerals, &GetEphemeralsRequest { prefix_path: text("/") }),
+        request(1, OpCode::GetAllChildrenNumber, &GetAllChildrenNumberRequest { path: text("/") }),
+        request(1, OpCode::WhoAmI, &NOTHING),
+        request(1, OpCode::Ping, &NOTHING),
+        request(1, OpCode::Auth, &AuthPacket { auth_type: 0, scheme: text("digest"), auth: "a:b".into() }),
+        request(1, OpCode::Sasl, &GetSaslRequest { token: "token".into() }),
     ]
-}
-
-fn request<T: Jute>(op: OpCode, body: &T) -> BytesMut {
-    frame(|out| {
-        out.put(&RequestHeader { xid: 1, op });
-        out.put(body);
-    })
-}
-
-fn frame(write: impl FnOnce(&mut Encoder<'_>)) -> BytesMut {
-    let mut frame = BytesMut::from(&[0; 4][..]);
-    write(&mut Encoder::new(&mut frame));
-    let len = u32::try_from(frame.len() - 4).unwrap();
-    frame[..4].copy_from_slice(&len.to_be_bytes());
-    frame
 }

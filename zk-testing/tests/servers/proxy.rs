@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-use zk_testing::ensemble::{Direction, Proxy, Server};
+use zk_testing::ensemble::{Direction, Proxy};
 
 #[test]
 fn bytes_and_the_end_go_through() -> io::Result<()> {
@@ -18,20 +18,6 @@ fn bytes_and_the_end_go_through() -> io::Result<()> {
     client.read_to_string(&mut text)?;
 
     assert_eq!(text, "there and back");
-    Ok(())
-}
-
-#[test]
-fn a_server_can_be_asked_through_a_proxy() -> io::Result<()> {
-    let server = Server::start()?;
-    let proxy = Proxy::start(server.address())?;
-    let mut client = connect(&proxy)?;
-
-    client.write_all(b"ruok")?;
-    let mut text = String::new();
-    client.read_to_string(&mut text)?;
-
-    assert_eq!(text, "imok");
     Ok(())
 }
 

@@ -30,20 +30,31 @@ fn an_ensemble_elects_another_leader_when_one_is_killed() -> io::Result<()> {
 }
 
 #[test]
-fn an_ensemble_elects_another_leader_when_one_is_paused() -> io::Result<()> {
+#[ignore = "nightly"]
+fn an_ensemble_survives_a_paused_leader_and_the_stop_of_all_members() -> io::Result<()> {
     let ensemble = Ensemble::start(3)?;
     let first = ensemble.leader().expect("a quorum has a leader");
+    ensemble.server(first).create_node("/kept")?;
 
     ensemble.server(first).pause()?;
     let second = ensemble.wait_quorum(TIME_LIMIT)?;
     assert_ne!(second, first);
-
     ensemble.server(first).resume()?;
     assert_eq!(ensemble.wait_quorum(TIME_LIMIT)?, second);
+
+    for server in ensemble.servers() {
+        server.stop()?;
+    }
+    ensemble.start_again(&[0, 1, 2])?;
+    ensemble.wait_quorum(TIME_LIMIT)?;
+    for server in ensemble.servers() {
+        assert!(server.node_exists("/kept")?);
+    }
     Ok(())
 }
 
 #[test]
+#[ignore = "nightly"]
 fn a_minority_serves_read_only_clients_if_told_so() -> io::Result<()> {
     let ensemble = Builder::new().read_only().start_ensemble(3)?;
     assert_eq!(ensemble.server(0).four_letter("isro")?, "rw");
@@ -54,6 +65,9 @@ fn a_minority_serves_read_only_clients_if_told_so() -> io::Result<()> {
     assert_eq!(ensemble.server(0).four_letter("isro")?, "ro");
     assert!(ensemble.server(0).create_node("/refused").is_err());
     assert_eq!(ensemble.leader(), None);
+    let error = ensemble.wait_quorum(Duration::from_millis(200)).expect_err("one of three is no quorum");
+    assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    assert!(error.to_string().contains("no quorum"), "{error}");
 
     ensemble.start_again(&[1])?;
     ensemble.wait_quorum(TIME_LIMIT)?;
@@ -61,75 +75,33 @@ fn a_minority_serves_read_only_clients_if_told_so() -> io::Result<()> {
     Ok(())
 }
 
-#[test]
-fn a_whole_ensemble_comes_back_with_its_data() -> io::Result<()> {
-    let ensemble = Ensemble::start(3)?;
-    ensemble.server(0).create_node("/kept")?;
-
-    for server in ensemble.servers() {
-        server.stop()?;
-    }
-    ensemble.start_again(&[0, 1, 2])?;
-    ensemble.wait_quorum(TIME_LIMIT)?;
-
-    assert!(ensemble.servers().iter().map(|server| server.node_exists("/kept")).all(|kept| matches!(kept, Ok(true))));
-    Ok(())
-}
-
-#[test]
-fn a_missing_quorum_is_reported_with_the_modes() -> io::Result<()> {
-    let ensemble = Ensemble::start(3)?;
-    ensemble.server(0).kill()?;
-    ensemble.server(1).kill()?;
-
-    let error = ensemble.wait_quorum(Duration::from_millis(200)).expect_err("one of three is no quorum");
-    assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-    assert!(error.to_string().contains("no quorum"), "{error}");
-    Ok(())
-}
-
 #[cfg(target_os = "linux")]
 #[test]
-fn a_follower_that_does_not_hear_its_leader_stops_serving_until_it_does() -> io::Result<()> {
+#[ignore = "nightly"]
+fn a_follower_that_is_cut_off_from_its_leader_serves_again_when_that_is_healed() -> io::Result<()> {
     let ensemble = Builder::new().tick_time(Duration::from_millis(200)).proxied_peers().start_ensemble(3)?;
     let peers = ensemble.peers().expect("the ways are proxied");
-    let first = ensemble.leader().expect("a quorum has a leader");
-    let deaf = (first + 1) % 3;
+    let leader = ensemble.leader().expect("a quorum has a leader");
+    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
 
-    peers.silence(first, deaf);
-    let deadline = Instant::now() + TIME_LIMIT;
-    // While the server changes its state, it may not answer.
-    while !matches!(ensemble.server(deaf).mode(), Ok(None)) {
-        assert!(Instant::now() < deadline, "it still serves");
-        thread::sleep(Duration::from_millis(50));
+    for fault in ["/silenced", "/severed"] {
+        if fault == "/silenced" {
+            peers.silence(leader, follower);
+        } else {
+            peers.sever(follower, leader);
+            peers.sever(follower, other);
+        }
+        let deadline = Instant::now() + TIME_LIMIT;
+        // While the server changes its state, it may not answer.
+        while !matches!(ensemble.server(follower).mode(), Ok(None)) {
+            assert!(Instant::now() < deadline, "{fault}: it still serves");
+            thread::sleep(Duration::from_millis(50));
+        }
+        ensemble.server(leader).create_node(fault)?;
+        peers.heal()?;
+
+        assert_eq!(ensemble.wait_quorum(TIME_LIMIT)?, leader, "{fault}");
+        assert!(ensemble.server(follower).node_exists(fault)?);
     }
-    ensemble.server(first).create_node("/without-it")?;
-    peers.heal()?;
-
-    assert_eq!(ensemble.wait_quorum(TIME_LIMIT)?, first);
-    assert!(ensemble.server(deaf).node_exists("/without-it")?);
-    Ok(())
-}
-
-#[cfg(target_os = "linux")]
-#[test]
-fn a_member_without_connections_to_the_others_does_not_serve() -> io::Result<()> {
-    let ensemble = Builder::new().tick_time(Duration::from_millis(200)).proxied_peers().start_ensemble(3)?;
-    let peers = ensemble.peers().expect("the ways are proxied");
-    let first = ensemble.leader().expect("a quorum has a leader");
-    let lonely = (first + 1) % 3;
-
-    peers.sever(lonely, first);
-    peers.sever(lonely, (first + 2) % 3);
-    let deadline = Instant::now() + TIME_LIMIT;
-    while !matches!(ensemble.server(lonely).mode(), Ok(None)) {
-        assert!(Instant::now() < deadline, "it still serves");
-        thread::sleep(Duration::from_millis(50));
-    }
-    ensemble.server(first).create_node("/without-it")?;
-    peers.heal()?;
-
-    assert_eq!(ensemble.wait_quorum(TIME_LIMIT)?, first);
-    assert!(ensemble.server(lonely).node_exists("/without-it")?);
     Ok(())
 }

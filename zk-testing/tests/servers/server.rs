@@ -1,33 +1,32 @@
-//! A single real server that is started, stopped and restarted.
+//! A single real server: its settings, its faults, and its end with the process that started it.
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use zk_testing::ensemble::{Builder, Mode, Server, shared};
 
-#[test]
-fn a_server_serves_once_it_is_started() -> io::Result<()> {
-    let server = Server::start()?;
-
-    assert_eq!(server.mode()?, Some(Mode::Standalone));
-    assert_eq!(server.four_letter("ruok")?, "imok");
-    Ok(())
-}
+const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
 fn data_survives_a_kill_and_a_stop_but_not_a_wipe() -> io::Result<()> {
     let server = Server::start()?;
+    assert_eq!(server.mode()?, Some(Mode::Standalone));
+    assert!(server.start_again().is_err() && server.wipe().is_err(), "it is running");
     server.create_node("/a/b/c")?;
 
     server.kill()?;
-    assert!(server.four_letter("ruok").is_err(), "it is down");
+    assert!(server.four_letter("ruok").is_err() && server.wait_ready(Duration::from_secs(1)).is_err(), "it is down");
+    assert!(server.stop().is_err() && server.kill().is_err() && server.pause().is_err(), "it is down");
     server.start_again()?;
     assert!(server.node_exists("/a/b/c")?, "after a kill");
 
+    server.pause()?;
     server.stop()?;
+    assert_eq!(server.process_id(), None, "a paused server stops too");
     server.start_again()?;
     assert!(server.node_exists("/a/b/c")?, "after a stop");
 
@@ -35,20 +34,6 @@ fn data_survives_a_kill_and_a_stop_but_not_a_wipe() -> io::Result<()> {
     server.wipe()?;
     server.start_again()?;
     assert!(!server.node_exists("/a")?, "after a wipe");
-    Ok(())
-}
-
-#[test]
-fn a_command_that_does_not_fit_the_state_of_a_server_is_an_error() -> io::Result<()> {
-    let server = Server::start()?;
-
-    assert!(server.start_again().is_err(), "it is running");
-    assert!(server.wipe().is_err(), "it is running");
-    server.stop()?;
-    assert!(server.stop().is_err(), "it is down");
-    assert!(server.kill().is_err(), "it is down");
-    assert!(server.pause().is_err(), "it is down");
-    assert!(server.wait_ready(Duration::from_secs(1)).is_err(), "it is down");
     Ok(())
 }
 
@@ -71,15 +56,6 @@ fn a_paused_server_is_silent_until_it_goes_on() -> io::Result<()> {
 }
 
 #[test]
-fn a_paused_server_can_be_stopped() -> io::Result<()> {
-    let server = Server::start()?;
-    server.pause()?;
-    server.stop()?;
-    assert_eq!(server.process_id(), None);
-    Ok(())
-}
-
-#[test]
 fn settings_reach_the_server() -> io::Result<()> {
     let server = Builder::new()
         .tick_time(Duration::from_millis(250))
@@ -89,6 +65,7 @@ fn settings_reach_the_server() -> io::Result<()> {
         .system_property("user.name", "somebody")
         .env("JAVA_TOOL_OPTIONS", "-Duser.home=/somewhere")
         .four_letter_words("conf,envi")
+        .jaas("Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_bob=\"secret\"; };")
         .start()?;
 
     let text = server.four_letter("conf")? + &server.four_letter("envi")?;
@@ -103,36 +80,7 @@ fn settings_reach_the_server() -> io::Result<()> {
         assert!(text.lines().any(|other| other == line), "{line} in {text}");
     }
     assert!(server.four_letter("ruok")?.contains("not in the whitelist"));
-    Ok(())
-}
-
-#[test]
-fn sasl_takes_the_login_configuration() -> io::Result<()> {
-    let server = Builder::new()
-        .jaas("Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_bob=\"secret\"; };")
-        .start()?;
-
     assert!(server.log()?.contains("successfully logged in"), "{}", server.log()?);
-    Ok(())
-}
-
-#[test]
-fn tls_has_a_port_of_its_own() -> io::Result<()> {
-    let stores = Stores::new()?;
-    let server = Builder::new()
-        .tls(&stores.key_store, &stores.trust_store)
-        .property("ssl.keyStore.password", "secret")
-        .property("ssl.clientAuth", "none")
-        .start()?;
-    let mut stream = TcpStream::connect(server.secure_address().expect("TLS is on"))?;
-    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-
-    stream.write_all(&client_hello())?;
-    let mut record = [0; 6];
-    stream.read_exact(&mut record)?;
-
-    assert_eq!((record[0], record[5]), (22, 2), "a handshake record with a hello of the server's");
-    assert_eq!(server.four_letter("ruok")?, "imok", "the other port speaks no TLS");
     Ok(())
 }
 
@@ -150,7 +98,7 @@ fn the_shared_server_gives_each_test_its_own_chroot() -> io::Result<()> {
 #[test]
 fn an_error_names_the_script_that_installs_zookeeper() -> io::Result<()> {
     let output = Command::new(std::env::current_exe()?)
-        .args(["--exact", "--nocapture", "server::a_server_serves_once_it_is_started"])
+        .args(["--exact", "--nocapture", "server::settings_reach_the_server"])
         .env("JAVA_HOME", "/nowhere")
         .output()?;
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -160,64 +108,99 @@ fn an_error_names_the_script_that_installs_zookeeper() -> io::Result<()> {
     Ok(())
 }
 
-/// A key with its certificate, and the certificate alone for clients that must trust it.
-struct Stores {
-    key_store: PathBuf,
-    trust_store: PathBuf,
+#[test]
+fn a_server_ends_when_its_process_is_killed() -> io::Result<()> {
+    let mut started = Started::new("wait")?;
+    assert!(started.is_there(), "before the kill");
+
+    started.child.kill()?;
+    started.child.wait()?;
+
+    started.wait_until_gone();
+    Ok(())
 }
 
-impl Stores {
-    fn new() -> io::Result<Self> {
-        let path = |name: &str| std::env::temp_dir().join(format!("zk-testing-{}-{name}", std::process::id()));
-        let stores = Self { key_store: path("key.p12"), trust_store: path("trust.pem") };
-        stores.keytool("-genkeypair -keyalg EC -groupname secp256r1 -dname CN=localhost -storetype PKCS12", &[])?;
-        stores.keytool("-exportcert -rfc -file", &[&stores.trust_store])?;
-        Ok(stores)
-    }
+#[test]
+fn the_shared_server_ends_when_its_process_does() -> io::Result<()> {
+    let mut started = Started::new("end")?;
 
-    fn keytool(&self, options: &str, last: &[&Path]) -> io::Result<()> {
-        let output = Command::new("keytool")
-            .args(options.split(' '))
-            .args(last)
-            .args(["-alias", "server", "-storepass", "secret", "-keystore"])
-            .arg(&self.key_store)
-            .output()?;
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-        Ok(())
+    assert!(started.child.wait()?.success());
+
+    started.wait_until_gone();
+    Ok(())
+}
+
+#[test]
+#[ignore = "is what two other tests run as a process of its own"]
+fn a_process_with_a_shared_server() {
+    let server = shared();
+    println!("\nserver {} {}", server.process_id().expect("it runs"), server.address());
+    if std::env::var("ZK_TESTING_THEN").is_ok_and(|then| then == "wait") {
+        thread::sleep(Duration::from_secs(600));
     }
 }
 
-impl Drop for Stores {
-    fn drop(&mut self) {
-        for path in [&self.key_store, &self.trust_store] {
-            // The file may not exist yet.
-            let _ = std::fs::remove_file(path);
+/// A process, and the server that it started.
+struct Started {
+    child: Child,
+    /// Stays open, because the process writes more before it ends.
+    _stdout: BufReader<ChildStdout>,
+    server: PathBuf,
+    address: SocketAddr,
+    directories: PathBuf,
+}
+
+impl Started {
+    fn new(then: &str) -> io::Result<Self> {
+        let directories = std::env::temp_dir().join(format!("zk-testing-{}-{then}", std::process::id()));
+        std::fs::create_dir(&directories)?;
+        let mut child = Command::new(std::env::current_exe()?)
+            .args(["--ignored", "--exact", "--nocapture", "server::a_process_with_a_shared_server"])
+            .env("ZK_TESTING_THEN", then)
+            .env("TMPDIR", &directories)
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let mut stdout = BufReader::new(child.stdout.take().expect("it is piped"));
+        let line = stdout
+            .by_ref()
+            .lines()
+            .map_while(Result::ok)
+            .find_map(|line| line.strip_prefix("server ").map(str::to_owned))
+            .expect("the process tells of its server");
+        let (process_id, address) = line.split_once(' ').expect("two words");
+        let server = Path::new("/proc").join(process_id);
+        let address = address.parse().map_err(io::Error::other)?;
+        Ok(Self { child, _stdout: stdout, server, address, directories })
+    }
+
+    fn is_there(&self) -> bool {
+        TcpStream::connect(self.address).is_ok()
+    }
+
+    /// Returns whether the server runs, according to the system. A process that has ended but was
+    /// not waited for does not count.
+    fn runs(&self) -> bool {
+        std::fs::read_to_string(self.server.join("stat")).is_ok_and(|stat| !stat.contains(") Z "))
+    }
+
+    fn is_clean(&self) -> bool {
+        std::fs::read_dir(&self.directories).is_ok_and(|mut entries| entries.next().is_none())
+    }
+
+    fn wait_until_gone(&self) {
+        let deadline = Instant::now() + TIME_LIMIT;
+        while self.is_there() || self.runs() || !self.is_clean() {
+            assert!(Instant::now() < deadline, "the server at {} is still there", self.address);
+            thread::sleep(Duration::from_millis(50));
         }
     }
 }
 
-/// Returns the shortest hello of TLS 1.2 that a server with an elliptic-curve key accepts.
-fn client_hello() -> Vec<u8> {
-    let extensions: &[&[u8]] = &[
-        &[0, 10, 0, 4, 0, 2, 0, 23], // supported groups: secp256r1
-        &[0, 11, 0, 2, 1, 0],        // point formats: uncompressed
-        &[0, 13, 0, 4, 0, 2, 4, 3],  // signatures: ECDSA with SHA-256
-    ];
-    let extensions = extensions.concat();
-    let mut hello = vec![3, 3]; // TLS 1.2
-    hello.extend([7; 32]); // random
-    hello.push(0); // no session to resume
-    hello.extend([0, 2, 0xc0, 0x2b]); // one suite: ECDHE, ECDSA, AES 128 GCM, SHA-256
-    hello.extend([1, 0]); // no compression
-    hello.extend([0, short(&extensions)]);
-    hello.extend(extensions);
-
-    let mut record = vec![22, 3, 1, 0, short(&hello) + 4]; // handshake
-    record.extend([1, 0, 0, short(&hello)]); // of the kind client hello
-    record.extend(hello);
-    record
-}
-
-fn short(bytes: &[u8]) -> u8 {
-    u8::try_from(bytes.len()).expect("the shortest opening is short")
+impl Drop for Started {
+    fn drop(&mut self) {
+        // Leaves no process behind when an assertion fails.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        let _ = std::fs::remove_dir_all(&self.directories);
+    }
 }

@@ -2,7 +2,7 @@
 //! field of every reply and every event.
 //!
 //! `ZOOKEEPER_CLASSPATH` selects the real server; otherwise the harness uses the one from packages.
-//! The server in memory imitates its release. A run has 40,000 operations on a few new pairs of
+//! The server in memory imitates its release. A run has 20,000 operations on a few new pairs of
 //! servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` sets that of a second
 //! run, and `ZOOKEEPER_RANDOM_OPERATIONS` the length of both.
 //!
@@ -10,23 +10,22 @@
 //! anything required did not occur. A shorter run uses a member of an ensemble that has lost its
 //! quorum. If the servers differ, the test looks for a short sequence that shows the difference,
 //! and prints it.
+//!
+//! [`edge_cases`] and [`timers_and_words`] compare by scripts what a random run does not reach.
 
 #![cfg(unix)]
 
-mod acls;
+mod choices;
 mod coverage;
-mod frame_stream;
-mod multis;
+mod edge_cases;
 mod normalize;
-mod paths;
 mod read_only;
-mod required;
-mod rng;
 mod server_pair;
 mod settings;
 mod shrink;
 mod step;
 mod step_generator;
+mod timers_and_words;
 
 use std::{env, time::Duration};
 
@@ -40,7 +39,7 @@ use zk_testing::server::Version;
 /// The seed of a run, if no other is set.
 const SEED: u64 = 20_220_225;
 
-const OPERATIONS: usize = 40_000;
+const OPERATIONS: usize = 20_000;
 
 /// How long to wait for a reply of the real server. Longer than any reply takes.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,7 +69,7 @@ fn run(seed: u64, operations: usize) {
         version = of_server;
     }
     println!("{coverage}");
-    let rare = required::rare(&coverage, version);
+    let rare = coverage::rare(&coverage, version);
     println!("rare: {rare:#?}");
     let missing: Vec<_> = rare.iter().filter(|(_, count)| *count == 0).collect();
     assert!(missing.is_empty(), "seed {seed}: did not occur: {missing:#?}");

@@ -12,10 +12,7 @@ use zk_proto::{
     wire::Decoder,
 };
 
-use crate::{
-    memory_client::Frame,
-    memory_random::frame_stream::{FrameStream, Received, parse_frame},
-};
+use crate::memory_client::{Frame, FrameStream, Received};
 
 /// The xid of all events.
 pub(crate) const EVENT_XID: i32 = -1;
@@ -45,7 +42,7 @@ impl Normalizer {
     /// Returns the next frame of a connection as a line.
     pub(crate) fn next_line(&mut self, stream: &mut FrameStream, op: Option<OpCode>) -> String {
         match stream.receive() {
-            Received::Frame(frame) => self.line(&parse_frame(frame), op),
+            Received::Frame(frame) => self.line(&Frame::parse(frame), op),
             Received::Closed => "hung up".into(),
             Received::Timeout => "nothing".into(),
         }

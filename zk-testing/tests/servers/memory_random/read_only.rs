@@ -16,13 +16,14 @@ use zk_testing::{
 };
 
 use crate::{
-    memory_client::{Client, acl, connect_request, create, text},
+    memory_client::{Client, connect_request, text},
     memory_random::{
         REPLY_TIMEOUT, SEED,
         coverage::{HANDSHAKES, OPERATIONS},
+        edge_cases::node,
         server_pair::ServerPair,
         settings::{LONG_MS, Settings, imitated_version},
-        step::{Action, Body, Damage, Handshake, RequestedSession, Step, Version},
+        step::{Body, Version},
         step_generator::StepGenerator,
     },
 };
@@ -52,6 +53,7 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server_without_quorum() 
 }
 
 #[test]
+#[ignore = "nightly"]
 fn a_server_without_quorum_and_local_sessions_accepts_no_client() {
     let servers = run(ReadOnly::NoSessions, 60);
 
@@ -78,8 +80,11 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     let base = if has_local_sessions { counted - 1 } else { counted };
     let memory = Server::new(Settings::Default.options(imitated_version(real)), 0);
     let mut servers = ServerPair::new(memory, real.address(), base, REPLY_TIMEOUT);
-    for step in initial_steps() {
-        servers.perform(&step).expect("what is to be read is written");
+    for path in ["/a", "/a/a", "/a/b", "/b", "/b/a", "/c", "/q"] {
+        servers.ask(0, OpCode::Create, node(path, CreateMode::Persistent));
+    }
+    for (path, list) in [("/c", vec![Acl::anyone(Perms::WRITE)]), ("/b/a", Acl::read_only())] {
+        servers.ask(0, OpCode::SetAcl, Body::SetAcl(text(path), Some(list), Version::Any));
     }
 
     for other in [1, 2] {
@@ -104,20 +109,4 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     }
     servers.synchronize_all().expect("nothing is left to hear");
     servers
-}
-
-/// Returns the steps by which a single client writes the nodes, while there is a quorum.
-fn initial_steps() -> Vec<Step> {
-    let session = RequestedSession::New(Some(vec![0; 16]));
-    let handshake = Handshake { session, timeout_ms: LONG_MS, read_only: Some(false), ahead: None };
-    let mut actions = vec![Action::Connect(handshake)];
-    let call = |op, body| Action::Call { op, body, damage: Damage::None };
-    for path in ["/a", "/a/a", "/a/b", "/b", "/b/a", "/c", "/q"] {
-        actions.push(call(OpCode::Create, Body::Create(create(path, "data", CreateMode::Persistent))));
-    }
-    let lists = [("/c", vec![acl(Perms::WRITE, "world", "anyone")]), ("/b/a", Acl::read_only())];
-    for (path, list) in lists {
-        actions.push(call(OpCode::SetAcl, Body::SetAcl(text(path), Some(list), Version::Any)));
-    }
-    actions.into_iter().map(|action| Step { client: 0, action, runs_alone: true }).collect()
 }

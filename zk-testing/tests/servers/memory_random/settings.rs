@@ -7,10 +7,13 @@ use zk_testing::{
     server::{Options, Version},
 };
 
-use crate::{memory_client, memory_random::server_pair::ServerPair};
+use crate::memory_random::server_pair::ServerPair;
 
 /// Longer than any run, so that nothing expires and no container is deleted.
 const FOREVER: Duration = Duration::from_secs(86_400);
+
+/// The tick of [`Settings::EdgeCases`].
+const LONG_TICK: Duration = Duration::from_secs(20);
 
 /// The longest session timeout.
 const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60_000);
@@ -30,6 +33,10 @@ pub(crate) enum Settings {
     SmallRequests,
     /// Only clients that have authenticated are served.
     RequiredAuth,
+    /// Few four-letter words are allowed, and even the shortest session outlasts its test.
+    EdgeCases,
+    /// Containers and TTL nodes are checked every second.
+    Timers,
 }
 
 impl Settings {
@@ -62,6 +69,8 @@ impl Settings {
             Self::RequiredAuth => {
                 builder.property("enforce.auth.enabled", "true").property("enforce.auth.schemes", "digest")
             }
+            Self::EdgeCases => builder.tick_time(LONG_TICK).four_letter_words("ruok"),
+            Self::Timers => builder.system_property("znode.container.checkIntervalMs", "1000"),
         }
     }
 
@@ -80,6 +89,11 @@ impl Settings {
                 options.jute_max_buffer = 2000;
             }
             Self::RequiredAuth => options.required_auth = vec!["digest".into()],
+            Self::EdgeCases => {
+                options.tick_time = LONG_TICK;
+                options.four_letter_words = Some(vec!["srvr".into(), "ruok".into()]);
+            }
+            Self::Timers => options.container_check_interval = Duration::from_secs(1),
         }
         options
     }
@@ -88,5 +102,12 @@ impl Settings {
 /// Returns the release of a real server.
 pub(crate) fn imitated_version(real: &ensemble::Server) -> Version {
     let status = real.four_letter("srvr").expect("a real server tells its version");
-    memory_client::imitation_of(&status)
+    let release =
+        status.strip_prefix("Zookeeper version: 3.").and_then(|rest| rest.split('.').next()?.parse::<u8>().ok());
+    match release {
+        Some(0..=4) => Version::V3_4,
+        Some(5) => Version::V3_5,
+        Some(6..=8) => Version::V3_8,
+        Some(9..) | None => Version::V3_9,
+    }
 }

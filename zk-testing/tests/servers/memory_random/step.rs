@@ -3,14 +3,16 @@
 //! Versions are relative to the node, so that most of them stay right when a run is repeated
 //! without some of its steps.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use zk_proto::{
     Zxid,
     code::{ErrorCode, OpCode},
     record::*,
-    wire::{DecodeErrorKind, Decoder, Encoder, Text},
+    wire::{DecodeErrorKind, Decoder, Encoder, Secret, Text},
 };
 use zk_testing::Server;
+
+use crate::memory_random::settings::LONG_MS;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
@@ -34,11 +36,20 @@ pub(crate) enum Action {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Handshake {
+    pub(crate) protocol_version: i32,
     pub(crate) session: RequestedSession,
     pub(crate) timeout_ms: i32,
     pub(crate) read_only: Option<bool>,
     /// The number of transactions that the client claims to have seen beyond the server's last one.
     pub(crate) ahead: Option<i64>,
+}
+
+impl Handshake {
+    /// Asks for a session that does not expire during a run.
+    pub(crate) fn new_session() -> Self {
+        let session = RequestedSession::New(Some(vec![0; 16]));
+        Self { protocol_version: 0, session, timeout_ms: LONG_MS, read_only: Some(false), ahead: None }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -181,9 +192,7 @@ impl Body {
             Self::SetWatches(_) | Self::SetWatches2(_) | Self::Reconfig(_) | Self::Auth(_) | Self::Sasl(_) => false,
         }
     }
-}
 
-impl Body {
     /// Returns whether it is a multi in which a real server may fail half-way. For a while, the
     /// server then acts as if the operations before the failed one were applied, which later
     /// requests can notice.
@@ -239,15 +248,11 @@ fn has_negative_length(op: OpCode, body: Bytes) -> bool {
     error.is_some_and(|error| matches!(error.kind, DecodeErrorKind::NegativeLength(_)))
 }
 
-/// Returns these bytes as a frame.
-pub(crate) fn framed(body: &[u8]) -> Bytes {
-    let mut frame = BytesMut::with_capacity(body.len() + 4);
-    frame.put_i32(i32::try_from(body.len()).expect("frames of tests are small"));
-    frame.extend_from_slice(body);
-    frame.freeze()
-}
-
 /// Returns the last zxid of a client that has missed this many transactions.
 pub(crate) fn zxid_before(server: &Server, transactions: i64) -> Zxid {
     Zxid((server.zxid().0 - transactions).max(0))
+}
+
+pub(crate) fn auth_packet(scheme: &str, secret: &[u8]) -> AuthPacket {
+    AuthPacket { auth_type: 0, scheme: Some(Text::from(scheme)), auth: Secret::from(secret.to_vec()) }
 }

@@ -12,15 +12,15 @@ use zk_proto::{
 };
 use zk_testing::{
     Server,
-    server::{WatchList, WatchMode},
+    server::{self, WatchList, WatchMode},
+    sim::Rng,
 };
 
 use crate::memory_random::{
-    acls, multis, paths,
-    rng::Rng,
+    choices::{self, Choose},
     server_pair::{CLIENTS, ServerPair},
     settings::LONG_MS,
-    step::{Action, Body, Damage, Handshake, RequestedSession, Step, Version, zxid_before},
+    step::{Action, Body, Damage, Handshake, RequestedSession, Step, Version, auth_packet, zxid_before},
 };
 
 /// The length of a request's header.
@@ -60,7 +60,7 @@ const WITHOUT_AUTH: [OpCode; 25] = [
 
 /// Draws steps for a pair of servers.
 pub(crate) struct StepGenerator {
-    pub(crate) rng: Rng,
+    rng: Rng,
     /// Whether the real server is cut off from an ensemble. Then refusals overtake other replies,
     /// and it has a configuration.
     pub(crate) has_lost_quorum: bool,
@@ -111,7 +111,7 @@ impl StepGenerator {
         let timeout_ms = if self.rng.chance(70) { LONG_MS } else { self.rng.pick(&[40_000_000, 59_999_999, i32::MAX]) };
         let read_only = self.rng.pick(&[None, Some(false), Some(true)]);
         let ahead = self.rng.weighted(&[(80, None), (15, Some(0)), (5, Some(1))]);
-        Handshake { session, timeout_ms, read_only, ahead }
+        Handshake { protocol_version: 0, session, timeout_ms, read_only, ahead }
     }
 
     /// Draws a frame that every server refuses.
@@ -126,7 +126,7 @@ impl StepGenerator {
         let server = &servers.memory;
         let is_refused = !server.options().required_auth.is_empty() && !servers.has_auth(self.client);
         if is_refused && self.rng.chance(40) {
-            return (OpCode::Auth, Body::Auth(packet("digest", b"alice:secret")));
+            return (OpCode::Auth, Body::Auth(auth_packet("digest", b"alice:secret")));
         }
         let op = if is_refused { self.rng.pick(&WITHOUT_AUTH) } else { self.operation(server) };
         // One client must repair nodes that no other may access any more.
@@ -177,15 +177,16 @@ impl StepGenerator {
         ])
     }
 
-    pub(crate) fn body(&mut self, op: OpCode, server: &Server) -> Body {
+    fn body(&mut self, op: OpCode, server: &Server) -> Body {
         match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => Body::Create(self.create(op, server)),
             OpCode::CreateTtl => Body::CreateTtl(self.create_ttl(server)),
             OpCode::Delete => {
-                let mut path = if self.rng.chance(60) { paths::leaf(&mut self.rng, server) } else { self.path(server) };
+                let mut path =
+                    if self.rng.chance(60) { choices::leaf(&mut self.rng, server) } else { self.path(server) };
                 // Quotas stay for a while.
-                if path.as_ref().is_some_and(|path| path.starts_with(paths::QUOTA)) && self.rng.chance(85) {
-                    path = Some(Text::from(paths::WITH_QUOTA));
+                if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) && self.rng.chance(85) {
+                    path = Some(Text::from(choices::WITH_QUOTA));
                 }
                 Body::Versioned(path, self.version())
             }
@@ -195,7 +196,7 @@ impl StepGenerator {
                 let data = self.data(&path);
                 Body::SetData(path, data, self.version())
             }
-            OpCode::SetAcl => Body::SetAcl(self.path(server), acls::random_acl(&mut self.rng), self.version()),
+            OpCode::SetAcl => Body::SetAcl(self.path(server), choices::random_acl(&mut self.rng), self.version()),
             OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
                 Body::Read(GetDataRequest { path: self.path(server), watch: self.rng.chance(50) })
             }
@@ -214,23 +215,21 @@ impl StepGenerator {
                 Body::SetWatches(SetWatches { relative_zxid, data_watches, exist_watches, child_watches })
             }
             OpCode::SetWatches2 => Body::SetWatches2(self.set_watches(server)),
-            OpCode::Multi => Body::Multi(multis::writes(self, server)),
-            OpCode::MultiRead => Body::Multi(multis::reads(self, server)),
+            OpCode::Multi => Body::Multi(multi_writes(self, server)),
+            OpCode::MultiRead => Body::Multi(multi_reads(self, server)),
             OpCode::Reconfig => Body::Reconfig(ReconfigRequest::default()),
             OpCode::Auth => Body::Auth(self.auth()),
             OpCode::Sasl => {
                 let token = self.rng.pick(&[Some(vec![]), Some(vec![1, 2]), None]);
                 Body::Sasl(GetSaslRequest { token: token.map_or(Secret(None), Secret::from) })
             }
-            OpCode::Notification | OpCode::Error | OpCode::Ping | OpCode::WhoAmI => Body::Nothing,
-            OpCode::CreateSession | OpCode::CloseSession | OpCode::DeleteContainer => Body::Nothing,
             _ => Body::Nothing,
         }
     }
 
-    pub(crate) fn path(&mut self, server: &Server) -> Option<Text> {
-        let path = paths::path(&mut self.rng, server);
-        path.filter(|path| !self.has_lost_quorum || &**path != paths::CONFIG)
+    fn path(&mut self, server: &Server) -> Option<Text> {
+        let path = choices::path(&mut self.rng, server);
+        path.filter(|path| !self.has_lost_quorum || &**path != choices::CONFIG)
     }
 
     fn version(&mut self) -> Version {
@@ -248,7 +247,7 @@ impl StepGenerator {
 
     /// Draws data. Below the node of quotas, that is limits and counts.
     fn data(&mut self, path: &Option<Text>) -> Option<Bytes> {
-        if path.as_ref().is_some_and(|path| path.starts_with(paths::QUOTA)) {
+        if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) {
             let limits = self.rng.weighted(&[
                 (4, "count=3,bytes=40=;byteHardLimit=20;countHardLimit=3"),
                 (2, "count=-1,bytes=-1=;countHardLimit=2"),
@@ -277,7 +276,7 @@ impl StepGenerator {
         };
         let path = self.path(server);
         let data = self.data(&path);
-        CreateRequest { path, data, acl: acls::random_acl(&mut self.rng), mode: CreateMode::from(mode) }
+        CreateRequest { path, data, acl: choices::random_acl(&mut self.rng), mode: CreateMode::from(mode) }
     }
 
     fn create_ttl(&mut self, server: &Server) -> CreateTtlRequest {
@@ -295,7 +294,7 @@ impl StepGenerator {
         ]);
         // Real servers never recover from a negative TTL with a mode that has none.
         let ttl = if mode.has_ttl() { ttl } else { ttl.max(0) };
-        CreateTtlRequest { path, data, acl: acls::random_acl(&mut self.rng), mode, ttl }
+        CreateTtlRequest { path, data, acl: choices::random_acl(&mut self.rng), mode, ttl }
     }
 
     /// Draws a request to check or remove watches, mostly those of a session.
@@ -351,24 +350,24 @@ impl StepGenerator {
             97..98 => ("auth", b""),
             _ => ("nosuch", b"x"),
         };
-        packet(scheme, secret)
+        auth_packet(scheme, secret)
     }
 
     /// Draws a request that opens a node to all clients again, or that gives the client the right
     /// to do so.
     fn repair_node(&mut self, server: &Server) -> (OpCode, Body) {
         if self.rng.chance(20) {
-            return (OpCode::Auth, Body::Auth(packet("digest", b"super:test")));
+            return (OpCode::Auth, Body::Auth(auth_packet("digest", b"super:test")));
         }
         let path = self.rng.weighted(&[(30, None), (5, Some(Text::from("/")))]);
-        let path = path.or_else(|| paths::existing(&mut self.rng, server));
+        let path = path.or_else(|| choices::existing(&mut self.rng, server));
         (OpCode::SetAcl, Body::SetAcl(path, Some(Acl::open()), Version::Any))
     }
 
     fn damage(&mut self, op: OpCode, body: &Body) -> Damage {
         // Real servers never recover from some modes and TTLs, and limits must be numbers. Which of
         // several errors in a multi they report is undefined.
-        let may_flip = !matches!(op, OpCode::CreateTtl | OpCode::Multi) && !body.touches(paths::QUOTA);
+        let may_flip = !matches!(op, OpCode::CreateTtl | OpCode::Multi) && !body.touches(choices::QUOTA);
         match self.rng.below(100) {
             _ if body.may_fail_midway() => Damage::None,
             0..2 => Damage::Truncate(self.rng.below(1000)),
@@ -387,10 +386,6 @@ fn valid_path() -> Option<Text> {
 
 fn without_null(list: Option<Vec<Option<Text>>>) -> Option<Vec<Option<Text>>> {
     list.map(|list| list.into_iter().map(|path| path.or(valid_path())).collect())
-}
-
-fn packet(scheme: &str, secret: &[u8]) -> AuthPacket {
-    AuthPacket { auth_type: 0, scheme: Some(Text::from(scheme)), auth: Secret::from(secret.to_vec()) }
 }
 
 /// Returns whether a request must not be in flight together with others.
@@ -413,5 +408,48 @@ fn runs_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, cl
 }
 
 fn may_affect_quota(body: &Body, damage: &Damage) -> bool {
-    body.touches(paths::QUOTA) || body.touches(paths::WITH_QUOTA) || !matches!(damage, Damage::None)
+    body.touches(choices::QUOTA) || body.touches(choices::WITH_QUOTA) || !matches!(damage, Damage::None)
+}
+
+/// Draws the writes of a multi, and rarely another operation among them.
+fn multi_writes(draw: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)> {
+    let weights = [
+        (20, OpCode::Create),
+        (20, OpCode::Create2),
+        (8, OpCode::CreateContainer),
+        (8, OpCode::CreateTtl),
+        (16, OpCode::Delete),
+        (20, OpCode::SetData),
+        (20, OpCode::Check),
+    ];
+    let invalid_ops = [OpCode::GetData, OpCode::SetAcl, OpCode::Exists, OpCode::Sync, OpCode::GetAcl];
+    let mut parts = parts(draw, server, &weights, &invalid_ops);
+    // 3.8 fails half-way at a null path, and leaves a gap in the transaction numbers.
+    if server.options().version == server::Version::V3_8 {
+        parts.retain(|(_, part)| !part.has_null_path());
+    }
+    // Later operations of the multi see such a container as an ephemeral node. Afterwards it is a
+    // container.
+    parts.retain(|(op, part)| !part.is_ephemeral_container(*op));
+    parts
+}
+
+/// Draws the reads of a multiRead, and rarely another operation among them.
+fn multi_reads(draw: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)> {
+    let weights = [(20, OpCode::GetData), (20, OpCode::GetChildren)];
+    parts(draw, server, &weights, &[OpCode::SetData, OpCode::GetChildren2, OpCode::Exists, OpCode::Check])
+}
+
+fn parts(
+    draw: &mut StepGenerator,
+    server: &Server,
+    weights: &[(usize, OpCode)],
+    invalid_ops: &[OpCode],
+) -> Vec<(OpCode, Body)> {
+    let len = draw.rng.weighted(&[(3, 0), (40, 1), (30, 2), (20, 3), (10, 5), (2, 9)]);
+    let part = |draw: &mut StepGenerator| {
+        let op = if draw.rng.chance(1) { draw.rng.pick(invalid_ops) } else { draw.rng.weighted(weights) };
+        (op, draw.body(op, server))
+    };
+    (0..len).map(|_| part(draw)).collect()
 }

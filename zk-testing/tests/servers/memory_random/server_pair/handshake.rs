@@ -4,18 +4,18 @@ use bytes::{Bytes, BytesMut};
 use zk_proto::{
     SessionId, Zxid,
     record::{ConnectRequest, ConnectResponse},
-    wire::{Decoder, Encoder, Secret, split_frame},
+    wire::{Decoder, Secret, split_frame},
 };
+use zk_testing::server::ConnectionId;
 
-use super::{Credentials, Difference, FRAME_LIMIT, OpenConnection, ServerPair, Session, expect_same};
-use crate::memory_random::{
-    frame_stream::{FrameStream, Received},
-    normalize::Normalizer,
-    step::{Handshake, RequestedSession, framed},
+use super::{Credentials, Difference, OpenConnection, ServerPair, Session, expect_same};
+use crate::{
+    memory_client::{FRAME_LIMIT, FrameStream, HEADER_BYTES, Received, encoded, framed},
+    memory_random::{
+        normalize::Normalizer,
+        step::{Handshake, RequestedSession},
+    },
 };
-
-/// The length of a reply's header, which is the whole answer of a server that refuses the client.
-const HEADER_BYTES: usize = 16;
 
 impl ServerPair {
     pub(super) fn handshake(&mut self, client: usize, handshake: &Handshake) -> Result<(), Difference> {
@@ -37,26 +37,18 @@ impl ServerPair {
                 (RequestedSession::Existing { .. }, None) => (SessionId(0), zero()),
             };
             let last_zxid_seen = Zxid(handshake.ahead.map_or(0, |ahead| zxid + ahead));
-            let (timeout_ms, read_only) = (handshake.timeout_ms, handshake.read_only);
+            let Handshake { protocol_version, timeout_ms, read_only, .. } = *handshake;
             let request =
-                ConnectRequest { protocol_version: 0, last_zxid_seen, timeout_ms, session_id, passwd, read_only };
-            let mut body = BytesMut::new();
-            Encoder::new(&mut body).put(&request);
-            framed(&body)
+                ConnectRequest { protocol_version, last_zxid_seen, timeout_ms, session_id, passwd, read_only };
+            framed(&encoded(&request))
         };
         let zxid = self.memory.zxid().0;
         let for_memory = request(|session| &session.memory, zxid);
         let for_real = request(|session| &session.real, self.real_normalizer.server_zxid(zxid));
 
-        let memory_id = self.memory.connect(([127, 0, 0, 1], 40_000).into(), self.now);
-        self.memory.handle_input(memory_id, &mut BytesMut::from(&for_memory[..]), self.now);
-        let mut output = BytesMut::new();
-        while let Some(bytes) = self.memory.poll_transmit(memory_id) {
-            output.extend_from_slice(&bytes);
-        }
-        let memory = split_frame(&mut output, FRAME_LIMIT).expect("a server sends no huge frames");
-        let mut stream = FrameStream::connect(self.address, self.reply_timeout);
-        stream.send(&for_real);
+        let (memory_id, mut stream) = self.dial(&for_memory, &for_real);
+        let memory =
+            split_frame(&mut self.memory_output(memory_id), FRAME_LIMIT).expect("a server sends no huge frames");
         let real = match stream.receive() {
             Received::Frame(frame) => Some(frame),
             Received::Closed => None,
@@ -84,6 +76,25 @@ impl ServerPair {
         // The server closes the other connection of the session.
         self.collect_expected(client, None);
         self.flush()
+    }
+
+    /// Sends bytes instead of a connect request. Returns what the server in memory and the real one
+    /// answer before they close the connection.
+    pub(crate) fn answers_without_session(&mut self, bytes: &[u8]) -> [String; 2] {
+        let (memory_id, stream) = self.dial(bytes, bytes);
+        let memory = String::from_utf8_lossy(&self.memory_output(memory_id)).into_owned();
+        assert!(self.memory.wants_close(memory_id), "the connection stays open after {bytes:02x?}");
+        self.memory.handle_disconnected(memory_id);
+        [memory, stream.receive_text()]
+    }
+
+    /// Opens a connection to each server, and sends its first bytes.
+    fn dial(&mut self, for_memory: &[u8], for_real: &[u8]) -> (ConnectionId, FrameStream) {
+        let memory_id = self.memory.connect(([127, 0, 0, 1], 40_000).into(), self.now);
+        self.memory.handle_input(memory_id, &mut BytesMut::from(for_memory), self.now);
+        let mut stream = FrameStream::connect(self.address, self.reply_timeout);
+        stream.send(for_real);
+        (memory_id, stream)
     }
 
     /// Numbers a new session.

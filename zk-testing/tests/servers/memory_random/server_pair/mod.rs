@@ -15,7 +15,7 @@ use zk_proto::{
     Instant, SessionId,
     code::{ErrorCode, OpCode},
     record::RequestHeader,
-    wire::{Encoder, Secret, split_frame},
+    wire::{Secret, split_frame},
 };
 use zk_testing::{
     Server,
@@ -23,12 +23,11 @@ use zk_testing::{
 };
 
 use crate::{
-    memory_client::Frame,
+    memory_client::{FRAME_LIMIT, Frame, FrameStream, encoded, framed},
     memory_random::{
         coverage::Coverage,
-        frame_stream::{FrameStream, parse_frame},
         normalize::{EVENT_XID, Normalizer},
-        step::{Action, Body, Damage, Step, framed},
+        step::{Action, Body, Damage, Handshake, Step},
     },
 };
 
@@ -41,8 +40,6 @@ const MAX_BATCH: usize = 64;
 /// The clock of the server in memory advances by this with each step: enough to be seen, and too
 /// little for any expiry.
 const CLOCK_STEP: Duration = Duration::from_micros(100);
-
-const FRAME_LIMIT: usize = 64 << 20;
 
 pub(crate) struct ServerPair {
     pub(crate) memory: Server,
@@ -205,6 +202,26 @@ impl ServerPair {
         if step.runs_alone { self.flush() } else { Ok(()) }
     }
 
+    /// Performs a step of a script, and panics if the servers differ.
+    pub(crate) fn act(&mut self, client: usize, action: Action) {
+        let step = Step { client, action, runs_alone: true };
+        self.perform(&step).unwrap_or_else(|difference| panic!("{difference:#?} at {step:?}"));
+    }
+
+    /// Sends a request of a script, in a new session if the client has no connection.
+    pub(crate) fn ask(&mut self, client: usize, op: OpCode, body: Body) {
+        self.act(client, Action::Connect(Handshake::new_session()));
+        self.act(client, Action::Call { op, body, damage: Damage::None });
+    }
+
+    /// Lets time pass in memory, and waits until the real server has sent the same frames.
+    pub(crate) fn pass_time(&mut self, time: Duration) -> Result<(), Difference> {
+        self.now = self.now + time;
+        self.memory.handle_timeout(self.now);
+        self.collect_expected(0, None);
+        (0..CLIENTS).try_for_each(|client| self.compare_expected(client))
+    }
+
     /// Cuts the server in memory off from its quorum, like the real one.
     pub(crate) fn lose_quorum(&mut self, kind: ReadOnly) -> Result<(), Difference> {
         self.memory.set_read_only(Some(kind), self.now);
@@ -241,8 +258,7 @@ impl ServerPair {
             _ => self.clients[client].last_xid,
         };
         let frame = |ahead| {
-            let mut frame = BytesMut::new();
-            Encoder::new(&mut frame).put(&RequestHeader { xid, op });
+            let mut frame = encoded(&RequestHeader { xid, op });
             frame.unsplit(body.encoded(op, damage, &self.memory, ahead));
             framed(&frame)
         };
@@ -273,12 +289,9 @@ impl ServerPair {
                 self.memory.handle_disconnected(connection);
                 continue;
             };
-            let mut output = BytesMut::new();
-            while let Some(bytes) = self.memory.poll_transmit(connection) {
-                output.extend_from_slice(&bytes);
-            }
+            let mut output = self.memory_output(connection);
             while let Some(frame) = split_frame(&mut output, FRAME_LIMIT).expect("a server sends no huge frames") {
-                let frame = parse_frame(frame);
+                let frame = Frame::parse(frame);
                 let op = call.map(|(op, _)| op).filter(|_| frame.header.xid != EVENT_XID && to == client);
                 let line = self.memory_normalizer.line(&frame, op);
                 let unordered =
@@ -300,6 +313,14 @@ impl ServerPair {
             }
         }
         events
+    }
+
+    fn memory_output(&mut self, connection: ConnectionId) -> BytesMut {
+        let mut output = BytesMut::new();
+        while let Some(bytes) = self.memory.poll_transmit(connection) {
+            output.extend_from_slice(&bytes);
+        }
+        output
     }
 
     fn record_auth(&mut self, client: usize, body: &Body) {

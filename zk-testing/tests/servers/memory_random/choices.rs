@@ -1,10 +1,45 @@
-//! Paths: a few that mostly exist, and a few unusual ones.
+//! Draws paths and access control lists: mostly usual ones, and some that are strange or invalid.
 
 use bytes::Bytes;
-use zk_proto::wire::Text;
-use zk_testing::Server;
+use zk_proto::{
+    acl::Perms,
+    record::{Acl, Id},
+    wire::Text,
+};
+use zk_testing::{Server, sim::Rng};
 
-use crate::memory_random::rng::Rng;
+/// The choices that these tests make beside those of [`Rng`].
+pub(crate) trait Choose {
+    /// Returns true `percent` times out of a hundred.
+    fn chance(&mut self, percent: usize) -> bool;
+
+    /// Returns one of the items, of which there must be some.
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T;
+
+    /// Returns one of the items, each with the probability of its weight.
+    fn weighted<T: Clone>(&mut self, items: &[(usize, T)]) -> T;
+}
+
+impl Choose for Rng {
+    fn chance(&mut self, percent: usize) -> bool {
+        self.below(100) < percent
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())].clone()
+    }
+
+    fn weighted<T: Clone>(&mut self, items: &[(usize, T)]) -> T {
+        let mut position = self.below(items.iter().map(|(weight, _)| weight).sum());
+        for (weight, item) in items {
+            if position < *weight {
+                return item.clone();
+            }
+            position -= weight;
+        }
+        unreachable!("the position is below the sum of the weights")
+    }
+}
 
 /// The parent of all quotas.
 pub(crate) const QUOTA: &str = "/zookeeper/quota";
@@ -96,4 +131,45 @@ fn walk(rng: &mut Rng, server: &Server, stop: usize) -> Option<Text> {
         }
         path = format!("{path}/{}", rng.pick(&children));
     }
+}
+
+/// `alice:secret`, as access control lists contain it.
+const ALICE: &str = "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E=";
+
+/// Draws an access control list, or null.
+pub(crate) fn random_acl(rng: &mut Rng) -> Option<Vec<Acl>> {
+    match rng.below(100) {
+        0..75 => Some(Acl::open()),
+        75..79 => Some(Acl::read_only()),
+        79..83 => Some(Acl::creator_all()),
+        83 => None,
+        84 => Some(vec![]),
+        _ => {
+            let len = 1 + rng.below(3);
+            Some((0..len).map(|_| entry(rng)).collect())
+        }
+    }
+}
+
+fn entry(rng: &mut Rng) -> Acl {
+    let perms = rng.pick(&[0, 1, 2, 4, 8, 16, 15, 31, 31, 31, 30, 255, -1]);
+    let (scheme, id) = rng.weighted(&[
+        (30, ("world", "anyone")),
+        (20, ("digest", ALICE)),
+        (10, ("digest", "bob:hash")),
+        (10, ("auth", "ignored")),
+        (5, ("ip", "127.0.0.1")),
+        (5, ("ip", "127.0.0.0/8")),
+        (5, ("ip", "10.0.0.0/8")),
+        (1, ("ip", "::1")),
+        (1, ("digest", "a:")),
+        (1, ("world", "nobody")),
+        (1, ("nosuch", "x")),
+        (1, ("super", "")),
+        (1, ("", "")),
+    ]);
+    if rng.chance(1) {
+        return Acl { perms: Perms(perms), id: Id { scheme: Some(Text::from(scheme)), id: None } };
+    }
+    Acl::new(Perms(perms), scheme, id)
 }

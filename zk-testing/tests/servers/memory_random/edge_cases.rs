@@ -1,0 +1,249 @@
+//! Requests that a random run draws seldom or never, sent to both servers.
+
+use bytes::Bytes;
+use zk_proto::{
+    acl::Perms,
+    code::{CreateMode, OpCode},
+    record::{Acl, CreateRequest, CreateTtlRequest, GetAclRequest, GetDataRequest, Id},
+    wire::Text,
+};
+
+use crate::{
+    memory_client::{create, read, text},
+    memory_random::{
+        REPLY_TIMEOUT,
+        server_pair::ServerPair,
+        settings::Settings,
+        step::{Action, Body, Damage, Handshake, Step, Version, auth_packet},
+    },
+};
+
+/// A client that has authenticated, one that has not, the super user, and a client whose connection
+/// the server may close.
+const ALICE: usize = 0;
+const STRANGER: usize = 1;
+const SUPER_USER: usize = 2;
+const OFFENDER: usize = 3;
+
+#[test]
+fn edge_cases_have_the_same_outcome_as_on_a_real_server() {
+    let (_real, mut servers) = Settings::EdgeCases.start(REPLY_TIMEOUT);
+
+    paths(&mut servers);
+    modes(&mut servers);
+    credentials(&mut servers);
+    access_lists(&mut servers);
+    handshakes(&mut servers);
+    malformed_requests(&mut servers);
+    frames(&mut servers);
+
+    servers.synchronize_all().expect("both servers have sent the same events");
+}
+
+/// Sends every operation with the paths of a new server, and with unusual and invalid ones.
+fn paths(servers: &mut ServerPair) {
+    let initial = ["/", "", "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "/zookeeper/x"];
+    let malformed = [" ", "\t/ ", "p", "p/q", "/p/", "//", "//p", "/p//q", "/p/./q", "/p/.", "/p/..", "/./q", "/p\0"];
+    let parents = ["/p/q", "/p/q/", "/p/...", "/p/e/q", "/p/e/", "/none/q", "/p"];
+    let characters = "\u{1}\u{7f}\u{9f}\u{a0}\u{e000}\u{f8ff}\u{ffef}\u{fff0}\u{fffd}😀ä".chars();
+    let not_utf_8: [&[u8]; 8] = [
+        b"/\xED\xA0\xBD\xED\xB8\x80",
+        b"/\xED\xA0a",
+        b"/\xED\xB8",
+        b"/a\xFFb",
+        b"/\xF0\x9F",
+        b"/\xC0\x80",
+        b"/a\xE2\x82",
+        b"/\xF4\x90\x80\x80",
+    ];
+    let mut paths: Vec<_> = initial.into_iter().chain(malformed).chain(parents).map(text).collect();
+    paths.extend(characters.map(|character| text(&format!("/p/{character}"))));
+    paths.extend(not_utf_8.map(|bytes| Some(Text::from_wire(Bytes::from_static(bytes)))));
+    paths.push(None);
+
+    servers.ask(ALICE, OpCode::Create, node("/p", CreateMode::Persistent));
+    servers.ask(ALICE, OpCode::Create, node("/p/e", CreateMode::Ephemeral));
+    for path in paths {
+        for op in [OpCode::GetData, OpCode::Exists, OpCode::GetChildren, OpCode::GetChildren2] {
+            servers.ask(ALICE, op, Body::Read(GetDataRequest { path: path.clone(), watch: true }));
+        }
+        for op in [OpCode::GetAcl, OpCode::GetAllChildrenNumber, OpCode::GetEphemerals, OpCode::Sync] {
+            servers.ask(ALICE, op, Body::Path(GetAclRequest { path: path.clone() }));
+        }
+        for mode in [CreateMode::Persistent, CreateMode::PersistentSequential] {
+            let request = CreateRequest { path: path.clone(), ..create("", "", mode) };
+            servers.ask(ALICE, OpCode::Create, Body::Create(request));
+        }
+        servers.ask(ALICE, OpCode::SetData, Body::SetData(path.clone(), None, Version::Any));
+        servers.ask(ALICE, OpCode::SetAcl, Body::SetAcl(path.clone(), Some(Acl::open()), Version::Any));
+        servers.ask(ALICE, OpCode::Delete, Body::Versioned(path, Version::Any));
+    }
+}
+
+/// Creates nodes with every mode by every operation, alone and in a multi.
+fn modes(servers: &mut ServerPair) {
+    let mut creates = Vec::new();
+    for mode in [-1, 0, 1, 2, 3, 4, 5, 6, 7, 100].map(CreateMode::from) {
+        for op in [OpCode::Create, OpCode::Create2, OpCode::CreateContainer] {
+            creates.push((op, node("/mode", mode)));
+        }
+        // Real servers never recover from a negative TTL with a mode that has none.
+        for ttl in [-1, 0, 1_000_000, (1 << 40) - 1, 1 << 40].into_iter().filter(|ttl| *ttl >= 0 || mode.has_ttl()) {
+            let request = CreateTtlRequest { path: text("/mode"), data: None, acl: Some(Acl::open()), mode, ttl };
+            creates.push((OpCode::CreateTtl, Body::CreateTtl(request)));
+        }
+    }
+    let delete = |path| (OpCode::Delete, Body::Versioned(text(path), Version::Any));
+    for part in creates {
+        for (op, body) in [part.clone(), (OpCode::Multi, Body::Multi(vec![part]))] {
+            servers.ask(ALICE, op, body);
+            servers.ask(ALICE, OpCode::Exists, Body::Read(read("/mode", false)));
+            servers.ask(ALICE, OpCode::Multi, Body::Multi(vec![delete("/mode")]));
+        }
+    }
+
+    // Later operations of a multi see the sequence numbers of earlier ones.
+    let child = || (OpCode::Create, node("/m/x-", CreateMode::PersistentSequential));
+    let parts = vec![
+        (OpCode::Create, node("/m", CreateMode::Persistent)),
+        child(),
+        child(),
+        delete("/m/x-0000000000"),
+        child(),
+        delete("/m/x-0000000001"),
+        delete("/m/x-0000000002"),
+        delete("/m"),
+    ];
+    servers.ask(ALICE, OpCode::Multi, Body::Multi(parts));
+}
+
+fn credentials(servers: &mut ServerPair) {
+    for (client, scheme, secret) in [
+        (ALICE, "digest", "alice:secret"),
+        (ALICE, "digest", "alice:secret"),
+        (ALICE, "digest", ""),
+        (ALICE, "digest", "ümlaut:pä:ss"),
+        (SUPER_USER, "digest", "super:test"),
+        (OFFENDER, "super", "super:test"),
+        (OFFENDER, "", ""),
+    ] {
+        servers.ask(client, OpCode::Auth, Body::Auth(auth_packet(scheme, secret.as_bytes())));
+        servers.ask(client, OpCode::WhoAmI, Body::Nothing);
+    }
+    servers.ask(SUPER_USER, OpCode::SetData, Body::SetData(text("/zookeeper/config"), None, Version::Any));
+}
+
+/// Creates nodes with valid and invalid ids of each scheme, and reads them as each client.
+fn access_lists(servers: &mut ServerPair) {
+    let ids: [(&str, &[&str]); 9] = [
+        ("world", &["anyone", "someone", ""]),
+        ("auth", &["", "ignored"]),
+        ("digest", &["a:b", "a", "a:", ":b", "a:b:", "a:b::", "a::b", "a:b:c", ":", "", "a😀:b"]),
+        (
+            "ip",
+            &["127.0.0.1", "127.0.0.2", "+127.0.0.001", "127.0.0", "127.0.0.1.1", "256.0.0.1", "::1", "localhost", ""],
+        ),
+        ("ip", &["127.0.0.2/30", "127.0.0.2/31", "10.0.0.0/0", "127.0.0.1/32", "127.0.0.1/+8"]),
+        ("ip", &["127.0.0.1/33", "127.0.0.1/-1", "127.0.0.1/"]),
+        ("sasl", &["bob"]),
+        ("x509", &["CN=a"]),
+        ("super", &[""]),
+    ];
+    let entry = |perms, scheme: Option<&str>, id: Option<&str>| Acl {
+        perms,
+        id: Id { scheme: scheme.map(Text::from), id: id.map(Text::from) },
+    };
+    let anyone = Acl::anyone(Perms::READ);
+    let mut lists = vec![vec![], [Acl::creator_all(), vec![anyone.clone(), anyone]].concat()];
+    for (scheme, ids) in ids {
+        lists.extend(ids.iter().map(|id| vec![Acl::new(Perms::READ, scheme, id)]));
+    }
+    lists.push(vec![entry(Perms::ALL, None, Some("x"))]);
+    for scheme in [None, Some("world"), Some("digest"), Some("ip"), Some("nosuch"), Some("auth")] {
+        lists.push(vec![entry(Perms::ALL, scheme, None)]);
+        // A server looks for duplicates first, and fails if it compares an entry with a null.
+        for perms in [Perms::READ, Perms::WRITE] {
+            lists.push(vec![Acl::new(Perms::READ, "world", "nobody"), entry(perms, scheme, None)]);
+        }
+    }
+
+    for (number, list) in lists.into_iter().enumerate() {
+        let path = format!("/acl{number}");
+        for client in [STRANGER, ALICE] {
+            let request = CreateRequest { acl: Some(list.clone()), ..create(&path, "", CreateMode::Persistent) };
+            servers.ask(client, OpCode::Create, Body::Create(request));
+        }
+        for client in [ALICE, STRANGER, SUPER_USER] {
+            servers.ask(client, OpCode::GetAcl, Body::Path(GetAclRequest { path: text(&path) }));
+            servers.ask(client, OpCode::GetData, Body::Read(read(&path, false)));
+        }
+    }
+}
+
+/// Asks for timeouts around the server's bounds, and for another version of the protocol.
+fn handshakes(servers: &mut ServerPair) {
+    let timeouts = [i32::MIN, -1, 0, 1, 39_999, 40_000, 40_001, 60_000_000, 60_000_001, i32::MAX];
+    let timeouts = timeouts.map(|timeout_ms| Handshake { timeout_ms, ..Handshake::new_session() });
+    let other_version = Handshake { protocol_version: 77, ahead: Some(-1_000_000), ..Handshake::new_session() };
+
+    servers.ask(OFFENDER, OpCode::CloseSession, Body::Nothing);
+    for handshake in timeouts.into_iter().chain([other_version]) {
+        servers.act(OFFENDER, Action::Connect(handshake));
+        // The end of the session must not overtake the request before it.
+        for (op, body) in [(OpCode::Exists, Body::Read(read("/", false))), (OpCode::CloseSession, Body::Nothing)] {
+            let action = Action::Call { op, body, damage: Damage::None };
+            servers.perform(&Step { client: OFFENDER, action, runs_alone: false }).expect("nothing is sent yet");
+        }
+        servers.synchronize_all().expect("both servers answer both requests");
+    }
+}
+
+fn malformed_requests(servers: &mut ServerPair) {
+    use OpCode::{Auth, Check, CloseSession, Create, CreateSession, DeleteContainer, Multi, MultiRead, Sasl};
+    let mut send = |op, bytes: &[u8]| {
+        servers.act(OFFENDER, Action::Connect(Handshake::new_session()));
+        servers.act(OFFENDER, Action::Call { op, body: Body::Nothing, damage: Damage::Append(bytes.to_vec()) });
+    };
+
+    for op in [10, 23, 108, 1000, i32::MIN, i32::MAX].map(OpCode::from).into_iter().chain([CreateSession, Check]) {
+        send(op, &[]);
+    }
+    // The server in memory refuses `deleteContainer` on purpose.
+    let special = [DeleteContainer, Auth, Sasl, CloseSession, Check, CreateSession];
+    for op in OpCode::NAMED.iter().filter(|op| !special.contains(op)) {
+        for body in
+            [&b""[..], b"\0\0", b"\0\0\0\x01", b"\0\0\0\x01/", b"\xFF\xFF\xFF\xFE\0\0\0\0", b"\x7F\xFF\xFF\xFF\0\0\0\0"]
+        {
+            send(*op, body);
+        }
+    }
+    // Lists of impossible lengths, a null secret, and multis with an unknown or incomplete part.
+    send(Create, b"\0\0\0\x02/v\0\0\0\0\x7F\xFF\xFF\xFF");
+    send(Create, b"\0\0\0\x02/v\0\0\0\0\xFF\xFF\xFF\xFE");
+    send(Auth, b"\0\0\0\0\0\0\0\x06digest\xFF\xFF\xFF\xFF");
+    send(Auth, b"\0\0");
+    for op in [Multi, MultiRead] {
+        for body in [&b"\0\0\0\x01\0\0\0"[..], b"\0\0\0\x63\0\0\0\0\0", b"\0\0\0\x04\0\xFF\xFF\xFF\xFF"] {
+            send(op, body);
+        }
+    }
+}
+
+/// Sends the longest frame, frames that are none, and four-letter words that are not allowed.
+fn frames(servers: &mut ServerPair) {
+    // The header and the body of the request take 14 bytes.
+    let damage = Damage::Append(vec![0; servers.memory.options().jute_max_buffer - 14]);
+    servers.act(ALICE, Action::Call { op: OpCode::GetData, body: Body::Read(read("/", false)), damage });
+
+    for bytes in [&b"\xFF\xFF\xFF\xFF"[..], b"\0\x10\0\0", b"\0\0\0\x04\0\0\0\x01", b"ruok", b"stat", b"isro", b"nono"]
+    {
+        servers.act(OFFENDER, Action::Connect(Handshake::new_session()));
+        servers.act(OFFENDER, Action::InvalidFrame(bytes.to_vec()));
+        let [memory, real] = servers.answers_without_session(bytes);
+        assert_eq!(memory, real, "{bytes:02x?}");
+    }
+}
+
+pub(super) fn node(path: &str, mode: CreateMode) -> Body {
+    Body::Create(create(path, "data", mode))
+}
