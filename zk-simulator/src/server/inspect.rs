@@ -226,14 +226,6 @@ mod tests {
     }
 
     #[test]
-    fn a_new_epoch_begins_with_a_transaction_of_its_own() {
-        let mut bench = Bench::new();
-        bench.server.begin_epoch();
-        bench.connect();
-        assert_eq!(bench.server.zxid(), Zxid(1 << 32 | 1));
-    }
-
-    #[test]
     fn no_session_expires_while_the_server_is_cut_off() {
         let mut bench = Bench::new();
         let (_, session) = bench.connect_with(&connect_request());

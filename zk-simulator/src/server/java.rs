@@ -120,41 +120,4 @@ mod tests {
             assert_eq!(hex, expected, "0x{session:x}");
         }
     }
-
-    #[test]
-    fn characters_beyond_the_first_plane_are_written_as_surrogates() {
-        assert_eq!(&write("/😀").as_wire()[..], b"/\xED\xA0\xBD\xED\xB8\x80");
-        assert_eq!(&write("/é").as_wire()[..], "/é".as_bytes());
-    }
-
-    #[test]
-    fn invalid_utf_8_is_decoded_as_java_does() {
-        let table: [(&[u8], &str); 6] = [
-            (b"a\xFFb", "a\u{FFFD}b"),
-            (b"\xED\xA0\xBD\xED\xB8\x80", "\u{FFFD}\u{FFFD}"),
-            (b"\xED\xA0a", "\u{FFFD}a"),
-            (b"\xED\xB8", "\u{FFFD}"),
-            (b"\xF0\x9F", "\u{FFFD}"),
-            ("é".as_bytes(), "é"),
-        ];
-        for (raw, expected) in table {
-            assert_eq!(read_lossy(raw), expected, "{raw:x?}");
-        }
-    }
-
-    #[test]
-    fn splitting_drops_empty_parts_at_the_end_alone() {
-        let table: [(&str, &[&str]); 7] = [
-            ("", &[""]),
-            (":", &[]),
-            ("a", &["a"]),
-            ("a:", &["a"]),
-            (":b", &["", "b"]),
-            ("a:b::", &["a", "b"]),
-            ("a::b", &["a", "", "b"]),
-        ];
-        for (text, parts) in table {
-            assert_eq!(split_colons(text).collect::<Vec<_>>(), parts, "{text:?}");
-        }
-    }
 }

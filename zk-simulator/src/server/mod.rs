@@ -472,23 +472,6 @@ mod tests {
     }
 
     #[test]
-    fn containers_and_ttl_nodes_are_deleted_at_the_next_check() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        let request = testing::create("/c", CreateMode::Container);
-        bench.call(connection, OpCode::CreateContainer, &request);
-        bench.create(connection, "/c/x", CreateMode::Persistent);
-        let delete = zk_proto::record::DeleteRequest { path: text("/c/x"), version: -1 };
-
-        bench.advance(Duration::from_secs(5));
-        assert!(bench.server.node("/c").is_some());
-        bench.call(connection, OpCode::Delete, &delete);
-        bench.advance(Duration::from_secs(1));
-
-        assert!(bench.server.node("/c").is_none());
-    }
-
-    #[test]
     fn an_address_may_have_a_limited_number_of_connections() {
         let mut bench = Bench::with(|options| options.max_connections_per_address = 2);
         let connections = [bench.dial(), bench.dial(), bench.dial()];

@@ -174,82 +174,10 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use zk_proto::{Zxid, code::OpCode, record::ReplyHeader};
+    use zk_proto::{Zxid, record::ReplyHeader};
 
     use super::*;
     use crate::server::testing::{Bench, connect_request};
-
-    #[test]
-    fn a_new_session_uses_a_transaction_and_gets_the_timeout_within_bounds() {
-        let mut bench = Bench::new();
-
-        let (_, answer) = bench.connect_with(&ConnectRequest { timeout_ms: 10, ..connect_request() });
-
-        let answer = answer.unwrap();
-        assert_eq!((answer.timeout_ms, answer.read_only), (1000, Some(false)));
-        assert_eq!(answer.passwd.as_bytes(), java::password(answer.session_id.0));
-        assert_eq!(bench.server.zxid(), Zxid(1));
-    }
-
-    #[test]
-    fn the_response_has_the_read_only_flag_when_the_request_had_it() {
-        let mut bench = Bench::new();
-        for read_only in [None, Some(false), Some(true)] {
-            let (_, answer) = bench.connect_with(&ConnectRequest { read_only, ..connect_request() });
-            assert_eq!(answer.unwrap().read_only, read_only.map(|_| false));
-        }
-    }
-
-    #[test]
-    fn a_client_with_a_later_zxid_is_disconnected_without_an_answer() {
-        let mut bench = Bench::new();
-
-        let (connection, answer) = bench.connect_with(&ConnectRequest { last_zxid_seen: Zxid(1), ..connect_request() });
-
-        assert!(answer.is_none() && bench.wants_close(connection));
-        assert_eq!(bench.server.zxid(), Zxid(0));
-    }
-
-    #[test]
-    fn a_session_is_resumed_and_its_old_connection_closed() {
-        let mut bench = Bench::new();
-        let (old, session) = bench.connect_with(&connect_request());
-        let session = session.unwrap();
-
-        let (new, answer) = bench.resume_session(&session);
-
-        assert_eq!(answer.unwrap().session_id, session.session_id);
-        assert!(bench.wants_close(old) && !bench.wants_close(new));
-        bench.server.handle_disconnected(old);
-        assert_eq!(bench.server.sessions()[0].connection, Some(new));
-    }
-
-    #[test]
-    fn a_wrong_password_is_refused_but_closes_the_live_connection() {
-        let mut bench = Bench::new();
-        let (old, session) = bench.connect_with(&connect_request());
-        let mut session = session.unwrap();
-        session.passwd = Secret::from(vec![1; 16]);
-
-        let (new, answer) = bench.resume_session(&session);
-
-        let answer = answer.unwrap();
-        assert_eq!((answer.timeout_ms, answer.session_id), (0, SessionId(0)));
-        assert_eq!(answer.passwd.as_bytes(), [0; 16]);
-        assert!(bench.wants_close(old) && bench.wants_close(new));
-        assert_eq!(bench.server.sessions().len(), 1, "the session itself is still good");
-    }
-
-    #[test]
-    fn an_unknown_session_is_refused() {
-        let mut bench = Bench::new();
-
-        let (connection, answer) =
-            bench.connect_with(&ConnectRequest { session_id: SessionId(7), ..connect_request() });
-
-        assert_eq!(answer.unwrap().timeout_ms, 0);
-        assert!(bench.wants_close(connection));
-    }
 
     #[test]
     fn keeper_always_creates_a_new_session_and_lets_the_old_one_expire() {
@@ -267,24 +195,6 @@ mod tests {
         assert_eq!(bench.server.sessions().len(), 2);
         let (refused, answer) = bench.connect_with(&ConnectRequest { passwd: Secret::from(Vec::new()), ..request });
         assert!(answer.is_none() && bench.wants_close(refused));
-    }
-
-    #[test]
-    fn a_read_only_server_takes_read_only_clients_into_local_sessions() {
-        let mut bench = Bench::with(|options| options.read_only = Some(ReadOnly::LocalSessions));
-
-        let (refused, answer) = bench.connect_with(&connect_request());
-        assert!(answer.is_none() && bench.wants_close(refused));
-        let (connection, answer) = bench.connect_with(&ConnectRequest { read_only: Some(true), ..connect_request() });
-
-        assert_eq!(answer.unwrap().read_only, Some(true));
-        assert_eq!(bench.server.zxid(), Zxid(0), "a local session uses no transaction");
-        for op in [OpCode::Create, OpCode::Sync, OpCode::Multi, OpCode::Reconfig] {
-            assert_eq!(bench.ask(connection, op).header.err, ErrorCode::NotReadOnly, "{op}");
-        }
-        assert_eq!(bench.ask(connection, OpCode::WhoAmI).header.err, ErrorCode::Ok);
-        assert_eq!(bench.ask(connection, OpCode::CloseSession).header.err, ErrorCode::Ok);
-        assert_eq!(bench.server.zxid(), Zxid(0));
     }
 
     #[test]

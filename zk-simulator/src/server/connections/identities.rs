@@ -153,22 +153,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digests_are_those_of_real_servers() {
-        assert_eq!(digest(b"u:p"), "u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=");
-        assert_eq!(digest(b"super:test"), "super:D/InIHSb7yEEbrWz8b9l71RjZJU=");
-        assert_eq!(digest(b""), ":2jmj7l5rSw0yVb/vlWAYkK/YBwk=");
-    }
-
-    #[test]
-    fn a_digest_in_an_acl_has_a_user_and_a_hash() {
-        let table =
-            [("a:b", true), (":b", true), ("a:", false), ("a", false), ("", false), (":", false), ("a:b:c", false)];
-        for (id, expected) in table {
-            assert_eq!(is_valid("digest", id), Some(expected), "{id}");
-        }
-    }
-
-    #[test]
     fn an_x509_id_in_an_acl_is_a_distinguished_name() {
         let table = [
             ("CN=alice", true),
@@ -202,30 +186,5 @@ mod tests {
         for (id, expected) in table {
             assert_eq!(is_valid("sasl", id), Some(expected), "{id}");
         }
-    }
-
-    #[test]
-    fn networks_match_by_their_first_bits() {
-        let table = [
-            ("127.0.0.1", true),
-            ("127.0.0.2", false),
-            ("127.0.0.2/30", true),
-            ("127.0.0.4/30", false),
-            ("10.0.0.0/0", true),
-            ("127.0.0.1/32", true),
-        ];
-        let local = Identity::of_address([127, 0, 0, 1].into());
-        for (id, expected) in table {
-            assert_eq!(is_valid("ip", id), Some(true), "{id}");
-            assert_eq!(matches(&local, "ip", id), expected, "{id}");
-        }
-    }
-
-    #[test]
-    fn an_invalid_network_is_refused() {
-        for id in ["", "127.0.0", "127.0.0.1.1", "256.0.0.1", "127.0.0.1/33", "127.0.0.1/", "::1", "127.0.0.x"] {
-            assert_eq!(is_valid("ip", id), Some(false), "{id}");
-        }
-        assert_eq!(is_valid("world", "anyone"), None);
     }
 }

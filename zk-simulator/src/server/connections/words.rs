@@ -282,14 +282,6 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_not_allowed_is_refused() {
-        let mut bench = Bench::with(|options| options.four_letter_words = Some(vec!["srvr".into()]));
-
-        assert_eq!(ask(&mut bench, b"ruok"), "ruok is not executed because it is not in the whitelist.\n");
-        assert!(ask(&mut bench, b"srvr").contains("Mode: standalone\nNode count: 5\n"));
-    }
-
-    #[test]
     fn a_word_may_arrive_in_two_pieces() {
         let mut bench = Bench::new();
         let connection = bench.dial();

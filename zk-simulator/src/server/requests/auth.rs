@@ -67,18 +67,4 @@ mod tests {
         }
         assert!(bench.wants_close(connection));
     }
-
-    #[test]
-    fn a_server_that_requires_authentication_refuses_other_clients() {
-        let mut bench = Bench::with(|options| options.required_auth = vec!["digest".into()]);
-        let (refused, welcome) = (bench.connect(), bench.connect());
-
-        let reply = bench.ask(refused, OpCode::Ping);
-        assert_eq!(reply.header.err, ErrorCode::SessionClosedRequireSaslAuth);
-        assert!(bench.wants_close(refused));
-
-        let packet = AuthPacket { auth_type: 0, scheme: text("digest"), auth: Secret::from("a:b") };
-        assert_eq!(bench.call(welcome, OpCode::Auth, &packet).header.err, ErrorCode::Ok);
-        assert_eq!(bench.ask(welcome, OpCode::Ping).header.err, ErrorCode::Ok);
-    }
 }

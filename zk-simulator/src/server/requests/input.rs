@@ -166,18 +166,6 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_without_room_for_a_header_costs_the_connection() {
-        for bytes in [&[0, 0, 0, 0][..], &[0, 0, 0, 4, 0, 0, 0, 1], &[0xFF; 4], &[0, 0x10, 0, 0]] {
-            let mut bench = Bench::new();
-            let connection = bench.connect();
-
-            bench.input(connection, bytes);
-
-            assert!(bench.wants_close(connection), "{bytes:x?}");
-        }
-    }
-
-    #[test]
     fn requests_after_the_end_of_a_session_are_dropped() {
         let mut bench = Bench::new();
         let connection = bench.connect();

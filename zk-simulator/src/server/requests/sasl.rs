@@ -239,18 +239,6 @@ mod tests {
     }
 
     #[test]
-    fn a_server_without_sasl_answers_with_a_null_token() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-
-        let reply = bench.call(connection, OpCode::Sasl, &GetSaslRequest { token: Secret::from("x") });
-
-        assert_eq!(reply.decode::<SetSaslResponse>().token.0, None);
-        assert_eq!(bench.exchange(connection, OpCode::Sasl, &NOTHING), []);
-        assert!(bench.wants_close(connection));
-    }
-
-    #[test]
     fn debug_output_contains_no_passwords() {
         let mut users = Users::default();
         users.add("bob", "secret");

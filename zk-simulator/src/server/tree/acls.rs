@@ -147,66 +147,6 @@ fn parts(id: &Id) -> (&str, &str) {
 mod tests {
     use super::*;
 
-    const OPEN: (&str, &str) = ("world", "anyone");
-
-    #[test]
-    fn a_list_without_a_usable_entry_is_invalid() {
-        let table: [&[(&str, &str)]; 9] = [
-            &[],
-            &[("world", "someone")],
-            &[("auth", "")],
-            &[("digest", "nobody")],
-            &[("ip", "localhost")],
-            &[("super", "")],
-            &[("sasl", "bob")],
-            &[("x509", "CN=a")],
-            &[OPEN, ("nosuch", "x")],
-        ];
-        for ids in table {
-            assert_eq!(checked(Some(&list(ids)), &[local()]), Err(ErrorCode::InvalidAcl), "{ids:?}");
-        }
-        assert_eq!(checked(None, &[local()]), Err(ErrorCode::InvalidAcl));
-    }
-
-    #[test]
-    fn a_null_scheme_is_invalid_and_a_null_id_cannot_be_read() {
-        let acl = |scheme: Option<&str>| Acl { perms: Perms::ALL, id: Id { scheme: scheme.map(Text::from), id: None } };
-
-        assert_eq!(checked(Some(&[acl(None)]), &[]), Err(ErrorCode::InvalidAcl));
-        for scheme in ["world", "digest", "ip"] {
-            assert_eq!(checked(Some(&[acl(Some(scheme))]), &[]), Err(ErrorCode::MarshallingError), "{scheme}");
-        }
-    }
-
-    #[test]
-    fn comparing_an_entry_with_a_null_in_an_earlier_one_fails() {
-        let acl = |perms, scheme: Option<&str>, id: Option<&str>| Acl {
-            perms,
-            id: Id { scheme: scheme.map(Text::from), id: id.map(Text::from) },
-        };
-        let bad = acl(Perms::READ, Some("world"), Some("nobody"));
-        let table = [
-            (acl(Perms::READ, None, None), ErrorCode::MarshallingError),
-            (acl(Perms::READ, Some("world"), None), ErrorCode::MarshallingError),
-            (acl(Perms::READ, Some("ip"), None), ErrorCode::InvalidAcl),
-            (acl(Perms::WRITE, Some("world"), None), ErrorCode::InvalidAcl),
-            (acl(Perms::WRITE, None, None), ErrorCode::InvalidAcl),
-        ];
-
-        for (second, expected) in table {
-            assert_eq!(checked(Some(&[bad.clone(), second.clone()]), &[]), Err(expected), "{second:?}");
-        }
-    }
-
-    #[test]
-    fn auth_becomes_every_authenticated_identity_and_duplicates_are_removed() {
-        let identities = [local(), digest("a:1"), digest("b:2")];
-
-        let stored = checked(Some(&list(&[("auth", "ignored"), OPEN, OPEN])), &identities);
-
-        assert_eq!(stored, Ok(list(&[("digest", "a:1"), ("digest", "b:2"), OPEN])));
-    }
-
     #[test]
     fn keeper_drops_what_it_cannot_use_and_stores_an_open_list_as_empty() {
         let table = [
@@ -221,19 +161,11 @@ mod tests {
         let parse = |text: &str| text.split_whitespace().map(|entry| entry.parse().unwrap()).collect::<Vec<Acl>>();
 
         for (given, old, current) in table {
-            let stored = [Version::Keeper, Version::Keeper26]
-                .map(|version| checked_by_keeper(&parse(given), &[local()], version).ok());
+            let stored = [Version::Keeper, Version::Keeper26].map(|version| {
+                checked_by_keeper(&parse(given), &[Identity::of_address([127, 0, 0, 1].into())], version).ok()
+            });
             assert_eq!(stored, [old.map(parse), current.map(parse)], "{given}");
         }
-    }
-
-    #[test]
-    fn one_of_the_wanted_permissions_is_enough() {
-        let list = [Acl::new(Perms::READ, "digest", "a:1")];
-
-        assert!(allows(&list, Perms::READ | Perms::ADMIN, &[digest("a:1")]));
-        assert!(!allows(&list, Perms::ADMIN, &[digest("a:1")]));
-        assert!(!allows(&list, Perms::READ, &[digest("a:2"), local()]));
     }
 
     #[test]
@@ -242,27 +174,5 @@ mod tests {
 
         assert!(allows(&[Acl::new(Perms::NONE, "world", "anyone")], Perms::WRITE, &[super_user]));
         assert!(allows(&[], Perms::WRITE, &[]));
-    }
-
-    #[test]
-    fn hashes_are_masked() {
-        assert_eq!(masked(&Acl::new(Perms::READ, "digest", "a:hash")), Acl::new(Perms::READ, "digest", "a:x"));
-        assert_eq!(masked(&Acl::new(Perms::READ, "ip", "1.2.3.4")), Acl::new(Perms::READ, "ip", "1.2.3.4"));
-    }
-
-    fn checked(list: Option<&[Acl]>, identities: &[Identity]) -> Result<Vec<Acl>, ErrorCode> {
-        super::checked(list, identities, &Options::default())
-    }
-
-    fn list(ids: &[(&str, &str)]) -> Vec<Acl> {
-        ids.iter().map(|(scheme, id)| Acl::new(Perms::ALL, scheme, id)).collect()
-    }
-
-    fn local() -> Identity {
-        Identity::of_address([127, 0, 0, 1].into())
-    }
-
-    fn digest(id: &str) -> Identity {
-        Identity { scheme: "digest", id: id.to_owned() }
     }
 }

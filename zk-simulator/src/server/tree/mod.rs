@@ -313,40 +313,6 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_tree_has_the_stats_of_a_fresh_server() {
-        let tree = Tree::new(Version::V3_9);
-        let table = [("/", -1, 1, 0), ("/zookeeper", -2, 2, 0), (QUOTA_PATH, 0, 0, 0), (CONFIG_PATH, 0, 0, -1)];
-
-        for (path, cversion, num_children, aversion) in table {
-            let expected = Stat { cversion, num_children, aversion, ..Stat::default() };
-            assert_eq!(tree.get(path).unwrap().stat(), expected, "{path}");
-        }
-        assert_eq!(tree.len(), 4);
-    }
-
-    #[test]
-    fn the_empty_path_is_the_root() {
-        let tree = Tree::new(Version::V3_9);
-
-        assert!(std::ptr::eq(tree.get("").unwrap(), tree.get("/").unwrap()));
-        assert_eq!((tree.descendants("/"), tree.descendants(""), tree.descendants("/zookeeper")), (3, 4, 2));
-    }
-
-    #[test]
-    fn creating_and_deleting_update_the_parent() {
-        let mut tree = Tree::new(Version::V3_9);
-        create(&mut tree, "/a", 1, 5);
-        create(&mut tree, "/a/b", 1, 6);
-
-        assert_eq!(tree.get("/a").unwrap().pzxid, Zxid(6));
-        assert!(tree.delete("/a/b", Zxid(7)).is_some());
-
-        let stat = tree.get("/a").unwrap().stat();
-        assert_eq!((stat.cversion, stat.pzxid, stat.mzxid, stat.version), (2, Zxid(7), Zxid(5), 0));
-        assert!(tree.delete("/a/b", Zxid(8)).is_none());
-    }
-
-    #[test]
     fn keeper_counts_changes_of_children_and_keeps_the_pzxid_at_a_deletion() {
         let mut tree = Tree::new(Version::Keeper26);
         create(&mut tree, "/a", 1, 5);

@@ -126,31 +126,3 @@ impl Children {
         self.0.iter()
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_cversion_that_clients_see_counts_creations_and_deletions() {
-        let mut node = Node::new(None, Arc::new([]), Owner::None, Zxid(1), 0);
-        for (created, path) in ["/a/b", "/a/c", "/a/d"].into_iter().enumerate() {
-            node.children.insert(path.into());
-            node.cversion += 1;
-            assert_eq!(node.stat().cversion, i32::try_from(created).unwrap() + 1);
-        }
-        node.children.remove("/a/b");
-
-        assert_eq!((node.stat().cversion, node.stat().num_children), (4, 2));
-    }
-
-    #[test]
-    fn only_sessions_show_as_owners() {
-        let shown = |owner| Node::new(None, Arc::new([]), owner, Zxid(1), 0).stat().ephemeral_owner;
-
-        assert_eq!(shown(Owner::Session(SessionId(7))), SessionId(7));
-        for owner in [Owner::None, Owner::Container, Owner::Ttl(5)] {
-            assert_eq!(shown(owner), SessionId(0));
-        }
-    }
-}

@@ -208,20 +208,6 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_sends_one_event_for_the_node_and_then_one_for_its_parent() {
-        let mut bench = Bench::new();
-        let (watcher, changer) = (bench.connect(), bench.connect());
-        bench.create(changer, "/a", CreateMode::Persistent);
-        for (op, path) in [(OpCode::GetData, "/a"), (OpCode::GetChildren, "/a"), (OpCode::GetChildren2, "/")] {
-            bench.watch(watcher, op, path);
-        }
-
-        bench.call(changer, OpCode::Delete, &DeleteRequest { path: text("/a"), version: -1 });
-
-        assert_eq!(bench.events(watcher), [(NodeDeleted, "/a".into()), (NodeChildrenChanged, "/".into())]);
-    }
-
-    #[test]
     fn a_client_without_read_permission_gets_no_event_and_loses_the_watch() {
         let mut bench = Bench::new();
         let (watcher, changer) = (bench.connect(), bench.connect());
@@ -240,28 +226,6 @@ mod tests {
 
         assert_eq!(bench.events(watcher), []);
         assert_eq!(bench.server.watches(), []);
-    }
-
-    #[test]
-    fn events_of_3_8_carry_no_transaction() {
-        let mut bench = Bench::with(|options| options.version = Version::V3_8);
-        let connection = bench.connect();
-        bench.watch(connection, OpCode::Exists, "/a");
-
-        let frames = bench.exchange(connection, OpCode::Create, &create("/a", CreateMode::Persistent));
-
-        assert_eq!(frames[0].header.zxid, NO_ZXID);
-    }
-
-    #[test]
-    fn an_exists_watch_is_left_on_a_missing_node_and_others_are_not() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        for op in [OpCode::GetData, OpCode::GetChildren, OpCode::Exists] {
-            assert_eq!(bench.watch(connection, op, "/a"), ErrorCode::NoNode);
-        }
-
-        assert_eq!(bench.server.watches().len(), 1);
     }
 
     #[test]

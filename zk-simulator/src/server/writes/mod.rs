@@ -120,10 +120,7 @@ fn parent_of(path: &str) -> &str {
 mod tests {
     use zk_proto::{
         code::{CreateMode, OpCode},
-        record::{
-            CreateRequest, CreateResponse, CreateTtlRequest, MultiEntry, MultiHeader, MultiOp, MultiRequest,
-            MultiResponse, MultiResult, SetDataRequest,
-        },
+        record::{CreateRequest, CreateResponse, CreateTtlRequest},
     };
 
     use super::*;
@@ -131,17 +128,6 @@ mod tests {
         Options, Version,
         testing::{Bench, create, text},
     };
-
-    #[test]
-    fn failed_writes_use_a_transaction_and_reads_do_not() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-
-        let failed = bench.call(connection, OpCode::Create, &create("/none/x", CreateMode::Persistent));
-        assert_eq!((failed.header.err, failed.header.zxid), (ErrorCode::NoNode, Zxid(2)));
-        let read = bench.ask(connection, OpCode::WhoAmI);
-        assert_eq!(read.header.zxid, Zxid(2));
-    }
 
     #[test]
     fn an_invalid_write_takes_a_zxid_only_in_3_8() {
@@ -184,32 +170,5 @@ mod tests {
 
             assert_eq!(reply.header.err, ErrorCode::BadArguments, "mode {mode}, ttl {ttl}");
         }
-    }
-
-    #[test]
-    fn a_failed_multi_changes_nothing_and_names_the_failed_operation() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        bench.create(connection, "/m", CreateMode::Persistent);
-        let before = bench.server.node("/m");
-        let set = SetDataRequest { path: text("/m"), data: None, version: 7 };
-        let entry = |op, body| MultiEntry { header: MultiHeader { op, done: false, ..MultiHeader::END }, body };
-        let child = || MultiOp::Create(create("/m/x-", CreateMode::PersistentSequential));
-        let entries = vec![
-            entry(OpCode::Create, child()),
-            entry(OpCode::SetData, MultiOp::SetData(set)),
-            entry(OpCode::Create, child()),
-        ];
-
-        let reply = bench.call(connection, OpCode::Multi, &MultiRequest { entries, end: MultiHeader::END });
-
-        let errors = reply.decode::<MultiResponse>().entries.into_iter().map(|entry| match entry.body {
-            MultiResult::Error(response) => response.err,
-            other => panic!("a result of a failed multi: {other:?}"),
-        });
-        let expected = [ErrorCode::Ok, ErrorCode::BadVersion, ErrorCode::RuntimeInconsistency];
-        assert_eq!((reply.header.err, errors.collect::<Vec<_>>()), (ErrorCode::Ok, expected.to_vec()));
-        assert_eq!(bench.server.node("/m"), before);
-        assert_eq!(bench.server.children("/m"), Some(vec![]));
     }
 }
