@@ -54,6 +54,8 @@ pub use builder::Builder;
 pub use kerberos::Kdc;
 pub use mode::Mode;
 pub use peers::Peers;
+#[doc(hidden)]
+pub use proxy::read_frame;
 pub use proxy::{Direction, Proxy, pieces::Pieces};
 pub use quorum::Ensemble;
 pub use server::Server;

@@ -2,12 +2,15 @@
 
 use std::{
     io,
-    net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
+    mem::ManuallyDrop,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
     thread,
     time::Duration,
 };
 
 use socket2::{Domain, SockRef, Socket, Type};
+
+use crate::ensemble::Proxy;
 
 /// A port that refuses connections until this is dropped.
 pub(crate) struct ClosedPort(Socket);
@@ -87,30 +90,14 @@ impl BlackHole {
 /// Fails on a machine without IPv6, unless the environment variable `ZK_TESTING_NO_IPV6` is set.
 /// Then it prints a note and listens at the IPv4 loopback address.
 pub(crate) fn ipv6(server: SocketAddr) -> SocketAddr {
-    let listener = match TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) {
-        Ok(listener) => listener,
+    let proxy = match Proxy::start_at((Ipv6Addr::LOCALHOST, 0).into(), server) {
+        Ok(proxy) => proxy,
         Err(_) if std::env::var_os("ZK_TESTING_NO_IPV6").is_some() => {
             eprintln!("there is no IPv6 here, as ZK_TESTING_NO_IPV6 says: this is IPv4");
-            listen().0
+            Proxy::start(server).unwrap()
         }
         Err(error) => panic!("[::1] cannot be bound ({error}); where that is as it should be, set ZK_TESTING_NO_IPV6"),
     };
-    let address = listener.local_addr().unwrap();
-    thread::spawn(move || {
-        for client in listener.incoming().map_while(Result::ok) {
-            let Ok(server) = TcpStream::connect(server) else { continue };
-            forward(client.try_clone().unwrap(), server.try_clone().unwrap());
-            forward(server, client);
-        }
-    });
-    address
-}
-
-fn forward(mut from: TcpStream, mut to: TcpStream) {
-    _ = to.set_nodelay(true);
-    thread::spawn(move || {
-        // Either peer may close its connection at any time; the other one is then closed too.
-        _ = io::copy(&mut from, &mut to);
-        _ = to.shutdown(Shutdown::Write);
-    });
+    // It stays, so that the client can close its session after the scenario.
+    ManuallyDrop::new(proxy).address()
 }

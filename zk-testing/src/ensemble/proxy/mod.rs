@@ -9,8 +9,9 @@ pub(super) mod pieces;
 pub(super) mod relay;
 
 use std::{
-    io,
+    io::{self, Read},
     net::{SocketAddr, TcpListener, TcpStream},
+    panic::AssertUnwindSafe,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -18,7 +19,10 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use self::{pieces::Pieces, relay::Relay};
+use self::{
+    pieces::Pieces,
+    relay::{Forwarder, Relay},
+};
 use super::launch::ports::{free_port, loopback};
 
 /// How often a listener tries to open its port when another process has taken it.
@@ -50,23 +54,36 @@ impl Proxy {
     ///
     /// Fails when no port is free.
     pub fn start(target: SocketAddr) -> io::Result<Self> {
-        let relay = Arc::new(Relay::new(target));
         let mut tries = 1;
         loop {
-            let address = loopback(free_port()?);
-            match Listening::start(address, &relay) {
-                Ok(listening) => return Ok(Self { address, relay, listening: Mutex::new(Some(listening)) }),
+            match Self::start_at(loopback(free_port()?), target) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < PORT_TRIES => tries += 1,
-                Err(error) => return Err(error),
+                outcome => return outcome,
             }
         }
     }
 
     /// Starts a proxy at a given address.
-    pub(super) fn start_at(address: SocketAddr, target: SocketAddr) -> io::Result<Self> {
-        let relay = Arc::new(Relay::new(target));
+    pub(crate) fn start_at(address: SocketAddr, target: SocketAddr) -> io::Result<Self> {
+        Self::listen(address, Relay::new(target, None))
+    }
+
+    /// Starts a proxy that leaves the forwarding to a function, which gets the sockets of the client
+    /// and of the server, in a thread for each connection. The connection ends when it returns.
+    ///
+    /// Black holes and pieces have no effect on such a proxy, and its port is not reserved.
+    #[doc(hidden)]
+    pub fn start_with(
+        target: SocketAddr,
+        forward: impl Fn(&TcpStream, &TcpStream) -> io::Result<()> + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        Self::listen(loopback(0), Relay::new(target, Some(Forwarder(AssertUnwindSafe(Box::new(forward))))))
+    }
+
+    fn listen(address: SocketAddr, relay: Relay) -> io::Result<Self> {
+        let relay = Arc::new(relay);
         let listening = Listening::start(address, &relay)?;
-        Ok(Self { address, relay, listening: Mutex::new(Some(listening)) })
+        Ok(Self { address: listening.address, relay, listening: Mutex::new(Some(listening)) })
     }
 
     /// Returns the address for clients.
@@ -140,6 +157,16 @@ impl Drop for Proxy {
     }
 }
 
+/// Reads a frame, with its length in front, for the function of [`Proxy::start_with`].
+pub fn read_frame(mut from: impl Read) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    from.read_exact(&mut length)?;
+    let mut frame = length.to_vec();
+    frame.resize(4 + usize::try_from(i32::from_be_bytes(length)).map_err(io::Error::other)?, 0);
+    from.read_exact(&mut frame[4..])?;
+    Ok(frame)
+}
+
 /// The open port. Dropping this closes it, so that it can be opened again.
 #[derive(Debug)]
 struct Listening {
@@ -151,6 +178,7 @@ struct Listening {
 impl Listening {
     fn start(address: SocketAddr, relay: &Arc<Relay>) -> io::Result<Self> {
         let listener = TcpListener::bind(address)?;
+        let address = listener.local_addr()?;
         let is_over = Arc::new(AtomicBool::new(false));
         let accept = {
             let (is_over, relay) = (Arc::clone(&is_over), Arc::clone(relay));

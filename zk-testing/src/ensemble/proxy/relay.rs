@@ -10,8 +10,10 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     io::{self, Read},
     net::{Shutdown, SocketAddr, TcpStream},
+    panic::AssertUnwindSafe,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     thread,
     time::Duration,
@@ -24,9 +26,22 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Relay {
     target: SocketAddr,
+    forwarder: Option<Forwarder>,
     state: Mutex<State>,
     /// Notified when a gate opens or a connection ends.
     changed: Condvar,
+}
+
+type Forward = dyn Fn(&TcpStream, &TcpStream) -> io::Result<()> + Send + Sync;
+
+/// Forwards between a client and the server in place of the relay's own threads. The wrapper keeps
+/// `Proxy` unwind safe.
+pub(crate) struct Forwarder(pub(crate) AssertUnwindSafe<Box<Forward>>);
+
+impl fmt::Debug for Forwarder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Forwarder")
+    }
 }
 
 #[derive(Debug, Default)]
@@ -63,8 +78,8 @@ struct CopyTask {
 }
 
 impl Relay {
-    pub(crate) fn new(target: SocketAddr) -> Self {
-        Self { target, state: Mutex::default(), changed: Condvar::new() }
+    pub(crate) fn new(target: SocketAddr, forwarder: Option<Forwarder>) -> Self {
+        Self { target, forwarder, state: Mutex::default(), changed: Condvar::new() }
     }
 
     pub(crate) fn connections(&self) -> usize {
@@ -85,6 +100,17 @@ impl Relay {
             state.connections.insert(id, Connection { client, server, ended: 0 });
             id
         };
+        if self.forwarder.is_some() {
+            let relay = Arc::clone(self);
+            thread::spawn(move || {
+                if let Some(Forwarder(AssertUnwindSafe(forward))) = &relay.forwarder {
+                    // Either peer may close its connection at any time.
+                    _ = forward(&from_client, &from_server);
+                }
+                relay.close(id);
+            });
+            return Ok(());
+        }
         for way in [
             CopyTask { id, direction: Direction::ToServer, from: from_client, to: to_server },
             CopyTask { id, direction: Direction::ToClient, from: from_server, to: to_client },

@@ -8,7 +8,7 @@ use zk_blocking::{
     acl::{Perms, digest_id},
     path,
 };
-use zk_testing::{TestServer, server::NodeInfo};
+use zk_testing::{TestServer, server::NodeInfo, sim::Rng};
 
 use crate::{
     server_files::folder,
@@ -20,15 +20,12 @@ use crate::{
 /// lists.
 const MAX_SIZE: u64 = 2048;
 
-/// SplitMix64.
-pub(super) struct Random(pub(super) u64);
+/// Draws the parts of a case.
+pub(super) struct Random(pub(super) Rng);
 
 impl Random {
     pub(super) fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % end
+        self.0.number() % end
     }
 
     pub(super) fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
@@ -119,7 +116,7 @@ pub(super) struct Case {
 
 impl Case {
     pub(super) fn new(seed: u64) -> Self {
-        let random = &mut Random(seed);
+        let random = &mut Random(Rng::new(seed));
         let mut clients = Vec::new();
         let mut start = |random: &mut Random| {
             let server = Arc::new(strict_server().0);

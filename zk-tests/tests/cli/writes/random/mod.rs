@@ -103,7 +103,7 @@ fn random_commands_write_only_what_was_asked_for() {
         let (requests, code, line) = run(seed, None);
         codes.push(code);
         succeeded.extend((code == Some(0)).then_some(line));
-        let mut random = Random(seed);
+        let mut random = Random(zk_testing::sim::Rng::new(seed));
         let sample = 1 + random.below(requests.max(1));
         for at in (1..=requests).filter(|at| chosen.is_some() || *at == sample) {
             let kind = if random.below(40) == 0 { Interruption::Outage } else { *random.pick(&KINDS) };
