@@ -1,5 +1,5 @@
 //! Transaction logs and snapshots of real servers, unchanged and damaged. Those of running servers
-//! are tested in zk-testing's `tests/storage.rs`.
+//! are tested in `zk-tests/tests/libraries/storage.rs`.
 
 use std::{fs, path::Path};
 

@@ -13,6 +13,7 @@ use zk_proto::{
     },
     wire::{DecodeError, DecodeErrorKind, Decoder, Encoder, Jute, Text, reserve_frame, split_frame},
 };
+use zk_testing::sim::Rng;
 
 use crate::samples::{Sample, encode, frames, samples};
 
@@ -44,7 +45,7 @@ fn every_record_survives_any_value_in_any_field() {
 
 #[test]
 fn every_record_survives_any_values_in_all_fields() {
-    let mut rng = Rng(1);
+    let mut rng = Rng::new(1);
     for sample in samples() {
         let leaves = leaves(&sample);
         for _ in 0..20 {
@@ -53,7 +54,8 @@ fn every_record_survives_any_values_in_all_fields() {
                 let before = changed.clone();
                 // An outer vector may have been removed or shortened.
                 let Some(value) = find_mut(&mut changed, leaf) else { continue };
-                *value = rng.choose(replacements(value));
+                let mut options = replacements(value);
+                *value = options.swap_remove(rng.below(options.len()));
                 if !fits(&sample, &changed, leaf) {
                     changed = before;
                 }
@@ -442,17 +444,4 @@ fn find_mut<'a>(value: &'a mut Value, place: &[usize]) -> Option<&'a mut Value> 
 
 fn at_mut<'a>(value: &'a mut Value, place: &[usize]) -> &'a mut Value {
     find_mut(value, place).expect("a place in this value")
-}
-
-/// SplitMix64: random enough, and the same in every run.
-struct Rng(u64);
-
-impl Rng {
-    fn choose<T>(&mut self, mut options: Vec<T>) -> T {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        let count = u64::try_from(options.len()).expect("a length");
-        options.swap_remove(usize::try_from((mixed ^ (mixed >> 31)) % count).expect("less than a length"))
-    }
 }

@@ -8,44 +8,37 @@ use std::{
 };
 
 use bytes::BytesMut;
-use zk_blocking::{Acl, Client, Stat, Wait};
+use zk_blocking::{Acl, Client, SessionId, Stat, Wait};
 use zk_proto::storage::{
     Before, Change, ChangeKind, LogDecoder, LogItem, LogRecord, Owner, Scope, SnapshotDecoder, SnapshotEnd, Tree,
 };
 use zk_testing::ensemble::{Builder, Server};
 
 #[test]
-fn after_each_record_the_tree_is_that_of_the_server() {
+fn the_log_and_a_snapshot_are_each_the_tree_of_the_server() {
     let server = Server::start().unwrap();
-    live(&server);
+    let session = live(&server);
     let expected = nodes(&connect(&server));
     server.kill().unwrap();
+    let records = records(&server);
 
     let mut tree = Tree::fresh(Scope::All);
     let mut digests = 0;
-    for record in records(&server) {
-        tree.apply(&record);
+    for record in &records {
+        tree.apply(record);
         if let Some(digest) = record.digest {
             assert_eq!(tree.digest(digest.version), Some(digest.tree_digest), "after {record:?}");
             digests += 1;
         }
     }
-
     assert!(digests > 10, "{digests} records have a digest");
     assert_eq!(clients_view(&tree), expected);
-}
+    assert_history_of_a_node(&records, session);
+    assert_end_of_a_session(&records, session);
 
-#[test]
-fn a_snapshot_is_the_tree_of_the_server() {
-    let server = Server::start().unwrap();
-    live(&server);
     // At its start, a server writes a snapshot of the data that it has read.
-    server.stop().unwrap();
     server.start_again().unwrap();
-    let expected = nodes(&connect(&server));
-
-    let (tree, end) = snapshot(&newest(&server, "snapshot"));
-
+    let (tree, end) = snapshot(&files(&server, "snapshot").pop().unwrap());
     let digest = end.digest.expect("servers write a digest since 3.6");
     assert_eq!(tree.digest(digest.version), Some(digest.digest));
     assert_eq!(clients_view(&tree), expected);
@@ -84,14 +77,8 @@ fn a_snapshot_and_the_log_behind_it_are_the_tree_of_the_server() {
     }
 }
 
-#[test]
-fn the_history_of_a_node_contains_its_data() {
-    let server = Server::start().unwrap();
-    let session = live(&server);
-    server.kill().unwrap();
-
+fn assert_history_of_a_node(records: &[LogRecord], session: SessionId) {
     let mut tree = Tree::fresh(Scope::Node("/config/db".into()));
-    let records = records(&server);
     let changes: Vec<(&LogRecord, Change)> =
         records.iter().flat_map(|record| tree.apply(record).into_iter().map(move |change| (record, change))).collect();
 
@@ -104,14 +91,8 @@ fn the_history_of_a_node_contains_its_data() {
     assert_eq!(before.acl.as_deref(), Some(&Acl::read_only()[..]));
 }
 
-#[test]
-fn the_log_says_which_nodes_went_with_a_session() {
-    let server = Server::start().unwrap();
-    let session = live(&server);
-    server.kill().unwrap();
-
+fn assert_end_of_a_session(records: &[LogRecord], session: SessionId) {
     let mut tree = Tree::unknown(Scope::Below("/member".into()));
-    let records = records(&server);
     let last = records.iter().flat_map(|record| tree.apply(record)).last().unwrap();
 
     assert_eq!((&*last.path, last.kind), ("/member", ChangeKind::Deleted));
@@ -120,7 +101,7 @@ fn the_log_says_which_nodes_went_with_a_session() {
 }
 
 /// Causes every kind of record in the log. Returns the session.
-fn live(server: &Server) -> zk_blocking::SessionId {
+fn live(server: &Server) -> SessionId {
     let client = connect(server);
     client.create("/config", b"").wait().unwrap();
     client.create("/config/db", b"host=db1").wait().unwrap();
@@ -211,10 +192,6 @@ fn files(server: &Server, kind: &str) -> Vec<PathBuf> {
     paths.retain(|path| path.file_stem().is_some_and(|stem| stem == kind));
     paths.sort_by_key(|path| zxid(path));
     paths
-}
-
-fn newest(server: &Server, kind: &str) -> PathBuf {
-    files(server, kind).pop().unwrap()
 }
 
 fn zxid(path: &Path) -> i64 {

@@ -17,6 +17,7 @@ use zk_proto::{
     session::{SessionReport, State},
     wire::split_frame,
 };
+use zk_testing::sim::Rng;
 
 use crate::session::support::{Handshake, reply, servers};
 
@@ -79,20 +80,6 @@ impl Fault {
     }
 }
 
-/// Numbers that depend on the seed alone.
-struct Rng(u64);
-
-impl Rng {
-    /// Returns a number from `least` up to, and not including, `end`.
-    fn between(&mut self, least: u64, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut word = self.0;
-        word = (word ^ (word >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        word = (word ^ (word >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        least + (word ^ (word >> 31)) % (end - least)
-    }
-}
-
 /// A trouble from one point in time to another, by the wall clock.
 #[derive(Clone, Copy, Debug)]
 struct Window {
@@ -126,17 +113,17 @@ struct Link {
 
 impl World {
     fn new(faults: &[Fault], seed: u64) -> Self {
-        let mut rng = Rng(seed);
-        let timeout = MS * u32::try_from(rng.between(4_000, 30_000)).unwrap();
-        let mut config = Config::new(servers(["a,b", "a,b,c", "a,b,c,d,e"][rng.between(0, 3) as usize]));
+        let mut rng = Rng::new(seed);
+        let timeout = MS * u32::try_from(rng.between(4_000, 29_999)).unwrap();
+        let mut config = Config::new(servers(rng.choose(&["a,b", "a,b,c", "a,b,c,d,e"])));
         config.session_timeout = timeout;
-        let mut from = timeout + timeout * u32::try_from(rng.between(0, 100)).unwrap() / 100;
+        let mut from = timeout + timeout * u32::try_from(rng.between(0, 99)).unwrap() / 100;
         let mut windows = Vec::new();
         for fault in faults {
-            let length = timeout * u32::try_from(rng.between(110, 300)).unwrap() / 100;
+            let length = timeout * u32::try_from(rng.between(110, 299)).unwrap() / 100;
             windows.push(Window { fault: *fault, from, to: from + length });
             // The next one begins in the middle of this one, or when it is over.
-            from += length * u32::try_from(rng.between(50, 101)).unwrap() / 100;
+            from += length * u32::try_from(rng.between(50, 100)).unwrap() / 100;
         }
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());

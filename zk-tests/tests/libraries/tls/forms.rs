@@ -1,10 +1,16 @@
 //! Certificates and keys in the forms that people have, and servers with certificates as common
-//! tools make them.
+//! tools make them. No error shows a key, however damaged its text is.
 
 use zk_proto::tls::{Tls, TlsBuilder};
 use zk_testing::{Authority, Identity};
 
-use crate::tls::world::{World, showing};
+use crate::{
+    search::{Printed, shows},
+    tls::{
+        data::{assert_fails, connect},
+        world::showing,
+    },
+};
 
 /// A key on a curve that `ring` does not support, made for this test.
 const P521_KEY: &str = "-----BEGIN EC PRIVATE KEY-----
@@ -50,11 +56,8 @@ fn certificates_and_keys_are_read_in_every_common_form() {
     let forms = forms(&authority.pem()).into_iter().zip(forms(&client.certificates)).zip(forms(&client.key));
 
     for (((form, roots), (_, certificates)), (_, key)) in forms {
-        let tls = Tls::builder().roots(roots).identity(certificates, key).build();
-        let tls = tls.unwrap_or_else(|error| panic!("{form}: {error}"));
-        let mut world = World::new("zk1:2281", Some(tls), showing(&server, Some(&authority)));
-        world.run();
-        assert!(world.is_connected, "{form}: {:?}", world.failure);
+        let options = Tls::builder().roots(roots).identity(certificates, key);
+        assert_eq!(connect("zk1", options, showing(&server, Some(&authority))), Ok(()), "{form}");
     }
 }
 
@@ -66,11 +69,9 @@ fn a_text_is_accepted_instead_of_the_name_of_a_file() {
     let written_out = |pem: &str| pem.replace('\n', "\\n");
     let builder = Tls::builder().roots_file(written_out(&authority.pem()));
 
-    let tls = builder.identity_files(&client.certificates, written_out(&client.key)).build().unwrap();
-    let mut world = World::new("zk1:2281", Some(tls), showing(&server, Some(&authority)));
-    world.run();
+    let options = builder.identity_files(&client.certificates, written_out(&client.key));
 
-    assert!(world.is_connected, "{:?}", world.failure);
+    assert_eq!(connect("zk1", options, showing(&server, Some(&authority))), Ok(()));
 }
 
 #[test]
@@ -80,11 +81,9 @@ fn the_matching_certificate_and_key_are_found_among_several() {
     let (client, other) = (authority.issue(["a client"]), authority.issue(["another"]));
     let everything = [&authority.pem(), &other.key, &client.key, &*client.certificates].concat();
 
-    let tls = Tls::builder().roots(&everything).identity(&everything, &everything).build().unwrap();
-    let mut world = World::new("zk1:2281", Some(tls), showing(&server, Some(&authority)));
-    world.run();
+    let options = Tls::builder().roots(&everything).identity(&everything, &everything);
 
-    assert!(world.is_connected, "{:?}", world.failure);
+    assert_eq!(connect("zk1", options, showing(&server, Some(&authority))), Ok(()));
 }
 
 #[test]
@@ -127,36 +126,70 @@ fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
     let trusting = |identity: &Identity| Tls::builder().roots(&identity.certificates);
 
     for server in [&server, &Identity::self_signed_leaf(["zk1"])] {
-        let mut world = World::new("zk1:2281", Some(trusting(server).build().unwrap()), showing(server, None));
-        world.run();
-        assert!(world.is_connected, "{:?}", world.failure);
+        assert_eq!(connect("zk1", trusting(server), showing(server, None)), Ok(()));
     }
 
     let expired = Identity::self_signed_expired(["zk1"]);
     let other = Identity::self_signed(["zk1"]);
     let revoking = trusting(&server).revocations(Authority::new("an authority").revoke([&other]));
     for (name, builder, shown, expected) in [
-        ("zk2:2281", trusting(&server), &server, "not valid for name"),
-        ("zk1:2281", trusting(&expired), &expired, "expired"),
-        ("zk1:2281", trusting(&server), &other, "trust that very certificate"),
-        ("zk1:2281", revoking, &server, "without revocation lists"),
+        ("zk2", trusting(&server), &server, "not valid for name"),
+        ("zk1", trusting(&expired), &expired, "expired"),
+        ("zk1", trusting(&server), &other, "trust that very certificate"),
+        ("zk1", revoking, &server, "without revocation lists"),
     ] {
-        let failure = World::new(name, Some(builder.build().unwrap()), showing(shown, None)).run_to_failure();
-        assert!(failure.contains(expected), "{failure}");
+        assert_fails(connect(name, builder, showing(shown, None)), expected);
     }
-    let any_name = trusting(&server).dangerous_without_name_check().build().unwrap();
-    let mut world = World::new("zk2:2281", Some(any_name), showing(&server, None));
-    world.run();
-    assert!(world.is_connected, "{:?}", world.failure);
+    assert_eq!(connect("zk2", trusting(&server).dangerous_without_name_check(), showing(&server, None)), Ok(()));
 }
 
 #[test]
 fn the_error_names_a_certificate_without_a_subject_alternative_name() {
     let authority = Authority::new("an authority");
-    let tls = Tls::builder().roots(authority.pem()).build().unwrap();
-
     let server = showing(&authority.issue_by_common_name("zk1"), None);
-    let failure = World::new("zk1:2281", Some(tls), server).run_to_failure();
 
-    assert!(failure.contains("it has no subject alternative name"), "{failure}");
+    assert_fails(connect("zk1", Tls::builder().roots(authority.pem()), server), "it has no subject alternative name");
+}
+
+/// Builds a configuration from a text.
+type Way<'a> = &'a dyn Fn(&[u8]) -> TlsBuilder;
+
+#[test]
+fn no_error_shows_a_private_key() {
+    let authority = Authority::new("an authority");
+    let client = authority.issue(["a client"]);
+    let trusting = || Tls::builder().roots(authority.pem());
+    let secret: String = client.key.lines().filter(|line| !line.starts_with('-')).collect();
+    let as_name = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
+    let ways: [(&str, Way<'_>); 6] = [
+        ("roots", &|text| Tls::builder().roots(text)),
+        ("certificates", &|text| trusting().identity(text, &client.key)),
+        ("key", &|text| trusting().identity(&client.certificates, text)),
+        ("revocations", &|text| trusting().revocations(text)),
+        ("name of a key", &|text| trusting().identity_files(&client.certificates, as_name(text))),
+        ("name of a certificate", &|text| trusting().identity_files(as_name(text), &client.key)),
+    ];
+
+    let mut refused = 0;
+    for (form, text) in forms(&client.key) {
+        let mut broken = vec![text.clone(), text[1..].to_vec(), [&text[..], &text[..]].concat()];
+        // Without the first line.
+        broken.extend(text.iter().position(|byte| *byte == b'\n').map(|end| text[end + 1..].to_vec()));
+        // Truncated at many places, and with single bytes replaced.
+        broken.extend((0..text.len()).step_by(31).map(|end| text[..end].to_vec()));
+        broken.extend((0..text.len()).step_by(23).map(|at| [&text[..at], b"-", &text[at + 1..]].concat()));
+        for text in broken {
+            for (way, builder) in &ways {
+                let builder = builder(&text);
+                let mut printed = Printed::default();
+                printed.value(&builder);
+                if let Err(error) = builder.build() {
+                    refused += 1;
+                    printed.error(&error);
+                }
+                assert!(!shows(&printed.0, secret.as_bytes()), "{way}, {form}: {}", printed.0);
+            }
+        }
+    }
+    assert!(refused > 300, "{refused}");
 }

@@ -2,17 +2,13 @@
 
 mod common_names;
 mod data;
-mod edited_stores;
+mod files;
 mod forms;
 mod issuers;
 mod large;
-mod limits;
-mod reload;
-mod secrets;
 mod stores;
 mod world;
 
-use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +20,7 @@ use zk_proto::{
 };
 use zk_testing::{Authority, Identity};
 
+use data::{assert_fails, connect, connect_with};
 use world::{ServerProtocol, World, provider, showing};
 
 /// Returns an authority and a server that it has certified.
@@ -61,14 +58,10 @@ fn a_session_goes_through_tls_in_pieces_of_any_size() {
 #[test]
 fn an_address_is_found_in_the_certificate() {
     let (authority, identity) = certified(["10.0.0.7", "::1"]);
-    for server in ["10.0.0.7:1", "[::1]:1"] {
-        let mut world = World::new(server, Some(trusting(&authority)), showing(&identity, None));
-        world.run();
-        assert!(world.is_connected, "{server}: {:?}", world.failure);
-    }
+    let attempt = |host| connect_with(host, &trusting(&authority), showing(&identity, None));
 
-    let failure = World::new("10.0.0.8:1", Some(trusting(&authority)), showing(&identity, None)).run_to_failure();
-    assert!(failure.contains("not valid for name"), "{failure}");
+    assert_eq!(["10.0.0.7", "[::1]"].map(attempt), [Ok(()), Ok(())]);
+    assert_fails(attempt("10.0.0.8"), "not valid for name");
 }
 
 #[test]
@@ -100,12 +93,9 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
 fn revoked_certificates_of_other_servers_change_nothing() {
     let (authority, identity) = certified(["zk1", "zk2"]);
     let list = authority.revoke([&authority.issue(["zk1"])]);
-    let tls = Tls::builder().roots(authority.pem()).revocations(list).build().unwrap();
+    let options = Tls::builder().roots(authority.pem()).revocations(list);
 
-    let mut world = World::new("zk1:2281", Some(tls), showing(&identity, None));
-    world.run();
-
-    assert!(world.is_connected, "{:?}", world.failure);
+    assert_eq!(connect("zk1", options, showing(&identity, None)), Ok(()));
 }
 
 #[test]
@@ -113,19 +103,13 @@ fn without_the_check_of_names_everything_else_is_checked() {
     let (authority, identity) = certified(["somebody", "else"]);
     let lenient = |roots: &Authority| Tls::builder().roots(roots.pem()).dangerous_without_name_check();
 
-    let mut world = World::new("zk1:1", Some(lenient(&authority).build().unwrap()), showing(&identity, None));
-    world.run();
-    assert!(world.is_connected, "{:?}", world.failure);
-
-    let revoking = lenient(&authority).revocations(authority.revoke([&identity])).build().unwrap();
-    let expired = authority.issue_expired(["somebody"]);
-    for (tls, identity, expected) in [
-        (lenient(&Authority::new("another")).build().unwrap(), &identity, "UnknownIssuer"),
-        (lenient(&authority).build().unwrap(), &expired, "expired"),
-        (revoking, &identity, "Revoked"),
+    assert_eq!(connect("zk1", lenient(&authority), showing(&identity, None)), Ok(()));
+    for (options, identity, expected) in [
+        (lenient(&Authority::new("another")), &identity, "UnknownIssuer"),
+        (lenient(&authority), &authority.issue_expired(["somebody"]), "expired"),
+        (lenient(&authority).revocations(authority.revoke([&identity])), &identity, "Revoked"),
     ] {
-        let failure = failure(tls, showing(identity, None));
-        assert!(failure.contains(expected), "{failure}");
+        assert_fails(connect("zk1", options, showing(identity, None)), expected);
     }
 }
 
@@ -134,10 +118,7 @@ fn another_server_name_can_be_expected() {
     let (authority, identity) = certified(["ensemble.example.com", "x"]);
     let tls = trusting(&authority).server_name("ensemble.example.com").unwrap();
 
-    let mut world = World::new("10.1.2.3:2281", Some(tls), showing(&identity, None));
-    world.run();
-
-    assert!(world.is_connected, "{:?}", world.failure);
+    assert_eq!(connect_with("10.1.2.3", &tls, showing(&identity, None)), Ok(()));
     let error = trusting(&authority).server_name("no name").unwrap_err();
     assert!(error.to_string().contains("\"no name\""), "{error}");
 }
@@ -254,43 +235,13 @@ fn an_idle_link_keeps_no_buffers() {
     let mut world = World::new("zk1:2281", Some(trusting(&authority)), showing(&identity, None));
     (0..500).for_each(|number| world.submit_read(number));
     world.run();
-    let Some(link) = (match world.machine.wants() {
-        zk_proto::Wants::Link { id, .. } => Some(id),
-        _ => None,
-    }) else {
-        panic!("it is connected")
-    };
 
     // The machine returns the buffer that it was given, empty.
     let mut input = BytesMut::with_capacity(4096);
     let before = input.capacity();
-    world.machine.handle_input(link, &mut input, world.now);
+    world.machine.handle_input(world.link(), &mut input, world.now);
 
     assert!(input.is_empty() && input.capacity() == before);
-}
-
-#[test]
-fn changed_files_are_read_again_and_incomplete_ones_are_ignored() {
-    let (old, identity) = certified(["zk1", "zk2"]);
-    let (new, newer) = certified(["zk1", "zk2"]);
-    let directory = std::env::temp_dir().join(format!("zk-tls-{}", std::process::id()));
-    fs::create_dir_all(&directory).unwrap();
-    let roots = directory.join("ca.pem");
-    fs::write(&roots, old.pem()).unwrap();
-    let tls = Tls::builder().roots_file(&roots).build().unwrap();
-    let meets = |identity: &Identity| {
-        let mut world = World::new("zk1:2281", Some(tls.clone()), showing(identity, None));
-        world.run();
-        world.is_connected
-    };
-    assert!(meets(&identity) && !meets(&newer));
-
-    fs::write(&roots, &new.pem()[..100]).unwrap();
-    assert!(meets(&identity), "the last good one stays in force");
-
-    fs::write(&roots, new.pem()).unwrap();
-    assert!(meets(&newer) && !meets(&identity));
-    fs::remove_dir_all(&directory).unwrap();
 }
 
 #[test]
@@ -323,10 +274,7 @@ fn a_configuration_of_rustls_is_used_unchanged() {
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
 
-    let mut world = World::new("zk1:2281", Some(Tls::from(config)), showing(&identity, None));
-    world.run();
-
-    assert!(world.is_connected, "{:?}", world.failure);
+    assert_eq!(connect_with("zk1", &Tls::from(config), showing(&identity, None)), Ok(()));
 }
 
 #[test]

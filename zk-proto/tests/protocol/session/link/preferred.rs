@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use zk_proto::{Config, Machine, Preference};
 
-use super::read_only::{bytes_of, next_probe};
-use crate::session::support::{Handshake, Pair, servers};
+use super::read_only::next_probe;
+use crate::session::support::{Handshake, Pair, bytes_of, servers};
 
 fn prefers(list: &str, preferred: &'static str) -> Config {
     let mut config = Config::new(servers(list));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use zk_proto::{Config, LinkId, Machine, Server, SessionId, code::OpCode, request::GetData};
 
-use crate::session::support::{Handshake, Pair, data, servers, settings_with};
+use crate::session::support::{Handshake, Pair, bytes_of, data, servers, settings_with};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -203,8 +203,4 @@ pub(crate) fn next_probe(pair: &mut Pair) -> (LinkId, Server) {
         pair.idle(wait);
     }
     panic!("no probe is ever wanted");
-}
-
-pub(crate) fn bytes_of(mut buffer: impl bytes::Buf) -> bytes::Bytes {
-    buffer.copy_to_bytes(buffer.remaining())
 }

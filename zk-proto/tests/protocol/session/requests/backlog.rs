@@ -7,7 +7,6 @@ use std::{
 
 use allocation_counter::measure;
 use zk_proto::{
-    Config,
     code::OpCode,
     request::{GetData, InvalidRequest, Request, SetData, Version},
     session::{RequestId, SubmitErrorKind},
@@ -175,7 +174,7 @@ fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
 
 #[test]
 fn withdrawn_requests_hold_no_memory() {
-    let mut session: zk_proto::Session<u32> = zk_proto::Session::new(offline(), [1; 32]);
+    let mut session: zk_proto::Session<u32> = zk_proto::Session::new(settings(), [1; 32]);
     let large = vec![0; 100_000];
     let measured = measure(|| {
         for tag in 0..2_000 {
@@ -251,10 +250,6 @@ fn an_invalid_path_is_refused_and_leaves_nothing_in_the_queue() {
     }
     assert_eq!((pair.session().backlog_len(), pair.session().watch_count()), (0, 0));
     assert_eq!(pair.ops(), [] as [OpCode; 0]);
-}
-
-fn offline() -> Config {
-    settings()
 }
 
 fn withdraw(pair: &mut Pair, request: RequestId) -> Option<char> {

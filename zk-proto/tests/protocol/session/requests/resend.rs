@@ -2,24 +2,20 @@
 
 use zk_proto::{
     request::{GetData, SetData, Version},
-    session::{SubmitErrorKind, SubmitOptions},
+    session::SubmitErrorKind,
 };
 
-use crate::session::support::{Handshake, Pair, data, settings};
-
-fn again() -> SubmitOptions {
-    SubmitOptions { resend: true, ..SubmitOptions::default() }
-}
+use crate::session::support::{Handshake, Pair, data, resent, settings};
 
 #[test]
 fn reads_to_send_again_go_first_in_their_old_order_with_their_old_frames() {
     let mut pair = Pair::connected();
-    pair.submit_with(&GetData::new("/1"), '1', again()).unwrap();
+    pair.submit_with(&GetData::new("/1"), '1', resent()).unwrap();
     pair.submit(&SetData { path: "/2", data: Default::default(), version: Version::Any }, '2');
-    pair.submit_with(&GetData::new("/3"), '3', again()).unwrap();
+    pair.submit_with(&GetData::new("/3"), '3', resent()).unwrap();
     let first = pair.asked();
     pair.submit(&GetData::new("/4"), '4');
-    pair.submit_with(&GetData::new("/5"), '5', again()).unwrap();
+    pair.submit_with(&GetData::new("/5"), '5', resent()).unwrap();
 
     pair.reconnect();
 
@@ -34,7 +30,7 @@ fn reads_to_send_again_go_first_in_their_old_order_with_their_old_frames() {
 #[test]
 fn a_read_is_sent_again_as_often_as_it_takes() {
     let mut pair = Pair::connected();
-    pair.submit_with(&GetData::new("/1"), '1', again()).unwrap();
+    pair.submit_with(&GetData::new("/1"), '1', resent()).unwrap();
     for _ in 0..5 {
         assert_eq!(pair.asked().len(), 1);
         pair.reconnect();
@@ -47,8 +43,8 @@ fn a_read_is_sent_again_as_often_as_it_takes() {
 fn a_read_is_not_sent_again_after_its_reply_has_broken_two_links() {
     let broken = "Suspended(Violation(Frame(Negative(-1))))";
     let mut pair = Pair::connected();
-    pair.submit_with(&GetData::new("/bad"), 'b', again()).unwrap();
-    pair.submit_with(&GetData::new("/a"), 'a', again()).unwrap();
+    pair.submit_with(&GetData::new("/bad"), 'b', resent()).unwrap();
+    pair.submit_with(&GetData::new("/a"), 'a', resent()).unwrap();
     pair.flush();
 
     pair.send(&(-1_i32).to_be_bytes());
@@ -68,10 +64,10 @@ fn frames_that_are_kept_count_against_the_backlog_until_they_are_answered() {
     config.limits.backlog_bytes = 100;
     let mut pair = Pair::connected_with(config);
     let path = format!("/{}", "x".repeat(80));
-    pair.submit_with(&GetData::new(&path), '1', again()).unwrap();
+    pair.submit_with(&GetData::new(&path), '1', resent()).unwrap();
     let asked = pair.ask();
     let full = |pair: &mut Pair| {
-        let refused = pair.submit_with(&GetData::new(&path), '2', again());
+        let refused = pair.submit_with(&GetData::new(&path), '2', resent());
         refused.is_err_and(|refused| refused.reason == SubmitErrorKind::Full)
     };
     assert!(full(&mut pair));
@@ -88,7 +84,7 @@ fn frames_that_are_kept_count_against_the_backlog_until_they_are_answered() {
 #[test]
 fn a_read_that_is_to_be_sent_again_cannot_be_taken_back() {
     let mut pair = Pair::connected();
-    let id = pair.submit_with(&GetData::new("/1"), '1', again()).unwrap();
+    let id = pair.submit_with(&GetData::new("/1"), '1', resent()).unwrap();
     pair.flush();
     pair.cut();
     assert_eq!(pair.app(|session| session.withdraw(id)), None);
@@ -100,7 +96,7 @@ fn a_read_that_waits_to_be_sent_again_ends_once_with_the_session_and_its_bytes_a
     config.limits.backlog_bytes = 100;
     let mut pair = Pair::connected_with(config);
     let path = format!("/{}", "x".repeat(70));
-    pair.submit_with(&GetData::new(&path), '1', again()).unwrap();
+    pair.submit_with(&GetData::new(&path), '1', resent()).unwrap();
     pair.flush();
     pair.cut();
 
@@ -110,7 +106,7 @@ fn a_read_that_waits_to_be_sent_again_ends_once_with_the_session_and_its_bytes_a
     assert_eq!(pair.reported(), reported);
     assert!(pair.app(|session| session.renew()));
     pair.submit(&GetData::new(&path), '2');
-    let refused = pair.submit_with(&GetData::new(&path), '3', again());
+    let refused = pair.submit_with(&GetData::new(&path), '3', resent());
     assert!(refused.is_err_and(|refused| refused.reason == SubmitErrorKind::Full), "the limit counts as before");
 }
 
@@ -120,9 +116,9 @@ fn a_read_is_not_sent_again_in_another_session() {
     config.read_only = true;
     let mut pair = Pair::new(config);
     pair.connect(&Handshake::read_only());
-    pair.submit_with(&GetData::new("/1"), '1', again()).unwrap();
+    pair.submit_with(&GetData::new("/1"), '1', resent()).unwrap();
     pair.flush();
-    pair.submit_with(&GetData::new("/2"), '2', again()).unwrap();
+    pair.submit_with(&GetData::new("/2"), '2', resent()).unwrap();
     pair.cut();
 
     pair.connect(&Handshake { session: 0x77, ..Handshake::default() });

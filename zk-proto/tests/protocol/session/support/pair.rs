@@ -13,14 +13,11 @@ use zk_proto::{
     code::{ErrorCode, OpCode},
     record::ConnectRequest,
     request::{Request, Watched},
-    session::{Event, RequestId, SubmitError, SubmitOptions, WatchId},
+    session::{Event, RequestId, State, SubmitError, SubmitOptions, WatchId},
     wire::{Decoder, split_frame},
 };
 
-use super::{
-    story::{Step, story},
-    wire::{Handshake, ReceivedRequest, reply},
-};
+use super::wire::{Handshake, ReceivedRequest, reply};
 
 /// Returns a configuration for one server and a timeout of 30 s: pings are due after 10 s, and a
 /// silent server is given up after 20 s.
@@ -34,6 +31,15 @@ pub(crate) fn settings_with(change: impl FnOnce(&mut Config)) -> Config {
     let mut config = settings();
     change(&mut config);
     config
+}
+
+/// Returns the options of a read that is sent again if its link is lost.
+pub(crate) fn resent() -> SubmitOptions {
+    SubmitOptions { resend: true, ..SubmitOptions::default() }
+}
+
+pub(crate) fn ops(asked: &[ReceivedRequest]) -> Vec<OpCode> {
+    asked.iter().map(|asked| asked.op).collect()
 }
 
 pub(crate) fn servers(list: &str) -> Servers {
@@ -154,8 +160,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     /// Fetches all events as short lines.
-    pub(crate) fn reported(&mut self) -> Vec<Step> {
-        story(&self.events())
+    pub(crate) fn reported(&mut self) -> Vec<String> {
+        self.events().iter().map(line).collect()
     }
 
     /// Asserts that there are no events.
@@ -292,7 +298,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     /// Takes one transmit. Returns its size.
     pub(crate) fn flush_once(&mut self, link: LinkId) -> Option<usize> {
         let now = self.now;
-        let written = self.app(|session| session.poll_transmit(link, now).map(|mut bytes| bytes_of(&mut bytes)))?;
+        let written = self.app(|session| session.poll_transmit(link, now).map(bytes_of))?;
         self.links.entry(link).or_default().sent.extend_from_slice(&written);
         Some(written.len())
     }
@@ -319,7 +325,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     /// Returns the operations of the requests.
     pub(crate) fn ops(&mut self) -> Vec<OpCode> {
-        self.asked().iter().map(|asked| asked.op).collect()
+        ops(&self.asked())
     }
 
     /// Answers a request successfully.
@@ -398,6 +404,30 @@ impl<T, W> Drop for Harness<T, W> {
     }
 }
 
-fn bytes_of(buffer: &mut impl Buf) -> Bytes {
+pub(crate) fn bytes_of(mut buffer: impl Buf) -> Bytes {
     buffer.copy_to_bytes(buffer.remaining())
+}
+
+/// Formats an event: `a: Ok`, `a: Lost`, `w: NodeCreated /a`, `Connected resumed`,
+/// `Suspended(Hangup)`.
+fn line<T: Debug, W: Debug>(event: &Event<T, W>) -> String {
+    match event {
+        Event::Reply { tag, result: Ok(_) } => format!("{}: Ok", name(tag)),
+        Event::Reply { tag, result: Err(error) } => format!("{}: {error:?}", name(tag)),
+        Event::Watch { watch, event } => format!("{}: {:?} {}", name(watch), event.kind, event.path),
+        Event::State(State::Connected { resumed, read_only, .. }) => {
+            let (which, only) = (if *resumed { "resumed" } else { "new" }, if *read_only { " read-only" } else { "" });
+            format!("Connected {which}{only}")
+        }
+        Event::State(State::Suspended { cause, .. }) => format!("Suspended({cause:?})"),
+        Event::State(state) => format!("{state:?}"),
+        Event::LinkFailed { server, cause } => format!("LinkFailed {server} {cause:?}"),
+        Event::Challenge { server, .. } => format!("Challenge {server}"),
+        other => format!("{other:?}"),
+    }
+}
+
+/// Returns a tag without quotation marks.
+fn name(tag: &impl Debug) -> String {
+    format!("{tag:?}").trim_matches(['\'', '"']).to_owned()
 }

@@ -2,16 +2,14 @@
 
 use zk_proto::{
     Zxid,
-    code::{AddWatchMode, ErrorCode, EventType},
+    code::{ErrorCode, EventType},
     record::{ReplyHeader, WatcherEvent},
-    request::{AddWatch, Exists, GetChildren, GetChildren2, GetData, Watched},
+    request::{Exists, GetChildren, GetChildren2, GetData, Watched},
     session::Event,
 };
 
+use super::{persistent, recursive};
 use crate::session::support::{Act, Pair, data, event, frame, record, reply, stat};
-
-const PERSISTENT: AddWatchMode = AddWatchMode::Persistent;
-const RECURSIVE: AddWatchMode = AddWatchMode::PersistentRecursive;
 
 #[test]
 fn a_watch_is_set_when_its_request_succeeds_and_an_exists_also_when_there_is_no_node() {
@@ -23,7 +21,7 @@ fn a_watch_is_set_when_its_request_succeeds_and_an_exists_also_when_there_is_no_
         (|pair| set(pair, &Exists::new("/a")), ErrorCode::Ok, true),
         (|pair| set(pair, &Exists::new("/a")), ErrorCode::NoNode, true),
         (|pair| set(pair, &Exists::new("/a")), ErrorCode::NoAuth, false),
-        (|pair| set(pair, &AddWatch { path: "/a", mode: PERSISTENT }), ErrorCode::Ok, true),
+        (|pair| set(pair, &persistent("/a")), ErrorCode::Ok, true),
     ];
     for (row, (submit, error, is_set)) in table.into_iter().enumerate() {
         let mut pair = Pair::connected();
@@ -49,14 +47,10 @@ fn each_kind_of_watch_gets_its_own_events() {
         ("child 2", |pair| confirmed(pair, &GetChildren2::new("/n")), &[NodeChildrenChanged, NodeDeleted]),
         (
             "persistent",
-            |pair| confirmed(pair, &AddWatch { path: "/n", mode: PERSISTENT }),
+            |pair| confirmed(pair, &persistent("/n")),
             &[NodeCreated, NodeDataChanged, NodeDeleted, NodeChildrenChanged],
         ),
-        (
-            "recursive",
-            |pair| confirmed(pair, &AddWatch { path: "/n", mode: RECURSIVE }),
-            &[NodeCreated, NodeDataChanged, NodeDeleted],
-        ),
+        ("recursive", |pair| confirmed(pair, &recursive("/n")), &[NodeCreated, NodeDataChanged, NodeDeleted]),
     ];
     for (name, set, heard) in watches {
         for kind in [NodeCreated, NodeDataChanged, NodeDeleted, NodeChildrenChanged] {
@@ -75,7 +69,7 @@ fn each_kind_of_watch_gets_its_own_events() {
 fn a_one_shot_watch_ends_with_its_event_and_a_persistent_one_does_not() {
     let mut pair = Pair::connected();
     confirmed(&mut pair, &GetData::new("/once"));
-    confirmed(&mut pair, &AddWatch { path: "/stays", mode: PERSISTENT });
+    confirmed(&mut pair, &persistent("/stays"));
     assert_eq!(pair.session().watch_count(), 2);
 
     for _ in 0..2 {
@@ -150,7 +144,7 @@ fn a_watch_gets_no_event_before_the_reply_that_sets_it() {
 #[test]
 fn a_recursive_watch_gets_events_of_all_descendants_and_of_no_other_node() {
     let mut pair = Pair::connected();
-    confirmed(&mut pair, &AddWatch { path: "/app", mode: RECURSIVE });
+    confirmed(&mut pair, &recursive("/app"));
 
     for path in ["/app", "/app/x", "/app/x/y/z", "/apple", "/", "/other/app"] {
         pair.send(&event(EventType::NodeCreated, path, 7));
@@ -162,7 +156,7 @@ fn a_recursive_watch_gets_events_of_all_descendants_and_of_no_other_node() {
 #[test]
 fn a_recursive_watch_on_the_root_gets_every_event() {
     let mut pair = Pair::connected();
-    confirmed(&mut pair, &AddWatch { path: "/", mode: RECURSIVE });
+    confirmed(&mut pair, &recursive("/"));
 
     pair.send(&event(EventType::NodeDeleted, "/a/b", 7));
     pair.send(&event(EventType::NodeDataChanged, "/", 7));
@@ -173,7 +167,7 @@ fn a_recursive_watch_on_the_root_gets_every_event() {
 #[test]
 fn a_change_of_children_is_for_the_child_watch_below_and_not_for_the_recursive_one_above() {
     let mut pair = Pair::connected();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: RECURSIVE });
+    confirmed(&mut pair, &recursive("/a"));
     pair.watch(&GetChildren::new("/a/b"), 'c', "child");
     pair.answer_next(&[0; 4]);
     pair.reported();
@@ -186,7 +180,7 @@ fn a_change_of_children_is_for_the_child_watch_below_and_not_for_the_recursive_o
 #[test]
 fn an_event_has_a_transaction_id_if_the_server_sends_one() {
     let mut pair = Pair::connected();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: PERSISTENT });
+    confirmed(&mut pair, &persistent("/a"));
 
     for (on_wire, reported) in [(0x42, Some(Zxid(0x42))), (-1, None)] {
         pair.send(&event(EventType::NodeDataChanged, "/a", on_wire));
@@ -198,7 +192,7 @@ fn an_event_has_a_transaction_id_if_the_server_sends_one() {
 #[test]
 fn unknown_events_are_ignored() {
     let mut pair = Pair::connected();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: PERSISTENT });
+    confirmed(&mut pair, &persistent("/a"));
     let header = ReplyHeader { xid: -1, ..ReplyHeader::default() };
     let odd = |event: WatcherEvent| frame(&[record(&header), record(&event)].concat());
 

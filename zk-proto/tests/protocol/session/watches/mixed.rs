@@ -6,21 +6,16 @@
 //! list of children, because servers report each child by the child's own ACL. Events of servers
 //! before 3.9 have no transaction id, which is how the session recognises them.
 
-use std::time::Duration;
-
 use zk_proto::{
     Zxid,
     code::{AddWatchMode, ErrorCode, EventType, OpCode, WatcherType},
-    record::{AddWatchRequest, ExistsRequest, GetChildrenRequest, GetDataRequest, RemoveWatchesRequest, Stat},
-    request::{AddWatch, Exists, GetChildren, GetData, Watched},
-    session::{RequestId, SubmitOptions, WatchId},
+    record::{AddWatchRequest, ExistsRequest, GetChildrenRequest, GetDataRequest, Stat},
+    request::{AddWatch, Exists, GetChildren, GetData},
+    session::{SubmitOptions, WatchId},
 };
 
-use crate::session::support::{Pair, ReceivedRequest, data, event, paths_of, record, reply, stat};
-
-/// The transaction id in an event of a server before 3.9, and in one of a later server.
-const OLD: i64 = -1;
-const NEW: i64 = 0x42;
+use super::{NEW, OLD, answer_all, assert_removes, confirmed, give_up, new_server, persistent, recursive};
+use crate::session::support::{Pair, event, ops, paths_of, record, stat};
 
 #[test]
 fn a_one_shot_watch_beside_a_persistent_one_is_not_set_on_the_server() {
@@ -58,14 +53,13 @@ fn a_one_shot_watch_beside_a_persistent_one_is_not_set_on_the_server() {
 
 #[test]
 fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
-    let persistent = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
     let mut pair = Pair::connected();
-    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, 'r', "tree");
+    pair.watch(&recursive("/a"), 'r', "tree");
     let recursive = pair.ask();
-    pair.watch(&persistent, '1', "first");
+    pair.watch(&persistent("/a"), '1', "first");
     pair.refuse(&recursive, ErrorCode::NoAuth);
 
-    pair.watch(&persistent, '2', "second");
+    pair.watch(&persistent("/a"), '2', "second");
     pair.watch(&GetChildren::new("/a"), 'c', "once");
 
     let asked = pair.asked();
@@ -76,12 +70,11 @@ fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
 
 #[test]
 fn a_persistent_watch_that_is_set_as_recursive_carries_an_earlier_one() {
-    let persistent = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
     let mut pair = Pair::connected();
-    confirmed(&mut pair, &persistent, "first");
-    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, 'r', "tree");
+    confirmed(&mut pair, &persistent("/a"), "first");
+    pair.watch(&recursive("/a"), 'r', "tree");
     let recursive = pair.ask();
-    pair.watch(&persistent, '2', "second");
+    pair.watch(&persistent("/a"), '2', "second");
     pair.refuse(&recursive, ErrorCode::NoAuth);
     answer_all(&mut pair);
     pair.reported();
@@ -94,10 +87,9 @@ fn a_persistent_watch_that_is_set_as_recursive_carries_an_earlier_one() {
 #[test]
 fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_withdrawn() {
     let mut pair = Pair::connected();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "stays");
-    let recursive = AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive };
+    confirmed(&mut pair, &persistent("/a"), "stays");
     let (request, _) =
-        pair.app(|session| session.submit_watched(&recursive, 'r', "tree", SubmitOptions::default()).unwrap());
+        pair.app(|session| session.submit_watched(&recursive("/a"), 'r', "tree", SubmitOptions::default()).unwrap());
     pair.watch(&GetChildren::new("/a"), 'c', "once");
 
     assert_eq!(pair.app(|session| session.withdraw(request)), Some('r'));
@@ -122,7 +114,7 @@ fn one_event_reaches_both_watches() {
 fn a_recursive_watch_gets_events_of_children_for_a_one_shot_watch_on_the_list() {
     for zxid in [OLD, NEW] {
         let mut pair = if zxid == NEW { new_server() } else { Pair::connected() };
-        confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "tree");
+        confirmed(&mut pair, &recursive("/a"), "tree");
         confirmed(&mut pair, &GetChildren::new("/a"), "once");
 
         pair.send(&event(EventType::NodeDataChanged, "/a/child", zxid));
@@ -140,15 +132,14 @@ fn a_one_shot_watch_beside_a_recursive_one_hears_of_children_that_its_session_ma
     for recursive_first in [true, false] {
         for zxid in [OLD, NEW] {
             let mut pair = if zxid == NEW { new_server() } else { Pair::connected() };
-            let recursive = AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive };
             let known = if recursive_first {
-                confirmed(&mut pair, &recursive, "tree");
+                confirmed(&mut pair, &recursive("/a"), "tree");
                 confirmed(&mut pair, &GetChildren::new("/a"), "once");
                 None
             } else {
                 confirmed(&mut pair, &GetChildren::new("/a"), "once");
                 let known = pair.session().last_zxid();
-                confirmed(&mut pair, &recursive, "tree");
+                confirmed(&mut pair, &recursive("/a"), "tree");
                 Some(known)
             };
 
@@ -176,7 +167,7 @@ fn what_changed_before_a_watch_was_set_again_is_still_asked_for_on_the_next_link
     let mut pair = Pair::connected();
     confirmed(&mut pair, &GetChildren::new("/a"), "once");
     let known = pair.session().last_zxid();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "tree");
+    confirmed(&mut pair, &recursive("/a"), "tree");
     assert_eq!(pair.ops(), [OpCode::SetWatches]);
     assert!(pair.session().last_zxid() > known);
 
@@ -191,8 +182,8 @@ fn what_changed_before_a_watch_was_set_again_is_still_asked_for_on_the_next_link
 
 #[test]
 fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_still_hears_of_its_children() {
-    let persistent = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
-    let recursive = AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive };
+    let persistent = persistent("/a");
+    let recursive = recursive("/a");
     for recursive_first in [false, true] {
         let mut pair = Pair::connected();
         let (first, second) = if recursive_first { (&recursive, &persistent) } else { (&persistent, &recursive) };
@@ -215,7 +206,7 @@ fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_still_hears_of_its
         // by type would remove both.
         if !recursive_first {
             assert_eq!(pair.ops(), [OpCode::Exists]);
-            give_up(&mut pair, other);
+            give_up(&mut pair, other).unwrap();
             assert_eq!(pair.ops(), []);
             pair.send(&event(EventType::NodeCreated, "/a/child", OLD));
             assert_eq!(pair.reported(), ["node: NodeChildrenChanged /a"]);
@@ -225,8 +216,8 @@ fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_still_hears_of_its
 
 #[test]
 fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_hears_of_hidden_children_too() {
-    let persistent = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
-    let recursive = AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive };
+    let persistent = persistent("/a");
+    let recursive = recursive("/a");
     for recursive_first in [false, true] {
         let mut pair = Pair::connected();
         let both = [(&persistent, "node"), (&recursive, "tree")];
@@ -269,8 +260,8 @@ fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_hears_of_hidden_ch
 #[test]
 fn on_a_new_server_that_keeps_both_modes_a_persistent_watch_hears_of_its_children_once() {
     let mut pair = new_server();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "node");
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "tree");
+    confirmed(&mut pair, &persistent("/a"), "node");
+    confirmed(&mut pair, &recursive("/a"), "tree");
 
     pair.send(&event(EventType::NodeCreated, "/a/child", NEW));
     pair.send(&event(EventType::NodeChildrenChanged, "/a", NEW));
@@ -281,7 +272,7 @@ fn on_a_new_server_that_keeps_both_modes_a_persistent_watch_hears_of_its_childre
 #[test]
 fn on_a_new_server_a_persistent_watch_does_not_get_the_older_change_of_a_list_again() {
     let mut pair = new_server();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "node");
+    confirmed(&mut pair, &persistent("/a"), "node");
 
     pair.send(&event(EventType::NodeChildrenChanged, "/a", OLD));
     pair.assert_quiet();
@@ -293,12 +284,12 @@ fn on_a_new_server_a_persistent_watch_does_not_get_the_older_change_of_a_list_ag
 #[test]
 fn on_an_old_server_a_child_watch_beside_a_recursive_one_is_removed_by_type() {
     let mut pair = Pair::connected();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "tree");
+    confirmed(&mut pair, &recursive("/a"), "tree");
     let child = confirmed(&mut pair, &GetChildren::new("/a"), "child");
 
-    give_up(&mut pair, child);
+    give_up(&mut pair, child).unwrap();
 
-    assert_removes(&pair.ask(), WatcherType::Children);
+    assert_removes(&pair.ask(), "/a", WatcherType::Children);
 }
 
 #[test]
@@ -306,14 +297,14 @@ fn a_one_shot_watch_that_came_first_is_carried_from_then_on() {
     for zxid in [OLD, NEW] {
         let mut pair = if zxid == NEW { new_server() } else { Pair::connected() };
         confirmed(&mut pair, &GetData::new("/a"), "once");
-        let tree = confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "tree");
-        give_up(&mut pair, tree);
+        let tree = confirmed(&mut pair, &recursive("/a"), "tree");
+        give_up(&mut pair, tree).unwrap();
         assert_eq!(pair.ops(), [], "it still hears for the other");
 
         pair.send(&event(EventType::NodeDataChanged, "/a", zxid));
 
         assert_eq!(pair.reported(), ["once: NodeDataChanged /a"]);
-        assert_removes(&pair.ask(), WatcherType::Any);
+        assert_removes(&pair.ask(), "/a", WatcherType::Any);
     }
 }
 
@@ -321,17 +312,17 @@ fn a_one_shot_watch_that_came_first_is_carried_from_then_on() {
 fn the_persistent_watch_stays_on_the_server_as_long_as_it_carries_another() {
     for zxid in [OLD, NEW] {
         let (mut pair, stays, once) = both(zxid);
-        give_up(&mut pair, once);
+        give_up(&mut pair, once).unwrap();
         assert_eq!(pair.ops(), []);
-        give_up(&mut pair, stays);
-        assert_removes(&pair.ask(), WatcherType::Any);
+        give_up(&mut pair, stays).unwrap();
+        assert_removes(&pair.ask(), "/a", WatcherType::Any);
 
         let (mut pair, stays, _) = both(zxid);
-        give_up(&mut pair, stays);
+        give_up(&mut pair, stays).unwrap();
         assert_eq!(pair.ops(), []);
         pair.send(&event(EventType::NodeDataChanged, "/a", zxid));
         assert_eq!(pair.reported(), ["once: NodeDataChanged /a"]);
-        assert_removes(&pair.ask(), WatcherType::Any);
+        assert_removes(&pair.ask(), "/a", WatcherType::Any);
     }
 }
 
@@ -340,8 +331,8 @@ fn on_an_old_server_a_removal_by_type_would_hit_a_persistent_watch_that_is_on_it
     let mut pair = Pair::connected();
     confirmed(&mut pair, &GetData::new("/a"), "data");
     let child = confirmed(&mut pair, &GetChildren::new("/a"), "child");
-    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "stays");
-    give_up(&mut pair, child);
+    pair.watch(&persistent("/a"), 'p', "stays");
+    give_up(&mut pair, child).unwrap();
 
     assert_eq!(pair.ops(), [OpCode::AddWatch]);
 }
@@ -351,8 +342,8 @@ fn a_persistent_watch_that_was_dropped_in_flight_carries_the_watches_that_it_rep
     let mut pair = Pair::connected();
     assert_eq!(pair.ops(), []);
     pair.watch(&GetChildren::new("/a"), 'c', "child");
-    let given_up = pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, 'r', "deep");
-    give_up(&mut pair, given_up);
+    let given_up = pair.watch(&recursive("/a"), 'r', "deep");
+    give_up(&mut pair, given_up).unwrap();
     pair.watch(&GetData::new("/a"), 'd', "data");
 
     let asked = pair.asked();
@@ -367,216 +358,7 @@ fn a_persistent_watch_that_was_dropped_in_flight_carries_the_watches_that_it_rep
     pair.send(&event(EventType::NodeCreated, "/a/b", OLD));
     pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
     assert_eq!(pair.reported(), ["child: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
-    assert_removes(&pair.ask(), WatcherType::Any);
-}
-
-#[test]
-fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
-    let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/elsewhere"), 'x');
-    pair.zxid = 0x20;
-    pair.answer_next(&data(b""));
-    let known = pair.session().last_zxid();
-    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "stays");
-    pair.watch(&GetChildren::new("/a"), 'o', "once");
-    let asked = pair.asked();
-    pair.refuse(&asked[0], ErrorCode::ThrottledOp);
-    pair.answer(&asked[1], &[0; 4]);
-    assert_eq!(pair.reported(), ["x: Ok", "p: Server(ThrottledOp)", "o: Ok"]);
-
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::SetWatches);
-    let (relative, paths) = paths_of(&asked);
-    assert_eq!(paths[2], ["/a"]);
-    assert!(relative >= known && relative < pair.session().last_zxid(), "what came in between fires at once");
-    pair.answer(&asked, &[]);
-
-    pair.send(&event(EventType::NodeChildrenChanged, "/a", OLD));
-    assert_eq!(pair.reported(), ["once: NodeChildrenChanged /a"]);
-    assert_eq!(pair.ops(), []);
-}
-
-#[test]
-fn one_deferred_watch_does_not_make_the_next_link_repeat_older_changes() {
-    let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/earlier"), 'x');
-    pair.answer_next(&data(b""));
-    let known = pair.session().last_zxid();
-    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "stays");
-    pair.watch(&GetChildren::new("/a"), 'o', "once");
-    let asked = pair.asked();
-    pair.refuse(&asked[0], ErrorCode::ThrottledOp);
-    pair.answer(&asked[1], &[0; 4]);
-    let deferred = pair.ask();
-    pair.refuse(&deferred, ErrorCode::ThrottledOp);
-
-    pair.reconnect();
-
-    let (relative, _) = paths_of(&pair.ask());
-    assert!(relative >= known && relative == paths_of(&deferred).0, "{relative}");
-}
-
-#[test]
-fn all_watches_are_set_by_themselves_when_their_carrier_was_refused() {
-    let mut pair = Pair::connected();
-    assert_eq!(pair.ops(), []);
-    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "stays");
-    pair.watch(&GetChildren::new("/a"), 'l', "list");
-    pair.watch(&GetData::new("/a"), 'd', "data");
-    let asked = pair.asked();
-    pair.refuse(&asked[0], ErrorCode::ThrottledOp);
-    pair.answer(&asked[1], &[0; 4]);
-    pair.answer(&asked[2], &data(b""));
-    assert_eq!(pair.reported(), ["p: Server(ThrottledOp)", "l: Ok", "d: Ok"]);
-
-    let asked = pair.asked();
-    let set: Vec<_> = asked.iter().map(|asked| (asked.op, paths_of(asked).1)).collect();
-    assert!(set.iter().all(|(op, _)| *op == OpCode::SetWatches), "{set:?}");
-    assert!(set.iter().any(|(_, paths)| paths[0] == ["/a"]), "{set:?}");
-    assert!(set.iter().any(|(_, paths)| paths[2] == ["/a"]), "{set:?}");
-}
-
-#[test]
-fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it() {
-    type TakeBack = fn(&mut Pair, RequestId);
-    let take_back: [(&str, TakeBack); 2] = [
-        ("withdrawn", |pair, request| assert_eq!(pair.app(|session| session.withdraw(request)), Some('p'))),
-        ("timed out", |pair, _| {
-            pair.pass(Duration::from_secs(1));
-            assert_eq!(pair.reported(), ["p: TimedOut { sent: No }"]);
-        }),
-    ];
-    for (how, take_back) in take_back {
-        let mut pair = Pair::connected();
-        assert_eq!(pair.ops(), []);
-        let add = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
-        let options = SubmitOptions { timeout: Some(Duration::from_secs(1)), ..SubmitOptions::default() };
-        let (request, _) = pair.watch_with(&add, 'p', "stays", options);
-        pair.watch(&GetData::new("/a"), 'o', "once");
-        take_back(&mut pair, request);
-
-        let asked = pair.asked();
-        assert_eq!(ops(&asked), [OpCode::AddWatch, OpCode::GetData], "{how}");
-        pair.answer(&asked[0], &[0; 4]);
-        pair.answer(&asked[1], &data(b""));
-        assert_eq!(pair.reported(), ["o: Ok"]);
-        assert_eq!(pair.ops(), [], "nothing is to be set or removed");
-
-        pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-        assert_eq!(pair.reported(), ["once: NodeDataChanged /a"]);
-        assert_removes(&pair.ask(), WatcherType::Any);
-    }
-}
-
-#[test]
-fn a_persistent_watch_lost_with_its_link_is_set_again_for_the_watches_that_depend_on_it() {
-    // Otherwise, a reply could show a change before its event, or the event might never come.
-    let mut pair = Pair::connected();
-    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "stays");
-    let again = SubmitOptions { resend: true, ..SubmitOptions::default() };
-    pair.watch_with(&GetData::new("/a"), 'o', "once", again);
-    pair.flush();
-
-    pair.reconnect();
-
-    assert_eq!(pair.reported(), ["p: Lost", "Suspended(Hangup)", "Connected resumed"]);
-    let asked = pair.asked();
-    assert_eq!(ops(&asked), [OpCode::SetWatches2, OpCode::GetData]);
-    assert_eq!(paths_of(&asked[0]).1[3], ["/a"]);
-    pair.answer(&asked[0], &[]);
-    pair.answer(&asked[1], &data(b""));
-    pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-    assert_eq!(pair.reported(), ["o: Ok", "once: NodeDataChanged /a"]);
-    assert_removes(&pair.ask(), WatcherType::Any);
-}
-
-#[test]
-fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
-    let mut pair = Pair::connected();
-    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "stays");
-    let again = SubmitOptions { resend: true, ..SubmitOptions::default() };
-    pair.watch_with(&GetData::new("/a"), 'o', "once", again);
-    pair.flush();
-    pair.reconnect();
-    let asked = pair.asked();
-    assert_eq!(ops(&asked), [OpCode::SetWatches2, OpCode::GetData]);
-    pair.send(&reply(-8, -1, ErrorCode::Unimplemented, &[]));
-
-    pair.reconnect();
-
-    assert_eq!(pair.ops(), [OpCode::GetData]);
-    pair.reported();
-    pair.answer(&asked[1], &data(b""));
-    assert_eq!(pair.reported(), ["o: Ok"]);
-    assert_eq!(paths_of(&pair.ask()).1[0], ["/a"], "it is set by itself");
-}
-
-#[test]
-fn over_a_reconnect_all_are_set_in_their_own_lists_and_the_persistent_one_carries_on() {
-    let mut pair = Pair::connected();
-    let tree = confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "tree");
-    confirmed(&mut pair, &GetChildren::new("/a"), "children");
-    confirmed(&mut pair, &GetData::new("/a"), "data");
-
-    pair.reconnect();
-    let asked = pair.asked();
-    assert_eq!(ops(&asked), [OpCode::SetWatches2, OpCode::SetWatches]);
-    let a = || vec!["/a".to_string()];
-    assert_eq!(paths_of(&asked[0]).1, [a(), vec![], vec![], vec![], a()], "so that what was missed is told");
-    assert_eq!(
-        paths_of(&asked[1]).1,
-        [vec![], vec![], a(), vec![], vec![]],
-        "an old server would forget it for the tree"
-    );
-    asked.iter().for_each(|asked| pair.answer(asked, &[]));
-    pair.reported();
-
-    give_up(&mut pair, tree);
-    assert_eq!(pair.ops(), []);
-    pair.send(&event(EventType::NodeDeleted, "/a/child", OLD));
-    pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-    assert_eq!(pair.reported(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
-    assert_removes(&pair.ask(), WatcherType::Any);
-}
-
-#[test]
-fn a_one_shot_request_that_is_sent_again_stays_carried() {
-    let mut pair = Pair::connected();
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "stays");
-    let again = SubmitOptions { resend: true, ..SubmitOptions::default() };
-    pair.watch_with(&GetData::new("/a"), 'o', "once", again);
-    assert_eq!(pair.ops(), [OpCode::GetData]);
-
-    pair.reconnect();
-
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed", "stays: Resync /a"]);
-    let asked = pair.asked();
-    assert_eq!(ops(&asked), [OpCode::SetWatches2, OpCode::GetData]);
-    assert!(!asked[1].record::<GetDataRequest>().watch);
-    asked.iter().for_each(|asked| pair.answer(asked, &stat()));
-    assert_eq!(pair.reported(), ["o: Ok"]);
-    pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-    assert_eq!(pair.reported(), ["stays: NodeDataChanged /a", "once: NodeDataChanged /a"]);
-}
-
-#[test]
-fn a_one_shot_watch_whose_carrier_was_refused_waits_for_the_next_one() {
-    let mut pair = Pair::connected();
-    let add = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
-    confirmed(&mut pair, &AddWatch { path: "/b", ..add }, "shows that the server supports it");
-    pair.watch(&add, '1', "refused");
-    pair.watch(&GetData::new("/a"), 'o', "once");
-    pair.watch(&add, '2', "stays");
-    let asked = pair.asked();
-
-    pair.refuse(&asked[0], ErrorCode::NoAuth);
-    pair.answer(&asked[1], &data(b""));
-
-    assert_eq!(pair.ops(), [], "a one-shot watch would replace the persistent one");
-    pair.answer(&asked[2], &stat());
-    pair.reported();
-    pair.send(&event(EventType::NodeDataChanged, "/a", OLD));
-    assert_eq!(pair.reported(), ["once: NodeDataChanged /a", "stays: NodeDataChanged /a"]);
+    assert_removes(&pair.ask(), "/a", WatcherType::Any);
 }
 
 /// Answers the question how often the list of `/a` has changed, and sets the watch on it.
@@ -591,44 +373,10 @@ fn follow(pair: &mut Pair, cversion: i32) {
     pair.answer(&set, &[]);
 }
 
-pub(super) fn new_server() -> Pair {
-    let mut pair = Pair::connected();
-    pair.send(&event(EventType::NodeCreated, "/elsewhere", NEW));
-    pair
-}
-
 /// Sets a persistent and a one-shot watch on `/a`, on an old or a new server.
 fn both(zxid: i64) -> (Pair, WatchId, WatchId) {
     let mut pair = if zxid == NEW { new_server() } else { Pair::connected() };
-    let stays = confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "stays");
+    let stays = confirmed(&mut pair, &persistent("/a"), "stays");
     let once = confirmed(&mut pair, &GetData::new("/a"), "once");
     (pair, stays, once)
-}
-
-pub(super) fn confirmed(pair: &mut Pair, request: &impl Watched, watch: &'static str) -> WatchId {
-    let id = pair.watch(request, 'a', watch);
-    answer_all(pair);
-    assert_eq!(pair.reported().last().map(String::as_str), Some("a: Ok"));
-    id
-}
-
-fn answer_all(pair: &mut Pair) {
-    for asked in pair.asked() {
-        let body = if asked.op == OpCode::GetData { data(b"") } else { stat() };
-        pair.answer(&asked, &body);
-    }
-}
-
-fn ops(asked: &[ReceivedRequest]) -> Vec<OpCode> {
-    asked.iter().map(|asked| asked.op).collect()
-}
-
-fn give_up(pair: &mut Pair, watch: WatchId) {
-    assert!(pair.app(|session| session.unwatch(watch)).is_some());
-}
-
-fn assert_removes(asked: &ReceivedRequest, watcher_type: WatcherType) {
-    assert_eq!(asked.op, OpCode::RemoveWatches);
-    let request: RemoveWatchesRequest = asked.record();
-    assert_eq!((request.path.as_deref(), request.watcher_type), (Some("/a"), watcher_type));
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use zk_proto::{
-    code::{AddWatchMode, ErrorCode, EventType, OpCode, WatcherType},
-    record::RemoveWatchesRequest,
-    request::{AddWatch, Exists, GetChildren, GetData, Watched},
+    code::{ErrorCode, EventType, OpCode, WatcherType},
+    request::{Exists, GetChildren, GetData},
     session::WatchId,
 };
 
-use crate::session::support::{Handshake, Pair, ReceivedRequest, data, event, stat};
+use super::{assert_removes, confirmed, give_up, persistent, recursive};
+use crate::session::support::{Handshake, Pair, data, event};
 
 #[test]
 fn the_last_watcher_to_leave_removes_the_servers_watch() {
@@ -57,7 +57,7 @@ fn a_throttled_removal_spares_a_new_watcher_of_its_path() {
     // Only servers that send transactions in events can remove one of a path's modes.
     for zxid in [-1, 7] {
         let mut pair = Pair::connected();
-        let old = confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, "old");
+        let old = confirmed(&mut pair, &recursive("/a"), "old");
         give_up(&mut pair, old);
         let removal = pair.ask();
         pair.refuse(&removal, ErrorCode::ThrottledOp);
@@ -80,7 +80,7 @@ fn a_throttled_removal_spares_a_new_watcher_of_its_path() {
 #[test]
 fn a_watch_that_was_given_up_gets_no_event() {
     let mut pair = Pair::connected();
-    let watch = confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "w");
+    let watch = confirmed(&mut pair, &persistent("/a"), "w");
     give_up(&mut pair, watch);
     let removal = pair.ask();
 
@@ -205,8 +205,8 @@ fn a_watch_set_behind_a_removal_is_set_behind_it_on_the_wire_too() {
 #[test]
 fn events_during_a_removal_reach_the_remaining_watchers() {
     let mut pair = Pair::connected();
-    let leaves = confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "leaves");
-    confirmed(&mut pair, &AddWatch { path: "/a", mode: AddWatchMode::Persistent }, "stays");
+    let leaves = confirmed(&mut pair, &persistent("/a"), "leaves");
+    confirmed(&mut pair, &persistent("/a"), "stays");
     pair.send(&event(EventType::NodeDataChanged, "/a", 7));
     give_up(&mut pair, leaves);
     pair.send(&event(EventType::NodeDataChanged, "/a", 8));
@@ -223,8 +223,8 @@ fn a_removal_names_the_list_where_others_are_to_stay() {
     let watches: [(Set, WatcherType); 4] = [
         (|pair| confirmed(pair, &GetChildren::new("/a"), "w"), WatcherType::Children),
         (|pair| confirmed(pair, &Exists::new("/a"), "w"), WatcherType::Data),
-        (|pair| confirmed(pair, &add(AddWatchMode::Persistent), "w"), WatcherType::Persistent),
-        (|pair| confirmed(pair, &add(AddWatchMode::PersistentRecursive), "w"), WatcherType::PersistentRecursive),
+        (|pair| confirmed(pair, &persistent("/a"), "w"), WatcherType::Persistent),
+        (|pair| confirmed(pair, &recursive("/a"), "w"), WatcherType::PersistentRecursive),
     ];
     // One-shot watches keep persistent ones on the server, which carry them.
     for (watches, left) in [(&watches[..], 0), (&watches[..], 1), (&watches[2..], 0), (&watches[2..], 1)] {
@@ -307,7 +307,8 @@ fn the_id_of_an_ended_watch_names_no_later_watch() {
     let mut pair = Pair::connected();
     let old = confirmed(&mut pair, &GetData::new("/a"), "old");
     pair.send(&event(EventType::NodeDeleted, "/a", 7));
-    let new = confirmed_after(&mut pair, &GetData::new("/b"), "new", &["old: NodeDeleted /a", "a: Ok"]);
+    assert_eq!(pair.reported(), ["old: NodeDeleted /a"]);
+    let new = confirmed(&mut pair, &GetData::new("/b"), "new");
 
     assert_eq!(give_up(&mut pair, old), None);
     assert_eq!(give_up(&mut pair, new), Some("new"));
@@ -326,33 +327,6 @@ fn the_id_of_a_watch_of_an_expired_session_names_no_watch_of_the_next() {
 
     assert_eq!(give_up(&mut pair, old), None);
     assert_eq!(pair.session().watch_count(), 1);
-}
-
-fn add(mode: AddWatchMode) -> AddWatch<'static> {
-    AddWatch { path: "/a", mode }
-}
-
-fn confirmed(pair: &mut Pair, request: &impl Watched, watch: &'static str) -> WatchId {
-    confirmed_after(pair, request, watch, &["a: Ok"])
-}
-
-fn confirmed_after(pair: &mut Pair, request: &impl Watched, watch: &'static str, reported: &[&str]) -> WatchId {
-    let id = pair.watch(request, 'a', watch);
-    for asked in pair.asked() {
-        pair.answer(&asked, &stat());
-    }
-    assert_eq!(pair.reported(), reported);
-    id
-}
-
-fn give_up(pair: &mut Pair, watch: WatchId) -> Option<&'static str> {
-    pair.app(|session| session.unwatch(watch))
-}
-
-fn assert_removes(asked: &ReceivedRequest, path: &str, watcher_type: WatcherType) {
-    assert_eq!(asked.op, OpCode::RemoveWatches);
-    let request: RemoveWatchesRequest = asked.record();
-    assert_eq!((request.path.as_deref(), request.watcher_type), (Some(path), watcher_type));
 }
 
 #[test]

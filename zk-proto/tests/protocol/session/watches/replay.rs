@@ -5,15 +5,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use zk_proto::{
     AuthInfo, Machine, Zxid,
-    code::{AddWatchMode, ErrorCode, EventType, OpCode},
-    request::{AddWatch, Exists, GetChildren, GetData, Watched},
+    code::{ErrorCode, EventType, OpCode},
+    request::{Exists, GetChildren, GetData, Watched},
     session::SubmitOptions,
 };
 
+use super::{persistent, recursive};
 use crate::session::support::{Handshake, NumberedPair, Pair, ReceivedRequest, event, paths_of, reply, settings, stat};
-
-const PERSISTENT: AddWatchMode = AddWatchMode::Persistent;
-const RECURSIVE: AddWatchMode = AddWatchMode::PersistentRecursive;
 
 #[test]
 fn all_five_kinds_are_set_again_each_in_its_list() {
@@ -22,8 +20,8 @@ fn all_five_kinds_are_set_again_each_in_its_list() {
     set(&mut pair, &Exists::new("/is-there"), ErrorCode::Ok);
     set(&mut pair, &Exists::new("/is-missing"), ErrorCode::NoNode);
     set(&mut pair, &GetChildren::new("/child"), ErrorCode::Ok);
-    set(&mut pair, &AddWatch { path: "/stays", mode: PERSISTENT }, ErrorCode::Ok);
-    set(&mut pair, &AddWatch { path: "/deep", mode: RECURSIVE }, ErrorCode::Ok);
+    set(&mut pair, &persistent("/stays"), ErrorCode::Ok);
+    set(&mut pair, &recursive("/deep"), ErrorCode::Ok);
     let seen = pair.session().last_zxid();
 
     pair.reconnect();
@@ -159,7 +157,7 @@ fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
 #[test]
 fn persistent_watches_get_a_resync_each_time_that_a_server_is_too_busy_to_set_them() {
     let mut pair = Pair::connected();
-    set(&mut pair, &AddWatch { path: "/a", mode: RECURSIVE }, ErrorCode::Ok);
+    set(&mut pair, &recursive("/a"), ErrorCode::Ok);
     pair.reconnect();
     pair.reported();
 
@@ -179,8 +177,8 @@ fn persistent_watches_get_a_resync_each_time_that_a_server_is_too_busy_to_set_th
 #[test]
 fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
     let mut pair = Pair::connected();
-    set(&mut pair, &AddWatch { path: "/a", mode: PERSISTENT }, ErrorCode::Ok);
-    set(&mut pair, &AddWatch { path: "/b", mode: PERSISTENT }, ErrorCode::Ok);
+    set(&mut pair, &persistent("/a"), ErrorCode::Ok);
+    set(&mut pair, &persistent("/b"), ErrorCode::Ok);
     pair.reconnect();
     pair.reported();
     pair.watch(&Exists::new("/a"), 'a', "once");
@@ -237,7 +235,7 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
             match index % 3 {
                 0 => drop(pair.watch(&GetData::new(path), index, index)),
                 1 => drop(pair.watch(&Exists::new(path), index, index)),
-                _ => drop(pair.watch(&AddWatch { path, mode: RECURSIVE }, index, index)),
+                _ => drop(pair.watch(&recursive(path), index, index)),
             }
         }
         for asked in pair.asked() {
@@ -288,8 +286,8 @@ fn a_long_path_that_is_watched_in_every_way_is_spread_over_frames() {
     set(&mut pair, &GetData::new(&path), ErrorCode::Ok);
     set(&mut pair, &Exists::new(&path), ErrorCode::NoNode);
     set(&mut pair, &GetChildren::new(&path), ErrorCode::Ok);
-    set(&mut pair, &AddWatch { path: &path, mode: PERSISTENT }, ErrorCode::Ok);
-    set(&mut pair, &AddWatch { path: &path, mode: RECURSIVE }, ErrorCode::Ok);
+    set(&mut pair, &persistent(&path), ErrorCode::Ok);
+    set(&mut pair, &recursive(&path), ErrorCode::Ok);
 
     pair.reconnect();
 
@@ -306,9 +304,9 @@ fn a_long_path_that_is_watched_in_every_way_is_spread_over_frames() {
 #[test]
 fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event() {
     let mut pair = Pair::connected();
-    set(&mut pair, &AddWatch { path: "/a", mode: PERSISTENT }, ErrorCode::Ok);
+    set(&mut pair, &persistent("/a"), ErrorCode::Ok);
     set(&mut pair, &GetData::new("/once"), ErrorCode::Ok);
-    set(&mut pair, &AddWatch { path: "/b", mode: RECURSIVE }, ErrorCode::Ok);
+    set(&mut pair, &recursive("/b"), ErrorCode::Ok);
 
     for _ in 0..3 {
         pair.reconnect();
@@ -327,7 +325,7 @@ fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event
 #[test]
 fn the_first_link_asks_for_no_resync() {
     let mut pair = Pair::new(settings());
-    pair.watch(&AddWatch { path: "/a", mode: PERSISTENT }, 'a', "w");
+    pair.watch(&persistent("/a"), 'a', "w");
     pair.connect(&Handshake::default());
     pair.answer_next(&[0; 4]);
     assert_eq!(pair.reported(), ["Connected new", "a: Ok"]);
@@ -336,7 +334,7 @@ fn the_first_link_asks_for_no_resync() {
 #[test]
 fn resync_events_that_were_not_fetched_survive_another_lost_link() {
     let mut pair = Pair::connected();
-    set(&mut pair, &AddWatch { path: "/a", mode: PERSISTENT }, ErrorCode::Ok);
+    set(&mut pair, &persistent("/a"), ErrorCode::Ok);
     pair.reconnect();
     pair.reconnect();
 
@@ -376,8 +374,8 @@ fn a_server_that_refuses_to_set_watches_loses_the_link() {
 #[test]
 fn on_a_server_before_3_6_persistent_watches_are_over_and_the_others_are_set_at_the_next_try() {
     let mut pair = Pair::connected();
-    set(&mut pair, &AddWatch { path: "/stays", mode: PERSISTENT }, ErrorCode::Ok);
-    set(&mut pair, &AddWatch { path: "/deep", mode: RECURSIVE }, ErrorCode::Ok);
+    set(&mut pair, &persistent("/stays"), ErrorCode::Ok);
+    set(&mut pair, &recursive("/deep"), ErrorCode::Ok);
     set(&mut pair, &GetData::new("/once"), ErrorCode::Ok);
     pair.reconnect();
     pair.reported();
@@ -442,7 +440,7 @@ fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_given_up_hal
     let mut config = settings();
     config.limits.helping_bytes = 1;
     let mut pair = Pair::connected_with(config);
-    let recursive = pair.watch(&AddWatch { path: "/a", mode: RECURSIVE }, 'a', "w");
+    let recursive = pair.watch(&recursive("/a"), 'a', "w");
     pair.asked().iter().for_each(|asked| pair.answer(asked, &stat()));
     set(&mut pair, &GetChildren::new("/a"), ErrorCode::Ok);
     pair.reconnect();

@@ -17,7 +17,7 @@ use zk_proto::{
     wire::{Decoder, Secret, Text},
 };
 
-use super::support::{Handshake, ReceivedRequest, event, paths_of, record, reply};
+use super::wire::{Handshake, ReceivedRequest, event, paths_of, record, reply};
 
 /// Only another client, which has created it, may read a node with this name.
 pub(crate) const HIDDEN: &str = "hidden";

@@ -5,8 +5,9 @@ mod ensemble;
 mod ledger;
 mod rng;
 mod sasl;
-#[path = "../../session/support/mod.rs"]
-mod support;
+#[path = "../../session/support/wire.rs"]
+#[allow(clippy::duplicate_mod, reason = "the crates of the fuzz targets include this folder alone")]
+mod wire;
 mod world;
 
 pub(crate) use ledger::{Ledger, Open, Read};

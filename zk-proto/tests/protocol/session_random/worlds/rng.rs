@@ -1,6 +1,7 @@
 //! Reproducible randomness.
 
-/// A source of random numbers: first the given bytes, then SplitMix64.
+/// A source of random numbers: first the given bytes, then SplitMix64. The fuzz targets of the core
+/// do not depend on the simulator, so this cannot use its generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng {
     /// Whether a fuzzer gave the bytes, and so decides when a world has had enough.

@@ -20,7 +20,6 @@ use super::{
     ledger::{Ledger, Open},
     rng::Rng,
     sasl::{self, Exchange},
-    support::servers,
 };
 
 pub(crate) const PATHS: [&str; 8] = ["/a", "/b", "/a/x", "/a/y", "/a/x/deep", "/b/z", "/", "/app"];
@@ -461,4 +460,8 @@ fn config(rng: &mut Rng) -> Config {
     limits.watch_chunk_bytes = rng.choose(&[1, 60, 100_000]);
     limits.watches = rng.choose(&[5, 1000]);
     config
+}
+
+fn servers(list: &str) -> zk_proto::Servers {
+    list.parse().expect("a list of servers")
 }

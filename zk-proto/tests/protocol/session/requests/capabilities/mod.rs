@@ -2,13 +2,12 @@
 //!
 //! ZooKeeper answers an operation that it does not know at once, and closes the connection. The
 //! session learns from that, and does without the operation. Begin with `creates`, which shows the
-//! whole course. `first_use` checks that no other request is lost by it, and `known` what the
+//! whole course. `learning` checks that no other request is lost by it, and what the
 //! session remembers. `multis` and `watches` have cases of their own, as has `keeper`.
 
 mod creates;
-mod first_use;
 mod keeper;
-mod known;
+mod learning;
 mod multis;
 mod watches;
 

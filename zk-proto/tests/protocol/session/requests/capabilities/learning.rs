@@ -1,15 +1,17 @@
-//! The first request of a kind that the server may not support. The server may close the connection
-//! instead of answering, so no write is in flight beside such a request.
+//! How the session learns what a server supports, and what it remembers.
+//!
+//! A server may close the connection instead of answering the first request of a kind, so no write
+//! is in flight beside such a request.
 
 use zk_proto::{
-    code::{AddWatchMode, ErrorCode, OpCode},
+    code::{AddWatchMode, CreateMode, ErrorCode, OpCode},
     record::Stat,
     request::{AddWatch, Create2, GetData, WhoAmI},
     session::SubmitOptions,
 };
 
-use super::{created, set};
-use crate::session::support::{Handshake, Pair, data, record};
+use super::{created, on_an_old_server, path, set};
+use crate::session::support::{Handshake, Pair, data, record, servers, settings, settings_with};
 
 #[test]
 fn no_request_is_lost_beside_the_first_create_on_an_old_server() {
@@ -157,4 +159,59 @@ fn a_write_also_waits_for_a_first_use_that_is_sent_again() {
     pair.submit(&set("/a"), 's');
 
     assert_eq!(pair.ops(), [OpCode::WhoAmI]);
+}
+
+#[test]
+fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
+    let mut pair = on_an_old_server(settings());
+
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "w");
+    pair.submit(&WhoAmI, 'w');
+    pair.submit(&Create2::new("/c", b"").mode(CreateMode::Container), 'c');
+    pair.submit(&GetData::new("/b"), 'b');
+
+    assert_eq!(pair.ops(), [OpCode::GetData, OpCode::GetData]);
+    let refused = ["p", "w", "c"].map(|tag| format!("{tag}: Server(Unimplemented)"));
+    assert_eq!(pair.reported(), refused);
+    assert_eq!((pair.session().watch_count(), pair.session().backlog_len()), (0, 0));
+    assert_eq!(pair.session().metrics().queued_bytes, 0);
+}
+
+#[test]
+fn what_one_server_does_not_support_is_still_asked_of_the_others() {
+    let mut pair = Pair::connected_with(settings_with(|config| config.servers = servers("a,b")));
+    let old = pair.session().server().cloned().unwrap();
+    pair.submit(&Create2::new("/a", b""), 'a');
+    let asked = pair.ask();
+    pair.refuse_unknown(&asked);
+
+    assert_eq!(pair.dial().host, old.host, "it can do it otherwise");
+    pair.connect(&Handshake::default());
+    pair.answer_next(&path("/a"));
+
+    pair.cut();
+    assert_ne!(pair.dial().host, old.host);
+    pair.connect(&Handshake::default());
+    pair.submit(&Create2::new("/b", b""), 'b');
+    assert_eq!(pair.ops(), [OpCode::Create2]);
+
+    pair.cut();
+    assert_eq!(pair.dial().host, old.host);
+    pair.connect(&Handshake::default());
+    pair.submit(&Create2::new("/c", b""), 'c');
+    assert_eq!(pair.ops(), [OpCode::Create], "the old one is still known");
+}
+
+#[test]
+fn a_server_that_was_down_may_be_a_newer_one() {
+    let mut pair = on_an_old_server(settings());
+    pair.cut();
+    pair.dial();
+
+    pair.cut();
+    pair.connect(&Handshake::default());
+
+    pair.submit(&Create2::new("/a", b""), 'a');
+    assert_eq!(pair.ops(), [OpCode::Create2]);
 }

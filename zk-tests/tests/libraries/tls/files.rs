@@ -1,0 +1,213 @@
+//! Files of keys, certificates and passwords: those that change while the program runs, those that
+//! are too large, and pipes.
+
+use zk_proto::tls::{KeyStore, Tls};
+use zk_testing::Authority;
+
+use crate::tls::{
+    data::{
+        PASSWORD, TempFile, assert_fails, connect, connect_with, demanding_server, path, read, store, trusting_root,
+    },
+    world::showing,
+};
+
+fn is_accepted(tls: &Tls) -> bool {
+    connect_with("zk1", tls, demanding_server()).is_ok()
+}
+
+#[test]
+fn a_store_and_its_password_are_read_again() {
+    let (file, password) = (TempFile::new("store", read("generated-ec.p12")), TempFile::new("password", PASSWORD));
+    let tls = trusting_root().identity_store(KeyStore::file(&file.0).password_file(&password.0)).build().unwrap();
+    assert!(!is_accepted(&tls), "the first certificate is self-signed");
+
+    file.write(read("openssl-unicode-password.p12"));
+    assert!(!is_accepted(&tls), "the password is still the old one");
+    password.write("Größe 🔑");
+
+    assert!(is_accepted(&tls));
+    assert_eq!(tls.reload_failures(), 1);
+}
+
+#[test]
+fn a_key_and_its_password_are_read_again() {
+    let chain = TempFile::new("renewed-chain", read("client.pem"));
+    let (key, password) = (TempFile::new("renewed-key", read("client.key")), TempFile::new("key-password", "old"));
+    let tls = trusting_root().identity_files(&chain.0, &key.0).key_password_file(&password.0).build().unwrap();
+
+    chain.write(read("client-rsa.pem"));
+    key.write(read("traditional-rsa-des3.key"));
+    password.write(PASSWORD);
+
+    assert!(is_accepted(&tls));
+    assert_eq!(tls.reload_failures(), 0);
+}
+
+#[test]
+fn a_trust_store_is_read_again() {
+    let file = TempFile::new("trust", read("trust-generated.jks"));
+    let options = Tls::builder().roots_store(KeyStore::file(&file.0).password(PASSWORD));
+    let tls = options.identity_store(store("keytool.jks")).build().unwrap();
+    assert!(!is_accepted(&tls));
+
+    file.write(read("trust.jks"));
+
+    assert!(is_accepted(&tls));
+}
+
+#[test]
+fn changed_roots_are_read_again_and_incomplete_ones_are_ignored() {
+    let [old, new] = ["old", "new"].map(Authority::new);
+    let roots = TempFile::new("roots", old.pem());
+    let tls = Tls::builder().roots_file(&roots.0).build().unwrap();
+    let trusts = |authority: &Authority| connect_with("zk1", &tls, showing(&authority.issue(["zk1"]), None)).is_ok();
+    assert!(trusts(&old) && !trusts(&new));
+
+    roots.write(&new.pem()[..100]);
+    assert!(trusts(&old), "the last good one stays in force");
+
+    roots.write(new.pem());
+    assert!(trusts(&new) && !trusts(&old));
+}
+
+#[test]
+fn a_key_that_does_not_fit_counts_once_and_the_old_one_stays_in_use() {
+    let (certificates, key) = (TempFile::new("chain", read("client.pem")), TempFile::new("key", read("client.key")));
+    let tls = trusting_root().identity_files(&certificates.0, &key.0).build().unwrap();
+
+    key.write(read("server.key"));
+    assert!(is_accepted(&tls) && is_accepted(&tls));
+    assert_eq!(tls.reload_failures(), 1);
+
+    drop(key);
+    assert!(is_accepted(&tls) && is_accepted(&tls));
+    assert_eq!(tls.reload_failures(), 2);
+}
+
+#[test]
+fn unchanged_files_are_not_decrypted_again_even_if_they_are_unusable() {
+    let file = TempFile::new("unchanged", read("keytool-sha512.p12"));
+    let tls = trusting_root().identity_store(KeyStore::file(&file.0).password(PASSWORD)).build().unwrap();
+    let server = "zk1:2281".parse().unwrap();
+    let allocations = || allocation_counter::measure(|| drop(tls.connection(&server).unwrap())).count_total;
+
+    for name in ["openssl-with-root.p12", "two-keys.p12"] {
+        file.write(read(name));
+        let (changed, unchanged) = (allocations(), allocations());
+        assert!(unchanged < changed / 2, "{name}: {unchanged} of {changed} allocations");
+    }
+}
+
+#[test]
+fn a_password_file_is_read_as_editors_save_it() {
+    let present = |contents: &[u8]| {
+        let file = TempFile::new("edited", contents);
+        let of_store = trusting_root().identity_store(store("keytool.jks").password_file(&file.0));
+        let of_key = trusting_root().identity_files(path("client.pem"), path("pkcs8-md5-des.key"));
+        [of_store, of_key.key_password_file(&file.0)].map(|options| connect("zk1", options, demanding_server()))
+    };
+    let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+
+    for text in [format!("{PASSWORD}\n"), format!("\u{feff}{PASSWORD}\r\n")] {
+        for contents in [utf_16(&text, u16::to_le_bytes), utf_16(&text, u16::to_be_bytes), text.into()] {
+            assert_eq!(present(&contents), [Ok(()), Ok(())], "{contents:?}");
+        }
+    }
+    for outcome in present(b"gr\xf6\xdfe") {
+        assert_fails(outcome, "its password file is neither UTF-8 nor UTF-16");
+    }
+}
+
+#[cfg(unix)]
+mod limits {
+    use std::{fs, path::Path, process::Command, thread, time::Duration};
+
+    use zk_proto::tls::{KeyStore, TlsBuilder};
+
+    use crate::tls::data::{
+        PASSWORD, TempFile, assert_fails, connect_with, demanding_server, path, read, store, trusting_root,
+    };
+
+    /// An option that names a file, with valid contents and its limit.
+    type FileOption = (fn(&Path) -> TlsBuilder, Vec<u8>, u64);
+
+    fn file_options() -> [FileOption; 7] {
+        fn complete() -> TlsBuilder {
+            trusting_root().identity_files(path("client.pem"), path("pkcs8-md5-des.key")).key_password(PASSWORD)
+        }
+        [
+            (|file| complete().roots_file(file), read("root.pem"), 4 << 20),
+            (|file| complete().roots_store(KeyStore::file(file)), read("trust.jks"), 4 << 20),
+            (|file| complete().identity_files(file, path("client.key")), read("client.pem"), 4 << 20),
+            (|file| complete().identity_files(file, file), [read("client.pem"), read("client.key")].concat(), 4 << 20),
+            (|file| complete().identity_store(KeyStore::file(file).password(PASSWORD)), read("keytool.jks"), 4 << 20),
+            (|file| complete().identity_store(store("keytool.jks").password_file(file)), PASSWORD.into(), 4096),
+            (|file| complete().key_password_file(file), PASSWORD.into(), 4096),
+        ]
+    }
+
+    fn every_file_option() -> impl Iterator<Item = FileOption> {
+        let lists: FileOption = (|file| trusting_root().revocations_file(file), read("lists.pem"), 64 << 20);
+        file_options().into_iter().chain([lists])
+    }
+
+    fn replace_by_pipe(file: &TempFile) {
+        fs::remove_file(&file.0).unwrap();
+        assert!(Command::new("mkfifo").arg(&file.0).status().unwrap().success());
+    }
+
+    fn build(options: TlsBuilder) -> Result<(), String> {
+        options.build().map(drop).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn every_file_has_a_limit() {
+        for (option, contents, limit) in every_file_option() {
+            let file = TempFile::new("large", contents);
+            fs::File::options().write(true).open(&file.0).unwrap().set_len(limit + 1).unwrap();
+
+            assert_fails(build(option(&file.0)), &format!("larger than the limit of {limit} bytes"));
+        }
+    }
+
+    #[test]
+    fn a_pipe_without_a_writer_times_out() {
+        for (number, (option, ..)) in every_file_option().enumerate() {
+            let pipe = TempFile::new(&format!("silent-{number}"), "");
+            replace_by_pipe(&pipe);
+
+            assert_fails(build(option(&pipe.0).pipe_timeout(Duration::from_millis(1))), "did not end within 1ms");
+        }
+    }
+
+    #[test]
+    fn an_empty_pipe_is_no_empty_password_or_file() {
+        for (number, (option, ..)) in every_file_option().enumerate() {
+            let pipe = TempFile::new(&format!("empty-{number}"), "");
+            replace_by_pipe(&pipe);
+
+            thread::scope(|scope| {
+                scope.spawn(|| pipe.write(""));
+                assert_fails(build(option(&pipe.0).pipe_timeout(Duration::from_secs(600))), "the pipe is empty");
+            });
+        }
+    }
+
+    #[test]
+    fn a_pipe_is_read_once_and_no_connection_waits_for_one() {
+        for (option, contents, _) in file_options() {
+            let file = TempFile::new("pipe", &contents);
+            let from_file = option(&file.0).build().unwrap();
+            replace_by_pipe(&file);
+            let from_pipe = thread::scope(|scope| {
+                scope.spawn(|| file.write(&contents));
+                option(&file.0).pipe_timeout(Duration::from_secs(600)).build().unwrap()
+            });
+
+            for (tls, failures) in [(from_pipe, 0), (from_file, 1)] {
+                assert_eq!(connect_with("zk1", &tls, demanding_server()), Ok(()));
+                assert_eq!(tls.reload_failures(), failures);
+            }
+        }
+    }
+}
