@@ -112,20 +112,18 @@
 //! the checks that apply to every world.
 
 mod check;
-mod clock;
 mod config;
-mod coverage;
 pub(crate) mod ensemble;
-mod event_queue;
 mod executor;
 mod faults;
+mod futures;
 mod mixed;
 mod names;
 mod net;
 mod oracle;
 mod recipes;
+mod report;
 mod shrink;
-mod trace;
 mod workload;
 mod world;
 
@@ -133,7 +131,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use crate::rng::Rng;
 pub use config::Config;
-pub use coverage::Coverage;
 pub use faults::{Fault, Faults, Refusal};
 pub use mixed::Mixed;
 pub use names::expected;
@@ -142,10 +139,9 @@ pub use recipes::{
     Barriers, ChildrenCaching, Deletions, Elections, Groups, KeptNodes, Locks, Maps, MultiLocks, NodeCaching, Numbers,
     Partitions, Publishing, Queues, RwLocks, Semaphores, Services, Sizes, TimeLeases, TreeCaching, Values, WorkQueues,
 };
+pub use report::{Coverage, Failure, Report, Violation};
 pub use shrink::shrink;
-pub use trace::Violation;
 pub use workload::{Application, Phase, Process, Workload};
-pub use world::{Failure, Report};
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "programs may still use them")]

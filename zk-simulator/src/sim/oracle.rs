@@ -12,7 +12,7 @@ use zk_proto::{Instant, SessionId, Zxid, path, record::Stat, session::WatchedEve
 
 use super::{
     ensemble::{Effect, Transaction},
-    trace::Violation,
+    report::Violation,
 };
 
 /// The state of a node between two transactions that changed it.
@@ -154,6 +154,16 @@ impl Oracle {
         states[..after].last()?.1.as_ref()
     }
 
+    /// Returns the data of a node, which is empty if it is null or the node does not exist.
+    pub(crate) fn data(&self, path: &str) -> &[u8] {
+        self.data_at(path, self.last)
+    }
+
+    /// As [`data`](Self::data), after a transaction.
+    pub(crate) fn data_at(&self, path: &str, zxid: Zxid) -> &[u8] {
+        self.node_at(path, zxid).and_then(|node| node.data.as_deref()).unwrap_or_default()
+    }
+
     /// Returns all states that a node had from one transaction to another. `None` stands for
     /// absence.
     pub fn states(&self, path: &str, from: Zxid, to: Zxid) -> Vec<Option<&NodeState>> {
@@ -180,6 +190,11 @@ impl Oracle {
     /// Returns a session.
     pub fn session(&self, session: SessionId) -> Option<&Life> {
         self.sessions.get(&session)
+    }
+
+    /// Returns whether a session has begun and not ended.
+    pub(crate) fn is_alive(&self, session: SessionId) -> bool {
+        self.session(session).is_some_and(|life| life.ended.is_none())
     }
 
     /// Returns all sessions.
@@ -396,9 +411,30 @@ mod tests {
 
     const SESSION: SessionId = SessionId(7);
 
+    impl Oracle {
+        /// Returns a history of one transaction a step: `+/a` creates a node, `=/a` sets its data,
+        /// and `-/a` deletes it.
+        pub(crate) fn with_history(tells_zxid: bool, steps: &str) -> Self {
+            let mut oracle = Self::new(tells_zxid);
+            oracle.found("/", None, &Stat::default());
+            for (zxid, step) in (1..).zip(steps.split_whitespace()) {
+                let effect = match step.split_at(1) {
+                    ("+", path) => created(path, None),
+                    ("-", path) => deleted(path),
+                    (_, path) => Effect::DataSet {
+                        path: path.into(),
+                        data: None,
+                        version: oracle.node(path).unwrap().version + 1,
+                    },
+                };
+                commit(&mut oracle, zxid, vec![effect]).unwrap();
+            }
+            oracle
+        }
+    }
+
     fn world() -> Oracle {
-        let mut oracle = Oracle::new(true);
-        oracle.found("/", None, &Stat::default());
+        let mut oracle = Oracle::with_history(true, "");
         commit(&mut oracle, 1, vec![Effect::Began { timeout_ms: 5_000 }]).unwrap();
         oracle
     }

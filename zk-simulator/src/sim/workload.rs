@@ -4,13 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
 use std::rc::Rc;
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use zk_proto::{
     Instant,
     client::{Builder, Client, Error},
 };
 
-use super::{Rng, executor::NewJobs, net::Net, oracle::Oracle, trace::Violation};
+use super::{Rng, executor::NewJobs, net::Net, oracle::Oracle, report::Violation};
 
 /// A kind of program that clients run in worlds. Each world has an [`Application`] of its own.
 pub trait Workload: Sync {
@@ -146,6 +147,26 @@ impl Process {
     /// Draws from the random numbers of the process.
     pub fn rng<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
         draw(&mut self.rng.borrow_mut())
+    }
+
+    pub(crate) fn below(&self, n: usize) -> usize {
+        self.rng(|rng| rng.below(n))
+    }
+
+    pub(crate) fn between(&self, least: usize, most: usize) -> usize {
+        self.rng(|rng| rng.between(least, most))
+    }
+
+    pub(crate) fn once_in(&self, n: usize) -> bool {
+        self.rng(|rng| rng.once_in(n))
+    }
+
+    pub(crate) fn choose<T: Copy>(&self, items: &[T]) -> T {
+        self.rng(|rng| rng.choose(items))
+    }
+
+    pub(crate) fn millis(&self, least: u64, most: u64) -> Duration {
+        self.rng(|rng| rng.millis(least, most))
     }
 
     /// Looks at what the ensemble has committed.

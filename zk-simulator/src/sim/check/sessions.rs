@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use zk_proto::{Instant, SessionId, client::Inspection};
 
-use crate::sim::{ensemble::Ensemble, net::Net, oracle::Oracle, trace::Violation};
+use crate::sim::{
+    ensemble::Ensemble,
+    net::Net,
+    oracle::Oracle,
+    report::{Violation, ensure},
+};
 
 /// Checks that a client does not rely on a session that has expired at `now`.
 pub(crate) fn check_validity(
@@ -13,14 +18,10 @@ pub(crate) fn check_validity(
     valid_until: Option<Instant>,
     now: Instant,
 ) -> Result<(), Violation> {
-    match valid_until.filter(|valid| *valid > now) {
-        None => Ok(()),
-        Some(valid) => {
-            let late = valid.saturating_since(now);
-            let what = format!("client P{process} relies on {session} for {late:?} more, but it has expired");
-            Err(Violation::new("validity", what))
-        }
-    }
+    let late = valid_until.unwrap_or(now).saturating_since(now);
+    ensure(late.is_zero(), "validity", || {
+        format!("client P{process} relies on {session} for {late:?} more, but it has expired")
+    })
 }
 
 /// The facts about a session that has expired.
@@ -51,31 +52,28 @@ pub(crate) fn check_saved(process: u32, expired: Expired) -> Result<(), Violatio
         (false, true) => timeout / 2,
         (false, false) => timeout / 10,
     };
-    if reachable_for <= share + LATENCY {
-        return Ok(());
-    }
-    let what =
-        format!("client P{process} let {session} expire, and could reach a server for the last {reachable_for:?}");
-    Err(Violation::new("saved", what))
+    ensure(reachable_for <= share + LATENCY, "saved", || {
+        format!("client P{process} let {session} expire, and could reach a server for the last {reachable_for:?}")
+    })
 }
 
-/// Checks that the tree of the ensemble equals the one that results from its history.
+/// Checks that the tree of every server equals the one that results from the history.
 pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Violation> {
     let wrong = |what: String| Violation::new("history", what);
-    let paths = ensemble.paths();
+    if let Some(server) = ensemble.diverged_server() {
+        return Err(wrong(format!("server S{server} does not serve the committed state")));
+    }
     if let Some(path) = oracle.paths().find(|path| ensemble.node(path).is_none()) {
         return Err(wrong(format!("{path} was created and never deleted, and is not there")));
     }
-    for path in paths {
+    for path in ensemble.paths() {
         let (node, state) = (ensemble.node(&path), oracle.node(&path));
         let is_same = match (&node, state) {
             (Some(node), Some(state)) => state.is_shown_by(&node.stat) && state.data == node.data,
             (None, None) => true,
             (Some(_), None) | (None, Some(_)) => false,
         };
-        if !is_same {
-            return Err(wrong(format!("{path} is {node:?}, by the history it is {state:?}")));
-        }
+        ensure(is_same, "history", || format!("{path} is {node:?}, by the history it is {state:?}"))?;
     }
     Ok(())
 }
@@ -83,22 +81,18 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
 /// Checks that an idle client has no requests left.
 pub(crate) fn check_idle(process: u32, inspection: &Inspection) -> Result<(), Violation> {
     let Inspection { backlog, in_flight, slots: [outcomes, ..], .. } = inspection;
-    if *backlog == 0 && *in_flight == 0 && *outcomes == 0 {
-        return Ok(());
-    }
-    let what = format!("client P{process} has {backlog} requests waiting, {in_flight} unanswered, {outcomes} slots");
-    Err(Violation::new("rest", what))
+    ensure(*backlog == 0 && *in_flight == 0 && *outcomes == 0, "rest", || {
+        format!("client P{process} has {backlog} requests waiting, {in_flight} unanswered, {outcomes} slots")
+    })
 }
 
 /// Checks that clients that were connected have closed their sessions.
 pub(crate) fn check_closed(left: &[(u32, SessionId)], oracle: &Oracle) -> Result<(), Violation> {
-    let is_open = |session| oracle.session(session).is_some_and(|life| life.ended.is_none());
-    match left.iter().find(|(_, session)| is_open(*session)) {
-        None => Ok(()),
-        Some((process, session)) => {
-            Err(Violation::new("close", format!("client P{process} has left, and {session} is not closed")))
-        }
-    }
+    left.iter().try_for_each(|(process, session)| {
+        ensure(!oracle.is_alive(*session), "close", || {
+            format!("client P{process} has left, and {session} is not closed")
+        })
+    })
 }
 
 /// Checks that clients that have ended leave nothing behind.

@@ -7,7 +7,7 @@ use std::{
 
 use zk_proto::{Instant, SessionId};
 
-use super::transaction::{Log, Position};
+use super::replication::{Log, Position};
 use crate::{
     server::{ConnectionId, Proposal, Server, ServerRole, Verdict},
     sim::Rng,

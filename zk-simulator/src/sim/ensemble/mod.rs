@@ -25,22 +25,56 @@ use zk_proto::{Instant, SessionId};
 mod faults;
 mod leadership;
 mod member;
-mod options;
 mod replication;
 #[cfg(test)]
 mod tests;
-mod transaction;
 
-pub(crate) use options::EnsembleOptions;
-pub(crate) use transaction::{Effect, Transaction};
+pub(crate) use crate::server::Effect;
+pub(crate) use replication::Transaction;
 
 use crate::{
-    server::{ConnectionId, NodeInfo, Peaks, Server, SessionInfo, WatchInfo},
+    server::{self, ConnectionId, NodeInfo, Peaks, ReadOnly, Server, SessionInfo, WatchInfo},
     sim::Rng,
 };
 use leadership::Leadership;
 use member::Member;
-use transaction::Log;
+use replication::Log;
+
+/// Settings of an [`Ensemble`].
+#[derive(Clone, Debug)]
+pub(crate) struct EnsembleOptions {
+    /// The number of servers, at least one.
+    pub(crate) servers: usize,
+    /// Settings that all servers share. Their ids count up from its `server_id`. Its `read_only` is
+    /// ignored.
+    pub(crate) server: server::Options,
+    /// The longest latency of messages between the leader and another server.
+    /// [`set_lag`](Ensemble::set_lag) changes it for one server.
+    pub(crate) lag: Duration,
+    /// How long a server serves without contact to the others before it drops its clients.
+    ///
+    /// During this time, a server that is cut off answers pings that the leader does not learn of.
+    /// So a client can rely on its session for this time and half a tick longer than the leader
+    /// does. The same is true of real servers, with a limit of five or ten ticks.
+    pub(crate) sync_limit: Duration,
+    /// The duration of an election.
+    pub(crate) election: Duration,
+    /// How servers without a leader serve read-only clients; `None` if they do not.
+    pub(crate) read_only: Option<ReadOnly>,
+}
+
+impl Default for EnsembleOptions {
+    fn default() -> Self {
+        Self {
+            servers: 3,
+            server: server::Options::default(),
+            lag: Duration::from_millis(5),
+            sync_limit: Duration::from_millis(2500),
+            election: Duration::from_millis(400),
+            read_only: None,
+        }
+    }
+}
 
 /// A connection of one of the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -233,6 +267,19 @@ impl Ensemble {
     /// Returns the connections of a server that have not been reported as closed.
     pub(crate) fn connections(&self, server: usize) -> Vec<ConnectionId> {
         self.members.get(server).map(|member| member.machine.connections()).unwrap_or_default()
+    }
+
+    /// Returns a server that does not serve, or whose state is not the committed one although no
+    /// message is in transit to it.
+    pub(crate) fn diverged_server(&self) -> Option<usize> {
+        let state = |server: &Server| {
+            let sessions = server.sessions().into_iter().map(|session| (session.id, session.ephemerals));
+            (server.zxid(), server.dump("/"), sessions.collect::<Vec<_>>())
+        };
+        let committed = state(&self.committed);
+        let is_current =
+            |member: &Member| member.from_leader.next_arrival().is_some() || state(&member.machine) == committed;
+        self.members.iter().position(|member| !member.is_serving() || !is_current(member))
     }
 
     /// Returns the largest reply and transaction of each server.

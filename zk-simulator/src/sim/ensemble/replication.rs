@@ -1,14 +1,61 @@
 //! Replication: from a request at one server to a transaction on all of them.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use zk_proto::{Instant, SessionId, code::ErrorCode};
+use zk_proto::{Instant, SessionId, Zxid, code::ErrorCode};
 
 use super::{
-    Endpoint, Ensemble, Transaction,
+    Effect, Endpoint, Ensemble,
     member::{FromLeader, ToLeader},
 };
 use crate::server::{Proposal, Request, Txn, Verdict};
+
+/// A committed transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Transaction {
+    pub(crate) zxid: Zxid,
+    /// The time of its commit.
+    pub(crate) at: Instant,
+    /// The session that requested it, or that it ends. Zero for transactions of the servers
+    /// themselves.
+    pub(crate) session: SessionId,
+    /// Its effects, in order. A write that failed has none.
+    pub(crate) effects: Vec<Effect>,
+}
+
+/// A position in the log: the number of transactions before it.
+pub(super) type Position = u64;
+
+/// The transactions that some servers have yet to apply, each with the client that waits for it.
+#[derive(Default)]
+pub(super) struct Log {
+    entries: VecDeque<(Txn, Option<Endpoint>)>,
+    first: Position,
+}
+
+impl Log {
+    /// Adds a transaction. Returns the position after it.
+    pub(super) fn push(&mut self, txn: Txn, asking: Option<Endpoint>) -> Position {
+        self.entries.push_back((txn, asking));
+        self.end()
+    }
+
+    pub(super) fn end(&self) -> Position {
+        self.first + self.entries.len() as Position
+    }
+
+    pub(super) fn get(&self, position: Position) -> Option<&(Txn, Option<Endpoint>)> {
+        self.entries.get(usize::try_from(position.checked_sub(self.first)?).ok()?)
+    }
+
+    /// Removes all transactions before a position.
+    pub(super) fn forget_before(&mut self, position: Position) {
+        while self.first < position && self.entries.pop_front().is_some() {
+            self.first += 1;
+        }
+    }
+}
 
 /// The direction in which a message arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,7 +184,7 @@ impl Ensemble {
     pub(super) fn commit(&mut self, txn: Txn, asking: Option<Endpoint>) {
         self.committed.confirm(&txn);
         let effects = txn.effects();
-        if effects.contains(&super::Effect::Ended) {
+        if effects.contains(&Effect::Ended) {
             self.homes.remove(&txn.session);
         }
         self.history.push(Transaction { zxid: txn.zxid, at: self.now, session: txn.session, effects });

@@ -5,7 +5,6 @@
 //! All clients share a few paths, so that they conflict.
 
 mod actor;
-mod call;
 mod ledger;
 mod stream;
 mod unusual;
@@ -26,7 +25,7 @@ use zk_proto::{
     session::State,
 };
 
-use super::{Application, Oracle, Phase, Process, Rng, Violation, Workload, names};
+use super::{Application, Oracle, Phase, Process, Rng, Violation, Workload, futures::before, names};
 use actor::Actor;
 use ledger::Ledger;
 use unusual::Sasl;
@@ -42,7 +41,17 @@ impl Workload for Mixed {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "close",
+            "hand over",
+            "leave by dropping",
+            "pipeline",
+            "read behind a sync",
+            "session taken up",
+            "write taken back",
+            "write abandoned",
+            "write detached",
+        ]
     }
 
     fn is_thorough(&self) -> bool {
@@ -53,18 +62,6 @@ impl Workload for Mixed {
         Box::new(MixedApp { rng, shared: Rc::default(), watch_sets: BTreeMap::new(), makes_tokens: BTreeSet::new() })
     }
 }
-
-const COUNTERS: &[&str] = &[
-    "close",
-    "hand over",
-    "leave by dropping",
-    "pipeline",
-    "read behind a sync",
-    "session taken up",
-    "write taken back",
-    "write abandoned",
-    "write detached",
-];
 
 /// How long the owner of a watch waits before it repeats a read that a server has refused.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
@@ -148,17 +145,16 @@ impl Application for MixedApp {
     fn start(&mut self, process: Process, client: Client) {
         let watch_set = Rc::new(RefCell::new(WatchSet::default()));
         self.watch_sets.insert(process.number(), watch_set.clone());
-        let tasks = self.rng.between(1, 3);
-        for _ in 0..tasks {
+        let actor = Actor { process: process.clone(), client: client.clone(), shared: self.shared.clone(), watch_set };
+        for _ in 0..self.rng.between(1, 3) {
             let root = self.rng.choose(&["/", "/", "/a"]);
             let client = client.chroot(root).expect("the root is fine");
-            let actor = Actor::new(process.clone(), client, self.shared.clone(), watch_set.clone());
-            process.spawn(actor.run());
+            process.spawn(Actor { client, ..actor.clone() }.run());
         }
         if self.makes_tokens.remove(&process.number()) {
             process.spawn(answer_challenges(process.clone(), client.clone()));
         }
-        process.spawn(listen(process.clone(), client, watch_set, self.shared.clone()));
+        process.spawn(listen(actor));
     }
 
     fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
@@ -192,16 +188,12 @@ async fn answer_challenges(process: Process, client: Client) {
             client.answer_sasl(challenge.link, Step::Send("token".into()));
         }
     };
-    let (mut answering, mut leave) = (pin!(answering), pin!(process.reached(Phase::Leaving)));
-    poll_fn(|cx| match answering.as_mut().poll(cx) {
-        Poll::Ready(()) => Poll::Ready(()),
-        Poll::Pending => leave.as_mut().poll(cx),
-    })
-    .await;
+    before(&process, Phase::Leaving, answering).await;
 }
 
 /// Polls all watches of a process until it must leave, or its client has ended.
-async fn listen(process: Process, client: Client, watch_set: Rc<RefCell<WatchSet>>, shared: Rc<RefCell<Shared>>) {
+async fn listen(actor: Actor) {
+    let Actor { process, client, watch_set, .. } = &actor;
     let mut states = client.states();
     let mut leave = pin!(process.reached(Phase::Leaving));
     poll_fn(|cx| {
@@ -209,7 +201,7 @@ async fn listen(process: Process, client: Client, watch_set: Rc<RefCell<WatchSet
         let found = {
             let mut watch_set = watch_set.borrow_mut();
             watch_set.waker = Some(cx.waker().clone());
-            watch_set.poll_events(&process, session)
+            watch_set.poll_events(process, session)
         };
         process.expect(found);
         if watch_set.borrow().is_closed {
@@ -217,7 +209,7 @@ async fn listen(process: Process, client: Client, watch_set: Rc<RefCell<WatchSet
         }
         let to_read = std::mem::take(&mut watch_set.borrow_mut().to_read);
         for (watch, time) in to_read {
-            process.spawn(read_again(process.clone(), client.clone(), watch_set.clone(), shared.clone(), watch, time));
+            process.spawn(read_again(actor.clone(), watch, time));
         }
         loop {
             match pin!(states.next()).poll(cx) {
@@ -235,21 +227,14 @@ async fn listen(process: Process, client: Client, watch_set: Rc<RefCell<WatchSet
         leave.as_mut().poll(cx)
     })
     .await;
-    let found = watch_set.borrow_mut().poll_events(&process, None);
+    let found = watch_set.borrow_mut().poll_events(process, None);
     process.expect(found);
     let watchers = watch_set.borrow_mut().close();
     drop(watchers);
 }
 
 /// Reads the nodes of a persistent watch again, to learn what it has missed.
-async fn read_again(
-    process: Process,
-    client: Client,
-    watch_set: Rc<RefCell<WatchSet>>,
-    shared: Rc<RefCell<Shared>>,
-    watch: u64,
-    time: u64,
-) {
+async fn read_again(Actor { process, client, shared, watch_set }: Actor, watch: u64, time: u64) {
     let path = watch_set.borrow().path(watch);
     let Some((root, path)) = path else { return };
     let client = if root.is_none() { Ok(client) } else { client.chroot(root.as_str()) };

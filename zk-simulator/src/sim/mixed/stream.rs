@@ -177,35 +177,10 @@ fn is_it(due: &Due, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> b
 #[cfg(test)]
 mod tests {
     use WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
-    use zk_proto::{Instant, SessionId, record::Stat};
 
     use super::*;
-    use crate::sim::ensemble::{Effect, Transaction};
 
-    fn created(path: &str) -> Effect {
-        Effect::Created { path: path.into(), data: None, owner: None }
-    }
-
-    fn data_set(path: &str, version: i32) -> Effect {
-        Effect::DataSet { path: path.into(), data: None, version }
-    }
-
-    /// Returns a history in which `/a` and a child of it are created, set and deleted.
-    fn history(steps: usize) -> Oracle {
-        let deleted = |path: &str| Effect::Deleted { path: path.into() };
-        let effects = [created("/a"), created("/a/b"), data_set("/a", 1), deleted("/a/b"), deleted("/a")];
-        commit(Oracle::new(true), effects.into_iter().take(steps))
-    }
-
-    fn commit(mut oracle: Oracle, effects: impl IntoIterator<Item = Effect>) -> Oracle {
-        oracle.found("/", None, &Stat::default());
-        for (index, effect) in (1..).zip(effects) {
-            let zxid = Zxid(index);
-            let transaction = Transaction { zxid, at: Instant::ORIGIN, session: SessionId(0), effects: vec![effect] };
-            oracle.commit(&transaction).unwrap();
-        }
-        oracle
-    }
+    const HISTORY: &str = "+/a +/a/b =/a -/a/b -/a";
 
     fn check_event(
         stream: &mut Stream,
@@ -232,9 +207,9 @@ mod tests {
 
     #[test]
     fn a_watch_must_report_every_change() {
-        let oracle = history(5);
+        let oracle = Oracle::with_history(true, HISTORY);
         for (is_recursive, events) in [(false, PERSISTENT), (true, RECURSIVE)] {
-            let stream = || Stream::new("/a", is_recursive, Zxid(0), &history(0));
+            let stream = || Stream::new("/a", is_recursive, Zxid(0), &Oracle::new(true));
             let mut complete = stream();
             check_event(&mut complete, &events, &oracle).unwrap();
             assert_eq!(complete.check(Zxid(5), &oracle), Ok(()));
@@ -250,17 +225,16 @@ mod tests {
 
     #[test]
     fn a_watch_must_not_report_a_change_that_did_not_happen() {
-        let oracle = history(5);
+        let oracle = Oracle::with_history(true, HISTORY);
         for event in [(NodeDeleted, "/a", 1), (NodeCreated, "/b", 1), (NodeCreated, "/a", 2)] {
-            let mut stream = Stream::new("/a", false, Zxid(0), &history(0));
+            let mut stream = Stream::new("/a", false, Zxid(0), &Oracle::new(true));
             assert_eq!(check_event(&mut stream, &[event], &oracle).unwrap_err().check, "events");
         }
     }
 
     #[test]
     fn an_event_without_a_zxid_may_be_a_repetition_although_it_fits_an_older_change() {
-        let known = [created("/a"), created("/a/b"), created("/a/c"), data_set("/a", 1)];
-        let oracle = commit(Oracle::new(false), known.into_iter().chain([created("/a/d"), data_set("/a", 2)]));
+        let oracle = Oracle::with_history(false, "+/a +/a/b +/a/c =/a +/a/d =/a");
         let mut stream = Stream::new("/a", false, Zxid(4), &oracle);
 
         stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
@@ -273,9 +247,9 @@ mod tests {
 
     #[test]
     fn after_a_resync_a_watch_must_report_unread_changes() {
-        let oracle = history(5);
+        let oracle = Oracle::with_history(true, HISTORY);
         let resynced = || {
-            let mut stream = Stream::new("/a", false, Zxid(0), &history(0));
+            let mut stream = Stream::new("/a", false, Zxid(0), &Oracle::new(true));
             stream.resync();
             stream
         };

@@ -7,14 +7,13 @@
 //!
 //! Begin with [`Net`], which has the state of the network, and with `connections`. A connection has
 //! a [`pipe`] for each direction. `dials` opens it, `conditions` says how fast and how reliable the
-//! network is, and `reach` since when a process could reach a server.
+//! network is, and since when a process could reach a server.
 
 mod conditions;
 mod connections;
 mod dials;
 mod io;
 mod pipe;
-mod reach;
 
 use std::collections::BTreeMap;
 use std::task::{Poll, Waker};
@@ -25,18 +24,16 @@ use zk_proto::Instant;
 use super::{
     Rng,
     check::wire::Wire,
-    coverage::Coverage,
     ensemble::Endpoint,
-    event_queue::EventQueue,
     faults::{Fault, Faults},
-    trace::{Trace, Violation},
+    report::{Coverage, Trace, Violation},
 };
 pub(crate) use conditions::NetworkConditions;
+use conditions::Obstacles;
 use connections::Connection;
 use dials::Dial;
-pub(crate) use io::SimIo;
+pub(crate) use io::{Clock, SimIo};
 pub(crate) use pipe::Close;
-use reach::Obstacles;
 
 /// An event that is due at a certain time.
 #[derive(Debug)]
@@ -77,6 +74,34 @@ pub(crate) enum Recovery {
     Network,
 }
 
+/// Events in the order of their times. Events of the same time keep the order in which they were
+/// added.
+#[derive(Debug, Default)]
+pub(crate) struct EventQueue {
+    items: BTreeMap<(Instant, u64), SimEvent>,
+    next: u64,
+}
+
+impl EventQueue {
+    pub(crate) fn add(&mut self, at: Instant, item: SimEvent) {
+        self.items.insert((at, self.next), item);
+        self.next += 1;
+    }
+
+    /// Returns the time of the next event.
+    pub(crate) fn next_at(&self) -> Option<Instant> {
+        self.items.first_key_value().map(|((at, _), _)| *at)
+    }
+
+    /// Takes the next event, if it is due.
+    pub(crate) fn take_due(&mut self, now: Instant) -> Option<SimEvent> {
+        if self.next_at()? > now {
+            return None;
+        }
+        self.items.pop_first().map(|(_, item)| item)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Timer {
     /// In the time of the world.
@@ -86,7 +111,7 @@ struct Timer {
 
 pub(crate) struct Net {
     pub(crate) now: Instant,
-    pub(crate) event_queue: EventQueue<SimEvent>,
+    pub(crate) event_queue: EventQueue,
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
     pub(crate) wire: Wire,

@@ -3,21 +3,14 @@
 
 use std::time::Duration;
 
-use zk_proto::{
-    Zxid,
-    client::{Builder, Client, OnExpiry},
-    recipes::delete_recursive,
-    session::WatchedEventKind,
-};
+use zk_proto::{Zxid, path, recipes::delete_recursive, session::WatchedEventKind};
 
-use super::caches::edits::edit;
-use super::common::{PendingCalls, check_error, for_some_polls, is_active};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::caches::edit;
+use super::script::{Script, Worker};
+use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload, report::ensure};
 
 /// The trees. The second lies in the first.
 const TREES: [&str; 2] = ["/tree", "/tree/a"];
-const NAMES: [&str; 3] = ["a", "b", "c"];
-const DEPTH: usize = 3;
 
 /// Nodes with similar paths, which no client deletes.
 const UNRELATED: [&str; 2] = ["/tree-beside", "/tre"];
@@ -32,123 +25,79 @@ impl Workload for Deletions {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &["deleted", "deleted several nodes", "there was none", "made anew since", "dropped", "deleted at rest"]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(DeletionApp::default())
+        self.into_application()
     }
 }
 
-const COUNTERS: &[&str] =
-    &["deleted", "deleted several nodes", "there was none", "made anew since", "dropped", "deleted at rest"];
+impl Script for Deletions {
+    const CHECK: &'static str = "deletions";
 
-#[derive(Default)]
-struct DeletionApp {
-    calls: PendingCalls,
-}
-
-impl Application for DeletionApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
+    fn start(worker: Worker<Self>) {
+        worker.spawn(worker.clone().delete());
+        worker.spawn(edit(worker.task.clone(), &TREES, &["a", "b", "c"], 3));
     }
 
-    fn start(&mut self, process: Process, client: Client) {
-        process.spawn(delete(process.clone(), client.clone(), self.calls.clone()));
-        process.clone().spawn(edit(process, client, &TREES, &NAMES, DEPTH));
-    }
-
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        let is_gone = |path: &&&str| {
-            let was_there = oracle.states(path, Zxid(0), oracle.last()).into_iter().any(|state| state.is_some());
-            was_there && oracle.node(path).is_none()
-        };
-        match UNRELATED.iter().find(is_gone) {
-            Some(gone) => wrong(format!("{gone} was deleted")),
-            None => Ok(()),
-        }
-    }
-
-    fn check_at_rest(&mut self, _: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
+    fn check_change(&self, change: &Change, _: &Oracle) -> Result<(), Violation> {
+        let is_wrong = change.kind == WatchedEventKind::NodeDeleted && UNRELATED.contains(&&*change.path);
+        ensure(!is_wrong, Self::CHECK, || format!("{} was deleted", change.path))
     }
 }
 
-fn wrong(what: String) -> Result<(), Violation> {
-    Err(Violation::new("deletions", what))
-}
-
-/// Deletes trees now and then, and once more when no client creates nodes any more.
-async fn delete(process: Process, client: Client, calls: PendingCalls) {
-    for bystander in UNRELATED {
-        _ = client.create(bystander, b"").await;
-    }
-    while is_active(&process, &client) {
-        let tree = process.rng(|rng| rng.choose(&TREES));
-        if process.rng(|rng| rng.once_in(6)) {
-            let polls = process.rng(|rng| rng.below(12));
-            if for_some_polls(delete_recursive(&client, tree), polls).await.is_none() {
-                process.count("dropped");
+impl Worker<Deletions> {
+    /// Deletes trees now and then, and once more when no client creates nodes any more.
+    async fn delete(self) {
+        self.create_all(&UNRELATED).await;
+        let delete = async || {
+            let tree = self.choose(&TREES);
+            if self.once_in(6) {
+                self.count_if(self.cancel(12, delete_recursive(&self.client, tree)).await.is_none(), "dropped");
+            } else {
+                self.delete_once(tree).await;
             }
-        } else {
-            _ = delete_once(&process, &client, tree, &calls).await;
-        }
-        let pause = process.rng(|rng| rng.millis(0, 4_000));
-        if client.sleep(pause).await.is_err() {
+        };
+        if !self.repeat(4_000, delete).await {
             return;
         }
+        // Writers may still create nodes for a while.
+        if self.sleep(Duration::from_secs(10)).await && self.delete_once(TREES[0]).await {
+            self.count("deleted at rest");
+        }
+        self.stay().await;
     }
-    // Writers may still create nodes for a while.
-    if client.sleep(Duration::from_secs(10)).await.is_ok() && delete_once(&process, &client, TREES[0], &calls).await {
-        process.count("deleted at rest");
-    }
-    process.reached(Phase::Leaving).await;
-}
 
-/// Deletes a tree, and checks the result. Returns whether it was deleted.
-async fn delete_once(process: &Process, client: &Client, tree: &str, calls: &PendingCalls) -> bool {
-    // From here on, its server has caught up with the nodes that exist now.
-    let since = process.oracle(Oracle::last);
-    let _call = calls.begin(process, format!("to delete {tree}"));
-    if client.sync(tree).resend().await.is_err() {
-        return false;
-    }
-    match delete_recursive(client, tree).await {
-        Ok(count) => {
-            process.count(match count {
-                0 => "there was none",
-                1 => "deleted",
-                _ => "deleted several nodes",
-            });
-            process.expect(process.oracle(|oracle| check_deleted(oracle, tree, since, count)));
-            if process.oracle(|oracle| oracle.node(tree).is_some()) {
-                process.count("made anew since");
-            }
-            true
+    /// Deletes a tree, and checks the result. Returns whether it was deleted.
+    async fn delete_once(&self, tree: &str) -> bool {
+        // From here on, its server has caught up with the nodes that exist now.
+        let since = self.committed();
+        let _call = self.begin(format!("to delete {tree}"));
+        if self.client.sync(tree).resend().await.is_err() {
+            return false;
         }
-        Err(error) => {
-            check_error(process, "deletions", client, &error);
-            false
-        }
+        let Some(count) = self.ok(delete_recursive(&self.client, tree).await) else { return false };
+        self.count(match count {
+            0 => "there was none",
+            1 => "deleted",
+            _ => "deleted several nodes",
+        });
+        self.expect(self.oracle(|oracle| check_deleted(oracle, tree, since, count)));
+        self.count_if(self.created(tree).is_some(), "made anew since");
+        true
     }
 }
 
 /// Checks that the tree was absent at some time since, and that at least `count` nodes were
 /// deleted.
 fn check_deleted(oracle: &Oracle, tree: &str, since: Zxid, count: usize) -> Result<(), Violation> {
-    if oracle.states(tree, since, oracle.last()).iter().all(Option::is_some) {
-        return wrong(format!("{tree} was there all the time"));
-    }
-    let is_below = |path: &str| path.strip_prefix(tree).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    let changes = oracle.changes_since(since).iter().filter(|change| is_below(&change.path));
+    let was_absent = oracle.states(tree, since, oracle.last()).iter().any(Option::is_none);
+    ensure(was_absent, Deletions::CHECK, || format!("{tree} was there all the time"))?;
+    let is_below = |change: &&Change| path::ancestors(&change.path).any(|above| above == tree);
+    let changes = oracle.changes_since(since).iter().filter(is_below);
     let deleted = changes.filter(|change| change.kind == WatchedEventKind::NodeDeleted).count();
-    if deleted < count {
-        wrong(format!("{count} nodes of {tree} were deleted, and only {deleted} were"))
-    } else {
-        Ok(())
-    }
+    ensure(deleted >= count, Deletions::CHECK, || {
+        format!("{count} nodes of {tree} were deleted, and only {deleted} were")
+    })
 }

@@ -1,23 +1,23 @@
 //! Workloads of the recipes. Each uses a recipe as programs do, and checks its guarantees against
 //! the committed history.
 //!
-//! Begin with [`contention`]: the script that clients of locks and semaphores follow, and a
-//! workload for each of them. [`caches`], [`kept`] and [`queues`] are families like that. The other
-//! recipes have a file each. [`common`] has helpers for all.
+//! Begin with [`script`], which says what a workload consists of, and with [`task`], which has what
+//! all clients do. [`contention`] has the workloads of locks and semaphores. [`caches`], [`kept`]
+//! and [`queues`] are families like that. The other recipes have a file each.
 
 mod barriers;
 mod caches;
-mod common;
 mod contention;
 mod deletions;
 mod elections;
 mod kept;
-mod maps;
 mod numbers;
 mod partitions;
 mod queues;
 mod releases;
+mod script;
 mod sizes;
+mod task;
 mod time_leases;
 mod values;
 
@@ -27,14 +27,14 @@ pub use contention::{Locks, MultiLocks, RwLocks, Semaphores};
 pub use deletions::Deletions;
 pub use elections::Elections;
 pub use kept::{Groups, KeptNodes, Services};
-pub use maps::Maps;
+
 pub use numbers::Numbers;
 pub use partitions::Partitions;
 pub use queues::{Queues, WorkQueues};
 pub use releases::Publishing;
 pub use sizes::Sizes;
 pub use time_leases::TimeLeases;
-pub use values::Values;
+pub use values::{Maps, Values};
 
 use super::Workload;
 

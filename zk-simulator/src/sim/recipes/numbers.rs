@@ -6,17 +6,13 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::num::NonZeroU32;
-use std::pin::pin;
-use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::{
     SessionId, Zxid,
-    client::{Builder, Client, Error, OnExpiry, States},
+    client::{Error, States},
     code::ErrorCode,
     recipes::{
         AtomicNumber, Change, Effect, IdAllocator, NumberError, NumberLayout, Outcome, Reason, RetryPolicy,
@@ -25,8 +21,10 @@ use zk_proto::{
     session::State,
 };
 
-use super::common::{PendingCalls, for_some_polls, is_active, is_expected, is_over};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::script::{Script, Worker, check_none_left};
+use super::task::Task;
+use crate::sim::futures::{for_some_polls, now_or_never};
+use crate::sim::{Application, Oracle, Rng, Violation, Workload, report::ensure};
 
 /// The numbers, the layout of each, and whether a change may be carried out twice.
 const NUMBERS: [(&str, NumberLayout, bool); 4] = [
@@ -64,39 +62,37 @@ impl Workload for Numbers {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "added",
+            "added once",
+            "added twice",
+            "not added: gave up",
+            "not added: declined",
+            "unknown, and added",
+            "unknown, and not added",
+            "unknown, of what was to be once",
+            "change dropped",
+            "added beside others",
+            "unknown beside others",
+            "id taken",
+            "transferred",
+            "not transferred: gave up",
+            "unknown, and transferred",
+            "unknown, and not transferred",
+            "logged",
+            "logged by a telling write",
+            "log deleted",
+            "not logged: gave up",
+            "not logged: declined",
+            "unknown, and logged",
+            "unknown, and not logged",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(NumberApp::default())
+        Ledger::default().into_application()
     }
 }
-
-const COUNTERS: &[&str] = &[
-    "added",
-    "added once",
-    "added twice",
-    "not added: gave up",
-    "not added: declined",
-    "unknown, and added",
-    "unknown, and not added",
-    "unknown, of what was to be once",
-    "change dropped",
-    "added beside others",
-    "unknown beside others",
-    "id taken",
-    "transferred",
-    "not transferred: gave up",
-    "unknown, and transferred",
-    "unknown, and not transferred",
-    "logged",
-    "logged by a telling write",
-    "log deleted",
-    "not logged: gave up",
-    "not logged: declined",
-    "unknown, and logged",
-    "unknown, and not logged",
-];
 
 /// What is known about one number.
 #[derive(Default)]
@@ -107,62 +103,47 @@ struct NumberRecord {
     results: BTreeSet<i64>,
 }
 
+impl NumberRecord {
+    /// Notes the outcome of an addition that was under way.
+    fn settle(&mut self, delta: i64, reported: Reported) {
+        if !matches!(reported, Reported::Unknown | Reported::Dropped) {
+            self.perhaps -= delta;
+        }
+        if reported == Reported::Applied {
+            self.applied += delta;
+        }
+    }
+}
+
 #[derive(Default)]
 struct Ledger {
-    numbers: [NumberRecord; NUMBERS.len()],
-    ids: BTreeSet<i64>,
+    numbers: [RefCell<NumberRecord>; NUMBERS.len()],
+    ids: RefCell<BTreeSet<i64>>,
 }
 
-#[derive(Default)]
-struct NumberApp {
-    calls: PendingCalls,
-    ledger: Rc<RefCell<Ledger>>,
-}
+impl Script for Ledger {
+    const CHECK: &'static str = "number";
 
-impl Application for NumberApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
+    fn start(worker: Worker<Self>) {
+        worker.spawn(worker.clone().run());
     }
 
-    fn start(&mut self, process: Process, client: Client) {
-        let (calls, ledger) = (self.calls.clone(), self.ledger.clone());
-        process.clone().spawn(count(process, client, calls, ledger));
-    }
-
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        let ledger = self.ledger.borrow();
-        for ((path, layout, is_twice), record) in NUMBERS.iter().zip(&ledger.numbers) {
-            let data = oracle.node(path).and_then(|node| node.data.clone()).unwrap_or_default();
-            let value = read(*layout, &data);
-            let least = value.is_some_and(|value| value >= record.applied);
-            let most = value.is_some_and(|value| *is_twice || value <= record.applied + record.perhaps);
-            if !least || !most {
-                let what = format!("{path} is {value:?}: {} and perhaps {} were added", record.applied, record.perhaps);
-                return Err(Violation::new("sum", what));
-            }
+    fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
+        for ((path, layout, is_twice), record) in NUMBERS.into_iter().zip(&self.numbers) {
+            let NumberRecord { applied, perhaps, .. } = *record.borrow();
+            let value = read(layout, oracle.data(path));
+            let is_right = value.is_some_and(|value| value >= applied && (is_twice || value <= applied + perhaps));
+            ensure(is_right, "sum", || format!("{path} is {value:?}: {applied} and perhaps {perhaps} were added"))?;
         }
-        let balance = |path| {
-            let data = oracle.node(path).and_then(|node| node.data.clone()).unwrap_or_default();
-            read(NumberLayout::Decimal, &data)
-        };
-        let balances = ACCOUNTS.map(balance);
-        match balances {
-            [Some(a), Some(b)] if a + b == 0 => Ok(()),
-            _ => Err(Violation::new("sum", format!("the accounts have {balances:?}"))),
-        }
+        let balances = ACCOUNTS.map(|path| read(NumberLayout::Decimal, oracle.data(path)));
+        ensure(matches!(balances, [Some(a), Some(b)] if a + b == 0), "sum", || {
+            format!("the accounts have {balances:?}")
+        })
     }
 
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()?;
-        let markers = NUMBERS.iter().map(|(path, ..)| format!("{path}-ops")).chain([format!("{LOG}-ops")]);
-        match markers.flat_map(|ops| oracle.children(&ops).map(str::to_owned).collect::<Vec<_>>()).next() {
-            Some(left) => Err(Violation::new("clean-up", format!("{left} is left although nothing is changed"))),
-            None => Ok(()),
-        }
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        let mut paths = NUMBERS.iter().map(|(path, ..)| *path).chain([LOG]);
+        paths.try_for_each(|path| check_none_left(oracle.children(&format!("{path}-ops")), "nothing is changed"))
     }
 }
 
@@ -176,32 +157,8 @@ fn read(layout: NumberLayout, data: &[u8]) -> Option<i64> {
     }
 }
 
-/// An addition that is under way. If it is dropped before [`settle`](Self::settle), its outcome
-/// stays unknown.
-struct Entry {
-    ledger: Rc<RefCell<Ledger>>,
-    number: usize,
-    delta: i64,
-}
-
-impl Entry {
-    fn begin(ledger: &Rc<RefCell<Ledger>>, number: usize, delta: i64) -> Self {
-        ledger.borrow_mut().numbers[number].perhaps += delta;
-        Self { ledger: ledger.clone(), number, delta }
-    }
-
-    fn settle(self, is_applied: bool) {
-        let record = &mut self.ledger.borrow_mut().numbers[self.number];
-        record.perhaps -= self.delta;
-        if is_applied {
-            record.applied += self.delta;
-        }
-    }
-}
-
 /// Compares what a client reports of its changes with what the ensemble has committed.
 struct Audit {
-    process: Process,
     states: States,
     sessions: BTreeSet<SessionId>,
     accounts: BTreeMap<&'static str, NodeChanges>,
@@ -217,15 +174,10 @@ struct NodeChanges {
 }
 
 impl Audit {
-    fn new(process: &Process, client: &Client) -> Self {
-        let (states, sessions, accounts) = (client.states(), BTreeSet::new(), BTreeMap::new());
-        Self { process: process.clone(), states, sessions, accounts }
-    }
-
     /// Compares the reported outcome of a change with the number of changes that the client's
     /// sessions have committed since the last call. Returns that number.
-    fn check(&mut self, path: &'static str, reported: Reported, effect: Effect) -> usize {
-        while let Poll::Ready(Some(state)) = pin!(self.states.next()).poll(&mut Context::from_waker(Waker::noop())) {
+    fn check(&mut self, task: &Task, path: &'static str, reported: Reported, effect: Effect) -> usize {
+        while let Some(Some(state)) = now_or_never(self.states.next()) {
             if let State::Connected { session, .. } = state {
                 self.sessions.insert(session);
             }
@@ -233,18 +185,13 @@ impl Audit {
         let account = self.accounts.entry(path).or_default();
         let is_own =
             |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|deed| self.sessions.contains(&deed.session));
-        let (changes, last) = self.process.oracle(|oracle| {
+        let (changes, last) = task.oracle(|oracle| {
             let changes = oracle.changes_since(account.counted).iter().filter(|change| &*change.path == path);
             (changes.filter(|change| is_own(oracle, change.zxid)).count(), oracle.last())
         });
-        self.process.note(|| format!("{reported:?} of {path}, changed {changes} times, {} may be late", account.late));
+        task.note(|| format!("{reported:?} of {path}, changed {changes} times, {} may be late", account.late));
         let is_true = (0..=account.late.min(changes)).any(|late| reported.matches(changes - late, effect));
-        if !is_true {
-            self.process.fail(
-                "outcome",
-                format!("the client reports {reported:?} of a change to {path} that was carried out {changes} times"),
-            );
-        }
+        task.ensure(is_true, "outcome", || format!("{reported:?} of {path}, which was carried out {changes} times"));
         account.counted = last;
         account.late = match reported {
             // Requests of one session keep their order, and servers refuse those of an earlier
@@ -270,11 +217,17 @@ enum Reported {
 }
 
 impl Reported {
-    fn of<T>(outcome: &Outcome<T>) -> Self {
+    /// `None` stands for a future that was dropped.
+    fn of<T, E>(outcome: Option<&Result<Outcome<T>, E>>, check_error: impl FnOnce(&E)) -> Self {
         match outcome {
-            Outcome::Applied(_) => Self::Applied,
-            Outcome::NotApplied(reason) => Self::NotApplied(*reason),
-            Outcome::Unknown => Self::Unknown,
+            Some(Ok(Outcome::Applied(_))) => Self::Applied,
+            Some(Ok(Outcome::NotApplied(reason))) => Self::NotApplied(*reason),
+            Some(Ok(Outcome::Unknown)) => Self::Unknown,
+            Some(Err(error)) => {
+                check_error(error);
+                Self::Failed
+            }
+            None => Self::Dropped,
         }
     }
 
@@ -288,36 +241,6 @@ impl Reported {
     }
 }
 
-/// Changes numbers until no more faults happen, or the client has ended.
-async fn count(process: Process, client: Client, calls: PendingCalls, ledger: Rc<RefCell<Ledger>>) {
-    let mut audit = Audit::new(&process, &client);
-    let block = process.rng(|rng| rng.between(1, 4));
-    let block = u32::try_from(block).ok().and_then(NonZeroU32::new).expect("it is small and not zero");
-    let mut ids = IdAllocator::new(AtomicNumber::new(&client, IDS).expect("the path is fine"), block);
-    _ = client.create("/accounts", b"").await;
-    while is_active(&process, &client) {
-        let call = calls.begin(&process, "to count".into());
-        if process.rng(|rng| rng.once_in(25)) {
-            add_at_once(&process, &client, &calls, &ledger);
-        }
-        match process.rng(|rng| rng.below(9)) {
-            8 => transfer(&process, &client, &mut audit).await,
-            0 => take(&process, &client, &mut ids, &ledger).await,
-            1..=3 => log(&process, &client, &mut audit).await,
-            _ => add(&process, &client, &mut audit, &ledger).await,
-        }
-        drop(call);
-        let most = process.rng(|rng| rng.choose(&[0, 20, 400]));
-        let pause = process.rng(|rng| rng.millis(0, most));
-        if client.sleep(pause).await.is_err() {
-            return;
-        }
-    }
-    // The client stays until all processes must leave, so that the check at rest sees what it
-    // leaves behind.
-    process.reached(Phase::Leaving).await;
-}
-
 fn policy(rng: &mut Rng) -> RetryPolicy {
     let policy = if rng.once_in(2) { RetryPolicy::default() } else { RetryPolicy::fixed(rng.millis(0, 50)) };
     match rng.below(8) {
@@ -328,223 +251,193 @@ fn policy(rng: &mut Rng) -> RetryPolicy {
     }
 }
 
-/// Adds to a random number.
-async fn add(process: &Process, client: &Client, audit: &mut Audit, ledger: &Rc<RefCell<Ledger>>) {
-    let index = process.rng(|rng| rng.below(SHARED));
-    let (path, layout, is_twice) = NUMBERS[index];
-    let effect = if is_twice {
-        Effect::AtLeastOnce
-    } else {
-        process.rng(|rng| rng.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce]))
-    };
-    let retry = process.rng(policy);
-    let number = AtomicNumber::new(client, path).expect("the path is fine").layout(layout).effect(effect).retry(retry);
-    let delta = process.rng(|rng| rng.choose(&[1, 1, 1, 2]));
-    let declines = process.rng(|rng| rng.once_in(20));
-    let polls = process.rng(|rng| if rng.once_in(8) { rng.below(8) } else { usize::MAX });
-
-    let session = client.session();
-    let entry = Entry::begin(ledger, index, delta);
-    let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
-    let outcome = for_some_polls(adding, polls).await;
-
-    let reported = match &outcome {
-        None => Reported::Dropped,
-        Some(Ok(outcome)) => Reported::of(outcome),
-        Some(Err(error)) => {
-            let is_expected = matches!(error, NumberError::Client(error) if is_expected(process, client, error));
-            process.ensure(is_expected, "number", || format!("adding to {path} fails: {error}"));
-            Reported::Failed
-        }
-    };
-    let changes = audit.check(path, reported, effect);
-    match reported {
-        Reported::Applied => entry.settle(true),
-        Reported::NotApplied(_) | Reported::Failed => entry.settle(false),
-        Reported::Unknown | Reported::Dropped => {}
-    }
-    match reported {
-        Reported::Applied => process.count(match (effect, changes) {
-            (Effect::ExactlyOnce, _) => "added once",
-            (_, 2..) => "added twice",
-            _ => "added",
-        }),
-        Reported::NotApplied(Reason::Declined) => process.count("not added: declined"),
-        Reported::NotApplied(_) => process.count("not added: gave up"),
-        Reported::Unknown => {
-            process.count(if changes > 0 { "unknown, and added" } else { "unknown, and not added" });
-            if effect == Effect::ExactlyOnce {
-                process.count("unknown, of what was to be once");
-                let had_no_time = retry.pause(1, Duration::MAX, 0).is_none();
-                if !had_no_time && client.session() == session && !is_over(client) {
-                    process.fail(
-                        "exactly once",
-                        format!("the outcome of {path} is unknown, in the same session and with time enough"),
-                    );
-                }
+impl Worker<Ledger> {
+    /// Changes numbers until no more faults happen, or the client has ended.
+    async fn run(self) {
+        let mut audit = Audit { states: self.client.states(), sessions: BTreeSet::new(), accounts: BTreeMap::new() };
+        let block = NonZeroU32::new(self.choose(&[1, 2, 3, 4])).expect("it is not zero");
+        let mut ids = IdAllocator::new(self.atomic(IDS), block);
+        self.create_all(&["/accounts"]).await;
+        while self.is_active() {
+            let call = self.begin("to count");
+            if self.once_in(25) {
+                self.add_at_once();
             }
-        }
-        Reported::Dropped => process.count("change dropped"),
-        Reported::Failed => {}
-    }
-    if let Some(Ok(Outcome::Applied(counted))) = outcome {
-        let is_new = ledger.borrow_mut().numbers[index].results.insert(counted.after);
-        let is_sum = counted.after == counted.before + delta;
-        if !is_new || !is_sum {
-            process.fail("number", format!("adding {delta} to {path} gives {counted:?}, which another client has got"));
-        }
-    }
-}
-
-/// Starts tasks that add to one number at about the same time, and with the same settings.
-fn add_at_once(process: &Process, client: &Client, calls: &PendingCalls, ledger: &Rc<RefCell<Ledger>>) {
-    let effect = process.rng(|rng| rng.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce]));
-    let number = AtomicNumber::new(client, NUMBERS[SHARED].0).expect("the path is fine");
-    let number = number.effect(effect).retry(process.rng(policy));
-    for _ in 0..process.rng(|rng| rng.between(2, 4)) {
-        let call = calls.begin(process, "to add".into());
-        let (task, client, number, ledger) = (process.clone(), client.clone(), number.clone(), ledger.clone());
-        process.spawn(async move {
-            let pause = task.rng(|rng| rng.choose(&[0, 0, 5, 30]));
-            _ = client.sleep(Duration::from_millis(pause)).await;
-            add_beside_others(&task, &client, &number, &ledger).await;
+            match self.below(9) {
+                8 => self.transfer(&mut audit).await,
+                0 => self.take(&mut ids).await,
+                1..=3 => self.log(&mut audit).await,
+                _ => self.add(&mut audit).await,
+            }
             drop(call);
-        });
-    }
-}
-
-/// Adds to the [`SHARED`] number, or gives up at any time. No two additions may report the same
-/// step of the number.
-async fn add_beside_others(process: &Process, client: &Client, number: &AtomicNumber, ledger: &Rc<RefCell<Ledger>>) {
-    let delta = process.rng(|rng| rng.choose(&[1, 2, 3]));
-    let limit = process.rng(|rng| if rng.once_in(5) { rng.millis(0, 30) } else { Duration::from_secs(3_600) });
-    let entry = Entry::begin(ledger, SHARED, delta);
-    match client.timeout(limit, number.add(delta)).await {
-        Ok(Ok(Outcome::Applied(counted))) => {
-            entry.settle(true);
-            process.count("added beside others");
-            let results = &mut ledger.borrow_mut().numbers[SHARED].results;
-            let is_new = (counted.before..counted.after).all(|step| results.insert(step));
-            let is_right = is_new && counted.after == counted.before + delta;
-            process.ensure(is_right, "number", || format!("adding {delta} beside others gives {counted:?}"));
-        }
-        Ok(Ok(Outcome::NotApplied(_))) => entry.settle(false),
-        Ok(Ok(Outcome::Unknown)) => process.count("unknown beside others"),
-        Ok(Err(error)) => {
-            entry.settle(false);
-            let is_expected = matches!(&error, NumberError::Client(error) if is_expected(process, client, error));
-            process.ensure(is_expected, "number", || format!("adding beside others fails: {error}"));
-        }
-        Err(_) => process.count("change dropped"),
-    }
-}
-
-/// Takes an id.
-async fn take(process: &Process, client: &Client, ids: &mut IdAllocator, ledger: &Rc<RefCell<Ledger>>) {
-    let polls = process.rng(|rng| if rng.once_in(8) { rng.below(8) } else { usize::MAX });
-    match for_some_polls(ids.take(), polls).await {
-        Some(Ok(id)) => {
-            process.count("id taken");
-            if !ledger.borrow_mut().ids.insert(id) {
-                process.fail("ids", format!("{id} was taken twice"));
+            if !self.pause(self.choose(&[0, 20, 400])).await {
+                return;
             }
         }
-        Some(Err(error)) => {
-            let is_expected = matches!(&error, NumberError::Client(error) if is_expected(process, client, error));
-            process.ensure(is_expected, "ids", || format!("taking an id fails: {error}"));
-        }
-        None => {}
+        self.stay().await;
     }
-}
 
-/// Transfers an amount from one account to the other.
-async fn transfer(process: &Process, client: &Client, audit: &mut Audit) {
-    let [from, to] = ACCOUNTS;
-    let retry = process.rng(policy);
-    let amount = process.rng(|rng| rng.choose(&[-1, 1]));
-    let looks_elsewhere = process.rng(|rng| rng.once_in(4));
-    let polls = process.rng(|rng| if rng.once_in(8) { rng.below(12) } else { usize::MAX });
-    let transferring = transact(client, retry, async |nodes: &mut Transaction| {
-        if looks_elsewhere {
-            nodes.read(ABSENT).await?;
-        }
-        for (path, amount) in [(from, -amount), (to, amount)] {
-            let balance = nodes.read(path).await?.unwrap_or_default();
-            let balance = read(NumberLayout::Decimal, &balance).unwrap_or(i64::MAX / 2);
-            nodes.write(path, (balance + amount).to_string())?;
-        }
-        Ok(())
-    });
-    let outcome = for_some_polls(transferring, polls).await;
-
-    let reported = match &outcome {
-        None => Reported::Dropped,
-        Some(Ok(outcome)) => Reported::of(outcome),
-        // The parent of the accounts does not exist yet.
-        Some(Err(Error::Server(ErrorCode::NoNode))) => Reported::Failed,
-        Some(Err(error)) => {
-            process.ensure(is_expected(process, client, error), "transaction", || format!("a transfer fails: {error}"));
-            Reported::Failed
-        }
-    };
-    let changes = audit.check(from, reported, Effect::AtMostOnce);
-    match reported {
-        Reported::Applied => process.count("transferred"),
-        Reported::NotApplied(_) => process.count("not transferred: gave up"),
-        Reported::Unknown if changes > 0 => process.count("unknown, and transferred"),
-        Reported::Unknown => process.count("unknown, and not transferred"),
-        Reported::Failed | Reported::Dropped => {}
+    fn atomic(&self, path: &str) -> AtomicNumber {
+        AtomicNumber::new(&self.client, path).expect("the path is fine")
     }
-}
 
-/// Changes the log in a random way.
-async fn log(process: &Process, client: &Client, audit: &mut Audit) {
-    let has_unique_writes = process.rng(|rng| rng.once_in(2));
-    let line =
-        if has_unique_writes { format!("{}.{}\n", process.number(), process.rng(Rng::number)) } else { "x\n".into() };
-    let effect = process
-        .rng(|rng| rng.choose(&[Effect::AtMostOnce, Effect::AtMostOnce, Effect::AtLeastOnce, Effect::ExactlyOnce]));
-    let retry = process.rng(policy);
-    let mut update = Update::new(client, LOG).expect("the path is fine").effect(effect).retry(retry);
-    if has_unique_writes {
-        update = update.unique_writes();
+    fn check_number_error(&self, error: &NumberError) {
+        match error {
+            NumberError::Client(error) => self.check_error(error),
+            error => self.violate(error.to_string()),
+        }
     }
-    let what = process.rng(|rng| rng.below(12));
-    let polls = process.rng(|rng| if rng.once_in(8) { rng.below(8) } else { usize::MAX });
 
-    let mut is_deletion = false;
-    let changing = update.run(|found| {
-        let change = match (what, found) {
-            (0..=2, _) => Change::Delete,
-            (3, _) => Change::None,
-            (_, Some(found)) if found.data.len() < LOG_LIMIT => Change::set([&*found.data, line.as_bytes()].concat()),
-            (_, Some(_) | None) => Change::Set(Bytes::from(line.clone())),
-        };
-        is_deletion = change == Change::Delete;
-        change
-    });
-    let outcome = for_some_polls(changing, polls).await;
+    /// Adds to a random number.
+    async fn add(&self, audit: &mut Audit) {
+        let index = self.below(SHARED);
+        let ((path, layout, is_twice), record) = (NUMBERS[index], &self.shared.numbers[index]);
+        let effect =
+            if is_twice { Effect::AtLeastOnce } else { self.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce]) };
+        let retry = self.rng(policy);
+        let number = self.atomic(path).layout(layout).effect(effect).retry(retry);
+        let (delta, declines) = (self.choose(&[1, 1, 1, 2]), self.once_in(20));
 
-    let reported = match &outcome {
-        None => Reported::Dropped,
-        Some(Ok(outcome)) => Reported::of(outcome),
-        Some(Err(error)) => {
-            let found = if is_expected(process, client, error) {
-                Ok(())
-            } else {
-                Err(Violation::new("update", format!("changing {LOG} fails: {error}")))
+        let session = self.client.session();
+        record.borrow_mut().perhaps += delta;
+        let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
+        let outcome = for_some_polls(adding, self.rarely_few_polls(8, 8)).await;
+
+        let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(error));
+        let changes = audit.check(self, path, reported, effect);
+        record.borrow_mut().settle(delta, reported);
+        match reported {
+            Reported::Applied if effect == Effect::ExactlyOnce => self.count("added once"),
+            Reported::Applied => self.count(if changes > 1 { "added twice" } else { "added" }),
+            Reported::NotApplied(Reason::Declined) => self.count("not added: declined"),
+            Reported::NotApplied(_) => self.count("not added: gave up"),
+            Reported::Unknown => self.count(if changes > 0 { "unknown, and added" } else { "unknown, and not added" }),
+            Reported::Dropped => self.count("change dropped"),
+            Reported::Failed => {}
+        }
+        if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
+            self.count("unknown, of what was to be once");
+            let had_no_time = retry.pause(1, Duration::MAX, 0).is_none();
+            self.ensure(had_no_time || self.client.session() != session || self.is_over(), "exactly once", || {
+                format!("the outcome of {path} is unknown, in the same session and with time enough")
+            });
+        }
+        if let Some(Ok(Outcome::Applied(counted))) = outcome {
+            let is_right = record.borrow_mut().results.insert(counted.after) && counted.after == counted.before + delta;
+            self.require(is_right, || {
+                format!("adding {delta} to {path} gives {counted:?}, which another client has got")
+            });
+        }
+    }
+
+    /// Starts tasks that add to one number at about the same time, and with the same settings.
+    fn add_at_once(&self) {
+        let effect = self.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce]);
+        let number = self.atomic(NUMBERS[SHARED].0).effect(effect).retry(self.rng(policy));
+        for _ in 0..self.between(2, 4) {
+            self.spawn(self.clone().add_beside_others(number.clone()));
+        }
+    }
+
+    /// Adds to the [`SHARED`] number, or gives up at any time. No two additions may report the same
+    /// step of the number.
+    async fn add_beside_others(self, number: AtomicNumber) {
+        let _call = self.begin("to add");
+        self.sleep(Duration::from_millis(self.choose(&[0, 0, 5, 30]))).await;
+        let (delta, record) = (self.choose(&[1, 2, 3]), &self.shared.numbers[SHARED]);
+        let limit = if self.once_in(5) { self.millis(0, 30) } else { Duration::from_secs(3_600) };
+        record.borrow_mut().perhaps += delta;
+        let outcome = self.client.timeout(limit, number.add(delta)).await.ok();
+        record.borrow_mut().settle(delta, Reported::of(outcome.as_ref(), |error| self.check_number_error(error)));
+        match outcome {
+            Some(Ok(Outcome::Applied(counted))) => {
+                self.count("added beside others");
+                let is_new = (counted.before..counted.after).all(|step| record.borrow_mut().results.insert(step));
+                let is_right = is_new && counted.after == counted.before + delta;
+                self.require(is_right, || format!("adding {delta} beside others gives {counted:?}"));
+            }
+            Some(Ok(Outcome::Unknown)) => self.count("unknown beside others"),
+            Some(_) => {}
+            None => self.count("change dropped"),
+        }
+    }
+
+    /// Takes an id.
+    async fn take(&self, ids: &mut IdAllocator) {
+        match for_some_polls(ids.take(), self.rarely_few_polls(8, 8)).await {
+            Some(Ok(id)) => {
+                self.count("id taken");
+                self.ensure(self.shared.ids.borrow_mut().insert(id), "ids", || format!("{id} was taken twice"));
+            }
+            Some(Err(error)) => self.check_number_error(&error),
+            None => {}
+        }
+    }
+
+    /// Transfers an amount from one account to the other.
+    async fn transfer(&self, audit: &mut Audit) {
+        let [from, to] = ACCOUNTS;
+        let (retry, amount, looks_elsewhere) = (self.rng(policy), self.choose(&[-1, 1]), self.once_in(4));
+        let transferring = transact(&self.client, retry, async |nodes: &mut Transaction| {
+            if looks_elsewhere {
+                nodes.read(ABSENT).await?;
+            }
+            for (path, amount) in [(from, -amount), (to, amount)] {
+                let balance = nodes.read(path).await?.unwrap_or_default();
+                let balance = read(NumberLayout::Decimal, &balance).unwrap_or(i64::MAX / 2);
+                nodes.write(path, (balance + amount).to_string())?;
+            }
+            Ok(())
+        });
+        let outcome = for_some_polls(transferring, self.rarely_few_polls(8, 12)).await;
+
+        let reported = Reported::of(outcome.as_ref(), |error| match error {
+            // The parent of the accounts does not exist yet.
+            Error::Server(ErrorCode::NoNode) => {}
+            error => self.check_error(error),
+        });
+        let changes = audit.check(self, from, reported, Effect::AtMostOnce);
+        match reported {
+            Reported::Applied => self.count("transferred"),
+            Reported::NotApplied(_) => self.count("not transferred: gave up"),
+            Reported::Unknown if changes > 0 => self.count("unknown, and transferred"),
+            Reported::Unknown => self.count("unknown, and not transferred"),
+            Reported::Failed | Reported::Dropped => {}
+        }
+    }
+
+    /// Changes the log in a random way.
+    async fn log(&self, audit: &mut Audit) {
+        let is_unique = self.once_in(2);
+        let line = if is_unique { format!("{}.{}\n", self.number(), self.rng(Rng::number)) } else { "x\n".into() };
+        let effect = self.choose(&[Effect::AtMostOnce, Effect::AtMostOnce, Effect::AtLeastOnce, Effect::ExactlyOnce]);
+        let update = Update::new(&self.client, LOG).expect("the path is fine").effect(effect).retry(self.rng(policy));
+        let update = if is_unique { update.unique_writes() } else { update };
+        let what = self.below(12);
+
+        let mut is_deletion = false;
+        let changing = update.run(|found| {
+            let change = match (what, found) {
+                (0..=2, _) => Change::Delete,
+                (3, _) => Change::None,
+                (_, Some(old)) if old.data.len() < LOG_LIMIT => Change::set([&*old.data, line.as_bytes()].concat()),
+                (_, Some(_) | None) => Change::Set(Bytes::from(line.clone())),
             };
-            process.expect(found);
-            Reported::Failed
+            is_deletion = change == Change::Delete;
+            change
+        });
+        let outcome = for_some_polls(changing, self.rarely_few_polls(8, 8)).await;
+
+        let reported = Reported::of(outcome.as_ref(), |error| self.check_error(error));
+        let changes = audit.check(self, LOG, reported, effect);
+        match reported {
+            Reported::Applied if is_deletion => self.count("log deleted"),
+            Reported::Applied => self.count(if is_unique { "logged by a telling write" } else { "logged" }),
+            Reported::NotApplied(Reason::Declined) => self.count("not logged: declined"),
+            Reported::NotApplied(_) => self.count("not logged: gave up"),
+            Reported::Unknown if changes > 0 => self.count("unknown, and logged"),
+            Reported::Unknown => self.count("unknown, and not logged"),
+            Reported::Failed | Reported::Dropped => {}
         }
-    };
-    let changes = audit.check(LOG, reported, effect);
-    match reported {
-        Reported::Applied if is_deletion => process.count("log deleted"),
-        Reported::Applied => process.count(if has_unique_writes { "logged by a telling write" } else { "logged" }),
-        Reported::NotApplied(Reason::Declined) => process.count("not logged: declined"),
-        Reported::NotApplied(_) => process.count("not logged: gave up"),
-        Reported::Unknown => process.count(if changes > 0 { "unknown, and logged" } else { "unknown, and not logged" }),
-        Reported::Failed | Reported::Dropped => {}
     }
 }

@@ -1,21 +1,21 @@
 //! Releases: all clients publish, roll back, delete old releases, and follow the current one. No
 //! client ever sees a mix of two releases.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::Rc;
-use std::time::Duration;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use zk_proto::{
     Zxid,
-    client::{Builder, Client, Error, OnExpiry},
+    client::Error,
     code::ErrorCode,
     recipes::{CodecError, ConfigReleases, FollowedRelease, Outcome, Reason, ReleaseCodec, ReleaseView, Settings},
 };
 
-use super::common::{PendingCalls, check_error, for_some_polls, is_active};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::script::{Script, Worker};
+use super::values::was_as_expected;
+use crate::sim::futures::for_some_polls;
+use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload, report::ensure};
 
 const PATH: &str = "/config";
 const CURRENT: &str = "/config/current";
@@ -24,6 +24,9 @@ const WRITING: &str = "/config/writing";
 
 /// The version that validation rejects.
 const UNWANTED: u64 = 13;
+
+/// How many settings are written in one transaction.
+const BATCH: usize = 3;
 
 /// Releases of configurations.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,32 +38,30 @@ impl Workload for Publishing {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "seen",
+            "seen stale",
+            "seen absent",
+            "seen rejected, with an older value",
+            "published",
+            "published in several steps",
+            "published as expected",
+            "not published: it was not as expected",
+            "switched",
+            "not switched",
+            "outcome unknown",
+            "dropped",
+            "pruned",
+            "damaged",
+            "pointer deleted",
+            "newest at rest",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(ReleaseApp::default())
+        Publications::default().into_application()
     }
 }
-
-const COUNTERS: &[&str] = &[
-    "seen",
-    "seen stale",
-    "seen absent",
-    "seen rejected, with an older value",
-    "published",
-    "published in several steps",
-    "published as expected",
-    "not published: it was not as expected",
-    "switched",
-    "not switched",
-    "outcome unknown",
-    "dropped",
-    "pruned",
-    "damaged",
-    "pointer deleted",
-    "newest at rest",
-];
 
 /// A version has as many settings as its number says. Each setting contains that number and the
 /// publication.
@@ -77,7 +78,8 @@ impl ReleaseCodec for Versions {
     type Value = Version;
 
     fn read(&self, settings: &Settings) -> Result<Version, CodecError> {
-        let first = settings.values().next().and_then(version).ok_or_else(|| CodecError::new("nothing"))?;
+        let first =
+            settings.values().next().and_then(|data| version(data)).ok_or_else(|| CodecError::new("nothing"))?;
         if size(first.number) != settings.len() as u64 || settings.values().any(|data| version(data) != Some(first)) {
             // The workload must see an incomplete release instead of having it rejected. So it
             // becomes a version that the check recognizes.
@@ -98,108 +100,51 @@ fn size(number: u64) -> u64 {
     1 + number % 6
 }
 
-#[derive(Clone, Default)]
-struct Known(Rc<RefCell<PublicationRecord>>);
-
 #[derive(Default)]
-struct PublicationRecord {
-    publications: u64,
+struct Publications {
+    count: Cell<u64>,
     /// The names of releases that were damaged.
-    damaged: Vec<String>,
-    /// The outcomes of publications: `true` for applied, `false` for not applied.
-    outcomes: BTreeMap<u64, bool>,
-    checked: Zxid,
+    damaged: RefCell<BTreeSet<String>>,
+    /// The publications that were reported as not applied.
+    failed: RefCell<BTreeSet<u64>>,
 }
 
-#[derive(Default)]
-struct ReleaseApp {
-    calls: PendingCalls,
-    known: Known,
-}
+impl Script for Publications {
+    const CHECK: &'static str = "releases";
 
-impl Application for ReleaseApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
-    }
-
-    fn start(&mut self, process: Process, client: Client) {
+    fn start(worker: Worker<Self>) {
         for _ in 0..2 {
-            let (calls, known) = (self.calls.clone(), self.known.clone());
-            process.spawn(write(process.clone(), client.clone(), calls, known));
+            worker.spawn(worker.clone().write());
         }
-        process.spawn(watch(process.clone(), client, self.calls.clone(), self.known.clone()));
+        worker.spawn(worker.clone().watch());
     }
 
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        let mut record = self.known.0.borrow_mut();
-        let since = std::mem::replace(&mut record.checked, oracle.last());
-        if oracle.last() <= since {
+    fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        if !change.path.starts_with(PATH) {
             return Ok(());
         }
-        let is_concerned = oracle.changes_since(since).iter().any(|change| change.path.starts_with(PATH));
-        if !is_concerned {
-            return Ok(());
+        if let Some(name) = change.path.strip_prefix(RELEASES).and_then(|name| name.strip_prefix('/')) {
+            let is_leaving = oracle.data_at(&change.path, change.zxid).starts_with(b"leaving");
+            let is_wrong = is_leaving && oracle.node_at(&format!("{WRITING}/{name}"), change.zxid).is_some();
+            ensure(!is_wrong, Self::CHECK, || format!("{name} is marked for deletion while a client writes it"))?;
         }
-        check_marked_for_deletion(oracle, since)?;
-        check_current(oracle, &record)?;
-        check_outcomes(oracle, &record)
-    }
-
-    fn check_at_rest(&mut self, _: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
-    }
-}
-
-/// Checks that no release is marked for deletion while a client writes it.
-fn check_marked_for_deletion(oracle: &Oracle, since: Zxid) -> Result<(), Violation> {
-    for change in oracle.changes_since(since) {
-        let Some(name) = change.path.strip_prefix(RELEASES).and_then(|name| name.strip_prefix('/')) else { continue };
-        let state = oracle.node_at(&change.path, change.zxid);
-        let is_leaving = state.and_then(|state| state.data.as_deref()).is_some_and(|data| data.starts_with(b"leaving"));
-        if is_leaving && oracle.node_at(&format!("{WRITING}/{name}"), change.zxid).is_some() {
-            return Err(Violation::new("releases", format!("{name} is marked for deletion while a client writes it")));
+        let Some(name) = current(oracle, oracle.last()) else { return Ok(()) };
+        if let Some(version) = (&*change.path == CURRENT).then(|| published(oracle, &name)).flatten() {
+            let has_failed = self.failed.borrow().contains(&version.publication);
+            ensure(!has_failed, Self::CHECK, || format!("{version:?} was not published, and is current"))?;
         }
+        if self.damaged.borrow().contains(&name) { Ok(()) } else { check_current(oracle, &name) }
     }
-    Ok(())
 }
 
 /// Checks that the current release is complete, and from one publication.
-fn check_current(oracle: &Oracle, record: &PublicationRecord) -> Result<(), Violation> {
-    let Some(name) = current(oracle, oracle.last()) else { return Ok(()) };
-    if record.damaged.contains(&name) {
-        return Ok(());
-    }
+fn check_current(oracle: &Oracle, name: &str) -> Result<(), Violation> {
     let release = format!("{RELEASES}/{name}");
-    let wrong = |what: &str| Err(Violation::new("releases", format!("{name} is the current release, and {what}")));
-    let Some(node) = oracle.node(&release) else { return wrong("not there") };
-    let text = node.data.as_deref().unwrap_or_default();
-    if !text.starts_with(b"published ") {
-        return wrong(&format!("says {:?}", String::from_utf8_lossy(text)));
-    }
-    let found: Vec<_> =
-        oracle.children(&release).map(|path| oracle.node(path).and_then(|node| node.data.clone())).collect();
-    let Some(version) = found.first().and_then(|data| version(data.as_ref()?)) else { return wrong("is empty") };
-    let is_whole = u64::try_from(found.len()) == Ok(size(version.number));
-    if is_whole && found.iter().all(|data| data == &found[0]) { Ok(()) } else { wrong(&format!("has {found:?}")) }
-}
-
-/// Checks that each applied publication was current exactly once, and that each one that failed
-/// never was.
-fn check_outcomes(oracle: &Oracle, record: &PublicationRecord) -> Result<(), Violation> {
-    let pointed_to = oracle.changes_since(Zxid(oracle.last().0 - 1)).iter().any(|change| &*change.path == CURRENT);
-    if !pointed_to {
-        return Ok(());
-    }
-    let Some(version) = current(oracle, oracle.last()).and_then(|name| published(oracle, &name)) else { return Ok(()) };
-    if record.outcomes.get(&version.publication) == Some(&false) {
-        let what = format!("{version:?} was not published, and is current");
-        return Err(Violation::new("releases", what));
-    }
-    Ok(())
+    let state = String::from_utf8_lossy(oracle.data(&release));
+    let found: Vec<_> = oracle.children(&release).map(|path| version(oracle.data(path))).collect();
+    let first = found.first().copied().flatten().filter(|first| size(first.number) == found.len() as u64);
+    let is_whole = state.starts_with("published ") && first.is_some() && found.iter().all(|other| *other == first);
+    ensure(is_whole, "releases", || format!("{name} is the current release, says {state:?}, and has {found:?}"))
 }
 
 /// Returns the release that was current at a transaction.
@@ -208,7 +153,7 @@ fn current(oracle: &Oracle, at: Zxid) -> Option<String> {
     std::str::from_utf8(&data).ok()?.split(' ').next().map(str::to_string)
 }
 
-fn version(data: &Bytes) -> Option<Version> {
+fn version(data: &[u8]) -> Option<Version> {
     let (publication, number) = std::str::from_utf8(data).ok()?.split_once(' ')?;
     Some(Version { publication: publication.parse().ok()?, number: number.parse().ok()? })
 }
@@ -227,285 +172,158 @@ fn published(oracle: &Oracle, name: &str) -> Option<Version> {
     states.into_iter().flatten().find_map(|state| version(state.data.as_ref()?))
 }
 
-/// How many settings are written in one transaction.
-const BATCH: usize = 3;
-
-fn releases(process: &Process, client: &Client) -> ConfigReleases<Versions> {
-    let keep = process.rng(|rng| 1 + rng.below(3));
-    ConfigReleases::new(client, PATH, Versions).expect("the path is fine").keep(keep).batch(BATCH)
-}
-
-/// Follows the current release, for a while at a time.
-async fn watch(process: Process, client: Client, calls: PendingCalls, known: Known) {
-    while is_active(&process, &client) {
-        let followed = releases(&process, &client).follow().expect("the path is fine");
-        let mut before = followed.current();
-        for _ in 0..process.rng(|rng| rng.between(1, 30)) {
-            let limit = process.rng(|rng| rng.millis(0, 3_000));
-            match client.timeout(limit, followed.changed(&before)).await {
-                Ok(Ok(seen)) => {
-                    process.expect(check_view(&process, &before, &seen, &known));
-                    before = seen;
-                }
-                Ok(Err(error)) | Err(error) => {
-                    if !matches!(error, Error::TimedOut { .. }) {
-                        check_error(&process, "releases", &client, &error);
-                        break;
-                    }
-                }
-            }
-            if process.phase() > Phase::Trouble {
-                break;
-            }
-        }
-        if process.phase() > Phase::Trouble {
-            await_convergence(&process, &client, &followed, calls.clone()).await;
-        }
-    }
-    process.reached(Phase::Leaving).await;
-}
-
-/// Waits until the newest release is seen, once no client publishes any more.
-async fn await_convergence(
-    process: &Process,
-    client: &Client,
-    followed: &FollowedRelease<Version>,
-    calls: PendingCalls,
-) {
-    // Writers may still finish a change.
-    if client.sleep(Duration::from_secs(10)).await.is_err() {
-        return;
-    }
-    let _call = calls.begin(process, "to see the newest release".to_string());
-    let mut seen = followed.current();
-    loop {
-        let newest = process.oracle(|oracle| oracle.node(CURRENT).map(|node| node.mzxid));
-        if seen.set_by() == newest && !seen.is_stale() && !is_denied(&seen) {
-            return process.count("newest at rest");
-        }
-        match followed.changed(&seen).await {
-            Ok(newer) => seen = newer,
-            Err(error) => return check_error(process, "releases", client, &error),
-        }
-    }
-}
-
 /// Returns whether a view says that the client may not read the release.
 fn is_denied(view: &ReleaseView<Version>) -> bool {
     view.rejected() == Some(&CodecError::new(ErrorCode::NoAuth))
 }
 
-/// Checks a view against the committed history.
-fn check_view(
-    process: &Process,
-    before: &ReleaseView<Version>,
-    seen: &ReleaseView<Version>,
-    known: &Known,
-) -> Result<(), Violation> {
-    let wrong = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {before:?}")));
-    if seen.is_stale() {
-        process.count("seen stale");
+impl Worker<Publications> {
+    fn releases(&self) -> ConfigReleases<Versions> {
+        let releases = ConfigReleases::new(&self.client, PATH, Versions).expect("the path is fine");
+        releases.keep(self.between(1, 3)).batch(BATCH)
     }
-    let Some(set_by) = seen.set_by() else {
-        process.count("seen absent");
-        return if seen.value().is_some() || seen.rejected().is_some() {
-            wrong("something of nothing")
-        } else {
-            Ok(())
-        };
-    };
-    // Within a session reads never go back, and the next session begins where the last one ended.
-    if before.set_by().is_some_and(|before| set_by < before) {
-        return wrong("an older release");
-    }
-    let (name, version) = process.oracle(|oracle| {
-        let name = current(oracle, set_by);
-        (name.clone(), name.and_then(|name| published(oracle, &name)))
-    });
-    let (Some(name), Some(version)) = (name, version) else { return wrong("a pointer to nothing") };
-    let is_damaged = known.0.borrow().damaged.contains(&name);
-    match seen.rejected() {
-        Some(_) if version.number == UNWANTED || is_damaged => {
-            if seen.value().is_some() {
-                process.count("seen rejected, with an older value");
-            }
-            Ok(())
-        }
-        Some(_) if is_denied(seen) && process.is_refusal(&Error::Server(ErrorCode::NoAuth)) => Ok(()),
-        Some(_) => wrong("a good release that was rejected"),
-        None if version.number == UNWANTED => wrong("an unwanted release"),
-        None if seen.name() != Some(&*name) || seen.value() != Some(&version) => wrong("not what was current"),
-        None => {
-            process.count("seen");
-            Ok(())
-        }
-    }
-}
 
-/// Publishes in a random way, rolls back, deletes, or damages a release.
-async fn write(process: Process, client: Client, calls: PendingCalls, known: Known) {
-    let followed = releases(&process, &client).follow().expect("the path is fine");
-    while is_active(&process, &client) {
-        let releases = releases(&process, &client);
-        let call = calls.begin(&process, "to write releases".to_string());
-        match process.rng(|rng| rng.below(20)) {
-            0 => damage(&process, &client, &followed, &known).await,
-            1 => {
-                if client.delete(CURRENT).await.is_ok() {
-                    process.count("pointer deleted");
-                }
+    /// Follows the current release, for a while at a time.
+    async fn watch(self) {
+        let check = |before: &_, seen: &_| self.expect(self.check_view(before, seen));
+        let is_newest = |seen: &ReleaseView<Version>, oracle: &Oracle| {
+            seen.set_by() == oracle.node(CURRENT).map(|node| node.mzxid) && !seen.is_stale() && !is_denied(seen)
+        };
+        while self.is_active() {
+            let followed = self.releases().follow().expect("the path is fine");
+            let changed = async |before: &_| followed.changed(before).await;
+            self.follow_views(30, || followed.current(), changed, check, is_newest).await;
+        }
+        self.stay().await;
+    }
+
+    /// Checks a view against the committed history.
+    fn check_view(&self, before: &ReleaseView<Version>, seen: &ReleaseView<Version>) -> Result<(), Violation> {
+        let wrong = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {before:?}")));
+        self.count_if(seen.is_stale(), "seen stale");
+        let Some(set_by) = seen.set_by() else {
+            self.count("seen absent");
+            let is_empty = seen.value().is_none() && seen.rejected().is_none();
+            return if is_empty { Ok(()) } else { wrong("something of nothing") };
+        };
+        // Within a session reads never go back, and the next session begins where the last one
+        // ended.
+        if before.set_by().is_some_and(|before| set_by < before) {
+            return wrong("an older release");
+        }
+        let name = self.oracle(|oracle| current(oracle, set_by));
+        let version = name.as_ref().and_then(|name| self.oracle(|oracle| published(oracle, name)));
+        let (Some(name), Some(version)) = (name, version) else { return wrong("a pointer to nothing") };
+        let is_damaged = self.shared.damaged.borrow().contains(&name);
+        match seen.rejected() {
+            Some(_) if version.number == UNWANTED || is_damaged => {
+                self.count_if(seen.value().is_some(), "seen rejected, with an older value");
+                Ok(())
             }
-            2..=5 => switch(&process, &client, &releases, &followed).await,
-            6 | 7 => match releases.prune().await {
-                Ok(0) => {}
-                Ok(_) => process.count("pruned"),
-                Err(error) => check_error(&process, "releases", &client, &error),
-            },
-            8 => {
-                let polls = process.rng(|rng| rng.below(12));
-                let version = next(&process, &known);
-                if for_some_polls(releases.publish(&version), polls).await.is_none() {
-                    process.count("dropped");
-                }
-            }
-            9..=13 => publish_after(&process, &client, &releases, &followed, &known).await,
-            _ => {
-                let version = next(&process, &known);
-                let outcome = releases.publish(&version).await;
-                count_outcome(&process, &client, version, "published", outcome, &known);
+            Some(_) if is_denied(seen) && self.is_refusal(&Error::Server(ErrorCode::NoAuth)) => Ok(()),
+            Some(_) => wrong("a good release that was rejected"),
+            None if version.number == UNWANTED => wrong("an unwanted release"),
+            None if seen.name() != Some(&*name) || seen.value() != Some(&version) => wrong("not what was current"),
+            None => {
+                self.count("seen");
+                Ok(())
             }
         }
-        drop(call);
-        let pause = process.rng(|rng| rng.millis(0, 2_000));
-        if client.sleep(pause).await.is_err() {
+    }
+
+    /// Publishes in random ways, rolls back, deletes, and damages releases.
+    async fn write(self) {
+        let followed = self.releases().follow().expect("the path is fine");
+        let write = async || {
+            let releases = self.releases();
+            let _call = self.begin("to write releases");
+            match self.below(20) {
+                0 => self.damage(&followed.current()).await,
+                1 => self.delete_as_operator(CURRENT, "pointer deleted").await,
+                2..=5 => self.switch(&releases, &followed).await,
+                6 | 7 => _ = self.count_if(self.ok(releases.prune().await) > Some(0), "pruned"),
+                8 => {
+                    let (polls, version) = (self.below(12), self.next_version());
+                    self.count_if(for_some_polls(releases.publish(&version), polls).await.is_none(), "dropped");
+                }
+                9..=13 => self.publish_after(&releases, &followed.current()).await,
+                _ => {
+                    let version = self.next_version();
+                    self.check_outcome(version, "published", releases.publish(&version).await);
+                }
+            }
+        };
+        if self.repeat(2_000, write).await {
+            drop(followed);
+            self.stay().await;
+        }
+    }
+
+    /// Returns a version that was not published before.
+    fn next_version(&self) -> Version {
+        let publication = self.shared.count.get() + 1;
+        self.shared.count.set(publication);
+        Version { publication, number: if self.once_in(8) { UNWANTED } else { self.below(12) as u64 } }
+    }
+
+    /// Publishes, and checks that the expected release was current before.
+    async fn publish_after(&self, releases: &ConfigReleases<Versions>, seen: &ReleaseView<Version>) {
+        let version = self.next_version();
+        let outcome = releases.publish_after(seen, &version).await;
+        self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not published: it was not as expected");
+        if let Ok(Outcome::Applied(name)) = &outcome {
+            let is_right = self.oracle(|oracle| {
+                let first = switches(oracle).find(|(_, current)| current == name);
+                first.is_some_and(|(at, _)| was_as_expected(oracle, CURRENT, at, seen.set_by()))
+            });
+            self.require(is_right, || format!("{name} was published, but did not replace {seen:?}"));
+        }
+        self.check_outcome(version, "published as expected", outcome);
+    }
+
+    async fn switch(&self, releases: &ConfigReleases<Versions>, followed: &FollowedRelease<Version>) {
+        let Some(names) = self.ok(releases.list().await).filter(|names| !names.is_empty()) else { return };
+        // The oldest release is the one that another client may be about to delete.
+        let name = &names[if self.once_in(2) { 0 } else { self.below(names.len()) }];
+        // The release may have been deleted since.
+        if !self.pause(100).await {
             return;
         }
-    }
-    drop(followed);
-    process.reached(Phase::Leaving).await;
-}
-
-/// Returns a version that was not published before.
-fn next(process: &Process, known: &Known) -> Version {
-    let mut record = known.0.borrow_mut();
-    record.publications += 1;
-    let number = if process.rng(|rng| rng.once_in(8)) { UNWANTED } else { process.rng(|rng| rng.number() % 12) };
-    Version { publication: record.publications, number }
-}
-
-async fn publish_after(
-    process: &Process,
-    client: &Client,
-    releases: &ConfigReleases<Versions>,
-    followed: &FollowedRelease<Version>,
-    known: &Known,
-) {
-    let (seen, version) = (followed.current(), next(process, known));
-    let outcome = releases.publish_after(&seen, &version).await;
-    if matches!(outcome, Ok(Outcome::NotApplied(_))) {
-        process.count("not published: it was not as expected");
-    }
-    if let Ok(Outcome::Applied(name)) = &outcome {
-        process.expect(process.oracle(|oracle| check_order(oracle, &seen, name)));
-    }
-    count_outcome(process, client, version, "published as expected", outcome, known);
-}
-
-/// Checks that the expected release was current before another one was published.
-fn check_order(oracle: &Oracle, seen: &ReleaseView<Version>, name: &str) -> Result<(), Violation> {
-    let first = switches(oracle).find(|(_, current)| current == name);
-    let Some((at, _)) = first else {
-        return Err(Violation::new("releases", format!("{name} was published, but never became current")));
-    };
-    let before = oracle.node_at(CURRENT, Zxid(at.0 - 1));
-    let expected = seen.set_by().and_then(|set_by| oracle.node_at(CURRENT, set_by));
-    match (before, expected) {
-        _ if before.map(|node| node.mzxid) == seen.set_by() => Ok(()),
-        // The server compares versions, which do not tell a node from a later node of that name.
-        (Some(before), Some(expected)) if before.czxid != expected.czxid && before.version == expected.version => {
-            Ok(())
+        let outcome = match self.once_in(2) {
+            true => releases.switch_after(&followed.current(), name).await,
+            false => releases.switch_to(name).await,
+        };
+        match self.ok(outcome) {
+            Some(Outcome::Applied(())) => self.count("switched"),
+            Some(Outcome::NotApplied(Reason::Declined)) => self.count("not switched"),
+            Some(Outcome::Unknown) => self.count("outcome unknown"),
+            Some(Outcome::NotApplied(_)) | None => {}
         }
-        _ => Err(Violation::new(
-            "releases",
-            format!("{name} was published over {before:?}, where {seen:?} was expected"),
-        )),
     }
-}
 
-async fn switch(
-    process: &Process,
-    client: &Client,
-    releases: &ConfigReleases<Versions>,
-    followed: &FollowedRelease<Version>,
-) {
-    let names = match releases.list().await {
-        Ok(names) => names,
-        Err(error) => return check_error(process, "releases", client, &error),
-    };
-    if names.is_empty() {
-        return;
+    /// Deletes a setting of the current release.
+    async fn damage(&self, seen: &ReleaseView<Version>) {
+        let Some(name) = seen.name().filter(|_| self.once_in(2)) else { return };
+        self.shared.damaged.borrow_mut().insert(name.to_string());
+        self.delete_as_operator(&format!("{RELEASES}/{name}/db%2F0"), "damaged").await;
     }
-    // The oldest release is the one that another client may be about to delete.
-    let index = process.rng(|rng| if rng.once_in(2) { 0 } else { rng.below(names.len()) });
-    // The release may have been deleted since.
-    let pause = process.rng(|rng| rng.millis(0, 100));
-    if client.sleep(pause).await.is_err() {
-        return;
-    }
-    let seen = followed.current();
-    let outcome = match process.rng(|rng| rng.once_in(2)) {
-        true => releases.switch_after(&seen, &names[index]).await,
-        false => releases.switch_to(&names[index]).await,
-    };
-    match outcome {
-        Ok(Outcome::Applied(())) => process.count("switched"),
-        Ok(Outcome::NotApplied(Reason::Declined)) => process.count("not switched"),
-        Ok(Outcome::NotApplied(_)) => {}
-        Ok(Outcome::Unknown) => process.count("outcome unknown"),
-        Err(error) => check_error(process, "releases", client, &error),
-    }
-}
 
-/// Deletes a setting of the current release.
-async fn damage(process: &Process, client: &Client, followed: &FollowedRelease<Version>, known: &Known) {
-    let seen = followed.current();
-    let Some(name) = seen.name().filter(|_| process.rng(|rng| rng.once_in(2))) else { return };
-    known.0.borrow_mut().damaged.push(name.to_string());
-    if client.delete(&format!("{RELEASES}/{name}/db%2F0")).await.is_ok() {
-        process.count("damaged");
-    }
-}
-
-fn count_outcome(
-    process: &Process,
-    client: &Client,
-    version: Version,
-    what: &'static str,
-    outcome: Result<Outcome<String>, Error>,
-    known: &Known,
-) {
-    let was_pointed_to = process.oracle(|oracle| {
-        switches(oracle).any(|(_, name)| published(oracle, &name).is_some_and(|found| found == version))
-    });
-    let wrong = |what: &str| process.fail("releases", format!("{version:?} {what}"));
-    match outcome {
-        Ok(Outcome::Applied(_)) => {
-            process.count(what);
-            if size(version.number) > BATCH as u64 {
-                process.count("published in several steps");
+    /// Checks that a publication became current if it was applied, and not if it was not.
+    fn check_outcome(&self, version: Version, counter: &'static str, outcome: Result<Outcome<String>, Error>) {
+        let was_current =
+            self.oracle(|oracle| switches(oracle).any(|(_, name)| published(oracle, &name) == Some(version)));
+        match self.ok(outcome) {
+            Some(Outcome::Applied(_)) => {
+                self.count(counter);
+                self.count_if(size(version.number) > BATCH as u64, "published in several steps");
+                self.require(was_current, || format!("{version:?} was published, but never became current"));
             }
-            if !was_pointed_to {
-                wrong("was published, but never became current");
+            Some(Outcome::NotApplied(_)) => {
+                self.require(!was_current, || format!("{version:?} was not published, but became current"));
+                self.shared.failed.borrow_mut().insert(version.publication);
             }
-            known.0.borrow_mut().outcomes.insert(version.publication, true);
+            Some(Outcome::Unknown) => self.count("outcome unknown"),
+            None => {}
         }
-        Ok(Outcome::Unknown) => process.count("outcome unknown"),
-        Ok(Outcome::NotApplied(_)) => {
-            if was_pointed_to {
-                wrong("was not published, but became current");
-            }
-            known.0.borrow_mut().outcomes.insert(version.publication, false);
-        }
-        Err(error) => check_error(process, "releases", client, &error),
     }
 }

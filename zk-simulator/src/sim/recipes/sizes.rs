@@ -3,21 +3,20 @@
 //! workload the contents and the order of calls.
 
 use std::ops::Range;
-use std::rc::Rc;
 use std::sync::LazyLock;
-use std::task::{Context, Waker};
 
 use bytes::Bytes;
 use zk_proto::{
     AuthInfo, Limits,
-    client::{Builder, Client, Error, ResponseFuture},
+    client::{Builder, Error, ResponseFuture},
     recipes::{BulkWrites, TreeCache, TreeWalk, WriteBatcher},
     record::{Acl, Stat},
     request::{Create2, Op, OpResult},
 };
 
-use super::common::{PendingCalls, before, is_active};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::script::{Script, Worker};
+use crate::sim::futures::{before, now_or_never};
+use crate::sim::{Application, Phase, Process, Rng, Workload};
 
 const ROOT: &str = "/sizes";
 
@@ -53,7 +52,7 @@ impl Workload for Sizes {
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
-        Box::new(SizesApp { sizes: draw_sizes(&mut rng).into(), calls: PendingCalls::default() })
+        Nodes { sizes: draw_sizes(&mut rng) }.into_application()
     }
 }
 
@@ -75,36 +74,30 @@ fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
     sizes
 }
 
-struct SizesApp {
-    sizes: Rc<[usize]>,
-    calls: PendingCalls,
+struct Nodes {
+    sizes: Vec<usize>,
 }
 
-impl Application for SizesApp {
-    fn configure(&mut self, process: &Process, mut builder: Builder) -> Builder {
+impl Script for Nodes {
+    const CHECK: &'static str = "reads";
+
+    fn configure(&self, process: &Process, mut builder: Builder) -> Builder {
         if has_many_ids(process) {
             for id in 0..IDS {
                 builder = builder.auth(AuthInfo::digest(&format!("{id:0400}"), "password"));
             }
         }
         let mut limits = Limits::default();
-        limits.receive_frame_bytes = process.rng(|rng| rng.choose(&[4 << 20, limits.receive_frame_bytes]));
+        limits.receive_frame_bytes = process.choose(&[4 << 20, limits.receive_frame_bytes]);
         builder.limits(limits)
     }
 
-    fn start(&mut self, process: Process, client: Client) {
+    fn start(mut worker: Worker<Self>) {
         // The promise is false for some nodes, but too few of them fit a bundle to pass the budget.
-        let client = if process.rng(|rng| rng.once_in(3)) { client } else { client.with_small_nodes(PROMISE) };
-        let worker = Worker { process: process.clone(), client, sizes: self.sizes.clone() };
-        process.spawn(worker.work(self.calls.clone()));
-    }
-
-    fn check_at_rest(&mut self, _: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
+        if !worker.once_in(3) {
+            worker.task.client = worker.client.with_small_nodes(PROMISE);
+        }
+        worker.spawn(worker.clone().work());
     }
 }
 
@@ -116,26 +109,19 @@ fn path(node: usize) -> String {
     format!("{ROOT}/{node:03}")
 }
 
-struct Worker {
-    process: Process,
-    client: Client,
-    sizes: Rc<[usize]>,
-}
-
-impl Worker {
-    async fn work(self, calls: PendingCalls) {
+impl Worker<Nodes> {
+    async fn work(self) {
         for step in 0..STEPS {
-            let pause = self.process.rng(|rng| rng.millis(0, 10_000));
-            if self.client.sleep(pause).await.is_err() || !is_active(&self.process, &self.client) {
+            if !self.pause(10_000).await || !self.is_active() {
                 break;
             }
-            let _call = calls.begin(&self.process, format!("step {step}"));
+            let _call = self.begin(format!("step {step}"));
             // One process at a time, because a create that fails is as large as one that succeeds.
-            if calls.waiting_for("to fill").is_none() {
-                let _call = calls.begin(&self.process, "to fill".to_owned());
+            if self.calls.all().iter().all(|call| call.value != "to fill") {
+                let _call = self.begin("to fill");
                 self.fill().await;
             }
-            match self.process.rng(|rng| rng.below(4)) {
+            match self.below(4) {
                 _ if step == 0 && has_many_ids(&self.process) => self.create_protected().await,
                 0 => self.walk().await,
                 1 => self.cache().await,
@@ -143,13 +129,13 @@ impl Worker {
             }
             self.write_batched(step).await;
         }
-        self.process.reached(Phase::Leaving).await;
+        self.stay().await;
     }
 
     /// Creates the nodes that are missing.
     async fn fill(&self) {
-        let nodes = self.sizes.iter().enumerate().map(|(node, size)| (path(node), *size));
-        let is_missing = |path: &str| self.process.oracle(|oracle| oracle.node(path).is_none());
+        let nodes = self.shared.sizes.iter().enumerate().map(|(node, size)| (path(node), *size));
+        let is_missing = |path: &str| self.created(path).is_none();
         let missing = [(ROOT.to_owned(), 0)].into_iter().chain(nodes).filter(|(path, _)| is_missing(path));
         let ops: Vec<_> = missing.map(|(path, size)| Op::create(path, DATA.slice(..size))).collect();
         let mut writes = BulkWrites::new(&self.client, ops);
@@ -163,30 +149,28 @@ impl Worker {
         let ops = paths.iter().map(|path| Op::Create(Create2::new(path, b"").acl(&acl)));
         let mut writes = BulkWrites::new(&self.client, ops);
         while let Some(written) = writes.next().await {
-            if written.result.is_ok() {
-                self.process.count("protected");
-            }
+            self.count_if(written.result.is_ok(), "protected");
         }
     }
 
     /// Sets a node many times through a batcher, with writes that fail and futures that are dropped
     /// in between.
     async fn write_batched(&self, step: usize) {
-        let node = format!("/batched-{}", self.process.number());
+        let node = format!("/batched-{}", self.number());
         let batcher = WriteBatcher::new(&self.client);
         _ = batcher.write(Op::create(&node, b"")).await;
         let mut writes = Vec::new();
-        for number in 0..self.process.rng(|rng| rng.between(1, 30)) {
+        for number in 0..self.process.between(1, 30) {
             let data = format!("{node}: {step}, {number}");
-            let path = if self.process.rng(|rng| rng.once_in(5)) { "/missing" } else { &node };
+            let path = if self.once_in(5) { "/missing" } else { &node };
             let mut write = Box::pin(batcher.write(Op::set_data(path, data.as_bytes(), None)));
-            if write.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
+            if now_or_never(write.as_mut()).is_some() {
                 return;
             }
-            if self.process.rng(|rng| rng.once_in(5)) {
-                _ = self.client.sleep(self.process.rng(|rng| rng.millis(0, 20))).await;
+            if self.once_in(5) {
+                self.pause(20).await;
             }
-            writes.push((data, self.process.rng(|rng| !rng.once_in(8)).then_some(write)));
+            writes.push((data, (!self.once_in(8)).then_some(write)));
         }
         let mut results = Vec::new();
         for (data, write) in writes {
@@ -204,20 +188,20 @@ impl Worker {
     fn check_batched(&self, results: Vec<(String, Option<Result<OpResult, Error>>)>) {
         let (mut last_zxid, mut last_version) = (None, None);
         for (data, result) in results {
-            let zxids = self.process.oracle(|oracle| oracle.writes_of(data.as_bytes()).to_vec());
+            let zxids = self.oracle(|oracle| oracle.writes_of(data.as_bytes()).to_vec());
             let is_true = match &result {
                 Some(Ok(OpResult::DataSet(stat))) => {
-                    self.process.count("batched");
+                    self.count("batched");
                     zxids == [stat.mzxid] && last_version.replace(stat.version) < Some(stat.version)
                 }
                 Some(Ok(_)) => false,
                 Some(Err(error)) if error.is_certainly_not_applied() => zxids.is_empty(),
                 Some(Err(_)) | None => zxids.len() <= 1,
             };
-            self.process.ensure(is_true, "batcher", || format!("{data} gave {result:?}, and was written by {zxids:?}"));
+            self.ensure(is_true, "batcher", || format!("{data} gave {result:?}, and was written by {zxids:?}"));
             if let Some(zxid) = zxids.first().copied() {
                 let is_in_order = last_zxid.replace(zxid) <= Some(zxid);
-                self.process.ensure(is_in_order, "order", || format!("{data} has overtaken an earlier write"));
+                self.ensure(is_in_order, "order", || format!("{data} has overtaken an earlier write"));
             }
         }
     }
@@ -227,7 +211,7 @@ impl Worker {
         while let Some(Ok(walked)) = walk.next().await {
             if let Ok(node) = walked.node {
                 self.check(&walked.path, node.data.as_deref().unwrap_or_default(), &node.stat);
-                self.process.count("walked");
+                self.count("walked");
             }
         }
     }
@@ -236,17 +220,17 @@ impl Worker {
         let cache = TreeCache::new(&self.client, ROOT).expect("the path is fine");
         if let Some(Ok(view)) = before(&self.process, Phase::Settling, cache.synced()).await {
             view.iter().for_each(|(path, node)| self.check(path, &node.data, &node.stat));
-            self.process.count("cached");
+            self.count("cached");
         }
     }
 
     /// Reads nodes, writes some of them and reads those again, all without waiting for a reply.
     async fn read_and_write(&self) {
-        let (first, count) = self.process.rng(|rng| (rng.below(self.sizes.len()), rng.between(1, 6)));
-        let written = first..self.sizes.len().min(first + count);
-        let reads_before = self.read(0..self.sizes.len());
+        let (first, count) = self.rng(|rng| (rng.below(self.shared.sizes.len()), rng.between(1, 6)));
+        let written = first..self.shared.sizes.len().min(first + count);
+        let reads_before = self.read(0..self.shared.sizes.len());
         let write = |node| {
-            let size = self.process.rng(|rng| if rng.once_in(40) { LARGE } else { rng.choose(&OTHER_SIZES) });
+            let size = self.rng(|rng| if rng.once_in(40) { LARGE } else { rng.choose(&OTHER_SIZES) });
             self.client.set_data(&path(node), DATA.slice(..size)).send()
         };
         let writes: Vec<_> = written.clone().map(write).collect();
@@ -258,13 +242,13 @@ impl Worker {
             let Ok(write) = write.await else { continue };
             if let Some(before) = seen_before[node] {
                 let wrong = || format!("a read of {} shows a later write", path(node));
-                self.process.ensure(before.mzxid < write.mzxid, "order", wrong);
-                self.process.count("read before a write");
+                self.ensure(before.mzxid < write.mzxid, "order", wrong);
+                self.count("read before a write");
             }
             if let Some(after) = after {
                 let wrong = || format!("a read of {} misses an earlier write", path(node));
-                self.process.ensure(after.mzxid >= write.mzxid, "order", wrong);
-                self.process.count("read after a write");
+                self.ensure(after.mzxid >= write.mzxid, "order", wrong);
+                self.count("read after a write");
             }
         }
     }
@@ -273,7 +257,7 @@ impl Worker {
     fn read(&self, nodes: Range<usize>) -> Vec<ResponseFuture<(Bytes, Stat)>> {
         let read = |node| self.client.get_data(&path(node)).send();
         let repeat = |node| {
-            if self.process.rng(|rng| rng.once_in(10)) {
+            if self.once_in(10) {
                 drop(read(node));
             }
             read(node)
@@ -288,7 +272,7 @@ impl Worker {
         for (node, read) in (first..).zip(reads) {
             stats.push(read.await.ok().map(|(data, stat)| {
                 self.check(&path(node), &data, &stat);
-                self.process.count(if data.len() == LARGE { "read 1 MB" } else { "read" });
+                self.count(if data.len() == LARGE { "read 1 MB" } else { "read" });
                 stat
             }));
         }
@@ -297,11 +281,10 @@ impl Worker {
 
     /// Checks that a node had this data and `Stat`.
     fn check(&self, path: &str, data: &[u8], stat: &Stat) {
-        let was_so = self.process.oracle(|oracle| {
+        let was_so = self.oracle(|oracle| {
             let state = oracle.node_at(path, stat.mzxid).filter(|state| state.mzxid == stat.mzxid);
-            state
-                .is_some_and(|state| state.version == stat.version && state.data.as_deref().unwrap_or_default() == data)
+            state.is_some_and(|state| state.version == stat.version) && oracle.data_at(path, stat.mzxid) == data
         });
-        self.process.ensure(was_so, "reads", || format!("{path} never had {} bytes and {stat:?}", data.len()));
+        self.require(was_so, || format!("{path} never had {} bytes and {stat:?}", data.len()));
     }
 }

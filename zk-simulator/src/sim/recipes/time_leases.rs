@@ -1,26 +1,19 @@
 //! Time leases, which end at a time of day: clients with different wall clocks obtain, renew and
 //! give up leases, and others take them over when they have expired.
 
-use std::{
-    cell::RefCell,
-    collections::BTreeMap,
-    rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::{Duration, SystemTime},
-};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
 
 use zk_proto::{
     Zxid,
-    client::{Builder, Client, Error, OnExpiry},
-    code::ErrorCode,
     recipes::{Leased, TimeLease},
 };
 
-use super::common::{PendingCalls, check_none_left, for_some_polls, is_active, is_expected, is_over};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::script::{Script, Worker, check_none_left};
+use crate::sim::{Application, Change, Oracle, Phase, Process, Rng, Violation, Workload, report::ensure};
 
 const LEASES: [&str; 2] = ["/leases/a", "/leases/b"];
 
@@ -42,36 +35,23 @@ impl Workload for TimeLeases {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "obtained",
+            "obtained while another holder still believes to hold it",
+            "renewed",
+            "held by another client",
+            "given up",
+            "not given up: held by another client",
+            "dropped",
+            "taken over when its time was up",
+            "taken over before that, by a clock that is ahead",
+            "obtained at rest",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(TimeLeaseApp::default())
+        Holders::default().into_application()
     }
-}
-
-const COUNTERS: &[&str] = &[
-    "obtained",
-    "obtained while another holder still believes to hold it",
-    "renewed",
-    "held by another client",
-    "given up",
-    "not given up: held by another client",
-    "dropped",
-    "taken over when its time was up",
-    "taken over before that, by a clock that is ahead",
-    "obtained at rest",
-];
-
-#[derive(Default)]
-struct TimeLeaseApp {
-    calls: PendingCalls,
-    beliefs: Beliefs,
-    time: Time,
-    /// Events that a process has yet to count.
-    seen: Rc<RefCell<Vec<&'static str>>>,
-    /// The last transaction up to which the leases were checked.
-    looked_at: Zxid,
 }
 
 /// The world's time of day, or a moment before. Cheap to clone, and `Send`, as the clocks of leases
@@ -103,85 +83,56 @@ impl Clock {
     }
 }
 
-/// The leases that processes believe to hold, by lease and process. Cheap to clone.
-#[derive(Clone, Default)]
-struct Beliefs(Rc<RefCell<BTreeMap<(&'static str, u32), Belief>>>);
-
-/// The belief of a process that it holds a lease.
-struct Belief {
-    until: SystemTime,
-    clock: Clock,
+#[derive(Default)]
+struct Holders {
+    /// Until when processes believe to hold leases, and by which clock; by lease and process.
+    beliefs: RefCell<BTreeMap<(&'static str, u32), (SystemTime, Clock)>>,
+    time: Time,
+    /// Events that a process has yet to count.
+    seen: RefCell<Vec<&'static str>>,
 }
 
-impl Application for TimeLeaseApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
-    }
+impl Script for Holders {
+    const CHECK: &'static str = "time-leases";
 
-    fn start(&mut self, process: Process, client: Client) {
-        process.spawn(tick(process.clone(), client.clone(), self.time.clone(), self.seen.clone()));
-        let ahead = process.rng(|rng| rng.duration(Duration::ZERO, 2 * SKEW));
-        let clock = Clock { time: self.time.clone(), ahead };
+    fn start(worker: Worker<Self>) {
+        worker.spawn(worker.clone().tick());
+        let ahead = worker.rng(|rng| rng.duration(Duration::ZERO, 2 * SKEW));
         for path in LEASES {
-            let holder = Holder {
-                process: process.clone(),
-                client: client.clone(),
-                clock: clock.clone(),
-                path,
-                beliefs: self.beliefs.clone(),
-                calls: self.calls.clone(),
-            };
-            process.spawn(holder.work());
-            process.spawn(delete_waiters(process.clone(), client.clone(), path));
+            worker.spawn(worker.clone().work(path, Clock { time: worker.shared.time.clone(), ahead }));
+            worker.spawn(worker.clone().delete_waiters(path));
         }
     }
 
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        for change in oracle.changes_since(self.looked_at) {
-            let Some(path) = change.path.strip_suffix("/lease_holder") else { continue };
-            let record = |zxid| oracle.node_at(&change.path, zxid).and_then(|node| record(node.data.as_ref()?));
-            let (Some((before, end)), Some((after, _))) = (record(Zxid(change.zxid.0 - 1)), record(change.zxid)) else {
-                continue;
-            };
-            if before == after {
-                continue;
-            }
-            let now = self.time.get();
-            if end > now + SKEW {
-                let what = format!("{after} takes {path} at {now:?}, which {before} has until {end:?}");
-                return Err(Violation::new("time-leases", what));
-            }
-            self.seen.borrow_mut().push(if end <= now {
-                "taken over when its time was up"
-            } else {
-                "taken over before that, by a clock that is ahead"
-            });
+    fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        let Some(path) = change.path.strip_suffix("/lease_holder") else { return Ok(()) };
+        let records = [Zxid(change.zxid.0 - 1), change.zxid].map(|zxid| record(oracle.data_at(&change.path, zxid)));
+        let [Some((before, end)), Some((after, _))] = records else { return Ok(()) };
+        if before == after {
+            return Ok(());
         }
-        self.looked_at = oracle.last();
-        Ok(())
+        let now = self.time.get();
+        self.seen.borrow_mut().push(match end <= now {
+            true => "taken over when its time was up",
+            false => "taken over before that, by a clock that is ahead",
+        });
+        ensure(end <= now + SKEW, Self::CHECK, || {
+            format!("{after} takes {path} at {now:?} from {before}, before {end:?}")
+        })
     }
 
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()?;
-        let nodes = LEASES.into_iter().flat_map(|lease| oracle.children(lease));
-        check_none_left(nodes.filter(|path| !path.ends_with("/lease_holder")), "no client obtains the lease")
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        check_none_left(LEASES.into_iter().flat_map(|lease| waiters(oracle, lease)), "no client obtains the lease")
     }
 
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
-        self.beliefs.0.borrow_mut().retain(|(_, holder), _| *holder != process);
+    fn killed(&self, process: u32) {
+        self.beliefs.borrow_mut().retain(|(_, holder), _| *holder != process);
     }
 }
 
-/// Advances the time of day, and counts events.
-async fn tick(process: Process, client: Client, time: Time, seen: Rc<RefCell<Vec<&'static str>>>) {
-    while process.phase() < Phase::Leaving {
-        time.set(&process);
-        seen.take().into_iter().for_each(|name| process.count(name));
-        if client.sleep(Duration::from_millis(200)).await.is_err() {
-            return;
-        }
-    }
+/// Returns the nodes of the lock under which a lease is written.
+fn waiters<'a>(oracle: &'a Oracle, lease: &'a str) -> impl Iterator<Item = &'a str> {
+    oracle.children(lease).filter(|path| !path.ends_with("/lease_holder"))
 }
 
 /// Reads the holder of a lease, and when it expires.
@@ -193,155 +144,109 @@ fn record(data: &[u8]) -> Option<(String, SystemTime)> {
     Some((field("holder")?.to_owned(), SystemTime::UNIX_EPOCH + MIDNIGHT + Duration::from_secs(since_midnight)))
 }
 
-/// A client that obtains a lease again and again.
-struct Holder {
-    process: Process,
-    client: Client,
-    clock: Clock,
-    path: &'static str,
-    beliefs: Beliefs,
-    calls: PendingCalls,
-}
+impl Worker<Holders> {
+    /// Advances the time of day, and counts events.
+    async fn tick(self) {
+        while self.phase() < Phase::Leaving {
+            self.shared.time.set(&self);
+            self.shared.seen.take().into_iter().for_each(|name| self.count(name));
+            if !self.sleep(Duration::from_millis(200)).await {
+                return;
+            }
+        }
+    }
 
-impl Holder {
-    async fn work(self) {
-        let (process, client) = (&self.process, &self.client);
-        let (name, clock) = (format!("P{}", process.number()), self.clock.clone());
-        let lease = TimeLease::new(client, self.path, &name, move || clock.get()).expect("the path is fine");
-        while is_active(process, client) {
-            let call = self.calls.begin(process, format!("what becomes of {}", self.path));
-            match process.rng(|rng| rng.below(6)) {
+    /// Obtains a lease again and again.
+    async fn work(self, path: &'static str, clock: Clock) {
+        let (name, own_clock) = (format!("P{}", self.number()), clock.clone());
+        let lease = TimeLease::new(&self.client, path, &name, move || own_clock.get()).expect("the path is fine");
+        let work = async || {
+            let _call = self.begin(format!("to obtain or give up {path}"));
+            match self.below(6) {
                 0 => {
-                    self.forget_belief();
-                    match lease.give_up().await {
-                        Ok(true) => process.count("given up"),
-                        Ok(false) => process.count("not given up: held by another client"),
-                        Err(error) => self.fail("giving up", &error),
-                    }
+                    self.forget_belief(path);
+                    let Some(was_ours) = self.ok(lease.give_up().await) else { return };
+                    self.count(if was_ours { "given up" } else { "not given up: held by another client" });
                 }
                 1 => {
-                    self.forget_belief();
-                    let polls = process.rng(|rng| rng.below(20));
-                    if for_some_polls(lease.try_obtain(Duration::from_secs(1)), polls).await.is_none() {
-                        process.count("dropped");
-                    }
+                    self.forget_belief(path);
+                    self.count_if(self.cancel(20, lease.try_obtain(Duration::from_secs(1))).await.is_none(), "dropped");
                 }
-                _ => _ = self.obtain(&lease).await,
+                _ => _ = self.obtain(&lease, path, &clock).await,
             }
-            drop(call);
-            let pause = process.rng(|rng| rng.millis(0, 3_000));
-            if client.sleep(pause).await.is_err() {
-                return;
+        };
+        if !self.repeat(3_000, work).await {
+            return;
+        }
+        // The client obtains the lease at the latest when that of the current holder has expired.
+        let call = self.begin(format!("to obtain {path} in the end"));
+        while !self.is_over() {
+            if self.obtain(&lease, path, &clock).await {
+                self.count("obtained at rest");
+                self.forget_belief(path);
+                self.ok(lease.give_up().await);
+                break;
+            }
+            if !self.sleep(Duration::from_secs(1)).await {
+                break;
             }
         }
-        self.acquire_at_last(&lease).await;
-        // The client stays until all processes must leave, so that the check at rest sees what it
-        // leaves behind.
-        process.reached(Phase::Leaving).await;
+        drop(call);
+        self.stay().await;
     }
 
-    /// Asks until it obtains the lease for a moment, at the latest when the current holder's lease
-    /// has expired.
-    async fn acquire_at_last(&self, lease: &TimeLease) {
-        let _call = self.calls.begin(&self.process, format!("{} in the end", self.path));
-        while !is_over(&self.client) {
-            if self.obtain(lease).await {
-                self.process.count("obtained at rest");
-                self.forget_belief();
-                if let Err(error) = lease.give_up().await {
-                    self.fail("giving up", &error);
-                }
-                return;
-            }
-            if self.client.sleep(Duration::from_secs(1)).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    async fn obtain(&self, lease: &TimeLease) -> bool {
-        let duration = self.process.rng(|rng| rng.millis(0, 8_000));
-        self.clock.time.set(&self.process);
-        let key = (self.path, self.process.number());
+    async fn obtain(&self, lease: &TimeLease, path: &'static str, clock: &Clock) -> bool {
+        let (duration, key, beliefs) = (self.millis(0, 8_000), (path, self.number()), &self.shared.beliefs);
+        clock.time.set(self);
         // A holder that asks for a shorter lease may have the shorter one before it learns of that.
-        let is_less =
-            self.beliefs.0.borrow().get(&key).is_some_and(|belief| self.clock.get() + duration < belief.until);
-        if is_less {
-            self.forget_belief();
+        if beliefs.borrow().get(&key).is_some_and(|(until, _)| clock.get() + duration < *until) {
+            self.forget_belief(path);
         }
-        match lease.try_obtain(duration).await {
-            Ok(Leased::Obtained { until }) => {
-                self.process.expect(self.check_no_other_holder(until));
-                let was_ours =
-                    self.beliefs.0.borrow_mut().insert(key, Belief { until, clock: self.clock.clone() }).is_some();
-                self.process.count(if was_ours { "renewed" } else { "obtained" });
-                true
+        let leased = self.ok(lease.try_obtain(duration).await);
+        let was_ours = self.forget_belief(path);
+        match leased {
+            Some(Leased::Obtained { until }) => {
+                self.check_no_other_holder(path, until);
+                beliefs.borrow_mut().insert(key, (until, clock.clone()));
+                self.count(if was_ours { "renewed" } else { "obtained" });
+                return true;
             }
-            Ok(Leased::Held { .. }) => {
-                self.forget_belief();
-                self.process.count("held by another client");
-                false
-            }
-            Ok(other) => {
-                self.process.fail("time-leases", format!("{}: {other:?}", self.path));
-                false
-            }
-            Err(error) => {
-                self.forget_belief();
-                self.fail("obtaining", &error);
-                false
-            }
+            Some(Leased::Held { .. }) => self.count("held by another client"),
+            Some(other) => self.violate(format!("{path}: {other:?}")),
+            None => {}
         }
+        false
     }
 
     /// Checks that no other process still has the lease, allowing for the difference of clocks: the
     /// client that took it over, be it this one or one that has given it up since, saw it expired
     /// by its own clock.
-    fn check_no_other_holder(&self, ours: SystemTime) -> Result<(), Violation> {
-        if ours <= self.clock.time.get() + SKEW {
+    fn check_no_other_holder(&self, path: &str, ours: SystemTime) {
+        let now = self.shared.time.get();
+        if ours <= now + SKEW {
             // By the time that the client learned of it, others may hold it again.
-            return Ok(());
-        }
-        for ((path, holder), Belief { until, clock }) in &*self.beliefs.0.borrow() {
-            if *path != self.path || *holder == self.process.number() {
-                continue;
-            }
-            let now = self.clock.time.get();
-            if *until > now + SKEW {
-                let what = format!("{path} is had at {now:?}, and by P{holder} until {until:?}");
-                return Err(Violation::new("time-leases", what));
-            }
-            if *until > clock.get() {
-                self.process.count("obtained while another holder still believes to hold it");
-            }
-        }
-        Ok(())
-    }
-
-    /// Stops relying on the lease.
-    fn forget_belief(&self) {
-        self.beliefs.0.borrow_mut().remove(&(self.path, self.process.number()));
-    }
-
-    /// Reports a violation, unless the client has ended or a server has refused.
-    fn fail(&self, what: &str, error: &Error) {
-        if !is_expected(&self.process, &self.client, error) && error.code() != Some(ErrorCode::NotReadOnly) {
-            self.process.fail("time-leases", format!("{what} fails: {error}"));
-        }
-    }
-}
-
-/// Deletes nodes of waiters for the lock under which the lease is written, as an operator might.
-async fn delete_waiters(process: Process, client: Client, path: &'static str) {
-    while process.phase() == Phase::Trouble {
-        let pause = process.rng(|rng| rng.millis(0, 10_000));
-        if client.sleep(pause).await.is_err() || process.phase() > Phase::Trouble {
             return;
         }
-        let is_place = |child: &&str| !child.ends_with("/lease_holder");
-        if let Some(found) = process.oracle(|oracle| oracle.children(path).find(is_place).map(str::to_owned)) {
-            process.note(|| format!("deletes {found}"));
-            _ = client.delete(&found).await;
+        for ((_, holder), (until, clock)) in self.shared.beliefs.borrow().iter().filter(|((at, _), _)| *at == path) {
+            self.require(*until <= now + SKEW, || {
+                format!("{path} is had at {now:?}, and by P{holder} until {until:?}")
+            });
+            self.count_if(*until > clock.get(), "obtained while another holder still believes to hold it");
+        }
+    }
+
+    /// Stops relying on the lease. Returns whether the process relied on it.
+    fn forget_belief(&self, path: &'static str) -> bool {
+        self.shared.beliefs.borrow_mut().remove(&(path, self.number())).is_some()
+    }
+
+    /// Deletes nodes of waiters, as an operator might.
+    async fn delete_waiters(self, path: &str) {
+        while !self.is_settling() && self.pause(10_000).await && !self.is_settling() {
+            if let Some(found) = self.oracle(|oracle| waiters(oracle, path).next().map(str::to_owned)) {
+                self.note(|| format!("deletes {found}"));
+                _ = self.client.delete(&found).await;
+            }
         }
     }
 }

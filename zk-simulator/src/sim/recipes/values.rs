@@ -1,24 +1,31 @@
-//! ValueApp values: all clients follow them, change them if they still are as seen, write data that
-//! no codec reads, and delete them.
+//! Shared values, and maps of them: all clients follow them, change them if they still are as seen,
+//! write data that no codec reads, and delete them.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::{
     Zxid,
-    client::{Builder, Client, Error, OnExpiry},
-    recipes::{CodecError, Outcome, SharedValue, SharedView, ValueCodec},
+    client::Error,
+    recipes::{CodecError, MapEntry, Outcome, SharedMap, SharedMapView, SharedValue, SharedView, ValueCodec},
+    record::Stat,
 };
 
-use super::common::{PendingCalls, check_error, for_some_polls, is_active};
-use crate::sim::{Application, NodeState, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::script::{Script, Worker};
+use super::task::Task;
+use crate::sim::{Application, NodeState, Oracle, Rng, Workload};
 
 const VALUES: [&str; 2] = ["/values/a", "/values/b"];
 
-/// Data that no codec reads.
-pub(super) const NONSENSE: &[u8] = b"?";
+const MAP: &str = "/settings";
 
-/// ValueApp values.
+/// The keys of the map. One is the parent of another.
+const KEYS: [&str; 3] = ["a", "a/b", "c"];
+
+/// Data that no codec reads.
+const NONSENSE: &[u8] = b"?";
+
+/// Shared values.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Values;
 
@@ -28,33 +35,68 @@ impl Workload for Values {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "seen",
+            "seen stale",
+            "seen absent",
+            "seen rejected, with an older value",
+            "seeded",
+            "set",
+            "set as expected",
+            "not set: it was not as expected",
+            "deleted",
+            "spoilt",
+            "outcome unknown",
+            "dropped",
+            "newest at rest",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(ValueApp::default())
+        self.into_application()
     }
 }
 
-const COUNTERS: &[&str] = &[
-    "seen",
-    "seen stale",
-    "seen absent",
-    "seen rejected, with an older value",
-    "seeded",
-    "set",
-    "set as expected",
-    "not set: it was not as expected",
-    "deleted",
-    "spoilt",
-    "outcome unknown",
-    "dropped",
-    "newest at rest",
-];
+/// Shared maps.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Maps;
+
+impl Workload for Maps {
+    fn name(&self) -> &'static str {
+        "maps"
+    }
+
+    fn counters(&self) -> &'static [&'static str] {
+        &[
+            "seen",
+            "seen stale",
+            "seen rejected, with an older value",
+            "seen rejected, without a value",
+            "seen to go",
+            "seeded",
+            "set",
+            "set as expected",
+            "not set: it was not as expected",
+            "removed",
+            "removed, with another below it",
+            "emptied",
+            "deleted",
+            "made anew",
+            "spoilt",
+            "outcome unknown",
+            "dropped",
+            "newest at rest",
+        ]
+    }
+
+    fn begin(&self, _: Rng) -> Box<dyn Application> {
+        self.into_application()
+    }
+}
 
 /// Numbers in decimal.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Decimal;
+struct Decimal;
 
 impl ValueCodec for Decimal {
     type Value = u64;
@@ -69,199 +111,268 @@ impl ValueCodec for Decimal {
     }
 }
 
-#[derive(Default)]
-struct ValueApp {
-    calls: PendingCalls,
+/// What a view shows of a node that exists.
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    set_by: Zxid,
+    value: Option<u64>,
+    is_rejected: bool,
 }
 
-impl Application for ValueApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
+impl Seen {
+    fn of_value(view: &SharedView<u64>) -> Option<Self> {
+        Some(Self { set_by: view.set_by()?, value: view.value().copied(), is_rejected: view.rejected().is_some() })
     }
 
-    fn start(&mut self, process: Process, client: Client) {
-        for path in VALUES {
-            process.spawn(watch(process.clone(), client.clone(), path, self.calls.clone()));
-            process.spawn(write(process.clone(), client.clone(), path, self.calls.clone()));
-        }
-    }
-
-    fn check_at_rest(&mut self, _: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
+    fn of_entry(entry: &MapEntry<u64>) -> Self {
+        Self { set_by: entry.set_by(), value: entry.value().copied(), is_rejected: entry.rejected().is_some() }
     }
 }
 
-/// Follows a value, for a while at a time.
-async fn watch(process: Process, client: Client, path: &'static str, calls: PendingCalls) {
-    while is_active(&process, &client) {
-        let value = SharedValue::new(&client, path, Decimal).expect("the path is fine");
-        let mut known = value.current();
-        for _ in 0..process.rng(|rng| rng.between(1, 30)) {
-            let limit = process.rng(|rng| rng.millis(0, 3_000));
-            match client.timeout(limit, value.changed(&known)).await {
-                Ok(Ok(seen)) => {
-                    process.expect(check_view(&process, path, &known, &seen));
+/// Returns whether a node has a value. A map ignores empty nodes.
+fn has_value(node: &NodeState) -> bool {
+    node.data.as_ref().is_some_and(|data| !data.is_empty())
+}
+
+/// Returns whether the node that a transaction has replaced was the one that `expected` had set.
+pub(super) fn was_as_expected(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
+    let before = oracle.node_at(path, Zxid(replaced_by.0 - 1));
+    // The server compares versions, which do not tell a node from a later node of that name.
+    let both = before.zip(expected.and_then(|set_by| oracle.node_at(path, set_by)));
+    let is_made_anew = both.is_some_and(|(one, other)| one.czxid != other.czxid && one.version == other.version);
+    before.map(|node| node.mzxid) == expected || is_made_anew
+}
+
+/// # Shared values, maps and releases
+impl Task {
+    /// Checks up to `most` changes of a view. If faults have ended by then, waits until the view is
+    /// the newest.
+    pub(super) async fn follow_views<V>(
+        &self,
+        most: usize,
+        current: impl Fn() -> V,
+        changed: impl AsyncFn(&V) -> Result<V, Error>,
+        check: impl Fn(&V, &V),
+        is_newest: impl Fn(&V, &Oracle) -> bool,
+    ) {
+        let mut known = current();
+        for _ in 0..self.between(1, most) {
+            match self.within(3_000, changed(&known)).await.and_then(|seen| seen) {
+                Ok(seen) => {
+                    check(&known, &seen);
                     known = seen;
                 }
-                Ok(Err(error)) | Err(error) => {
-                    if !matches!(error, Error::TimedOut { .. }) {
-                        check_error(&process, "values", &client, &error);
-                        break;
-                    }
+                Err(Error::TimedOut { .. }) => {}
+                Err(error) => {
+                    self.check_error(&error);
+                    break;
                 }
             }
-            if process.phase() > Phase::Trouble {
+            if self.is_settling() {
                 break;
             }
         }
-        if process.phase() > Phase::Trouble {
-            await_convergence(&process, &client, &value, calls.clone()).await;
-        }
-    }
-    process.reached(Phase::Leaving).await;
-}
-
-/// Waits until the value is up to date, once no client writes any more.
-async fn await_convergence(process: &Process, client: &Client, value: &SharedValue<Decimal>, calls: PendingCalls) {
-    // Writers may still finish a change.
-    if client.sleep(Duration::from_secs(10)).await.is_err() {
-        return;
-    }
-    let _call = calls.begin(process, format!("to see the newest value of {}", value.path()));
-    let mut seen = value.current();
-    loop {
-        let newest = process.oracle(|oracle| oracle.node(value.path()).map(|node| node.mzxid));
-        if seen.set_by() == newest && !seen.is_stale() {
-            return process.count("newest at rest");
-        }
-        match value.changed(&seen).await {
-            Ok(newer) => seen = newer,
-            Err(error) => return check_error(process, "values", client, &error),
-        }
-    }
-}
-
-/// Checks a view against the committed history.
-fn check_view(process: &Process, path: &str, known: &SharedView<u64>, seen: &SharedView<u64>) -> Result<(), Violation> {
-    let wrong = |what: &str| Err(Violation::new("values", format!("{path}: {what}: {seen:?} behind {known:?}")));
-    if seen.is_stale() {
-        process.count("seen stale");
-    }
-    let Some(set_by) = seen.set_by() else {
-        process.count("seen absent");
-        return if seen.value().is_some() || seen.rejected().is_some() { wrong("a value of nothing") } else { Ok(()) };
-    };
-    let data = process.oracle(|oracle| oracle.node_at(path, set_by).and_then(|node| node.data.clone()));
-    let is_nonsense = data.as_deref() == Some(NONSENSE);
-    match (is_nonsense, seen.rejected()) {
-        (true, None) => return wrong("nonsense that was not rejected"),
-        (false, Some(_)) => return wrong("a good value that was rejected"),
-        // The previous value stays. It may not be the one that was seen before, because another one
-        // may have been read since.
-        (true, Some(_)) => {
-            if seen.value().is_some() {
-                process.count("seen rejected, with an older value");
-            } else if known.value().is_some() && !was_absent(process, path, known, set_by) {
-                return wrong("an older value that was lost");
-            }
-        }
-        (false, None) => {
-            process.count("seen");
-            let shown = seen.value().map(|value| Decimal.write(value));
-            if shown != data {
-                return wrong("a value that was not there");
-            }
-        }
-    }
-    // Within a session reads never go back, and the next session begins where the last one ended.
-    if known.set_by().is_some_and(|known| set_by < known) {
-        return wrong("an older value");
-    }
-    Ok(())
-}
-
-/// Returns whether the node was absent at some time between the known state and transaction
-/// `until`.
-fn was_absent(process: &Process, path: &str, known: &SharedView<u64>, until: Zxid) -> bool {
-    let since = known.set_by().unwrap_or_default();
-    process.oracle(|oracle| oracle.states(path, since, until).iter().any(Option::is_none))
-}
-
-/// Checks that the value was as expected before it was set.
-fn check_swap(process: &Process, path: &str, seen: &SharedView<u64>, before: Zxid) -> Result<(), Violation> {
-    let (before, expected) = process.oracle(|oracle| {
-        let expected = seen.set_by().and_then(|set_by| oracle.node_at(path, set_by));
-        (oracle.node_at(path, before).cloned(), expected.cloned())
-    });
-    // The server compares versions, which do not tell a node from a later node of that name.
-    let is_made_anew =
-        |before: &NodeState, expected: &NodeState| before.czxid != expected.czxid && before.version == expected.version;
-    match (&before, &expected) {
-        _ if before.as_ref().map(|node| node.mzxid) == seen.set_by() => Ok(()),
-        (Some(before), Some(expected)) if is_made_anew(before, expected) => {
-            process.note(|| format!("{path} was set over a node made anew"));
-            Ok(())
-        }
-        _ => Err(Violation::new("values", format!("{path}: set over {before:?}, where {seen:?} was expected"))),
-    }
-}
-
-/// Changes the value in a random way.
-async fn write(process: Process, client: Client, path: &'static str, calls: PendingCalls) {
-    let value = SharedValue::new(&client, path, Decimal).expect("the path is fine");
-    while is_active(&process, &client) {
-        let seen = value.current();
-        let new = process.rng(|rng| rng.number() % 5);
-        let call = calls.begin(&process, format!("to write {path}"));
-        match process.rng(|rng| rng.below(10)) {
-            0 => {
-                if client.set_data(path, NONSENSE).await.is_ok() {
-                    process.count("spoilt");
-                }
-            }
-            1 => {
-                if client.delete(path).await.is_ok() {
-                    process.count("deleted");
-                }
-            }
-            2 => count_outcome(&process, &client, "seeded", value.set_if_missing(&new).await),
-            3 => count_outcome(&process, &client, "set", value.set(&new).await),
-            4 => {
-                let polls = process.rng(|rng| rng.below(8));
-                if for_some_polls(value.set(&new), polls).await.is_none() {
-                    process.count("dropped");
-                }
-            }
-            _ => {
-                let outcome = value.compare_and_set(&seen, &new).await;
-                match &outcome {
-                    Ok(Outcome::Applied(Some(stat))) => {
-                        process.expect(check_swap(&process, path, &seen, Zxid(stat.mzxid.0 - 1)));
-                    }
-                    Ok(Outcome::NotApplied(_)) => process.count("not set: it was not as expected"),
-                    Ok(Outcome::Applied(None) | Outcome::Unknown) | Err(_) => {}
-                }
-                count_outcome(&process, &client, "set as expected", outcome);
-            }
-        }
-        drop(call);
-        let pause = process.rng(|rng| rng.millis(0, 800));
-        if client.sleep(pause).await.is_err() {
+        // Writers may still finish a change.
+        if !self.is_settling() || !self.sleep(Duration::from_secs(10)).await {
             return;
         }
+        let _call = self.begin("to see the newest view");
+        let mut seen = current();
+        while !self.oracle(|oracle| is_newest(&seen, oracle)) {
+            let Some(newer) = self.ok(changed(&seen).await) else { return };
+            seen = newer;
+        }
+        self.count("newest at rest");
     }
-    process.reached(Phase::Leaving).await;
+
+    /// Checks a value against the committed history, and against the one that was known before.
+    fn check_seen(&self, path: &str, known: Option<Seen>, seen: Seen) {
+        let require = |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {known:?}"));
+        let data = self.oracle(|oracle| oracle.node_at(path, seen.set_by).and_then(|node| node.data.clone()));
+        require(data.is_some(), "a node that was not there");
+        require(seen.is_rejected == (data.as_deref() == Some(NONSENSE)), "nonsense, and only that, is to be rejected");
+        // Within a session reads never go back, and the next session begins where the last one
+        // ended.
+        require(known.is_none_or(|known| known.set_by <= seen.set_by), "an older value");
+        if !seen.is_rejected {
+            self.count("seen");
+            require(seen.value.map(|value| Decimal.write(&value)) == data, "a value that was not there");
+        } else if seen.value.is_some() {
+            // The previous value stays. It may not be the one that was seen before, because another
+            // one may have been read since.
+            self.count("seen rejected, with an older value");
+        } else if let Some(known) = known.filter(|known| known.value.is_some()) {
+            let is_absent = |node: Option<&NodeState>| !node.is_some_and(has_value);
+            let was_absent =
+                |oracle: &Oracle| oracle.states(path, known.set_by, seen.set_by).into_iter().any(is_absent);
+            require(self.oracle(was_absent), "an older value that was lost");
+        }
+    }
+
+    fn count_outcome<T>(&self, counter: &'static str, outcome: Result<Outcome<T>, Error>) -> Option<T> {
+        match self.ok(outcome)? {
+            Outcome::Applied(output) => {
+                self.count(counter);
+                return Some(output);
+            }
+            Outcome::Unknown => self.count("outcome unknown"),
+            Outcome::NotApplied(_) => {}
+        }
+        None
+    }
+
+    /// Counts the outcome of a conditional write. Returns its transaction, if that is known.
+    fn count_swap(&self, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
+        self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not set: it was not as expected");
+        Some(self.count_outcome("set as expected", outcome)??.mzxid)
+    }
 }
 
-fn count_outcome<T>(process: &Process, client: &Client, what: &'static str, outcome: Result<Outcome<T>, Error>) {
-    match outcome {
-        Ok(Outcome::Applied(_)) => process.count(what),
-        Ok(Outcome::Unknown) => process.count("outcome unknown"),
-        Ok(Outcome::NotApplied(_)) => {}
-        Err(error) => check_error(process, "values", client, &error),
+impl Script for Values {
+    const CHECK: &'static str = "values";
+
+    fn start(worker: Worker<Self>) {
+        for path in VALUES {
+            worker.spawn(worker.clone().watch(path));
+            worker.spawn(worker.clone().write(path));
+        }
     }
+}
+
+impl Worker<Values> {
+    /// Follows a value, for a while at a time.
+    async fn watch(self, path: &str) {
+        let check = |known: &SharedView<u64>, seen: &SharedView<u64>| {
+            self.count_if(seen.is_stale(), "seen stale");
+            if let Some(seen) = Seen::of_value(seen) {
+                return self.check_seen(path, Seen::of_value(known), seen);
+            }
+            self.count("seen absent");
+            self.require(seen.value().is_none() && seen.rejected().is_none(), || format!("{path} is absent: {seen:?}"));
+        };
+        let is_newest = |seen: &SharedView<u64>, oracle: &Oracle| {
+            seen.set_by() == oracle.node(path).map(|node| node.mzxid) && !seen.is_stale()
+        };
+        while self.is_active() {
+            let value = SharedValue::new(&self.client, path, Decimal).expect("the path is fine");
+            self.follow_views(30, || value.current(), async |known| value.changed(known).await, check, is_newest).await;
+        }
+        self.stay().await;
+    }
+
+    /// Changes the value in random ways.
+    async fn write(self, path: &str) {
+        let value = SharedValue::new(&self.client, path, Decimal).expect("the path is fine");
+        let write = async || {
+            let (seen, new) = (value.current(), self.below(5) as u64);
+            let _call = self.begin(format!("to write {path}"));
+            match self.below(10) {
+                0 => _ = self.count_if(self.client.set_data(path, NONSENSE).await.is_ok(), "spoilt"),
+                1 => self.delete_as_operator(path, "deleted").await,
+                2 => _ = self.count_outcome("seeded", value.set_if_missing(&new).await),
+                3 => _ = self.count_outcome("set", value.set(&new).await),
+                4 => _ = self.count_if(self.cancel(8, value.set(&new)).await.is_none(), "dropped"),
+                _ => {
+                    let Some(zxid) = self.count_swap(value.compare_and_set(&seen, &new).await) else { return };
+                    let is_right = self.oracle(|oracle| was_as_expected(oracle, path, zxid, seen.set_by()));
+                    self.require(is_right, || format!("{zxid} has set {path}, which was not {seen:?}"));
+                }
+            }
+        };
+        self.repeat_and_stay(800, write).await;
+    }
+}
+
+impl Script for Maps {
+    const CHECK: &'static str = "maps";
+
+    fn start(worker: Worker<Self>) {
+        worker.spawn(worker.clone().watch());
+        for _ in 0..2 {
+            worker.spawn(worker.clone().write());
+        }
+    }
+}
+
+impl Worker<Maps> {
+    /// Follows the map, for a while at a time.
+    async fn watch(self) {
+        let is_newest = |seen: &SharedMapView<u64>, oracle: &Oracle| {
+            let set_by = |key| Some((key, oracle.node(&format!("{MAP}/{key}")).filter(|node| has_value(node))?.mzxid));
+            let entries = seen.entries().map(|(key, entry)| (key, entry.set_by()));
+            !seen.is_stale() && entries.eq(KEYS.into_iter().filter_map(set_by))
+        };
+        while self.is_active() {
+            let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is fine");
+            let check = |known: &_, seen: &_| self.check_view(known, seen);
+            self.follow_views(60, || map.current(), async |known| map.changed(known).await, check, is_newest).await;
+        }
+        self.stay().await;
+    }
+
+    fn check_view(&self, known: &SharedMapView<u64>, seen: &SharedMapView<u64>) {
+        self.count_if(seen.is_stale(), "seen stale");
+        self.require(seen.entries().all(|(key, _)| KEYS.contains(&key)), || format!("an unknown key: {seen:?}"));
+        for key in KEYS {
+            match (known.entry(key).map(Seen::of_entry), seen.entry(key).map(Seen::of_entry)) {
+                (Some(known), Some(seen)) if known.set_by == seen.set_by => {}
+                (known, Some(seen)) => {
+                    self.count_if(seen.is_rejected && seen.value.is_none(), "seen rejected, without a value");
+                    self.check_seen(&format!("{MAP}/{key}"), known, seen);
+                }
+                (Some(_), None) => self.count("seen to go"),
+                (None, None) => {}
+            }
+        }
+    }
+
+    /// Changes entries in random ways.
+    async fn write(self) {
+        let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is fine");
+        let write = async || {
+            let (key, new) = (self.choose(&KEYS), self.below(5) as u64);
+            let path = format!("{MAP}/{key}");
+            let _call = self.begin(format!("to write {key}"));
+            match self.below(12) {
+                0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
+                2 => _ = self.count_outcome("seeded", map.set_if_missing(key, &new).await),
+                3 => _ = self.count_outcome("set", map.set(key, &new).await),
+                4 => _ = self.count_if(self.cancel(8, map.set(key, &new)).await.is_none(), "dropped"),
+                5 | 6 => {
+                    let emptied = self.count_outcome("removed", map.remove(key).await).flatten();
+                    self.count_if(emptied.is_some(), "removed, with another below it");
+                }
+                _ => {
+                    let seen = map.current();
+                    // Gives other clients a chance to write.
+                    self.pause(300).await;
+                    let Some(zxid) = self.count_swap(map.compare_and_set(&seen, key, &new).await) else { return };
+                    let expected = seen.entry(key).map(MapEntry::set_by);
+                    let is_right = self.oracle(|oracle| was_entry_as_expected(oracle, &path, zxid, expected));
+                    self.require(is_right, || format!("{zxid} has set {key}, which was not as of {expected:?}"));
+                }
+            }
+        };
+        self.repeat_and_stay(800, write).await;
+    }
+
+    /// Changes an entry without the recipe, as other programs may.
+    async fn change_as_operator(&self, path: &str, data: &[u8]) {
+        let client = &self.client;
+        match self.below(5) {
+            0 => self.count_if(client.set_data(path, b"").await.is_ok(), "emptied"),
+            1 => self.count_if(client.delete(path).await.is_ok(), "deleted"),
+            2 => self.count_if(client.multi().delete(path, None).create(path, data).await.is_ok(), "made anew"),
+            _ => self.count_if(client.set_data(path, NONSENSE).await.is_ok(), "spoilt"),
+        };
+    }
+}
+
+/// As [`was_as_expected`], for a map, where an empty node counts as absent.
+fn was_entry_as_expected(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
+    let before = Zxid(replaced_by.0 - 1);
+    let Some(over) = oracle.node_at(path, before) else { return expected.is_none() };
+    let is_expected = |node: &NodeState| has_value(node).then_some(node.mzxid) == expected;
+    let is_another = |node: &NodeState| node.czxid != over.czxid && node.version == over.version && is_expected(node);
+    is_expected(over) || oracle.states(path, Zxid(0), before).into_iter().flatten().any(is_another)
 }

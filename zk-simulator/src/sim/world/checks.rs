@@ -6,7 +6,7 @@ use super::World;
 use crate::sim::{
     check::sessions::{self, Expired},
     net::Net,
-    trace::Violation,
+    report::Violation,
 };
 
 impl World {

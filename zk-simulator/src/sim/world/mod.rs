@@ -8,7 +8,6 @@ mod checks;
 mod faults;
 mod processes;
 mod refusals;
-mod report;
 mod transport;
 
 use std::cell::RefCell;
@@ -17,8 +16,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use zk_proto::{Instant, SessionId, session::State};
-
-pub use report::{Failure, Report};
 
 use super::{
     Rng,
@@ -29,7 +26,7 @@ use super::{
     faults::Fault,
     net::{Net, NetworkConditions, SimEvent},
     oracle::Oracle,
-    trace::Violation,
+    report::{Failure, Report, Violation},
     workload::{Application, Common, Phase, Workload},
 };
 use crate::server::{self, ReadOnly, Version};

@@ -12,12 +12,10 @@ use zk_proto::{
 
 use super::World;
 use crate::sim::{
-    clock::Clock,
-    coverage::Coverage,
     faults::Fault,
     names,
-    net::{SimEvent, SimIo},
-    trace::Violation,
+    net::{Clock, SimEvent, SimIo},
+    report::{Coverage, Violation},
     workload::Process,
 };
 

@@ -5,7 +5,7 @@ use crate::sim::{
     ensemble::{Effect, Endpoint},
     faults::Fault,
     net::Close,
-    trace::Violation,
+    report::Violation,
 };
 
 impl World {

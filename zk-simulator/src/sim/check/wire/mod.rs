@@ -2,33 +2,117 @@
 //! reads.
 //!
 //! It decodes the protocol by its records alone. `requests` checks requests against what the client
-//! has read before. `replies` checks replies against the requests, and `contents` against what the
-//! ensemble has committed. `link` has what is known of one connection, and [`Wire`] of all. Begin
-//! with [`Wire::sent`] and [`Wire::read`].
+//! has read before. `replies` checks replies against the requests, and against what the ensemble
+//! has committed. Begin with [`Wire::sent`] and [`Wire::read`].
 
-mod contents;
-mod link;
 mod replies;
 mod requests;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use bytes::Bytes;
-use zk_proto::{Instant, SessionId, Zxid, wire::split_frame};
+use bytes::{Bytes, BytesMut};
+use zk_proto::{
+    Instant, SessionId, Zxid,
+    code::OpCode,
+    wire::{Decoder, Jute, split_frame},
+};
 
 use super::heartbeats::Heartbeats;
 use crate::sim::{
-    coverage::Coverage,
     oracle::Oracle,
-    trace::{Trace, Violation},
+    report::{Coverage, Trace, Violation},
 };
-use link::{Link, Stage};
 
 /// The most bytes of a frame.
 const LIMIT: usize = 64 << 20;
+
+/// The xids that are not numbers of requests.
+const NOTIFICATION: i32 = -1;
+const PING: i32 = -2;
+const AUTH: i32 = -4;
+const SET_WATCHES: i32 = -8;
+
+/// A request. The client has not read its reply.
+#[derive(Clone, Debug)]
+struct Asked {
+    xid: i32,
+    op: OpCode,
+    path: String,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    /// The client has written nothing.
+    #[default]
+    New,
+    /// The client has written its connect request, for this session; zero for a new one.
+    Connecting(SessionId),
+    /// The server has accepted the session.
+    Open(SessionId),
+    /// The client has sent a four-letter word instead.
+    FourLetterWord,
+    /// The server has refused the session.
+    Over,
+    /// A reply was lost, and the client has read a later one.
+    OutOfOrder,
+}
+
+/// One connection.
+#[derive(Debug, Default)]
+struct Link {
+    id: u32,
+    process: u32,
+    stage: Stage,
+    up: BytesMut,
+    down: BytesMut,
+    asked: VecDeque<Asked>,
+    pings: usize,
+    auths: usize,
+    /// When the connect request was written.
+    connect_requested_at: Instant,
+    /// The session timeout that it asks for.
+    asked_timeout: Duration,
+    /// When the client last read something.
+    read_at: Instant,
+    /// The negotiated session timeout.
+    timeout: Duration,
+    /// The credentials that the client must present before any request.
+    due_credentials: BTreeSet<Bytes>,
+    /// The credentials that the client has presented.
+    credentials: BTreeSet<Bytes>,
+    /// Whether the client has written a request of the application.
+    has_asked: bool,
+    /// The last seen zxid of the connect request.
+    seen_at_connect: Zxid,
+    /// The earliest transaction from which the client may set watches again.
+    earliest: Zxid,
+    /// The last transaction that the process has seen on read-only servers.
+    local: Zxid,
+    /// Whether the server is read-only.
+    is_read_only: bool,
+    /// Whether a reply was dropped in transit, so that later ones do not match.
+    has_dropped_reply: bool,
+}
+
+impl Display for Link {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "P{} C{}", self.process, self.id)
+    }
+}
+
+impl Link {
+    fn wrong(&self, what: impl Display) -> Violation {
+        Violation::new("wire", format!("client P{}, connection C{}: {what}", self.process, self.id))
+    }
+
+    fn decode<T: Jute>(&self, input: &mut Decoder) -> Result<T, Violation> {
+        input.get().map_err(|error| self.wrong(error))
+    }
+}
 
 /// All connections, and what is known about each session and process.
 #[derive(Debug, Default)]

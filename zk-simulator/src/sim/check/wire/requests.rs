@@ -10,11 +10,8 @@ use zk_proto::{
     wire::Decoder,
 };
 
-use super::{
-    History, Notes,
-    link::{AUTH, Asked, Link, PING, SET_WATCHES, Stage},
-};
-use crate::sim::{names, trace::Violation};
+use super::{AUTH, Asked, History, Link, Notes, PING, SET_WATCHES, Stage};
+use crate::sim::{names, report::Violation};
 
 impl Link {
     /// Checks a frame that the client writes.

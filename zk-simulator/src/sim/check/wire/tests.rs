@@ -2,26 +2,20 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use zk_proto::{
     Instant, SessionId, Zxid,
     code::{ErrorCode, OpCode},
     record::{
         AuthPacket, ConnectRequest, ConnectResponse, DeleteRequest, GetDataRequest, GetDataResponse, ReplyHeader,
-        RequestHeader, SetWatches, Stat,
+        RequestHeader, SetWatches,
     },
-    wire::{Encoder, Jute},
+    wire::Jute,
 };
 
-use super::{
-    Notes, Wire,
-    link::{AUTH, SET_WATCHES},
-};
-use crate::sim::{
-    ensemble::{Effect, Transaction},
-    oracle::Oracle,
-    trace::Violation,
-};
+use super::{AUTH, Notes, SET_WATCHES, Wire};
+use crate::server::testing::frame;
+use crate::sim::{oracle::Oracle, report::Violation};
 
 const SESSION: SessionId = SessionId(7);
 
@@ -32,17 +26,9 @@ struct Bench {
     now: Instant,
 }
 
-fn frame(parts: impl FnOnce(&mut Encoder<'_>)) -> Vec<u8> {
-    let mut body = BytesMut::new();
-    parts(&mut Encoder::new(&mut body));
-    let len = u32::try_from(body.len()).unwrap().to_be_bytes();
-    [&len[..], &body].concat()
-}
-
 impl Bench {
     fn new() -> Self {
-        let mut wire = Wire { oracle: Oracle::new(true), ..Wire::default() };
-        wire.oracle.found("/", None, &Stat::default());
+        let wire = Wire { oracle: Oracle::with_history(true, ""), ..Wire::default() };
         Self { wire, link: 0, now: Instant::ORIGIN }
     }
 
@@ -201,15 +187,14 @@ fn credentials_must_come_first_on_every_connection() {
 #[test]
 fn replies_must_agree_with_the_committed_history() {
     let mut bench = Bench::connected();
-    let create = Effect::Created { path: "/a".into(), data: None, owner: None };
-    let transaction = Transaction { zxid: Zxid(2), at: Instant::ORIGIN, session: SESSION, effects: vec![create] };
-    bench.wire.oracle.commit(&transaction).unwrap();
+
+    bench.wire.oracle = Oracle::with_history(true, "+/b +/a");
     bench.get(1).unwrap();
     assert!(violation_text(bench.reply(1, 2)).contains("getData / shows"), "it has a child by now");
 
     for (zxid, is_right) in [(2, true), (3, false)] {
         let mut bench = Bench::connected();
-        bench.wire.oracle.commit(&transaction).unwrap();
+        bench.wire.oracle = Oracle::with_history(true, "+/b +/a");
         let delete = DeleteRequest { path: Some("/a".into()), version: -1 };
         bench.ask(1, OpCode::Delete, &delete).unwrap();
         let header = ReplyHeader { xid: 1, zxid: Zxid(zxid), err: ErrorCode::Ok };

@@ -1,11 +1,13 @@
+//! Servers that lag, crash, or are cut off.
+
 use std::time::Duration;
 
 use zk_proto::{
-    code::{CreateMode, ErrorCode, OpCode},
-    record::{ConnectRequest, GetDataRequest, WhoAmIResponse},
+    code::{CreateMode, ErrorCode, EventType, OpCode},
+    record::{ConnectRequest, GetDataRequest, SetWatches2, WhoAmIResponse},
 };
 
-use super::bench::{Bench, LAG, set};
+use super::{Bench, LAG, set};
 use crate::{
     server::{
         ReadOnly,
@@ -16,6 +18,72 @@ use crate::{
 
 /// Long enough for an election, and for all servers to join.
 const SETTLED: Duration = Duration::from_secs(1);
+
+#[test]
+fn a_server_that_lags_shows_old_data_until_a_sync() {
+    let mut bench = Bench::new();
+    let (leader, follower) = (bench.leader(), bench.followers()[0]);
+    let (writer, reader) = (bench.connect(leader), bench.connect(follower));
+    bench.create(writer, "/a", CreateMode::Persistent);
+    bench.set(writer, "/a", "old");
+    bench.sync(reader);
+    bench.ensemble.set_lag(follower, Duration::from_millis(900));
+
+    bench.set(writer, "/a", "new");
+
+    assert_eq!(bench.committed("/a").as_deref(), Some("new"));
+    assert_eq!(bench.data(writer, "/a").as_deref(), Some("new"));
+    assert_eq!(bench.data(reader, "/a").as_deref(), Some("old"));
+    bench.ensemble.set_lag(follower, LAG);
+    assert_eq!(bench.sync(reader), ErrorCode::Ok);
+    assert_eq!(bench.data(reader, "/a").as_deref(), Some("new"));
+}
+
+#[test]
+fn a_watch_fires_when_its_own_server_applies_the_change() {
+    let mut bench = Bench::new();
+    let (leader, at) = (bench.leader(), bench.followers()[0]);
+    let (writer, watcher) = (bench.connect(leader), bench.connect(at));
+    bench.create(writer, "/a", CreateMode::Persistent);
+    bench.sync(watcher);
+    bench.call(watcher, OpCode::GetData, &GetDataRequest { path: text("/a"), watch: true });
+
+    bench.set(writer, "/a", "new");
+    assert_eq!(bench.frames(watcher), [], "it is on its way");
+    assert_ne!(bench.data(watcher, "/a").as_deref(), Some("new"));
+    bench.advance(LAG);
+
+    let events: Vec<_> = bench.frames(watcher).iter().map(|frame| frame.event()).collect();
+    assert_eq!(events, [(EventType::NodeDataChanged, "/a".to_owned())]);
+    assert_eq!(bench.data(watcher, "/a").as_deref(), Some("new"));
+}
+
+#[test]
+fn setting_watches_again_compares_with_the_tree_of_that_server() {
+    let mut bench = Bench::new();
+    let (leader, at) = (bench.leader(), bench.followers()[0]);
+    let (writer, watcher) = (bench.connect(leader), bench.connect(at));
+    bench.create(writer, "/a", CreateMode::Persistent);
+    bench.sync(watcher);
+    let watches = SetWatches2 {
+        relative_zxid: bench.ensemble.zxid(),
+        data_watches: Some(vec![text("/a")]),
+        exist_watches: Some(vec![]),
+        child_watches: Some(vec![]),
+        persistent_watches: Some(vec![]),
+        persistent_recursive_watches: Some(vec![]),
+    };
+    bench.set(writer, "/a", "new");
+
+    let late = bench.exchange(watcher, OpCode::SetWatches2, &watches);
+    assert_eq!(late.len(), 1, "this server does not know yet");
+    bench.advance(LAG);
+    assert_eq!(bench.frames(watcher).len(), 1, "and the watch fires when it does");
+    let again = bench.exchange(watcher, OpCode::SetWatches2, &watches);
+
+    assert_eq!(again[0].event(), (EventType::NodeDataChanged, "/a".to_owned()));
+    assert_eq!(again.len(), 2);
+}
 
 #[test]
 fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
@@ -48,12 +116,8 @@ fn no_client_is_served_during_an_election() {
     bench.ensemble.change_leader(bench.now);
 
     for server in 0..3 {
-        let (at, answer) = {
-            let at = bench.dial(server).unwrap();
-            bench.input(at, &crate::server::testing::frame(|out| out.put(&connect_request())));
-            (at, bench.output(at))
-        };
-        assert!(answer.is_empty() && bench.is_dropped(at), "server {server}");
+        let (at, answer) = bench.connect_with(server, &connect_request());
+        assert!(answer.is_none() && bench.is_dropped(at), "server {server}");
     }
     bench.advance(SETTLED);
     for server in 0..3 {
@@ -105,23 +169,6 @@ fn a_crashed_server_accepts_no_connections_and_the_others_go_on() {
     assert!(bench.is_dropped(lost) && bench.ensemble.wants_drop(lost));
     assert_eq!(bench.dial(one), None);
     assert_eq!(bench.create(kept, "/a", CreateMode::Persistent), ErrorCode::Ok);
-}
-
-#[test]
-fn a_restarted_server_catches_up_before_it_serves() {
-    let mut bench = Bench::new();
-    let (one, other) = (bench.followers()[0], bench.followers()[1]);
-    let client = bench.connect(other);
-    bench.ensemble.crash(one, bench.now);
-    bench.create(client, "/a", CreateMode::Persistent);
-
-    bench.ensemble.restart(one, bench.now);
-    let (early, answer) = bench.connect_with(one, &connect_request());
-    assert!(answer.is_none() && bench.is_dropped(early));
-    bench.advance(LAG * 2);
-
-    let late = bench.connect(one);
-    assert!(bench.data(late, "/a").is_some());
 }
 
 #[test]

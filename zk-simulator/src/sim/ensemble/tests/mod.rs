@@ -1,9 +1,211 @@
-//! Tests of the ensemble through its public contract: raw frames and virtual time in, frames out.
+//! Tests of the ensemble in virtual time, with clients that exchange raw frames.
+//!
+//! They show that it behaves as badly as a real one may. That it keeps ZooKeeper's guarantees,
+//! every simulated run checks.
 
 mod alone;
-mod bench;
-mod chaos;
 mod faults;
-mod replication;
 mod sessions;
-mod traffic;
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use zk_proto::{
+    Instant, SessionId, Zxid,
+    code::{CreateMode, ErrorCode, OpCode},
+    record::{
+        ConnectRequest, ConnectResponse, GetDataRequest, GetDataResponse, RequestHeader, SetDataRequest, SyncRequest,
+    },
+    wire::{Decoder, Jute, split_frame},
+};
+
+use crate::{
+    server::testing::{Frame, connect_request, create, frame, text},
+    sim::ensemble::{Endpoint, Ensemble, EnsembleOptions},
+};
+
+/// The longest latency between servers in these tests.
+const LAG: Duration = Duration::from_millis(100);
+
+/// How long to wait for a reply: less than the sync limit.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+struct Bench {
+    ensemble: Ensemble,
+    now: Instant,
+    last_xid: i32,
+}
+
+impl Bench {
+    fn new() -> Self {
+        Self::with(|_| {})
+    }
+
+    fn with(change: impl FnOnce(&mut EnsembleOptions)) -> Self {
+        let mut options = EnsembleOptions { lag: LAG, ..EnsembleOptions::default() };
+        change(&mut options);
+        Self { ensemble: Ensemble::new(options, 1), now: Instant::ORIGIN, last_xid: 0 }
+    }
+
+    fn leader(&self) -> usize {
+        self.ensemble.leader().expect("there is a leader")
+    }
+
+    /// Returns the servers that do not lead.
+    fn followers(&self) -> Vec<usize> {
+        (0..self.ensemble.len()).filter(|server| Some(*server) != self.ensemble.leader()).collect()
+    }
+
+    fn advance(&mut self, time: Duration) {
+        let until = self.now + time;
+        while self.step(until) {}
+        self.now = until;
+    }
+
+    /// Advances to the next event. Returns false if there is none before `until`.
+    fn step(&mut self, until: Instant) -> bool {
+        let Some(due) = self.ensemble.poll_timeout().filter(|due| *due <= until) else { return false };
+        self.now = self.now.max(due);
+        self.ensemble.handle_timeout(self.now);
+        true
+    }
+
+    fn dial(&mut self, server: usize) -> Option<Endpoint> {
+        self.ensemble.connect(server, ([127, 0, 0, 1], 50_000).into(), self.now)
+    }
+
+    /// Opens a connection and a session of 10 seconds.
+    fn connect(&mut self, server: usize) -> Endpoint {
+        let (at, answer) = self.connect_with(server, &connect_request());
+        assert!(answer.is_some_and(|answer| answer.timeout_ms > 0), "server {server} makes no session");
+        at
+    }
+
+    /// Opens a connection with this connect request. Returns the response, if there is one.
+    fn connect_with(&mut self, server: usize, request: &ConnectRequest) -> (Endpoint, Option<ConnectResponse>) {
+        let at = self.dial(server).expect("the server listens");
+        self.input(at, &frame(|out| out.put(request)));
+        let until = self.now + REPLY_TIMEOUT;
+        loop {
+            if let Some(answer) = self.output(at).first() {
+                return (at, Some(Decoder::new(answer.clone()).get().unwrap()));
+            }
+            if self.ensemble.wants_close(at) || !self.step(until) {
+                return (at, None);
+            }
+        }
+    }
+
+    /// Resumes the session of an earlier connect response.
+    fn resume_session(&mut self, server: usize, response: &ConnectResponse) -> (Endpoint, Option<ConnectResponse>) {
+        let passwd = response.passwd.clone();
+        self.connect_with(server, &ConnectRequest { session_id: response.session_id, passwd, ..connect_request() })
+    }
+
+    fn input(&mut self, at: Endpoint, bytes: &[u8]) {
+        let mut input = BytesMut::from(bytes);
+        self.ensemble.handle_input(at, &mut input, self.now);
+        assert!(input.is_empty(), "input is left: {input:?}");
+    }
+
+    /// Returns the frames that the server has for a connection.
+    fn output(&mut self, at: Endpoint) -> Vec<Bytes> {
+        while self.ensemble.poll_ready().is_some() {}
+        let mut output = BytesMut::new();
+        while let Some(bytes) = self.ensemble.poll_transmit(at) {
+            output.extend_from_slice(&bytes);
+        }
+        std::iter::from_fn(|| split_frame(&mut output, usize::MAX).unwrap()).collect()
+    }
+
+    fn frames(&mut self, at: Endpoint) -> Vec<Frame> {
+        let frame = |mut body: Bytes| {
+            let header = Decoder::new(body.split_to(16)).get().unwrap();
+            Frame { header, body }
+        };
+        self.output(at).into_iter().map(frame).collect()
+    }
+
+    /// Sends a request, and returns its xid.
+    fn send<T: Jute>(&mut self, at: Endpoint, op: OpCode, request: &T) -> i32 {
+        self.last_xid += 1;
+        let xid = self.last_xid;
+        let request = frame(|out| {
+            out.put(&RequestHeader { xid, op });
+            out.put(request);
+        });
+        self.input(at, &request);
+        xid
+    }
+
+    /// Sends a request, and returns all frames up to its reply, which is the last. Returns nothing
+    /// if no reply comes.
+    fn exchange<T: Jute>(&mut self, at: Endpoint, op: OpCode, request: &T) -> Vec<Frame> {
+        let xid = if op == OpCode::Ping { -2 } else { self.last_xid + 1 };
+        self.send(at, op, request);
+        let until = self.now + REPLY_TIMEOUT;
+        let mut frames = Vec::new();
+        loop {
+            frames.extend(self.frames(at));
+            if frames.last().is_some_and(|frame: &Frame| frame.header.xid == xid) {
+                return frames;
+            }
+            if self.ensemble.wants_close(at) || !self.step(until) {
+                return Vec::new();
+            }
+        }
+    }
+
+    /// Sends a request, and returns the reply.
+    fn call<T: Jute>(&mut self, at: Endpoint, op: OpCode, request: &T) -> Frame {
+        self.exchange(at, op, request).pop().unwrap_or_else(|| panic!("{op} is not answered"))
+    }
+
+    fn create(&mut self, at: Endpoint, path: &str, mode: CreateMode) -> ErrorCode {
+        self.call(at, OpCode::Create, &create(path, mode)).header.err
+    }
+
+    fn set(&mut self, at: Endpoint, path: &str, data: &str) -> ErrorCode {
+        self.call(at, OpCode::SetData, &set(path, data)).header.err
+    }
+
+    /// Returns a node's data as a server reads it.
+    fn data(&mut self, at: Endpoint, path: &str) -> Option<String> {
+        let reply = self.call(at, OpCode::GetData, &GetDataRequest { path: text(path), watch: false });
+        (reply.header.err == ErrorCode::Ok).then(|| {
+            let data = reply.decode::<GetDataResponse>().data.unwrap_or_default();
+            String::from_utf8(data.chunk().to_vec()).unwrap()
+        })
+    }
+
+    fn sync(&mut self, at: Endpoint) -> ErrorCode {
+        self.call(at, OpCode::Sync, &SyncRequest { path: text("/") }).header.err
+    }
+
+    /// Returns a node's committed data.
+    fn committed(&self, path: &str) -> Option<String> {
+        let node = self.ensemble.node(path)?;
+        Some(String::from_utf8(node.data.unwrap_or_default().to_vec()).unwrap())
+    }
+
+    fn is_dropped(&self, at: Endpoint) -> bool {
+        self.ensemble.wants_close(at)
+    }
+}
+
+/// Access for tests.
+impl Ensemble {
+    /// Returns the zxid of the last committed transaction.
+    fn zxid(&self) -> Zxid {
+        self.committed.zxid()
+    }
+
+    /// Returns when a session expires if the leader does not hear of it.
+    fn expiry(&self, session: SessionId) -> Option<Instant> {
+        self.sessions().into_iter().find(|info| info.id == session)?.expires
+    }
+}
+
+fn set(path: &str, data: &str) -> SetDataRequest {
+    SetDataRequest { path: text(path), data: Some(Bytes::copy_from_slice(data.as_bytes())), version: -1 }
+}

@@ -1,3 +1,5 @@
+//! Sessions that move between servers, and expire.
+
 use std::time::Duration;
 
 use zk_proto::{
@@ -7,26 +9,8 @@ use zk_proto::{
     wire::Secret,
 };
 
-use super::bench::{Bench, LAG, set};
+use super::{Bench, LAG, set};
 use crate::server::testing::{NOTHING, connect_request, create};
-
-#[test]
-fn a_session_fails_over_and_its_ephemeral_nodes_live_on() {
-    let mut bench = Bench::new();
-    let (one, other) = (bench.followers()[0], bench.followers()[1]);
-    let (old, session) = bench.connect_with(one, &connect_request());
-    let session = session.unwrap();
-    bench.create(old, "/e", CreateMode::Ephemeral);
-    bench.ensemble.handle_disconnected(old);
-
-    let (new, answer) = bench.resume_session(other, &session);
-
-    assert_eq!(answer.unwrap().session_id, session.session_id);
-    bench.advance(Duration::from_secs(9));
-    bench.call(new, OpCode::Ping, &NOTHING);
-    bench.advance(Duration::from_secs(9));
-    assert!(bench.committed("/e").is_some() && !bench.is_dropped(new));
-}
 
 #[test]
 fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
@@ -168,22 +152,6 @@ fn a_crashing_follower_loses_the_heartbeats_that_it_has_not_reported() {
     bench.advance(Duration::from_secs(1));
 
     assert_eq!(bench.ensemble.expiry(session.unwrap().session_id), before);
-}
-
-#[test]
-fn closing_a_session_at_a_follower_ends_it_on_all_servers() {
-    let mut bench = Bench::new();
-    let (one, other) = (bench.followers()[0], bench.followers()[1]);
-    let (old, session) = bench.connect_with(one, &connect_request());
-    let (new, _) = bench.resume_session(other, &session.unwrap());
-    bench.create(new, "/e", CreateMode::Ephemeral);
-
-    let reply = bench.call(new, OpCode::CloseSession, &NOTHING);
-    bench.advance(LAG);
-
-    assert_eq!(reply.header.err, ErrorCode::Ok);
-    assert!(bench.is_dropped(new) && bench.is_dropped(old));
-    assert!(bench.committed("/e").is_none() && bench.ensemble.sessions().is_empty());
 }
 
 #[test]

@@ -1,25 +1,93 @@
-//! Makes calls, and checks their outcomes.
+//! Makes calls in all the ways in which an application may, and checks their outcomes.
 
-use std::future::Future;
+use std::future::{Future, IntoFuture};
 use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::{
     SessionId, Zxid,
-    client::{Call, Error},
+    client::{Call, Client, Error},
     record::Stat,
     request::Request,
 };
 
 use super::Actor;
-use crate::sim::{
-    Violation,
-    mixed::{
-        call::{CallMode, CallOutcome, Style, make},
-        ledger::WriteOutcome,
-    },
-    names,
-};
+use crate::sim::{Rng, Violation, futures::unless, mixed::ledger::WriteOutcome, names, report::ensure};
+
+/// What the application does with a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Style {
+    /// Awaits it.
+    Await,
+    /// Sends it, then awaits the response.
+    Send,
+    /// Sends it, and detaches the response.
+    Detach,
+    /// Sends it, and drops the response future at once.
+    Drop,
+    /// Awaits it for some time, then drops it.
+    Abandon(Duration),
+}
+
+/// How to make a call.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CallMode {
+    pub(super) style: Style,
+    pub(super) timeout: Option<Duration>,
+    pub(super) is_pinned: bool,
+}
+
+impl CallMode {
+    pub(super) fn random(rng: &mut Rng) -> Self {
+        let style = match rng.below(12) {
+            0 => Style::Detach,
+            1 => Style::Drop,
+            2 | 3 => Style::Abandon(rng.millis(0, 300)),
+            4..=6 => Style::Send,
+            _ => Style::Await,
+        };
+        let timeout = rng.once_in(4).then(|| rng.millis(1, 3_000));
+        Self { style, timeout, is_pinned: rng.once_in(8) }
+    }
+}
+
+/// The outcome of a call.
+#[derive(Debug)]
+pub(super) enum CallOutcome<T> {
+    /// The call returned.
+    Returned(Result<T, Error>),
+    /// It was dropped before the driver could send it.
+    Cancelled,
+    /// The application did not wait for the response.
+    Ignored,
+}
+
+/// Makes a call.
+async fn make<R: Request, T>(client: &Client, call: Call<'_, R, T>, mode: CallMode) -> CallOutcome<T> {
+    let call = match mode.timeout {
+        Some(timeout) => call.timeout(timeout),
+        None => call,
+    };
+    let call = match client.session().filter(|_| mode.is_pinned) {
+        Some(session) => call.in_session(session),
+        None => call,
+    };
+    match mode.style {
+        Style::Await => CallOutcome::Returned(call.await),
+        Style::Send => CallOutcome::Returned(call.send().await),
+        Style::Detach => {
+            call.send().detach();
+            CallOutcome::Ignored
+        }
+        Style::Drop => {
+            drop(call.send());
+            CallOutcome::Cancelled
+        }
+        Style::Abandon(time_limit) => unless(call.into_future(), client.sleep(time_limit))
+            .await
+            .map_or(CallOutcome::Ignored, CallOutcome::Returned),
+    }
+}
 
 /// What the client knew when it made a request.
 pub(super) struct KnownBeforeCall {
@@ -123,10 +191,7 @@ impl Actor {
                 }
                 (None, Some(_)) | (Some(_), None) => false,
             });
-            if is_true {
-                return Ok(());
-            }
-            Err(Violation::new("reads", format!("{path} is shown as {stat:?}, since {from} it was {states:?}")))
+            ensure(is_true, "reads", || format!("{path} is shown as {stat:?}, since {from} it was {states:?}"))
         });
         self.process.expect(found);
         if let Some(stat) = stat.filter(|_| !self.process.has_deferred_watches()) {
@@ -141,10 +206,8 @@ impl Actor {
 
 /// Checks that a call with a timeout ended in time, allowing for a slow clock.
 fn check_time(what: &str, limit: Option<Duration>, took: Duration) -> Result<(), Violation> {
-    match limit.filter(|limit| took > *limit * 11 / 10 + Duration::from_millis(10)) {
-        None => Ok(()),
-        Some(limit) => Err(Violation::new("time limits", format!("{what} took {took:?}, its limit is {limit:?}"))),
-    }
+    let is_in_time = limit.is_none_or(|limit| took <= limit * 11 / 10 + Duration::from_millis(10));
+    ensure(is_in_time, "time limits", || format!("{what} took {took:?}, its limit is {limit:?}"))
 }
 
 #[cfg(test)]

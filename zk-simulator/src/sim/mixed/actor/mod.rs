@@ -1,13 +1,11 @@
 //! A task of the mixed workload, which makes one random call after the other.
 //!
 //! Begin with [`Actor::step`], which draws the next call. The calls themselves are in `writes`,
-//! `reads`, `watches`, `bursts` and `rare`. All use `calls`, which checks what comes of a call.
+//! `reads` and `rare`. All use `calls`, which checks what comes of a call.
 
-mod bursts;
 mod calls;
 mod rare;
 mod reads;
-mod watches;
 mod writes;
 
 use std::cell::RefCell;
@@ -27,23 +25,15 @@ use crate::sim::{Phase, Process};
 const PATHS: [&str; 6] = ["/a", "/b", "/a/x", "/a/y", "/a/x/1", "/b/z"];
 const PATHS_BELOW: [&str; 4] = ["/", "/x", "/y", "/x/1"];
 
+#[derive(Clone)]
 pub(super) struct Actor {
-    process: Process,
-    client: Client,
-    shared: Rc<RefCell<Shared>>,
-    watch_set: Rc<RefCell<WatchSet>>,
+    pub(super) process: Process,
+    pub(super) client: Client,
+    pub(super) shared: Rc<RefCell<Shared>>,
+    pub(super) watch_set: Rc<RefCell<WatchSet>>,
 }
 
 impl Actor {
-    pub(super) fn new(
-        process: Process,
-        client: Client,
-        shared: Rc<RefCell<Shared>>,
-        watch_set: Rc<RefCell<WatchSet>>,
-    ) -> Self {
-        Self { process, client, shared, watch_set }
-    }
-
     /// Makes calls while faults happen.
     pub(super) async fn run(self) {
         // Creates the nodes, so that most calls find one.
@@ -52,10 +42,7 @@ impl Actor {
         sent.into_iter().for_each(ResponseFuture::detach);
         while self.process.phase() == Phase::Trouble {
             let pause = self.process.rng(|rng| if rng.once_in(3) { rng.millis(0, 2_000) } else { rng.millis(0, 60) });
-            if self.client.sleep(pause).await.is_err() {
-                return;
-            }
-            if self.step().await.is_break() {
+            if self.client.sleep(pause).await.is_err() || self.step().await.is_break() {
                 return;
             }
         }
@@ -64,7 +51,7 @@ impl Actor {
     /// Makes a random call. Breaks when the task ends.
     async fn step(&self) -> ControlFlow<()> {
         let path = self.path();
-        match self.process.rng(|rng| rng.below(100)) {
+        match self.process.below(100) {
             0..12 => self.create(&path).await,
             12..24 => self.set_data(&path).await,
             24..27 => self.delete(&path).await,
@@ -88,7 +75,7 @@ impl Actor {
 
     /// Ends the client or this task in some way, or waits for a connection.
     async fn leave(&self) -> ControlFlow<()> {
-        match self.process.rng(|rng| rng.below(8)) {
+        match self.process.below(8) {
             0 => {
                 self.process.count("close");
                 self.client.close().await;
@@ -107,7 +94,7 @@ impl Actor {
                 ControlFlow::Break(())
             }
             _ => {
-                let limit = self.process.rng(|rng| rng.millis(1, 500));
+                let limit = self.process.millis(1, 500);
                 if let Err(Error::TimedOut { sent: Sent::No }) =
                     self.client.timeout(limit, self.client.connected()).await
                 {
@@ -121,7 +108,7 @@ impl Actor {
     /// Returns a random path, as the client sees it.
     fn path(&self) -> String {
         let paths = if self.client.root().is_none() { &PATHS[..] } else { &PATHS_BELOW[..] };
-        self.process.rng(|rng| rng.choose(paths)).to_owned()
+        self.process.choose(paths).to_owned()
     }
 
     fn server_path(&self, path: &str) -> String {

@@ -10,13 +10,8 @@ use zk_proto::{
 };
 
 use super::Actor;
-use crate::sim::{
-    Violation,
-    mixed::{
-        call::{CallMode, CallOutcome},
-        unusual::Unknown,
-    },
-};
+use super::calls::{CallMode, CallOutcome};
+use crate::sim::mixed::unusual::Unknown;
 
 /// A node that only some clients may read. No client watches it.
 const SECRET: &str = "/secret";
@@ -30,7 +25,7 @@ impl Actor {
         let mode = self.mode();
         let client = &self.client;
         let ann = [Acl::new(Perms::ALL, "auth", "")];
-        match self.process.rng(|rng| rng.below(6)) {
+        match self.process.below(6) {
             0 => _ = self.call("create secret", client.create(SECRET, "").acl(&ann), mode).await,
             1 => _ = self.call("set secret ACL", client.set_acl(SECRET, &ann), mode).await,
             2 => {
@@ -47,7 +42,7 @@ impl Actor {
     pub(super) async fn rare_call(&self, path: &str) {
         let mode = self.mode();
         let client = &self.client;
-        match self.process.rng(|rng| rng.below(16)) {
+        match self.process.below(16) {
             0 => {
                 let before = client.session();
                 if let CallOutcome::Returned(Ok(paths)) =
@@ -86,14 +81,8 @@ impl Actor {
                 let missing = client.session().map(|session| SessionId(session.0 ^ 1)).unwrap_or_default();
                 let payload = self.payload();
                 let call = client.set_data(path, payload.clone()).in_session(missing);
-                _ = self
-                    .write(
-                        format!("set {path} in another session"),
-                        &payload,
-                        call,
-                        CallMode { is_pinned: false, ..mode },
-                    )
-                    .await;
+                let mode = CallMode { is_pinned: false, ..mode };
+                _ = self.write(format!("set {path} in another session"), &payload, call, mode).await;
             }
             13 => _ = self.call("the unknown", client.request(Unknown), mode).await,
             14 => _ = self.call("get ACL", client.get_acl(path), mode).await,
@@ -105,16 +94,15 @@ impl Actor {
     pub(super) fn check_ephemerals(&self, session: Option<SessionId>, paths: &[String]) {
         let session = session.filter(|session| self.client.session() == Some(*session));
         let Some(session) = session else { return };
-        let found = self.process.oracle(|oracle| {
-            let is_known = |path: &String| {
-                let path = self.server_path(path);
-                oracle.states(&path, Zxid(0), oracle.last()).iter().flatten().any(|state| state.owner == session)
-            };
-            match paths.iter().find(|path| !is_known(path)) {
-                Some(path) => Err(Violation::new("reads", format!("{path} is shown as a node of {session}"))),
-                None => Ok(()),
-            }
-        });
-        self.process.expect(found);
+        for path in paths {
+            let was_own = self.process.oracle(|oracle| {
+                oracle
+                    .states(&self.server_path(path), Zxid(0), oracle.last())
+                    .iter()
+                    .flatten()
+                    .any(|state| state.owner == session)
+            });
+            self.process.ensure(was_own, "reads", || format!("{path} is shown as a node of {session}"));
+        }
     }
 }

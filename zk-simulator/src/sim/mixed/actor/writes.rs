@@ -1,19 +1,24 @@
-//! Writes.
+//! Writes, and many requests at once.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use zk_proto::{
     Zxid,
+    client::ResponseFuture,
     code::CreateMode,
+    record::Stat,
     request::{Create2, Op, OpResult, Version},
 };
 
 use super::{Actor, calls::KnownBeforeCall};
+use crate::sim::futures::now_or_never;
+use crate::sim::mixed::{ledger::WriteOutcome, unusual::Unknown};
 
 impl Actor {
     pub(super) async fn create(&self, path: &str) {
         let payload = self.payload();
-        let (kind, number) = self.process.rng(|rng| (rng.below(10), rng.below(3)));
+        let (kind, number) = (self.process.below(10), self.process.below(3));
         let below = if path == "/" { format!("/n{number}") } else { format!("{path}/n{number}") };
         let client = &self.client;
         let (path, call) = match kind {
@@ -76,6 +81,54 @@ impl Actor {
             let is_done = results.iter().all(|result| !matches!(result, OpResult::DataSet(stat) if stat.version == 0));
             if !is_done || results.is_empty() {
                 self.process.fail("reads", format!("multi {kind} on {path} is answered by {results:?}"));
+            }
+        }
+    }
+
+    /// Sends many requests at once, and checks that their replies come in order.
+    pub(super) async fn pipeline(&self) {
+        let count = self.process.between(2, 9);
+        let mut sent: Vec<(Bytes, ResponseFuture<Stat>)> = Vec::new();
+        for _ in 0..count {
+            let (path, payload) = (self.path(), self.payload());
+            self.shared.borrow_mut().ledger.write(self.process.number(), &payload, "set in a pipeline");
+            sent.push((payload.clone(), self.client.set_data(&path, payload).send()));
+        }
+        let unknown = self.process.once_in(12).then(|| self.client.request(Unknown).send());
+        let mut last: Option<(usize, Zxid)> = None;
+        // Checked backwards: if the last reply is there, all earlier ones must be.
+        for (index, (payload, pending)) in sent.into_iter().enumerate().rev() {
+            let result = if last.is_none() { Some(pending.await) } else { now_or_never(pending) };
+            let Some(result) = result else {
+                self.process
+                    .fail("order", format!("request {last:?} of a pipeline was answered before request {index}"));
+                break;
+            };
+            self.record_outcome(&payload, WriteOutcome::of(&result));
+            match &result {
+                Ok(stat) => {
+                    self.process.ensure(last.is_none_or(|(_, mzxid)| mzxid > stat.mzxid), "order", || {
+                        format!("request {last:?} of a pipeline was carried out before request {index}")
+                    });
+                    last = Some((index, stat.mzxid));
+                    self.process.count("pipeline");
+                }
+                Err(error) => self.count_error(error),
+            }
+        }
+        if let Some(unknown) = unknown {
+            if let Err(error) = unknown.await {
+                self.count_error(&error);
+            }
+        }
+    }
+
+    /// Sends more requests than may fit into the queue, without waiting.
+    pub(super) async fn burst(&self, path: &str) {
+        let pending: Vec<_> = (0..12).map(|_| self.client.exists(path).send()).collect();
+        for pending in pending {
+            if let Err(error) = pending.await {
+                self.count_error(&error);
             }
         }
     }

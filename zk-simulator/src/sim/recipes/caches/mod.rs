@@ -1,14 +1,71 @@
 //! Workloads of the caches of nodes, children and trees.
 //!
-//! Clients change nodes by random `edits`, and caches follow them. Begin with `node`. `replay`
-//! makes a tree of the events of a cache, and compares it with the committed history.
+//! Clients change nodes at random by [`edit`], and caches follow them. Begin with `node`. `tree`
+//! has the caches that report events. `replay` makes a tree of these events, and compares it with
+//! the committed history.
 
-mod children;
-pub(super) mod edits;
 mod node;
 mod replay;
 mod tree;
 
-pub use children::ChildrenCaching;
+use zk_proto::client::{Client, Error};
+
+use super::task::Task;
+use crate::sim::Rng;
+
 pub use node::NodeCaching;
-pub use tree::TreeCaching;
+pub use tree::{ChildrenCaching, TreeCaching};
+
+/// Changes these nodes and what is below them until no more faults happen, or the client has ended.
+///
+/// Children get one of `names`, down to `depth` levels below the roots.
+pub(super) async fn edit(task: Task, roots: &[&str], names: &[&str], depth: usize) {
+    let mut number = 0;
+    let edit = async || {
+        let mut path = task.choose(roots).to_owned();
+        for _ in 0..task.between(0, depth) {
+            path = format!("{path}/{}", task.choose(names));
+        }
+        for _ in 0..task.between(1, 4) {
+            number += 1;
+            let mut data = format!("{}.{number}", task.number()).into_bytes();
+            data.resize(data.len() + task.rng(Rng::rare_size), b' ');
+            change(&task, &path, names, &data).await;
+        }
+    };
+    task.repeat(1_500, edit).await;
+}
+
+/// Makes one random change to a node, if that is possible.
+async fn change(task: &Task, path: &str, names: &[&str], data: &[u8]) {
+    let client = &task.client;
+    match task.below(10) {
+        0..=2 => _ = client.create(path, data).await,
+        3 => _ = client.create(path, data).ephemeral().await,
+        4 | 5 => _ = client.set_data(path, data).await,
+        6 => _ = delete_all(client, path).await,
+        7 => _ = client.delete(path).await,
+        // Replaces the node by one of the same version.
+        8 => _ = client.multi().delete(path, None).create(path, data).await,
+        _ => {
+            // Replaces the node by one with another child but the same number of changes.
+            let [old, new] = [(); 2].map(|()| format!("{path}/{}", task.choose(names)));
+            _ = client.multi().delete(&old, None).delete(path, None).create(path, data).create(&new, data).await;
+        }
+    }
+}
+
+/// Deletes a node with all that is below it.
+async fn delete_all(client: &Client, path: &str) -> Result<(), Error> {
+    let mut found = vec![path.to_owned()];
+    let mut looked_at = 0;
+    while let Some(next) = found.get(looked_at).cloned() {
+        looked_at += 1;
+        let (children, _) = client.get_children(&next).await?;
+        found.extend(children.iter().map(|name| format!("{next}/{name}")));
+    }
+    for path in found.iter().rev() {
+        client.delete(path).await?;
+    }
+    Ok(())
+}

@@ -1,17 +1,14 @@
 //! Node caches: clients follow a few nodes while others change, delete and recreate them.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::Rc;
 
-use zk_proto::{
-    client::{Builder, Client, OnExpiry},
-    recipes::{NodeCache, NodeState, NodeView},
-};
+use zk_proto::recipes::{NodeCache, NodeState, NodeView};
 
-use super::edits::edit;
-use crate::sim::recipes::common::{before, for_some_polls, is_over};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::edit;
+use crate::sim::futures::{before, for_some_polls};
+use crate::sim::recipes::script::{Registry, Script, Worker};
+use crate::sim::recipes::task::Task;
+use crate::sim::{Application, Oracle, Phase, Rng, Violation, Workload};
 
 /// The nodes that clients follow.
 const NODES: [&str; 3] = ["/followed", "/above/a", "/above/b"];
@@ -26,78 +23,62 @@ impl Workload for NodeCaching {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "created",
+            "changed",
+            "deleted",
+            "made anew",
+            "made anew with the same version",
+            "stale",
+            "not stale any more",
+            "changed while stale",
+            "given up waiting",
+            "dropped",
+            "kept until the end",
+            "over with its client",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(NodeCacheApp::default())
+        NodeCaches::default().into_application()
     }
 }
-
-const COUNTERS: &[&str] = &[
-    "created",
-    "changed",
-    "deleted",
-    "made anew",
-    "made anew with the same version",
-    "stale",
-    "not stale any more",
-    "changed while stale",
-    "given up waiting",
-    "dropped",
-    "kept until the end",
-    "over with its client",
-];
 
 /// The caches that exist at the end, with the last view that each has reported.
-type FinalCaches = Rc<RefCell<BTreeMap<(u32, usize), (Client, NodeCache, NodeView)>>>;
-
 #[derive(Default)]
-struct NodeCacheApp {
-    final_caches: FinalCaches,
-}
+struct NodeCaches(Registry<(NodeCache, RefCell<NodeView>)>);
 
-impl Application for NodeCacheApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(8)) { builder.on_expiry(OnExpiry::End) } else { builder }
-    }
+impl Script for NodeCaches {
+    const CHECK: &'static str = "node cache";
+    const ENDS_ONCE_IN: usize = 8;
 
-    fn start(&mut self, process: Process, client: Client) {
-        for number in 0..process.rng(|rng| rng.between(1, 3)) {
-            process.spawn(follow(process.clone(), client.clone(), number, self.final_caches.clone()));
+    fn start(worker: Worker<Self>) {
+        for _ in 0..worker.between(1, 3) {
+            worker.spawn(worker.clone().follow());
         }
-        let process = process.clone();
-        process.clone().spawn(async move {
-            _ = client.create("/above", b"").await;
-            edit(process.clone(), client, &NODES, &["x", "y"], 0).await;
+        let task = worker.task.clone();
+        worker.spawn(async move {
+            task.create_all(&["/above"]).await;
+            edit(task, &NODES, &["x", "y"], 0).await;
         });
     }
 
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        for ((process, _), (client, cache, reported)) in self.final_caches.borrow().iter() {
-            if is_over(client) {
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        for entry in self.0.living() {
+            let (cache, reported) = &entry.value;
+            let (path, view, reported) = (cache.path(), cache.current(), reported.borrow());
+            let what = if view.is_stale || view.trouble.is_some() {
+                "does not trust its view"
+            } else if !is_shown(oracle.node(path), &view.node) {
+                "has a wrong view"
+            } else if view.node.revision() != reported.node.revision() || reported.is_stale {
+                "has not reported its last view"
+            } else {
                 continue;
-            }
-            let view = cache.current();
-            let path = cache.path();
-            let wrong = |what: &str| {
-                Err(Violation::new("node cache", format!("P{process} {what} of {path}: {view:?}, told {reported:?}")))
             };
-            if view.is_stale || view.trouble.is_some() {
-                return wrong("does not trust its view");
-            }
-            if !is_shown(oracle.node(path), &view.node) {
-                return wrong("has a wrong view");
-            }
-            if view.node.revision() != reported.node.revision() || reported.is_stale {
-                return wrong("has not told its last view");
-            }
+            return Err(entry.violation(Self::CHECK, format!("{what} of {path}: {view:?}, reported {reported:?}")));
         }
         Ok(())
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.final_caches.borrow_mut().retain(|(other, _), _| *other != process);
     }
 }
 
@@ -113,77 +94,73 @@ fn is_shown(node: Option<&crate::sim::NodeState>, view: &NodeState) -> bool {
     }
 }
 
-/// Follows the nodes, one after the other.
-async fn follow(process: Process, client: Client, number: usize, final_caches: FinalCaches) {
-    while !is_over(&client) {
-        let path = process.rng(|rng| rng.choose(&NODES));
-        let cache = NodeCache::new(&client, path).expect("the path is fine");
-        let mut view = cache.current();
-        let time_limit = process.rng(|rng| rng.between(1, 12));
-        for _ in 0..time_limit {
-            if process.phase() > Phase::Trouble {
-                break;
-            }
-            let polls = process.rng(|rng| if rng.once_in(4) { rng.below(4) } else { usize::MAX });
-            match before(&process, Phase::Settling, for_some_polls(cache.changed(&view), polls)).await {
-                Some(Some(Ok(next))) => look(&process, path, &mut view, next),
-                Some(Some(Err(_))) => {
-                    let is_expected =
-                        if is_over(&client) { Ok(()) } else { Err(Violation::new("node cache", "ended")) };
-                    process.expect(is_expected);
-                    process.count("over with its client");
+impl Worker<NodeCaches> {
+    /// Follows the nodes, one after the other.
+    async fn follow(self) {
+        while !self.is_over() {
+            let path = self.choose(&NODES);
+            let cache = NodeCache::new(&self.client, path).expect("the path is fine");
+            let mut view = cache.current();
+            for _ in 0..self.between(1, 12) {
+                if self.is_settling() {
                     break;
                 }
-                Some(None) => process.count("given up waiting"),
-                None => break,
+                let changed = for_some_polls(cache.changed(&view), self.rarely_few_polls(4, 4));
+                match before(&self, Phase::Settling, changed).await {
+                    Some(Some(Ok(next))) => look(&self, path, &mut view, next),
+                    Some(Some(Err(error))) => {
+                        self.require(self.is_over(), || format!("the cache ends before its client: {error}"));
+                        self.count("over with its client");
+                        break;
+                    }
+                    Some(None) => self.count("given up waiting"),
+                    None => break,
+                }
             }
-        }
-        if process.phase() == Phase::Trouble {
-            process.count("dropped");
-            continue;
-        }
-        process.count("kept until the end");
-        let key = (process.number(), number);
-        final_caches.borrow_mut().insert(key, (client.clone(), cache.clone(), view.clone()));
-        while let Some(Ok(next)) = before(&process, Phase::Leaving, cache.changed(&view)).await {
-            look(&process, path, &mut view, next);
-            if let Some((_, _, reported)) = final_caches.borrow_mut().get_mut(&key) {
-                *reported = view.clone();
+            if !self.is_settling() {
+                self.count("dropped");
+                continue;
             }
+            self.count("kept until the end");
+            let entry = self.shared.0.add(&self, (cache, RefCell::new(view.clone())));
+            let (cache, reported) = &entry.value;
+            while let Some(Ok(next)) = before(&self, Phase::Leaving, cache.changed(&view)).await {
+                look(&self, path, &mut view, next);
+                reported.replace(view.clone());
+            }
+            break;
         }
-        final_caches.borrow_mut().remove(&key);
-        break;
+        self.stay().await;
     }
-    process.reached(Phase::Leaving).await;
 }
 
 /// Checks a new view, and counts what has changed.
-fn look(process: &Process, path: &str, view: &mut NodeView, next: NodeView) {
-    let found = process.oracle(|oracle| match &next.node {
+fn look(task: &Task, path: &str, view: &mut NodeView, next: NodeView) {
+    let found = task.oracle(|oracle| match &next.node {
         NodeState::Present { stat, .. } if !is_shown(oracle.node_at(path, stat.mzxid), &next.node) => {
             Err(Violation::new("node cache", format!("{path} was never so: {next:?}")))
         }
         NodeState::Unknown if view.is_initialized() => Err(Violation::new("node cache", "it forgets what it knew")),
         NodeState::Unknown | NodeState::Absent | NodeState::Present { .. } => Ok(()),
     });
-    process.expect(found);
+    task.expect(found);
     match (&view.node, &next.node) {
         (NodeState::Present { stat: old, .. }, NodeState::Present { stat: new, .. }) => {
             if (new.czxid, new.mzxid) < (old.czxid, old.mzxid) {
-                process.fail("node cache", format!("{path} goes back from {view:?} to {next:?}"));
+                task.violate(format!("{path} goes back from {view:?} to {next:?}"));
             } else if new.czxid != old.czxid {
-                process.count(if new.version == old.version { "made anew with the same version" } else { "made anew" });
+                task.count(if new.version == old.version { "made anew with the same version" } else { "made anew" });
             } else if new.mzxid != old.mzxid {
-                process.count(if view.is_stale { "changed while stale" } else { "changed" });
+                task.count(if view.is_stale { "changed while stale" } else { "changed" });
             }
         }
-        (NodeState::Present { .. }, NodeState::Absent) => process.count("deleted"),
-        (NodeState::Unknown | NodeState::Absent, NodeState::Present { .. }) => process.count("created"),
+        (NodeState::Present { .. }, NodeState::Absent) => task.count("deleted"),
+        (NodeState::Unknown | NodeState::Absent, NodeState::Present { .. }) => task.count("created"),
         (NodeState::Unknown | NodeState::Absent | NodeState::Present { .. }, _) => {}
     }
     match (view.is_stale, next.is_stale) {
-        (false, true) => process.count("stale"),
-        (true, false) => process.count("not stale any more"),
+        (false, true) => task.count("stale"),
+        (true, false) => task.count("not stale any more"),
         (false, false) | (true, true) => {}
     }
     *view = next;

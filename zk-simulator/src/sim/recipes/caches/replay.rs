@@ -16,8 +16,8 @@ pub(super) struct Replay {
     root: &'static str,
     levels: std::ops::RangeInclusive<usize>,
     has_data: bool,
-    pub(super) nodes: BTreeMap<Arc<str>, Arc<CachedNode>>,
-    pub(super) is_synced: bool,
+    nodes: BTreeMap<Arc<str>, Arc<CachedNode>>,
+    is_synced: bool,
 }
 
 impl Replay {

@@ -1,23 +1,55 @@
-//! Tree caches: clients follow all or part of a tree, with one watch or with many, while others
-//! change it.
+//! Caches that report events: clients follow the children of a node, or all or part of a tree with
+//! one watch or with many, while others change it.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use zk_proto::{
-    client::{Builder, Client, OnExpiry},
-    recipes::{CacheEvents, TreeCache},
+    client::Builder,
+    recipes::{CacheEvents, ChildrenCache, TreeCache},
 };
 
-use super::edits::edit;
-use super::replay::Replay;
-use crate::sim::recipes::common::{before, for_some_polls, is_over, now_or_never};
+use super::{edit, replay::Replay};
+use crate::sim::futures::{before, for_some_polls, now_or_never};
+use crate::sim::recipes::script::{Registry, Script, Worker, end_on_expiry_once_in};
 use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
 
+const PARENT: &str = "/parent";
 const ROOT: &str = "/tree";
-const NAMES: [&str; 3] = ["a", "b", "c"];
 const DEPTH: usize = 3;
+
+/// Caches of the children of a node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ChildrenCaching;
+
+impl Workload for ChildrenCaching {
+    fn name(&self) -> &'static str {
+        "children-cache"
+    }
+
+    fn counters(&self) -> &'static [&'static str] {
+        &[
+            "added",
+            "added before everything was read",
+            "updated",
+            "removed",
+            "removed while stale",
+            "synced",
+            "stale",
+            "events given up",
+            "compared with the snapshot",
+            "waited for everything",
+            "settled",
+            "not settled in time",
+            "parent missing",
+            "dropped",
+            "kept until the end",
+        ]
+    }
+
+    fn begin(&self, _: Rng) -> Box<dyn Application> {
+        Caches { of_trees: false, last: Registry::default() }.into_application()
+    }
+}
 
 /// Caches of a tree.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,172 +61,206 @@ impl Workload for TreeCaching {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "added",
+            "added before everything was read",
+            "updated",
+            "removed",
+            "removed while stale",
+            "synced",
+            "stale",
+            "events given up",
+            "compared with the snapshot",
+            "waited for everything",
+            "watched by one",
+            "watched by each",
+            "dropped",
+            "kept until the end",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(TreeCacheApp::default())
+        Caches { of_trees: true, last: Registry::default() }.into_application()
     }
 }
 
-const COUNTERS: &[&str] = &[
-    "added",
-    "added before everything was read",
-    "updated",
-    "removed",
-    "removed while stale",
-    "synced",
-    "stale",
-    "events given up",
-    "compared with the snapshot",
-    "waited for everything",
-    "watched by one",
-    "watched by each",
-    "dropped",
-    "kept until the end",
-];
-
-/// The caches that exist at the end, with the tree that results from their events.
-type FinalCaches = Rc<RefCell<BTreeMap<(u32, usize), (Client, TreeCache, Replay)>>>;
-
-#[derive(Default)]
-struct TreeCacheApp {
-    final_caches: FinalCaches,
+struct Caches {
+    of_trees: bool,
+    /// The caches that exist at the end, with the tree that results from their events.
+    last: Registry<(Cache, RefCell<Replay>)>,
 }
 
-impl Application for TreeCacheApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
+impl Script for Caches {
+    const CHECK: &'static str = "cache";
+
+    fn configure(&self, process: &Process, builder: Builder) -> Builder {
         // With a short queue, slow watchers lose events and must read again.
-        let builder = if process.rng(|rng| rng.once_in(4)) { builder.watcher_queue(2) } else { builder };
-        if process.rng(|rng| rng.once_in(8)) { builder.on_expiry(OnExpiry::End) } else { builder }
+        let builder = if self.of_trees && process.once_in(4) { builder.watcher_queue(2) } else { builder };
+        end_on_expiry_once_in(8, process, builder)
     }
 
-    fn start(&mut self, process: Process, client: Client) {
-        for number in 0..process.rng(|rng| rng.between(1, 2)) {
-            process.spawn(follow(process.clone(), client.clone(), number, self.final_caches.clone()));
+    fn start(worker: Worker<Self>) {
+        for _ in 0..worker.between(1, 2) {
+            worker.spawn(worker.clone().follow());
         }
-        process.clone().spawn(edit(process, client, &[ROOT], &NAMES, DEPTH));
+        if worker.shared.of_trees {
+            worker.spawn(edit(worker.task.clone(), &[ROOT], &["a", "b", "c"], DEPTH));
+        } else {
+            // Changes reach below the children, which the cache must ignore.
+            worker.spawn(edit(worker.task.clone(), &[PARENT], &["a", "b", "c", "d", "e"], 2));
+        }
     }
 
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        for ((process, _), (client, cache, replay)) in self.final_caches.borrow().iter() {
-            if is_over(client) {
-                continue;
-            }
-            let wrong = |what: String| Violation::new("tree cache", format!("P{process} at rest: {what}"));
-            let view = cache.snapshot();
-            if view.is_stale() || !view.errors().is_empty() {
-                return Err(wrong(format!("it does not trust its view: {view:?}")));
-            }
-            replay.check_at_rest(oracle).map_err(wrong)?;
-            replay.check_against(view.iter())?;
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        for entry in self.last.living() {
+            let (cache, replay) = &entry.value;
+            let found = cache.check_at_rest(oracle).and_then(|()| replay.borrow().check_at_rest(oracle));
+            found.map_err(|what| entry.violation(Self::CHECK, format!("at rest: {what}")))?;
+            cache.compare_with(&replay.borrow())?;
         }
         Ok(())
     }
+}
 
-    fn killed(&mut self, process: u32) {
-        self.final_caches.borrow_mut().retain(|(other, _), _| *other != process);
+enum Cache {
+    Children(ChildrenCache),
+    Tree(TreeCache),
+}
+
+impl Cache {
+    fn events(&self) -> CacheEvents {
+        match self {
+            Self::Children(cache) => cache.events(),
+            Self::Tree(cache) => cache.events(),
+        }
+    }
+
+    fn compare_with(&self, replay: &Replay) -> Result<(), Violation> {
+        match self {
+            Self::Children(cache) => replay.check_against(cache.snapshot().iter()),
+            Self::Tree(cache) => replay.check_against(cache.snapshot().iter()),
+        }
+    }
+
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), String> {
+        let (is_right, view) = match self {
+            Self::Children(cache) => {
+                let view = cache.snapshot();
+                let knows_parent = view.has_parent() == oracle.node(PARENT).is_some();
+                (!view.is_stale() && view.errors().next().is_none() && knows_parent, format!("{view:?}"))
+            }
+            Self::Tree(cache) => {
+                let view = cache.snapshot();
+                (!view.is_stale() && view.errors().is_empty(), format!("{view:?}"))
+            }
+        };
+        if is_right { Ok(()) } else { Err(format!("the view is stale, has errors or a wrong parent: {view}")) }
     }
 }
 
-/// Follows the tree, with one cache after the other.
-async fn follow(process: Process, client: Client, number: usize, final_caches: FinalCaches) {
-    while !is_over(&client) {
-        let (cache, mut replay) = start(&process, &client);
-        let mut events = cache.events();
-        for _ in 0..process.rng(|rng| rng.between(1, 60)) {
-            if process.phase() > Phase::Trouble || !step(&process, &client, &cache, &mut events, &mut replay).await {
-                break;
+impl Worker<Caches> {
+    /// Follows the nodes, with one cache after the other.
+    async fn follow(self) {
+        while !self.is_over() {
+            let (cache, mut replay) = if self.shared.of_trees { self.start_tree() } else { self.start_children() };
+            let mut events = cache.events();
+            for _ in 0..self.between(1, 60) {
+                if self.is_settling() || !self.step(&cache, &mut events, &mut replay).await {
+                    break;
+                }
             }
-        }
-        if process.phase() == Phase::Trouble {
-            process.count("dropped");
-            drop(cache);
-            // The cache ends after a last event.
-            while let Some(Some(event)) = before(&process, Phase::Leaving, events.next()).await {
-                replay.apply(&process, event);
+            if !self.is_settling() {
+                self.count("dropped");
+                drop(cache);
+                // The cache ends after a last event.
+                while let Some(Some(event)) = before(&self, Phase::Leaving, events.next()).await {
+                    replay.apply(&self, event);
+                }
+                continue;
             }
-            continue;
-        }
-        process.count("kept until the end");
-        let key = (process.number(), number);
-        final_caches.borrow_mut().insert(key, (client.clone(), cache, replay));
-        while let Some(Some(event)) = before(&process, Phase::Leaving, events.next()).await {
-            if let Some((_, _, replay)) = final_caches.borrow_mut().get_mut(&key) {
-                replay.apply(&process, event);
+            self.count("kept until the end");
+            let entry = self.shared.last.add(&self, (cache, RefCell::new(replay)));
+            let (_, replay) = &entry.value;
+            while let Some(Some(event)) = before(&self, Phase::Leaving, events.next()).await {
+                replay.borrow_mut().apply(&self, event);
             }
+            break;
         }
-        final_caches.borrow_mut().remove(&key);
-        break;
+        self.stay().await;
     }
-    process.reached(Phase::Leaving).await;
-}
 
-/// Starts a cache with random options.
-fn start(process: &Process, client: &Client) -> (TreeCache, Replay) {
-    let depth = process.rng(|rng| rng.choose(&[0, 1, DEPTH, DEPTH]));
-    let mut builder = TreeCache::builder(client, ROOT).expect("the path is fine").max_depth(depth);
-    builder = builder.window(process.rng(|rng| rng.choose(&[1, 3, 64])));
-    if process.rng(|rng| rng.once_in(3)) {
-        process.count("watched by each");
-        builder = builder.watch_each_node();
-    } else {
-        process.count("watched by one");
+    fn start_children(&self) -> (Cache, Replay) {
+        let has_data = !self.once_in(4);
+        let cache = match has_data {
+            true => ChildrenCache::new(&self.client, PARENT),
+            false => ChildrenCache::without_data(&self.client, PARENT),
+        };
+        (Cache::Children(cache.expect("the path is fine")), Replay::new(PARENT, 1..=1, has_data))
     }
-    let has_data = !process.rng(|rng| rng.once_in(4));
-    if !has_data {
-        builder = builder.without_data();
-    }
-    (builder.start(), Replay::new(ROOT, 0..=depth, has_data))
-}
 
-/// Does one random thing with a cache. Returns whether to go on with it.
-async fn step(
-    process: &Process,
-    client: &Client,
-    cache: &TreeCache,
-    events: &mut CacheEvents,
-    replay: &mut Replay,
-) -> bool {
-    match process.rng(|rng| rng.below(12)) {
-        0 => {
-            // Drops the future at any of its awaits.
-            let polls = process.rng(|rng| rng.below(3));
-            match before(process, Phase::Settling, for_some_polls(events.next(), polls)).await {
-                Some(Some(Some(event))) => replay.apply(process, event),
-                Some(Some(None)) => return false,
-                Some(None) => process.count("events given up"),
-                None => {}
-            }
+    /// Starts a tree cache with random options.
+    fn start_tree(&self) -> (Cache, Replay) {
+        let depth = self.choose(&[0, 1, DEPTH, DEPTH]);
+        let mut builder = TreeCache::builder(&self.client, ROOT).expect("the path is fine").max_depth(depth);
+        builder = builder.window(self.choose(&[1, 3, 64]));
+        if self.once_in(3) {
+            self.count("watched by each");
+            builder = builder.watch_each_node();
+        } else {
+            self.count("watched by one");
         }
-        1 => {
+        let has_data = !self.once_in(4);
+        if !has_data {
+            builder = builder.without_data();
+        }
+        (Cache::Tree(builder.start()), Replay::new(ROOT, 0..=depth, has_data))
+    }
+
+    /// Does one random thing with a cache. Returns whether to go on with it.
+    async fn step(&self, cache: &Cache, events: &mut CacheEvents, replay: &mut Replay) -> bool {
+        match (self.below(if self.shared.of_trees { 12 } else { 14 }), cache) {
             // A slow reader: many changes happen meanwhile.
-            let pause = process.rng(|rng| rng.millis(0, 5_000));
-            return client.sleep(pause).await.is_ok();
-        }
-        2 => {
-            if let Some(Ok(view)) = before(process, Phase::Settling, cache.synced()).await {
-                process.count("waited for everything");
-                if view.is_stale() || !view.is_initialized() {
-                    process.fail("tree cache", "it waits for everything, and is stale");
+            (1, _) => return self.pause(5_000).await,
+            (2, Cache::Children(cache)) => {
+                if let Some(Ok(view)) = before(self, Phase::Settling, cache.synced()).await {
+                    self.count_if(!view.has_parent(), "parent missing");
+                    self.check_synced(!view.is_stale() && view.is_initialized());
+                }
+            }
+            (2, Cache::Tree(cache)) => {
+                if let Some(Ok(view)) = before(self, Phase::Settling, cache.synced()).await {
+                    self.check_synced(!view.is_stale() && view.is_initialized());
+                }
+            }
+            (3, Cache::Children(cache)) => {
+                let settled = self.within(6_000, cache.settled(self.millis(0, 2_000)));
+                if let Some(settled) = before(self, Phase::Settling, settled).await {
+                    self.count(if matches!(settled, Ok(Ok(_))) { "settled" } else { "not settled in time" });
+                }
+            }
+            (3, Cache::Tree(_)) | (4, Cache::Children(_)) => {
+                while let Some(event) = now_or_never(events.next()) {
+                    let Some(event) = event else { return false };
+                    replay.apply(self, event);
+                }
+                self.count("compared with the snapshot");
+                self.expect(cache.compare_with(replay));
+            }
+            (way, _) => {
+                let polls = if way == 0 { self.below(3) } else { usize::MAX };
+                match before(self, Phase::Settling, for_some_polls(events.next(), polls)).await {
+                    Some(Some(Some(event))) => replay.apply(self, event),
+                    Some(Some(None)) => return false,
+                    Some(None) => self.count("events given up"),
+                    None => {}
                 }
             }
         }
-        3 => {
-            while let Some(event) = now_or_never(events.next()) {
-                match event {
-                    Some(event) => replay.apply(process, event),
-                    None => return false,
-                }
-            }
-            process.count("compared with the snapshot");
-            process.expect(replay.check_against(cache.snapshot().iter()));
-        }
-        _ => match before(process, Phase::Settling, events.next()).await {
-            Some(Some(event)) => replay.apply(process, event),
-            Some(None) => return false,
-            None => {}
-        },
+        true
     }
-    true
+
+    fn check_synced(&self, is_current: bool) {
+        self.count("waited for everything");
+        self.require(is_current, || "it waits for everything, and is stale".to_owned());
+    }
 }

@@ -4,16 +4,12 @@
 //! Holders write all their fencing tokens in one transaction to the nodes that the locks guard. The
 //! tokens in those nodes never go back.
 
-use std::time::Duration;
+use zk_proto::recipes::{Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard};
 
-use zk_proto::{
-    client::{Builder, Client, OnExpiry},
-    recipes::{Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard, SemaphoreError},
-};
-
-use super::{Attempt, Contended, Contender, FencingTokens};
-use crate::sim::recipes::common::{PendingCalls, check_none_left};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::{check_all_free, contend};
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::Attempt;
+use crate::sim::{Application, Oracle, Rng, Violation, Workload};
 
 const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
 
@@ -30,147 +26,98 @@ impl Workload for MultiLocks {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "got several",
+            "got one alone",
+            "tried in vain",
+            "not had in time",
+            "given up",
+            "stayed in its session",
+            "released",
+            "dropped",
+            "lost one of them",
+            "guarded write",
+            "guarded write refused",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(MultiLockApp { calls: PendingCalls::default(), tokens: FencingTokens::new(GUARDED) })
+        self.into_application()
     }
 }
 
-const COUNTERS: &[&str] = &[
-    "got several",
-    "got one alone",
-    "tried in vain",
-    "not had in time",
-    "given up",
-    "stayed in its session",
-    "released",
-    "dropped",
-    "lost one of them",
-    "guarded write",
-    "guarded write refused",
-];
+impl Script for MultiLocks {
+    const CHECK: &'static str = "multi-lock";
 
-struct MultiLockApp {
-    calls: PendingCalls,
-    tokens: FencingTokens<{ LOCKS.len() }>,
-}
-
-impl Application for MultiLockApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
+    fn start(worker: Worker<Self>) {
+        contend(&worker, 3, &GUARDED, Worker::<Self>::lock_once);
     }
 
-    fn start(&mut self, process: Process, client: Client) {
-        let contender = Contender { process, client, calls: self.calls.clone(), check: "multi-lock" };
-        for _ in 0..contender.process.rng(|rng| rng.between(1, 3)) {
-            let task = contender.clone();
-            contender.process.spawn(async move { task.contend(&GUARDED, async || lock_once(&task).await).await });
-        }
-    }
-
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.tokens.check(oracle)
-    }
-
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()?;
-        check_none_left(LOCKS.iter().flat_map(|lock| oracle.children(lock)), "no client holds or awaits the lock")
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        check_all_free(&LOCKS, oracle)
     }
 }
 
-impl Contended for MultiLock {
-    type Guard = MultiLockGuard;
-
-    async fn try_acquire(&self) -> Result<Option<MultiLockGuard>, SemaphoreError> {
-        Ok(self.try_acquire().await?)
-    }
-
-    async fn acquire_timeout(&self, limit: Duration) -> Result<Option<MultiLockGuard>, SemaphoreError> {
-        Ok(self.acquire_timeout(limit).await?)
-    }
-
-    async fn acquire(&self) -> Result<MultiLockGuard, SemaphoreError> {
-        Ok(self.acquire().await?)
-    }
-}
-
-/// Acquires some locks in a random way, or a single one, and holds them.
-async fn lock_once(contender: &Contender) {
-    let Contender { process, client, .. } = contender;
-    if process.rng(|rng| rng.once_in(4)) {
-        let path = process.rng(|rng| rng.choose(&LOCKS));
-        let lock = Lock::new(client, path).expect("the path is fine");
-        let _call = contender.calls.begin(process, format!("lock {path}"));
-        match lock.acquire().await {
-            Ok(held) => {
-                process.count("got one alone");
-                let pause = process.rng(|rng| rng.millis(0, 1_000));
-                _ = client.sleep(pause).await;
-                drop(held);
+impl Worker<MultiLocks> {
+    /// Acquires some locks in a random way, or a single one, and holds them.
+    async fn lock_once(&self) {
+        if self.once_in(4) {
+            let path = self.choose(&LOCKS);
+            let lock = Lock::new(&self.client, path).expect("the path is fine");
+            let _call = self.begin(format!("to acquire {path}"));
+            if let Some(_held) = self.ok(lock.acquire().await) {
+                self.count("got one alone");
+                self.pause(1_000).await;
             }
-            Err(error) => contender.fail("locking one", error),
+            return;
         }
-        return;
+        let paths: Vec<&str> = (0..self.between(1, 5)).map(|_| self.choose(&LOCKS)).collect();
+        let locks = MultiLock::new(&self.client, &paths).expect("the paths are fine");
+        let stays = self.once_in(5);
+        let locks = if stays { locks.stay_in_session() } else { locks };
+        let attempt = self.draw_attempt(8, 20);
+        if matches!(attempt, Attempt::Wait(3 | 4)) {
+            // Meanwhile an operator deletes a node of one of the locks.
+            self.spawn(self.task.clone().delete_a_node(1_000, |task| vec![task.choose(&LOCKS)]));
+        }
+        let call = async {
+            match attempt {
+                Attempt::Try => locks.try_acquire().await,
+                Attempt::Timeout(limit) => locks.acquire_timeout(limit).await,
+                Attempt::Cancel(_) | Attempt::Wait(_) => locks.acquire().await.map(Some),
+            }
+        };
+        if let Some(all) = self.acquire(&paths.join(", "), attempt, stays, call).await {
+            self.hold(all).await;
+        }
     }
-    let paths: Vec<&str> =
-        (0..process.rng(|rng| rng.between(1, 5))).map(|_| process.rng(|rng| rng.choose(&LOCKS))).collect();
-    let mut locks = MultiLock::new(client, &paths).expect("the paths are fine");
-    let stays = process.rng(|rng| rng.once_in(5));
-    if stays {
-        locks = locks.stay_in_session();
-    }
-    let attempt = Attempt::draw(process, 8, 20);
-    if matches!(attempt, Attempt::Wait(3 | 4)) {
-        // Meanwhile an operator deletes a node of one of the locks.
-        let parents = |process: &Process| vec![process.rng(|rng| rng.choose(&LOCKS))];
-        process.spawn(contender.clone().delete_a_node(1_000, parents));
-    }
-    if let Some(all) = contender.acquire(format!("locks {paths:?}"), &locks, attempt, stays).await {
-        hold(contender, all).await;
-    }
-}
 
-/// Uses what is held, while operators interfere.
-async fn hold(contender: &Contender, all: MultiLockGuard) {
-    let Contender { process, client, .. } = contender;
-    process.note(|| format!("holds {:?}", all.iter().map(|(_, held)| held.path()).collect::<Vec<_>>()));
-    process.count("got several");
-    let is_held = |held: &LockGuard| {
-        held.session() == all.session()
-            && !matches!(held.status(), LockStatus::Lost(_))
-            && held.path().starts_with("/locks/")
-    };
-    let are_held = all.iter().all(|(_, held)| is_held(held));
-    process.ensure(are_held, "multi-lock", || format!("not all are held: {all:?}"));
-    for _ in 0..process.rng(|rng| rng.between(1, 3)) {
-        // While the world settles, holders release at once so that waiters get their turn.
-        if process.phase() > Phase::Trouble {
-            break;
+    /// Uses what is held, while operators interfere.
+    async fn hold(&self, all: MultiLockGuard) {
+        self.note(|| format!("holds {:?}", all.iter().map(|(_, held)| held.path()).collect::<Vec<_>>()));
+        self.count("got several");
+        let is_held = |held: &LockGuard| {
+            held.session() == all.session()
+                && !matches!(held.status(), LockStatus::Lost(_))
+                && held.path().starts_with("/locks/")
+        };
+        self.require(all.iter().all(|(_, held)| is_held(held)), || format!("not all are held: {all:?}"));
+        for _ in 0..self.between(1, 3) {
+            // While the world settles, holders release at once so that waiters get their turn.
+            if self.is_settling() {
+                break;
+            }
+            let mut writes = all.transaction();
+            for (path, held) in all.iter() {
+                let index = LOCKS.iter().position(|lock| *lock == path).expect("it is one of the locks");
+                writes = writes.set_data(GUARDED[index], held.fencing_token().to_string(), None);
+            }
+            self.count_guarded_write(writes.await);
+            if self.within(2_000, all.lost()).await.is_ok() {
+                self.count("lost one of them");
+                break;
+            }
         }
-        let mut writes = all.transaction();
-        let tokens: Vec<(&str, String)> = all
-            .iter()
-            .filter_map(|(path, held)| {
-                let index = LOCKS.iter().position(|lock| *lock == path)?;
-                Some((GUARDED[index], held.fencing_token().to_string()))
-            })
-            .collect();
-        for (guarded, token) in &tokens {
-            writes = writes.set_data(guarded, token.as_bytes(), None);
-        }
-        contender.count_guarded_write(writes.await);
-        let limit = process.rng(|rng| rng.millis(0, 2_000));
-        if client.timeout(limit, all.lost()).await.is_ok() {
-            process.count("lost one of them");
-            break;
-        }
+        self.release(all, self.once_in(2), MultiLockGuard::release).await;
     }
-    let drops = process.rng(|rng| rng.once_in(2));
-    contender.leave(all, drops, MultiLockGuard::release).await;
 }

@@ -5,17 +5,17 @@
 //! at any moment whether a writer is alone. Writers also write their fencing tokens to a node that
 //! the lock guards, even after a downgrade. The tokens in that node never go back.
 
-use std::time::Duration;
-
 use zk_proto::{
-    client::{Builder, Client, Error, OnExpiry},
+    client::Error,
     code::ErrorCode,
-    recipes::{LockGuard, LockStatus, RwLock, RwLockLayout, SemaphoreError, WriteGuard},
+    recipes::{LockGuard, LockStatus, RwLock, RwLockLayout, WriteGuard},
 };
 
-use super::{Attempt, Contended, Contender, FencingTokens};
-use crate::sim::recipes::common::{Beliefs, PendingCalls, check_none_left, for_some_polls};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::{check_all_free, contend};
+use crate::sim::futures::for_some_polls;
+use crate::sim::recipes::script::{Beliefs, Script, Worker};
+use crate::sim::recipes::task::Attempt;
+use crate::sim::{Application, Oracle, Rng, Violation, Workload, report::ensure};
 
 const LOCKS: [&str; 2] = ["/rw/a", "/rw/b"];
 
@@ -34,95 +34,67 @@ impl Workload for RwLocks {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "reads",
+            "writes",
+            "several read at once",
+            "tried in vain",
+            "not had in time",
+            "given up",
+            "stayed in its session",
+            "went on as reader",
+            "could not go on as reader",
+            "gave up going on as reader",
+            "released",
+            "dropped",
+            "lost: Presumed",
+            "lost: SessionOver",
+            "lost: Removed",
+            "guarded write",
+            "guarded write refused",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(RwLockApp {
-            calls: PendingCalls::default(),
-            beliefs: Beliefs::default(),
-            tokens: FencingTokens::new(GUARDED),
-        })
+        Holders::default().into_application()
     }
-}
-
-const COUNTERS: &[&str] = &[
-    "reads",
-    "writes",
-    "several read at once",
-    "tried in vain",
-    "not had in time",
-    "given up",
-    "stayed in its session",
-    "went on as reader",
-    "could not go on as reader",
-    "gave up going on as reader",
-    "released",
-    "dropped",
-    "lost: Presumed",
-    "lost: SessionOver",
-    "lost: Removed",
-    "guarded write",
-    "guarded write refused",
-];
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Intent {
-    Read,
-    Write,
 }
 
 /// A lock that a client holds.
 #[derive(Clone, Copy)]
 struct Hold {
     lock: usize,
-    intent: Intent,
+    is_writer: bool,
 }
 
-/// Returns how many clients hold a lock, and how many of them are writers.
-fn count(holds: &[Hold], lock: usize) -> (usize, usize) {
-    let of_lock = || holds.iter().filter(|hold| hold.lock == lock);
-    (of_lock().count(), of_lock().filter(|hold| hold.intent == Intent::Write).count())
+#[derive(Default)]
+struct Holders(Beliefs<Hold>);
+
+impl Holders {
+    /// Returns how many clients hold a lock, and how many of them are writers.
+    fn of(&self, lock: usize, oracle: &Oracle) -> (usize, usize) {
+        let holds = self.0.justified(oracle);
+        let of_lock = || holds.iter().filter(|hold| hold.lock == lock);
+        (of_lock().count(), of_lock().filter(|hold| hold.is_writer).count())
+    }
 }
 
-struct RwLockApp {
-    calls: PendingCalls,
-    beliefs: Beliefs<Hold>,
-    tokens: FencingTokens<{ LOCKS.len() }>,
-}
+impl Script for Holders {
+    const CHECK: &'static str = "rw lock";
 
-impl Application for RwLockApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
+    fn start(worker: Worker<Self>) {
+        contend(&worker, 4, &GUARDED, Worker::<Self>::lock_once);
     }
 
-    fn start(&mut self, process: Process, client: Client) {
-        let contender = Contender { process, client, calls: self.calls.clone(), check: "rw lock" };
-        for _ in 0..contender.process.rng(|rng| rng.between(1, 4)) {
-            let worker = Worker { contender: contender.clone(), beliefs: self.beliefs.clone() };
-            let task = async move { worker.contender.contend(&GUARDED, async || worker.lock_once().await).await };
-            contender.process.spawn(task);
-        }
+    fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
+        LOCKS.iter().enumerate().try_for_each(|(lock, path)| {
+            let (all, writers) = self.of(lock, oracle);
+            ensure(writers == 0 || all == 1, "exclusion", || format!("{all} hold {path}, {writers} of them to write"))
+        })
     }
 
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        let holds = self.beliefs.justified(oracle);
-        for (lock, path) in LOCKS.iter().enumerate() {
-            let (all, writers) = count(&holds, lock);
-            if writers > 0 && all > 1 {
-                return Err(Violation::new("exclusion", format!("{all} hold {path}, {writers} of them for writing")));
-            }
-        }
-        self.tokens.check(oracle)
-    }
-
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()?;
-        check_none_left(LOCKS.iter().flat_map(|lock| oracle.children(lock)), "no client holds or awaits the lock")
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        check_all_free(&LOCKS, oracle)
     }
 }
 
@@ -140,13 +112,6 @@ impl Holding {
         }
     }
 
-    fn intent(&self) -> Intent {
-        match self {
-            Self::Read(_) => Intent::Read,
-            Self::Write(_) => Intent::Write,
-        }
-    }
-
     async fn release(self) -> Result<(), Error> {
         match self {
             Self::Read(held) => held.release().await,
@@ -155,137 +120,98 @@ impl Holding {
     }
 }
 
-impl Contended for (RwLock, Intent) {
-    type Guard = Holding;
-
-    async fn try_acquire(&self) -> Result<Option<Holding>, SemaphoreError> {
-        Ok(match self.1 {
-            Intent::Read => self.0.try_read().await?.map(Holding::Read),
-            Intent::Write => self.0.try_write().await?.map(Holding::Write),
-        })
-    }
-
-    async fn acquire_timeout(&self, limit: Duration) -> Result<Option<Holding>, SemaphoreError> {
-        Ok(match self.1 {
-            Intent::Read => self.0.read_timeout(limit).await?.map(Holding::Read),
-            Intent::Write => self.0.write_timeout(limit).await?.map(Holding::Write),
-        })
-    }
-
-    async fn acquire(&self) -> Result<Holding, SemaphoreError> {
-        Ok(match self.1 {
-            Intent::Read => Holding::Read(self.0.read().await?),
-            Intent::Write => Holding::Write(self.0.write().await?),
-        })
-    }
-}
-
-struct Worker {
-    contender: Contender,
-    beliefs: Beliefs<Hold>,
-}
-
-impl Worker {
+impl Worker<Holders> {
     /// Acquires a random lock in a random way, and holds it.
     async fn lock_once(&self) {
-        let Contender { process, client, .. } = &self.contender;
-        let index = process.rng(|rng| rng.below(LOCKS.len()));
-        let layout = process.rng(|rng| rng.choose(&LAYOUTS));
-        let mut lock = RwLock::new(client, LOCKS[index]).expect("the path is fine").layout(layout);
-        let stays = process.rng(|rng| rng.once_in(5));
-        if stays {
-            lock = lock.stay_in_session();
-        }
-        let intent = if process.rng(|rng| rng.below(3)) > 0 { Intent::Read } else { Intent::Write };
-        let attempt = Attempt::draw(process, 8, 12);
-        let name = format!("lock {}", LOCKS[index]);
-        if let Some(holding) = self.contender.acquire(name, &(lock, intent), attempt, stays).await {
+        let index = self.below(LOCKS.len());
+        let lock = RwLock::new(&self.client, LOCKS[index]).expect("the path is fine").layout(self.choose(&LAYOUTS));
+        let stays = self.once_in(5);
+        let lock = if stays { lock.stay_in_session() } else { lock };
+        let (is_writer, attempt) = (self.once_in(3), self.draw_attempt(8, 12));
+        let call = async move {
+            Ok::<_, Error>(match (attempt, is_writer) {
+                (Attempt::Try, false) => lock.try_read().await?.map(Holding::Read),
+                (Attempt::Try, true) => lock.try_write().await?.map(Holding::Write),
+                (Attempt::Timeout(limit), false) => lock.read_timeout(limit).await?.map(Holding::Read),
+                (Attempt::Timeout(limit), true) => lock.write_timeout(limit).await?.map(Holding::Write),
+                (_, false) => Some(Holding::Read(lock.read().await?)),
+                (_, true) => Some(Holding::Write(lock.write().await?)),
+            })
+        };
+        if let Some(holding) = self.acquire(LOCKS[index], attempt, stays, call).await {
             self.hold(index, holding).await;
         }
     }
 
     /// Uses what is held, while operators interfere.
     async fn hold(&self, lock: usize, mut holding: Holding) {
-        let Self { contender, beliefs } = self;
-        let Contender { process, client, .. } = contender;
-        process.note(|| format!("holds {} with token {}", holding.held().path(), holding.held().fencing_token()));
-        let mut belief = beliefs.hold(holding.held().path(), Hold { lock, intent: holding.intent() });
-        process.count(if holding.intent() == Intent::Read { "reads" } else { "writes" });
-        if count(&process.oracle(|oracle| beliefs.justified(oracle)), lock).0 > 1 {
-            process.count("several read at once");
-        }
-        let mut was_writer = holding.intent() == Intent::Write;
-        for _ in 0..process.rng(|rng| rng.between(1, 4)) {
+        let (beliefs, was_writer) = (&self.shared.0, matches!(holding, Holding::Write(_)));
+        self.note(|| format!("holds {} with token {}", holding.held().path(), holding.held().fencing_token()));
+        let mut belief = beliefs.hold(holding.held().path(), Hold { lock, is_writer: was_writer });
+        self.count(if was_writer { "writes" } else { "reads" });
+        self.count_if(self.oracle(|oracle| self.shared.of(lock, oracle)).0 > 1, "several read at once");
+        for _ in 0..self.between(1, 4) {
             // While the world settles, holders release at once so that waiters get their turn.
-            if process.phase() > Phase::Trouble {
+            if self.is_settling() {
                 break;
             }
-            match process.rng(|rng| rng.below(10)) {
-                0 => {
-                    // An operator deletes the holder's node.
-                    _ = client.delete(holding.held().path()).await;
-                }
+            match self.below(10) {
+                // An operator deletes the holder's node.
+                0 => _ = self.client.delete(holding.held().path()).await,
                 1..=3 => {
                     if let Holding::Write(write) = holding {
                         // Whether the downgrade succeeds or not, the lock is no longer held for
                         // writing.
                         drop(belief);
                         let Some(read) = self.downgrade(write).await else { return };
-                        belief = beliefs.hold(read.path(), Hold { lock, intent: Intent::Read });
+                        belief = beliefs.hold(read.path(), Hold { lock, is_writer: false });
                         holding = Holding::Read(read);
-                        was_writer = true;
                     }
                 }
                 _ if was_writer => {
                     let token = holding.held().fencing_token().to_string();
-                    let transaction = holding.held().transaction();
-                    let written = transaction.set_data(GUARDED[lock], token.as_bytes(), None).await;
-                    contender.count_guarded_write(written);
+                    self.count_guarded_write(holding.held().transaction().set_data(GUARDED[lock], token, None).await);
                 }
                 _ => {}
             }
-            let limit = process.rng(|rng| rng.millis(0, 3_000));
-            if let Ok(loss) = client.timeout(limit, holding.held().lost()).await {
-                contender.count_loss(loss);
+            if let Ok(loss) = self.within(3_000, holding.held().lost()).await {
+                self.count_loss(loss);
             }
             if matches!(holding.held().status(), LockStatus::Lost(_)) {
                 break;
             }
         }
         drop(belief);
-        let drops = process.rng(|rng| rng.once_in(2));
-        contender.leave(holding, drops, Holding::release).await;
+        self.release(holding, self.once_in(2), Holding::release).await;
     }
 
     /// Downgrades to a reader, or cancels that at a random point.
     async fn downgrade(&self, write: WriteGuard) -> Option<LockGuard> {
-        let Contender { process, client, .. } = &self.contender;
         let token = write.fencing_token();
         let writer = write.path().to_owned();
-        if process.rng(|rng| rng.once_in(8)) {
+        if self.once_in(8) {
             // An operator deletes the writer's node first.
-            _ = client.delete(&writer).await;
+            _ = self.client.delete(&writer).await;
         }
-        let polls = process.rng(|rng| if rng.once_in(4) { rng.below(4) } else { usize::MAX });
-        match for_some_polls(write.downgrade(), polls).await {
-            None => process.count("gave up going on as reader"),
+        match for_some_polls(write.downgrade(), self.rarely_few_polls(4, 4)).await {
+            None => self.count("gave up going on as reader"),
             Some(Ok(read)) => {
-                process.count("went on as reader");
-                process.note(|| format!("goes on as {}", read.path()));
-                let swapped = process.oracle(|oracle| {
+                self.count("went on as reader");
+                self.note(|| format!("goes on as {}", read.path()));
+                let swapped = self.oracle(|oracle| {
                     let created = oracle.node(read.path()).map(|node| node.czxid);
                     // The node may be gone by now, with its session.
                     created.and_then(|created| oracle.deed(created)).is_none_or(|deed| deed.paths.contains(&*writer))
                 });
                 let is_right = swapped && token == read.fencing_token();
-                process.ensure(is_right, "downgrade", || {
+                self.ensure(is_right, "downgrade", || {
                     format!("{} takes the place of {writer} with token {}", read.path(), read.fencing_token())
                 });
                 return Some(read);
             }
-            Some(Err(Error::SessionChanged)) => process.count("could not go on as reader"),
-            Some(Err(error)) if error.code() == Some(ErrorCode::NoNode) => process.count("could not go on as reader"),
-            Some(Err(error)) => self.contender.fail("going on as reader", error),
+            Some(Err(Error::SessionChanged)) => self.count("could not go on as reader"),
+            Some(Err(error)) if error.code() == Some(ErrorCode::NoNode) => self.count("could not go on as reader"),
+            Some(Err(error)) => self.check_error(&error),
         }
         None
     }

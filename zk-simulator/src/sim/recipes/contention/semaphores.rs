@@ -4,17 +4,15 @@
 //! Each holder is noted in [`Beliefs`], and the oracle knows which nodes exist. So whenever a lease
 //! is granted, the holders are counted against the limit.
 
-use std::time::Duration;
-
 use zk_proto::{
     Zxid,
-    client::{Builder, Client, OnExpiry},
-    recipes::{Lease, LockStatus, Maximum, Semaphore, SemaphoreError, SemaphoreLayout},
+    recipes::{Lease, LockStatus, Maximum, Semaphore, SemaphoreLayout},
 };
 
-use super::{Attempt, Contended, Contender};
-use crate::sim::recipes::common::{Beliefs, PendingCalls, check_none_left, is_active, is_over};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::{check_all_free, contend};
+use crate::sim::recipes::script::{Beliefs, Script, Worker};
+use crate::sim::recipes::task::Attempt;
+use crate::sim::{Application, Oracle, Phase, Rng, Violation, Workload};
 
 /// The node that sets the number of leases of the shared semaphore.
 const COUNT: &str = "/count";
@@ -66,31 +64,29 @@ impl Workload for Semaphores {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "got one",
+            "got several",
+            "got the last one",
+            "tried in vain",
+            "not had in time",
+            "given up",
+            "stayed in its session",
+            "changed how many there are",
+            "released",
+            "dropped",
+            "lost: Presumed",
+            "lost: SessionOver",
+            "lost: Removed",
+            "guarded write",
+            "guarded write refused",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(SemaphoreApp::default())
+        Holders::default().into_application()
     }
 }
-
-const COUNTERS: &[&str] = &[
-    "got one",
-    "got several",
-    "got the last one",
-    "tried in vain",
-    "not had in time",
-    "given up",
-    "stayed in its session",
-    "changed how many there are",
-    "released",
-    "dropped",
-    "lost: Presumed",
-    "lost: SessionOver",
-    "lost: Removed",
-    "guarded write",
-    "guarded write refused",
-];
 
 /// A lease that a client holds.
 #[derive(Clone, Copy)]
@@ -114,150 +110,101 @@ fn count(holds: &[Hold], place: usize, oracle: &Oracle) -> (u32, u32) {
 }
 
 #[derive(Default)]
-struct SemaphoreApp {
-    calls: PendingCalls,
-    beliefs: Beliefs<Hold>,
-}
+struct Holders(Beliefs<Hold>);
 
-impl Application for SemaphoreApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
+impl Script for Holders {
+    const CHECK: &'static str = "semaphore";
+
+    fn start(worker: Worker<Self>) {
+        worker.spawn(worker.clone().change_limit());
+        contend(&worker, 3, &[GUARDED], Worker::<Self>::acquire_once);
     }
 
-    fn start(&mut self, process: Process, client: Client) {
-        process.spawn(change_limit(process.clone(), client.clone()));
-        let contender = Contender { process, client, calls: self.calls.clone(), check: "semaphore" };
-        for _ in 0..contender.process.rng(|rng| rng.between(1, 3)) {
-            let worker = Worker { contender: contender.clone(), beliefs: self.beliefs.clone() };
-            let task = async move { worker.contender.contend(&[GUARDED], async || worker.acquire_once().await).await };
-            contender.process.spawn(task);
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        SEMAPHORES.iter().try_for_each(|place| check_all_free(&place.directories, oracle))
+    }
+}
+
+impl Worker<Holders> {
+    fn draw_count(&self, most: u32) -> u32 {
+        u32::try_from(self.between(1, most as usize)).expect("it is at most a u32")
+    }
+
+    /// Changes the number of leases, and sets it to [`MOST`] once faults have ended.
+    async fn change_limit(self) {
+        let (client, most) = (&self.client, MOST.to_be_bytes());
+        _ = client.create(COUNT, &most).await;
+        while self.is_active() {
+            if !self.sleep(self.millis(500, 10_000)).await {
+                return;
+            }
+            let set = client.set_data(COUNT, &self.draw_count(MOST).to_be_bytes()).await;
+            self.count_if(set.is_ok(), "changed how many there are");
         }
-    }
-
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()?;
-        let parents = SEMAPHORES.iter().flat_map(|place| place.directories);
-        check_none_left(parents.flat_map(|path| oracle.children(path)), "no client has or awaits a lease")
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
-    }
-}
-
-/// Changes the number of leases, and sets it to [`MOST`] once faults have ended.
-async fn change_limit(process: Process, client: Client) {
-    _ = client.create(COUNT, MOST.to_be_bytes().to_vec()).await;
-    while is_active(&process, &client) {
-        let pause = process.rng(|rng| rng.millis(500, 10_000));
-        if client.sleep(pause).await.is_err() {
-            return;
+        self.reached(Phase::Settling).await;
+        while !self.is_over() && client.set_data(COUNT, &most).await.is_err() {
+            if client.create(COUNT, &most).await.is_ok() {
+                break;
+            }
         }
-        let count = process.rng(|rng| rng.between(1, MOST as usize));
-        let count = u32::try_from(count).unwrap_or(MOST);
-        if client.set_data(COUNT, count.to_be_bytes().to_vec()).await.is_ok() {
-            process.count("changed how many there are");
-        }
-    }
-    process.reached(Phase::Settling).await;
-    while !is_over(&client) && client.set_data(COUNT, MOST.to_be_bytes().to_vec()).await.is_err() {
-        if client.create(COUNT, MOST.to_be_bytes().to_vec()).await.is_ok() {
-            break;
-        }
-    }
-    process.reached(Phase::Leaving).await;
-}
-
-/// A number of leases of a semaphore, acquired at once.
-struct Leases(Semaphore, u32);
-
-impl Contended for Leases {
-    type Guard = Vec<Lease>;
-
-    async fn try_acquire(&self) -> Result<Option<Vec<Lease>>, SemaphoreError> {
-        self.0.try_acquire_many(self.1).await
+        self.stay().await;
     }
 
-    async fn acquire_timeout(&self, limit: Duration) -> Result<Option<Vec<Lease>>, SemaphoreError> {
-        self.0.acquire_many_timeout(self.1, limit).await
-    }
-
-    async fn acquire(&self) -> Result<Vec<Lease>, SemaphoreError> {
-        self.0.acquire_many(self.1).await
-    }
-}
-
-struct Worker {
-    contender: Contender,
-    beliefs: Beliefs<Hold>,
-}
-
-impl Worker {
     /// Acquires leases of a random semaphore in a random way, and holds them.
     async fn acquire_once(&self) {
-        let Contender { process, client, .. } = &self.contender;
-        let index = process.rng(|rng| rng.below(SEMAPHORES.len()));
+        let index = self.below(SEMAPHORES.len());
         let place = &SEMAPHORES[index];
         let max = place.max.map_or_else(|| Maximum::Node(COUNT.into()), Maximum::Fixed);
-        let mut semaphore = Semaphore::new(client, place.path, max).expect("the paths are fine").layout(place.layout);
-        if process.number() % 2 == 0 {
-            semaphore = semaphore.fast_handover();
-        }
-        let stays = process.rng(|rng| rng.once_in(5));
-        if stays {
-            semaphore = semaphore.stay_in_session();
-        }
-        let asked = process.oracle(Oracle::last);
-        let most = place.max.unwrap_or(MOST);
-        let count = u32::try_from(process.rng(|rng| rng.between(1, most as usize))).unwrap_or(1);
-        let attempt = Attempt::draw(process, 9, 20);
+        let semaphore = Semaphore::new(&self.client, place.path, max).expect("the paths are fine").layout(place.layout);
+        let semaphore = if self.number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
+        let stays = self.once_in(5);
+        let semaphore = if stays { semaphore.stay_in_session() } else { semaphore };
+        let (asked, count) = (self.committed(), self.draw_count(place.max.unwrap_or(MOST)));
+        let attempt = self.draw_attempt(9, 20);
         if matches!(attempt, Attempt::Wait(3)) {
             // Meanwhile an operator deletes a node of the semaphore.
-            process.spawn(self.contender.clone().delete_a_node(500, |_| place.directories.to_vec()));
+            self.spawn(self.task.clone().delete_a_node(500, |_| place.directories.to_vec()));
         }
-        let name = format!("semaphore {}", place.path);
-        if let Some(leases) = self.contender.acquire(name, &Leases(semaphore, count), attempt, stays).await {
-            process.count(if leases.len() == 1 { "got one" } else { "got several" });
+        let call = async {
+            match attempt {
+                Attempt::Try => semaphore.try_acquire_many(count).await,
+                Attempt::Timeout(limit) => semaphore.acquire_many_timeout(count, limit).await,
+                Attempt::Cancel(_) | Attempt::Wait(_) => semaphore.acquire_many(count).await.map(Some),
+            }
+        };
+        if let Some(leases) = self.acquire(place.path, attempt, stays, call).await {
+            self.count(if leases.len() == 1 { "got one" } else { "got several" });
             self.hold(index, asked, leases).await;
         }
     }
 
     /// Uses what is held, while operators interfere.
     async fn hold(&self, place: usize, asked: Zxid, mut leases: Vec<Lease>) {
-        let Self { contender, beliefs } = self;
-        let Contender { process, client, .. } = contender;
+        let (beliefs, path) = (&self.shared.0, SEMAPHORES[place].path);
         for lease in &leases {
-            process.note(|| format!("holds {}", lease.path()));
+            self.note(|| format!("holds {}", lease.path()));
         }
         let mut held: Vec<_> = leases.iter().map(|lease| beliefs.hold(lease.path(), Hold { place, asked })).collect();
-        let (count, max) = process.oracle(|oracle| count(&beliefs.justified(oracle), place, oracle));
-        if count == max {
-            process.count("got the last one");
-        }
-        process.ensure(count <= max, "too many", || {
-            format!("{count} leases of {} are held, and there are {max}", SEMAPHORES[place].path)
-        });
+        let (count, max) = self.oracle(|oracle| count(&beliefs.justified(oracle), place, oracle));
+        self.count_if(count == max, "got the last one");
+        self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, and there are {max}"));
         while let Some(lease) = leases.pop() {
-            let limit = process.rng(|rng| rng.millis(0, 3_000));
+            let limit = self.millis(0, 3_000);
             // While the world settles, holders release at once so that waiters get their turn.
-            if process.phase() == Phase::Trouble {
-                match process.rng(|rng| rng.below(8)) {
+            if !self.is_settling() {
+                match self.below(8) {
                     // An operator deletes the holder's node.
-                    0 => _ = client.delete(lease.path()).await,
-                    1..3 => {
-                        let written = lease.transaction().set_data(GUARDED, b"", None).await;
-                        contender.count_guarded_write(written);
-                    }
+                    0 => _ = self.client.delete(lease.path()).await,
+                    1..3 => self.count_guarded_write(lease.transaction().set_data(GUARDED, b"", None).await),
                     _ => {}
                 }
-                _ = client.timeout(limit, lease.lost()).await;
+                _ = self.client.timeout(limit, lease.lost()).await;
             }
             if let LockStatus::Lost(loss) = lease.status() {
-                contender.count_loss(loss);
+                self.count_loss(loss);
             }
             held.pop();
-            let drops = process.rng(|rng| rng.once_in(2));
-            contender.leave(lease, drops, Lease::release).await;
+            self.release(lease, self.once_in(2), Lease::release).await;
         }
     }
 }

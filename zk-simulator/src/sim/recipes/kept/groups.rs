@@ -4,22 +4,23 @@
 //! Events and views are checked against the committed history. No member may ever be missing
 //! without a reason.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use zk_proto::{
-    Zxid,
-    client::{Builder, Client, Error, OnExpiry},
+    client::Error,
     code::ErrorCode,
     path,
     recipes::{Group, GroupEvent, GroupLayout, KeptState, Member, Members, Membership},
 };
 
-use super::reasons::DeletionReasons;
-use crate::sim::recipes::common::{PendingCalls, either_of, for_some_polls, is_active, is_expected, is_over};
-use crate::sim::{Application, NodeState, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::{Ledger, path_if_present};
+use crate::sim::futures::unless;
+use crate::sim::recipes::script::{Entry, Registry, Script, Worker};
+use crate::sim::recipes::task::EXITS;
+use crate::sim::{Application, Change, NodeState, Oracle, Phase, Rng, Violation, Workload, report::ensure};
 
 /// The groups, and the layout of each.
 const GROUPS: [(&str, GroupLayout); 3] = [
@@ -41,407 +42,234 @@ impl Workload for Groups {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "conflict",
+            "disturbed",
+            "dropped",
+            "event: Joined",
+            "event: Left",
+            "event: Rejoined",
+            "event: Stale",
+            "event: Synced",
+            "event: Updated",
+            "joined",
+            "left",
+            "member at rest",
+            "payload set",
+            "refused to join twice",
+            "shown at once",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(GroupApp::default())
+        Memberships::default().into_application()
     }
 }
 
-const COUNTERS: &[&str] = &[
-    "conflict",
-    "disturbed",
-    "dropped",
-    "event: Joined",
-    "event: Left",
-    "event: Rejoined",
-    "event: Stale",
-    "event: Synced",
-    "event: Updated",
-    "joined",
-    "left",
-    "member at rest",
-    "payload set",
-    "refused to join twice",
-    "shown at once",
-];
-
 /// A membership that has not ended.
-struct Entry {
-    process: u32,
-    client: Client,
+struct Joined {
+    number: u64,
     group: usize,
-    membership: Rc<Membership>,
-    payload: Bytes,
+    membership: Membership,
+    payload: RefCell<String>,
 }
 
 /// A client that follows the members of a group.
 struct Observer {
-    process: u32,
-    client: Client,
+    number: u64,
     group: usize,
     members: Members,
     /// The members according to the events.
-    reported: BTreeMap<String, Member>,
-    is_synced: bool,
+    reported: RefCell<BTreeMap<String, Member>>,
+    is_synced: Cell<bool>,
 }
 
 #[derive(Default)]
-struct Ledger {
-    entries: BTreeMap<u64, Entry>,
-    observers: BTreeMap<u64, Observer>,
-    next: u64,
-    reasons: DeletionReasons,
+struct Memberships {
+    ledger: RefCell<Ledger>,
+    joined: Registry<Joined>,
+    observers: Registry<Observer>,
 }
 
-impl Ledger {
-    fn number(&mut self) -> u64 {
-        self.next += 1;
-        self.next
-    }
-}
+impl Script for Memberships {
+    const CHECK: &'static str = "group";
 
-#[derive(Default)]
-struct GroupApp {
-    calls: PendingCalls,
-    ledger: Rc<RefCell<Ledger>>,
-    /// The last transaction up to which the history was checked.
-    looked_at: Zxid,
-}
-
-impl Application for GroupApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
-    }
-
-    fn start(&mut self, process: Process, client: Client) {
-        let group = process.rng(|rng| rng.below(GROUPS.len()));
-        let (path, layout) = GROUPS[group];
-        let worker = Rc::new(Worker {
-            group: Group::new(&client, path).expect("the path is fine").layout(layout),
-            number: group,
-            process: process.clone(),
-            client,
-            calls: self.calls.clone(),
-            ledger: self.ledger.clone(),
-        });
-        process.spawn(worker.clone().watch());
-        for _ in 0..process.rng(|rng| rng.between(1, 3)) {
-            process.spawn(worker.clone().run());
+    fn start(worker: Worker<Self>) {
+        let index = worker.below(GROUPS.len());
+        let (path, layout) = GROUPS[index];
+        let group = Group::new(&worker.client, path).expect("the path is fine").layout(layout);
+        worker.spawn(worker.clone().watch(group.clone(), index));
+        for _ in 0..worker.between(1, 3) {
+            worker.spawn(worker.clone().run(group.clone(), index));
         }
     }
 
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        for change in oracle.changes_since(self.looked_at) {
-            if path::parent(&change.path).is_some_and(|parent| GROUPS.iter().any(|(path, _)| *path == parent)) {
-                self.ledger.borrow_mut().reasons.check(oracle, change)?;
-            }
-        }
-        self.looked_at = oracle.last();
-        Ok(())
-    }
-
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()?;
-        let ledger = self.ledger.borrow();
-        let living = || ledger.entries.values().filter(|entry| !is_over(&entry.client));
-        living().try_for_each(|entry| entry.check_at_rest(oracle))?;
-        for (group, (path, _)) in GROUPS.iter().enumerate() {
-            let wanted = living().filter(|entry| entry.group == group && entry.is_present()).count();
-            let there = oracle.children(path).count();
-            if wanted != there {
-                let what = format!("{path} has {there} members, and {wanted} processes want to be one");
-                return Err(Violation::new("group", what));
-            }
-        }
-        let watching = ledger.observers.values().filter(|observer| !is_over(&observer.client));
-        watching.into_iter().try_for_each(|observer| observer.check_at_rest(oracle))
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
-        let mut ledger = self.ledger.borrow_mut();
-        ledger.entries.retain(|_, entry| entry.process != process);
-        ledger.observers.retain(|_, observer| observer.process != process);
-    }
-}
-
-impl Entry {
-    fn is_present(&self) -> bool {
-        matches!(self.membership.state(), KeptState::Present(_))
+    fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        let is_member = GROUPS.iter().any(|(group, _)| path::parent(&change.path) == Some(*group));
+        if is_member { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let state = self.membership.state();
-        let session = self.client.session().unwrap_or_default();
-        let found = match &state {
-            KeptState::Present(presence) => {
-                let node = oracle.node(&presence.path);
-                presence.is_current
-                    && node.is_some_and(|node| node.owner == session && node.data.as_ref() == Some(&self.payload))
-            }
-            KeptState::Blocked { owner } => *owner != session && self.membership.id() == COMMON_ID,
-            _ => false,
-        };
-        if found {
-            return Ok(());
+        let mut wanted = [0; GROUPS.len()];
+        for joined in self.joined.living() {
+            wanted[joined.group] += usize::from(check_member(&joined, oracle)?);
         }
-        let (id, payload) = (self.membership.id(), &self.payload);
-        let what = format!("client P{} of {session} is {id} with {payload:?}: {state:?}", self.process);
-        Err(Violation::new("group", what))
-    }
-}
-
-impl Observer {
-    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let (path, layout) = GROUPS[self.group];
-        let is_same = |member: &Member, name: &str, node: &NodeState| {
-            let data = node.data.clone().unwrap_or_default();
-            let id_and_payload = match layout {
-                GroupLayout::Curator => (name.to_string(), data),
-                GroupLayout::KazooParty => (String::from_utf8_lossy(&data).into_owned(), Bytes::new()),
-                _ => (name.split_once('-').map(|(_, id)| id.to_string()).unwrap_or_default(), data),
-            };
-            id_and_payload == (member.id.clone(), member.payload.clone())
-                && (member.joined, member.updated) == (Some(node.czxid), Some(node.mzxid))
-        };
-        let wrong =
-            |what: String| Err(Violation::new("group", format!("client P{} watches {path}: {what}", self.process)));
-        let view = self.members.snapshot();
-        if view.is_stale() || !self.is_synced {
-            return wrong("it is not up to date at rest".to_string());
-        }
-        let seen: BTreeMap<String, Member> =
-            view.iter().map(|member| (member.name.to_string(), member.clone())).collect();
-        for (source, members) in [("the view", &seen), ("what the events have told", &self.reported)] {
+        for ((path, _), wanted) in GROUPS.into_iter().zip(wanted) {
             let there = oracle.children(path).count();
-            let is_right = |(name, member): (&String, &Member)| {
-                oracle.node(&format!("{path}/{name}")).is_some_and(|node| is_same(member, name, node))
-            };
-            if members.len() != there || !members.iter().all(is_right) {
-                let there: Vec<&str> = oracle.children(path).collect();
-                return wrong(format!("{source} is {members:?}, and there are {there:?}"));
-            }
+            ensure(wanted == there, Self::CHECK, || {
+                format!("{path} has {there} members, and {wanted} want to be one")
+            })?;
         }
-        Ok(())
+        self.observers.living().iter().try_for_each(|observer| check_observer(observer, oracle))
     }
 }
 
-/// A process and its group.
-struct Worker {
-    process: Process,
-    client: Client,
-    group: Group,
-    number: usize,
-    calls: PendingCalls,
-    ledger: Rc<RefCell<Ledger>>,
+/// Checks a membership at rest. Returns whether it has a node.
+fn check_member(joined: &Entry<Joined>, oracle: &Oracle) -> Result<bool, Violation> {
+    let (id, state, payload) = (joined.membership.id(), joined.membership.state(), joined.payload.borrow());
+    let session = joined.task.client.session().unwrap_or_default();
+    let data = if GROUPS[joined.group].1 == GroupLayout::KazooParty { id } else { payload.as_str() };
+    let is_own = |node: &NodeState| node.owner == session && node.data.as_deref() == Some(data.as_bytes());
+    match &state {
+        KeptState::Present(presence) if presence.is_current && oracle.node(&presence.path).is_some_and(is_own) => {
+            Ok(true)
+        }
+        KeptState::Blocked { owner } if *owner != session && id == COMMON_ID => Ok(false),
+        _ => Err(joined.violation("group", format!("of {session} is {id} with {data:?}: {state:?}"))),
+    }
 }
 
-impl Worker {
+/// Checks the view and the events of a group at rest.
+fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Violation> {
+    let (path, layout) = GROUPS[observer.group];
+    let is_right = |(name, member): (&String, &Member)| {
+        let Some(node) = oracle.node(&format!("{path}/{name}")) else { return false };
+        let data = node.data.clone().unwrap_or_default();
+        let id_and_payload = match layout {
+            GroupLayout::Curator => (name.clone(), data),
+            GroupLayout::KazooParty => (String::from_utf8_lossy(&data).into_owned(), Bytes::new()),
+            _ => (name.split_once('-').map(|(_, id)| id.to_string()).unwrap_or_default(), data),
+        };
+        id_and_payload == (member.id.clone(), member.payload.clone())
+            && (member.joined, member.updated) == (Some(node.czxid), Some(node.mzxid))
+    };
+    let wrong = |what: &str| Err(observer.violation("group", format!("watches {path} as {}: {what}", observer.number)));
+    let view = observer.members.snapshot();
+    if view.is_stale() || !observer.is_synced.get() {
+        return wrong("it is not up to date at rest");
+    }
+    let seen: BTreeMap<_, _> = view.iter().map(|member| (member.name.to_string(), member.clone())).collect();
+    let there: Vec<&str> = oracle.children(path).collect();
+    for (source, members) in [("the view", &seen), ("the result of the events", &*observer.reported.borrow())] {
+        if members.len() != there.len() || !members.iter().all(is_right) {
+            return wrong(&format!("{source} is {members:?}, and there are {there:?}"));
+        }
+    }
+    Ok(())
+}
+
+impl Worker<Memberships> {
     /// Follows all events, and checks that they come in a possible order.
-    async fn watch(self: Rc<Self>) {
-        let Ok(members) = self.group.members() else { return };
+    async fn watch(self, group: Group, index: usize) {
+        let Ok(members) = group.members() else { return };
         let mut events = members.events();
-        let number = self.ledger.borrow_mut().number();
-        let observer = Observer {
-            process: self.process.number(),
-            client: self.client.clone(),
-            group: self.number,
-            members,
-            reported: BTreeMap::new(),
-            is_synced: false,
-        };
-        self.ledger.borrow_mut().observers.insert(number, observer);
+        let number = self.shared.ledger.borrow_mut().number();
+        let observer =
+            Observer { number, group: index, members, reported: RefCell::default(), is_synced: false.into() };
+        let observer = self.shared.observers.add(&self, observer);
         let listening = async {
             while let Some(event) = events.next().await {
-                let mut ledger = self.ledger.borrow_mut();
-                let Some(observer) = ledger.observers.get_mut(&number) else { return };
-                let text = format!("{event:?}");
-                let (name, was_there) = match event {
-                    GroupEvent::Joined(member) => {
-                        ("event: Joined", observer.reported.insert(member.name.to_string(), member).is_none())
-                    }
-                    GroupEvent::Updated(member) => {
-                        ("event: Updated", observer.reported.insert(member.name.to_string(), member).is_some())
-                    }
-                    GroupEvent::Rejoined(member) => {
-                        ("event: Rejoined", observer.reported.insert(member.name.to_string(), member).is_some())
-                    }
-                    GroupEvent::Left(member) => ("event: Left", observer.reported.remove(&*member.name).is_some()),
-                    GroupEvent::Synced => ("event: Synced", !std::mem::replace(&mut observer.is_synced, true)),
-                    GroupEvent::Stale => ("event: Stale", std::mem::replace(&mut observer.is_synced, false)),
+                let mut reported = observer.reported.borrow_mut();
+                let mut was_known =
+                    |member: &Member| reported.insert(member.name.to_string(), member.clone()).is_some();
+                let (name, is_in_turn) = match &event {
+                    GroupEvent::Joined(member) => ("event: Joined", !was_known(member)),
+                    GroupEvent::Updated(member) => ("event: Updated", was_known(member)),
+                    GroupEvent::Rejoined(member) => ("event: Rejoined", was_known(member)),
+                    GroupEvent::Left(member) => ("event: Left", reported.remove(&*member.name).is_some()),
+                    GroupEvent::Synced => ("event: Synced", !observer.is_synced.replace(true)),
+                    GroupEvent::Stale => ("event: Stale", observer.is_synced.replace(false)),
                     _ => ("event: Joined", false),
                 };
-                self.process.count(name);
-                self.process.ensure(was_there, "group", || format!("out of turn: {text}"));
+                self.count(name);
+                self.require(is_in_turn, || format!("out of turn: {event:?}"));
             }
         };
-        either_of(self.process.reached(Phase::Leaving), listening).await;
-        self.process.reached(Phase::Leaving).await;
-        self.ledger.borrow_mut().observers.remove(&number);
+        unless(self.reached(Phase::Leaving), listening).await;
+        self.stay().await;
     }
 
     /// Joins and leaves the group again and again.
-    async fn run(self: Rc<Self>) {
-        while is_active(&self.process, &self.client) {
-            if let Some((number, membership)) = self.join() {
-                self.act_as_member(number, &membership).await;
-                if self.process.phase() > Phase::Trouble {
-                    self.process.count("member at rest");
-                    self.process.reached(Phase::Leaving).await;
-                    self.note_given_up(number, &membership);
+    async fn run(self, group: Group, index: usize) {
+        while self.is_active() {
+            if let Some(joined) = self.join(&group, index) {
+                self.act_as_member(&joined).await;
+                let is_last = self.count_if(self.is_settling(), "member at rest");
+                if is_last {
+                    self.stay().await;
+                }
+                let membership = joined.into_value().membership;
+                self.shared.ledger.borrow_mut().leave(&self, &format!("{}/{}", group.path(), membership.name()));
+                if is_last {
                     return;
                 }
-                self.leave(number, membership).await;
+                self.give_up(membership, self.choose(&EXITS), 6, ["dropped", "left"], Membership::leave).await;
             }
-            let pause = self.process.rng(|rng| rng.millis(0, 700));
-            if self.client.sleep(pause).await.is_err() {
+            if !self.pause(700).await {
                 return;
             }
         }
-        self.process.reached(Phase::Leaving).await;
+        self.stay().await;
     }
 
-    fn join(&self) -> Option<(u64, Rc<Membership>)> {
-        let process = &self.process;
-        let number = self.ledger.borrow_mut().number();
-        let id = if process.rng(|rng| rng.once_in(3)) { COMMON_ID.to_string() } else { format!("member-{number}") };
-        let is_taken = {
-            let ledger = self.ledger.borrow();
-            let mut entries = ledger.entries.values();
-            entries.any(|entry| entry.process == process.number() && entry.membership.id() == id)
-        };
+    fn join(&self, group: &Group, index: usize) -> Option<Rc<Entry<Joined>>> {
+        let Memberships { ledger, joined, observers } = &*self.shared;
+        let number = ledger.borrow_mut().number();
+        let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{number}") };
+        let is_taken = joined.all().iter().any(|own| own.task.number() == self.number() && own.membership.id() == id);
+        let is_unique = GROUPS[index].1 == GroupLayout::Curator;
         let payload = format!("first of {number}");
-        let joined = self.group.join(&id, &payload);
-        let is_unique = GROUPS[self.number].1 == GroupLayout::Curator;
-        match joined {
-            Ok(membership) => {
-                process.ensure(!(is_taken && is_unique), "group", || format!("{id} has joined twice"));
-                process.note(|| format!("joins {} as {id}", self.group.path()));
-                process.count("joined");
-                let membership = Rc::new(membership);
-                let mut ledger = self.ledger.borrow_mut();
-                if let Some(observer) = ledger.observers.values().find(|one| one.process == process.number()) {
-                    let is_shown = observer.members.snapshot().by_id(&id).next().is_some();
-                    // A client that has ended knows of no members.
-                    if is_shown {
-                        process.count("shown at once");
-                    } else if !is_over(&self.client) {
-                        process.fail("group", format!("{id} has joined and is not shown: {:?}", membership.state()));
-                    }
-                }
-                let entry = Entry {
-                    process: process.number(),
-                    client: self.client.clone(),
-                    group: self.number,
-                    membership: membership.clone(),
-                    payload: self.data(&id, &payload),
-                };
-                ledger.entries.insert(number, entry);
-                Some((number, membership))
-            }
-            Err(Error::Server(ErrorCode::NodeExists)) if is_unique => {
-                process.count("refused to join twice");
-                None
-            }
-            Err(error) => {
-                process.fail("group", format!("{id} cannot join: {error}"));
-                None
-            }
+        let membership = group.join(&id, &payload).inspect_err(|error| match error {
+            Error::Server(ErrorCode::NodeExists) if is_unique => self.count("refused to join twice"),
+            error => self.violate(format!("{id} cannot join: {error}")),
+        });
+        let membership = membership.ok()?;
+        self.require(!(is_taken && is_unique), || format!("{id} has joined twice"));
+        self.note(|| format!("joins {} as {id}", group.path()));
+        self.count("joined");
+        if let Some(observer) = observers.all().iter().find(|observer| observer.task.number() == self.number()) {
+            let is_shown = self.count_if(observer.members.snapshot().by_id(&id).next().is_some(), "shown at once");
+            // A client that has ended knows of no members.
+            self.require(is_shown || self.is_over(), || format!("{id} is not shown: {:?}", membership.state()));
         }
-    }
-
-    /// Returns the data of a member's node.
-    fn data(&self, id: &str, payload: &str) -> Bytes {
-        let is_party = GROUPS[self.number].1 == GroupLayout::KazooParty;
-        Bytes::from(if is_party { id.to_string() } else { payload.to_string() })
+        Some(joined.add(self, Joined { number, group: index, membership, payload: payload.into() }))
     }
 
     /// Acts as a member, while operators interfere.
-    async fn act_as_member(&self, number: u64, membership: &Membership) {
-        let process = &self.process;
-        for turn in 0..process.rng(|rng| rng.between(0, 8)) {
-            if process.phase() > Phase::Trouble {
+    async fn act_as_member(&self, Joined { number, membership, payload, .. }: &Joined) {
+        for turn in 0..self.between(0, 8) {
+            if self.is_settling() {
                 return;
             }
-            match process.rng(|rng| rng.below(6)) {
+            match self.below(6) {
                 0 | 1 => {
-                    let payload = format!("{turn} of {number}");
-                    membership.set_payload(&payload);
-                    if let Some(entry) = self.ledger.borrow_mut().entries.get_mut(&number) {
-                        entry.payload = self.data(membership.id(), &payload);
-                    }
-                    process.count("payload set");
+                    payload.replace(format!("{turn} of {number}"));
+                    membership.set_payload(&*payload.borrow());
+                    self.count("payload set");
                 }
-                2 => self.interfere_as_operator().await,
+                2 => {
+                    let path = |other: &Joined| {
+                        path_if_present(other.membership.state()).filter(|_| other.membership.id() != COMMON_ID)
+                    };
+                    if let Some(path) = self.pick_foreign(&self.shared.joined, path) {
+                        self.disturb(&self.shared.ledger, &path, "disturbed").await;
+                    }
+                }
                 _ => {}
             }
-            if matches!(membership.state(), KeptState::Blocked { .. }) {
-                process.count("conflict");
-            }
-            let pause = process.rng(|rng| rng.millis(0, 4_000));
-            if self.client.sleep(pause).await.is_err() {
+            self.count_if(matches!(membership.state(), KeptState::Blocked { .. }), "conflict");
+            if !self.pause(4_000).await {
                 return;
-            }
-        }
-    }
-
-    /// Deletes or changes a member of another process, as operators do.
-    async fn interfere_as_operator(&self) {
-        let others: Vec<String> = {
-            let ledger = self.ledger.borrow();
-            let others = ledger.entries.values().filter(|entry| entry.process != self.process.number());
-            let path = |entry: &Entry| match entry.membership.state() {
-                KeptState::Present(presence) if entry.membership.id() != COMMON_ID => Some(presence.path.to_string()),
-                _ => None,
-            };
-            others.filter_map(path).collect()
-        };
-        if others.is_empty() {
-            return;
-        }
-        let path = &others[self.process.rng(|rng| rng.below(others.len()))];
-        self.ledger.borrow_mut().reasons.expect_deletion(path);
-        if self.client.delete(path).await.is_ok() {
-            self.process.count("disturbed");
-        }
-    }
-
-    /// Notes that the process gives up a membership.
-    fn note_given_up(&self, number: u64, membership: &Membership) {
-        let mut ledger = self.ledger.borrow_mut();
-        ledger.entries.remove(&number);
-        let path = format!("{}/{}", self.group.path(), membership.name());
-        ledger.reasons.leave(&path, self.client.session());
-    }
-
-    /// Leaves in a random way.
-    async fn leave(&self, number: u64, membership: Rc<Membership>) {
-        self.note_given_up(number, &membership);
-        let Ok(membership) = Rc::try_unwrap(membership) else { return };
-        let id = membership.id().to_string();
-        match self.process.rng(|rng| rng.below(4)) {
-            0 => {
-                drop(membership);
-                self.process.count("dropped");
-            }
-            1 => {
-                let polls = self.process.rng(|rng| rng.below(6));
-                _ = for_some_polls(membership.leave(), polls).await;
-            }
-            _ => {
-                let call = self.calls.begin(&self.process, format!("{id} wants to leave"));
-                let left = membership.leave().await;
-                drop(call);
-                match left {
-                    Ok(()) => self.process.count("left"),
-                    Err(error) => {
-                        self.process.ensure(is_expected(&self.process, &self.client, &error), "group", || {
-                            format!("{id} cannot leave: {error}")
-                        });
-                    }
-                }
             }
         }
     }

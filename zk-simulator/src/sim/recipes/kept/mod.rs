@@ -1,13 +1,123 @@
 //! Workloads of nodes that a client keeps in place, by themselves or as members of a group and
-//! instances of a service.
+//! instances of a service. Begin with `nodes`.
 //!
-//! Begin with `nodes`. A kept node may only be deleted for one of the `reasons`.
+//! A kept node must exist until its owner gives it up. So every committed deletion needs a reason
+//! in the [`Ledger`]. A deletion without one is a gap that other clients have seen.
 
 mod groups;
 mod nodes;
-mod reasons;
 mod services;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use zk_proto::{SessionId, Zxid, path, recipes::KeptState, session::WatchedEventKind};
+
+use super::script::Registry;
+use super::task::Task;
+use crate::sim::{Change, Oracle, Violation, report::ensure};
 
 pub use groups::Groups;
 pub use nodes::KeptNodes;
 pub use services::Services;
+
+/// The nodes that clients keep, and the deletions that they and operators have asked for.
+#[derive(Default)]
+struct Ledger {
+    next: u64,
+    /// Sequential nodes, each of which may exist once, by a part of the name that no other node
+    /// contains.
+    numbered: BTreeSet<String>,
+    /// Nodes that their owners have given up, with the session of the owner. Sequential ones are
+    /// named as above.
+    left: BTreeSet<(String, SessionId)>,
+    /// Nodes that operators have deleted, or are about to delete.
+    deleted_by_others: BTreeSet<String>,
+    /// Whether a node was replaced in one transaction, and that is yet to be counted.
+    replaced: bool,
+}
+
+impl Ledger {
+    /// Returns a number that no other node has.
+    fn number(&mut self) -> u64 {
+        self.next += 1;
+        self.next
+    }
+
+    /// Notes that the owner gives up a node.
+    fn leave(&mut self, task: &Task, node: &str) {
+        self.left.insert((node.to_owned(), task.client.session().unwrap_or_default()));
+    }
+
+    /// Checks a change of a kept node.
+    fn check(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        if change.kind == WatchedEventKind::NodeDeleted {
+            return self.check_deletion(change, oracle);
+        }
+        let Some(name) = self.numbered.iter().find(|name| change.path.contains(*name)) else { return Ok(()) };
+        let siblings = oracle.children(path::parent(&change.path).unwrap_or_default());
+        let all: Vec<&str> = siblings.filter(|path| path.contains(name)).collect();
+        ensure(all.len() <= 1, "registration", || format!("there are two of one: {all:?}"))
+    }
+
+    /// Checks that a deletion has a reason.
+    fn check_deletion(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        let earlier = Zxid(change.zxid.0 - 1);
+        let Some(before) = oracle.node_at(&change.path, earlier) else { return Ok(()) };
+        if oracle.node_at(&change.path, change.zxid).is_some() {
+            self.replaced = true;
+            return Ok(());
+        }
+        let has_ended =
+            oracle.session(before.owner).is_some_and(|life| life.ended.is_some_and(|(at, _)| at == change.zxid));
+        let by = oracle.deed(change.zxid).map(|deed| deed.session).unwrap_or_default();
+        let has_left = self.left.contains(&(change.path.to_string(), by));
+        let is_own = by == before.owner;
+        // The keeper of a persistent node deletes it in its current session, whichever that is.
+        let is_persistent = before.owner == SessionId(0) && self.left.iter().any(|(path, _)| **path == *change.path);
+        let is_numbered = || {
+            let mut left = self.left.iter().filter(|(name, _)| self.numbered.contains(name));
+            left.any(|(name, session)| *session == by && change.path.contains(name.as_str()))
+        };
+        // The node was replaced between the owner's read and its deletion, perhaps more than once.
+        // No condition of ZooKeeper tells two nodes of the same version apart.
+        let is_mistaken = || {
+            let states = oracle.states(&change.path, Zxid(0), earlier);
+            states.iter().flatten().any(|was| (was.owner, was.version) == (by, before.version))
+        };
+        let is_deleted_by_other = by != before.owner && self.deleted_by_others.contains(&*change.path);
+        if has_ended
+            || is_deleted_by_other
+            || is_persistent
+            || has_left && (is_own || is_mistaken())
+            || is_own && is_numbered()
+        {
+            return Ok(());
+        }
+        let what = format!("{by} deletes {} of {} in {}, for no reason", change.path, before.owner, change.zxid);
+        Err(Violation::new("registration", what))
+    }
+}
+
+/// Returns the path of a node that exists.
+fn path_if_present(state: KeptState) -> Option<String> {
+    match state {
+        KeptState::Present(presence) => Some(presence.path.to_string()),
+        _ => None,
+    }
+}
+
+/// # Operators of kept nodes
+impl Task {
+    /// Returns the path of a random node of another process.
+    fn pick_foreign<T>(&self, nodes: &Registry<T>, path: impl Fn(&T) -> Option<String>) -> Option<String> {
+        let others = nodes.all().into_iter().filter(|node| node.task.number() != self.number());
+        self.pick(others.filter_map(|node| path(&node.value)).collect())
+    }
+
+    /// Deletes a node of another process.
+    async fn disturb(&self, ledger: &RefCell<Ledger>, path: &str, counter: &'static str) {
+        ledger.borrow_mut().deleted_by_others.insert(path.to_owned());
+        self.delete_as_operator(path, counter).await;
+    }
+}

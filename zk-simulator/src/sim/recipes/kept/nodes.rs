@@ -11,16 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use zk_proto::{
-    SessionId, Zxid,
-    client::{Builder, Client, OnExpiry},
-    path,
+    SessionId, path,
     recipes::{Kept, KeptMode, KeptNode, KeptState, OnChange, OnForeign},
-    session::WatchedEventKind,
 };
 
-use super::reasons::DeletionReasons;
-use crate::sim::recipes::common::{PendingCalls, check_none_left, for_some_polls, is_active, is_expected, is_over};
-use crate::sim::{Application, Change, NodeState, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::Ledger;
+use crate::sim::recipes::script::{Entry, Registry, Script, Worker, check_none_left};
+use crate::sim::recipes::task::Task;
+use crate::sim::{Application, Change, NodeState, Oracle, Rng, Violation, Workload};
 
 /// The parents of the ephemeral and of the persistent nodes.
 const PASSING: &str = "/kept";
@@ -42,36 +40,34 @@ impl Workload for KeptNodes {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "accepted",
+            "blocked",
+            "disturbed by deletion",
+            "disturbed by data",
+            "dropped",
+            "established",
+            "inherited",
+            "kept at rest",
+            "kept its number",
+            "left",
+            "made again",
+            "refused",
+            "removal given up",
+            "removed",
+            "replaced in one transaction",
+            "sequential",
+            "set",
+            "set while away",
+            "stolen",
+            "waited until it was free",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(KeptNodeApp::default())
+        Keepers::default().into_application()
     }
 }
-
-const COUNTERS: &[&str] = &[
-    "accepted",
-    "blocked",
-    "disturbed by deletion",
-    "disturbed by data",
-    "dropped",
-    "established",
-    "inherited",
-    "kept at rest",
-    "kept its number",
-    "left",
-    "made again",
-    "refused",
-    "removal given up",
-    "removed",
-    "replaced in one transaction",
-    "sequential",
-    "set",
-    "set while away",
-    "stolen",
-    "waited until it was free",
-];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -84,119 +80,66 @@ enum Kind {
 }
 
 /// A node that is kept.
-struct Entry {
-    process: u32,
-    client: Client,
+struct Node {
+    number: u64,
     kind: Kind,
-    kept: Rc<Kept>,
+    kept: Kept,
     /// The path; for a sequential node, a part of the path.
     path: String,
     /// The data that the process set last.
-    wanted: String,
+    wanted: RefCell<String>,
     on_change: OnChange,
 }
 
-/// The node of a process that was killed.
-struct OrphanedNode {
-    path: String,
-    session: Option<SessionId>,
-}
-
 #[derive(Default)]
-struct Ledger {
-    entries: BTreeMap<u64, Entry>,
-    next: u64,
-    reasons: DeletionReasons,
-    legacies: Vec<OrphanedNode>,
-    /// Names of sequential nodes, each of which may have at most one node.
-    numbered: BTreeSet<String>,
+struct Keepers {
+    ledger: RefCell<Ledger>,
+    nodes: Registry<Node>,
+    /// The nodes with paths of their own that were not given up, by number.
+    owners: RefCell<BTreeMap<u64, (Task, String)>>,
+    /// Such nodes of processes that were killed, with the last session of each.
+    legacies: RefCell<Vec<(String, Option<SessionId>)>>,
 }
 
-#[derive(Default)]
-struct KeptNodeApp {
-    calls: PendingCalls,
-    ledger: Rc<RefCell<Ledger>>,
-    /// The last transaction up to which the history was checked.
-    looked_at: Zxid,
-}
+impl Script for Keepers {
+    const CHECK: &'static str = "kept";
 
-impl Application for KeptNodeApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
-    }
-
-    fn start(&mut self, process: Process, client: Client) {
-        for task in 0..process.rng(|rng| rng.between(1, 3)) {
-            let keeper = Keeper {
-                process: process.clone(),
-                client: client.clone(),
-                calls: self.calls.clone(),
-                ledger: self.ledger.clone(),
-                may_share: task == 0,
-            };
-            process.spawn(keeper.work());
+    fn start(worker: Worker<Self>) {
+        for task in 0..worker.between(1, 3) {
+            worker.spawn(worker.clone().run(task == 0));
         }
     }
 
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        for change in oracle.changes_since(self.looked_at) {
-            if matches!(path::parent(&change.path), Some(PASSING)) {
-                self.check_change(oracle, change)?;
-            }
-        }
-        self.looked_at = oracle.last();
-        Ok(())
+    fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        let is_passing = path::parent(&change.path) == Some(PASSING);
+        if is_passing { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()?;
-        let ledger = self.ledger.borrow();
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut claimed = BTreeSet::new();
-        for entry in ledger.entries.values().filter(|entry| !is_over(&entry.client)) {
+        for entry in self.nodes.living() {
             claimed.extend(entry.check_at_rest(oracle)?);
         }
-        let unclaimed = oracle.children(PASSING).filter(|path| !claimed.contains(*path));
-        check_none_left(unclaimed, "no process keeps it")
+        check_none_left(oracle.children(PASSING).filter(|path| !claimed.contains(*path)), "no process keeps it")
     }
 
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
-        let mut ledger = self.ledger.borrow_mut();
-        let killed: Vec<u64> =
-            ledger.entries.iter().filter(|(_, entry)| entry.process == process).map(|(number, _)| *number).collect();
-        for number in killed {
-            let Some(entry) = ledger.entries.remove(&number) else { continue };
-            if entry.kind == Kind::Own {
-                ledger.legacies.push(OrphanedNode { path: entry.path, session: entry.client.session() });
+    fn killed(&self, process: u32) {
+        self.owners.borrow_mut().retain(|_, (owner, path)| {
+            if owner.number() == process {
+                self.legacies.borrow_mut().push((path.clone(), owner.client.session()));
             }
-        }
+            owner.number() != process
+        });
     }
 }
 
-impl KeptNodeApp {
-    fn check_change(&self, oracle: &Oracle, change: &Change) -> Result<(), Violation> {
-        let mut ledger = self.ledger.borrow_mut();
-        if change.kind == WatchedEventKind::NodeCreated {
-            for name in ledger.numbered.iter().filter(|name| change.path.contains(name.as_str())) {
-                let all: Vec<&str> = oracle.children(PASSING).filter(|path| path.contains(name.as_str())).collect();
-                if all.len() > 1 {
-                    return Err(Violation::new("kept", format!("there are two of one: {all:?}")));
-                }
-            }
-        }
-        ledger.reasons.check(oracle, change)
-    }
-}
-
-impl Entry {
+impl Entry<Node> {
     /// Checks the node at rest, and returns its path if it exists.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<Option<String>, Violation> {
         let state = self.kept.state();
-        let session = self.client.session().unwrap_or_default();
+        let (session, wanted) = (self.task.client.session().unwrap_or_default(), self.wanted.borrow());
         let wrong = |what: &str, node: Option<&NodeState>| {
-            let what =
-                format!("client P{} of {session} keeps {}: {what}; {state:?}, {node:?}", self.process, self.path);
-            Err(Violation::new("kept", what))
+            Err(self.violation("kept", format!("of {session} keeps {}: {what}; {state:?}, {node:?}", self.path)))
         };
         match &state {
             KeptState::Present(presence) => {
@@ -211,9 +154,9 @@ impl Entry {
                 // data may be another process's.
                 let may_be_foreign = data == INTRUDED || matches!(self.kind, Kind::Shared(_));
                 let is_accepted = self.on_change == OnChange::Accept && may_be_foreign;
-                let is_wanted = data == self.wanted.as_bytes() || is_accepted;
+                let is_wanted = data == wanted.as_bytes() || is_accepted;
                 if !presence.is_current || data != self.kept.data() || !is_wanted {
-                    return wrong(&format!("it has other data, and was to have {}", self.wanted), node);
+                    return wrong(&format!("it has other data, and was to have {wanted}"), node);
                 }
                 if !presence.path.contains(&self.path) {
                     return wrong("it is somewhere else", node);
@@ -230,244 +173,151 @@ impl Entry {
     }
 }
 
-/// A process that keeps one node after the other.
-struct Keeper {
-    process: Process,
-    client: Client,
-    calls: PendingCalls,
-    ledger: Rc<RefCell<Ledger>>,
-    may_share: bool,
-}
-
-impl Keeper {
-    async fn work(self) {
-        while is_active(&self.process, &self.client) {
-            let (number, kept) = self.keep();
-            let is_to_stay = self.live(number, &kept).await;
-            if is_to_stay && self.process.phase() > Phase::Trouble {
-                self.process.count("kept at rest");
-                self.process.reached(Phase::Leaving).await;
-                self.note_given_up(number);
+impl Worker<Keepers> {
+    /// Keeps one node after the other.
+    async fn run(self, may_share: bool) {
+        while self.is_active() {
+            let node = self.keep(may_share);
+            self.live(&node).await;
+            // Two processes that steal the node from each other would never come to rest.
+            let is_last = node.kind != Kind::Shared(OnForeign::Steal) && self.is_settling();
+            if self.count_if(is_last, "kept at rest") {
+                self.stay().await;
+            }
+            self.shared.owners.borrow_mut().remove(&node.number);
+            self.shared.ledger.borrow_mut().leave(&self, &node.path);
+            if is_last {
                 return;
             }
-            self.end(number, kept).await;
-            let pause = self.process.rng(|rng| rng.millis(0, 500));
-            if self.client.sleep(pause).await.is_err() {
+            self.end(node.into_value()).await;
+            if !self.pause(500).await {
                 return;
             }
         }
-        self.process.reached(Phase::Leaving).await;
+        self.stay().await;
     }
 
     /// Begins to keep a node of a random kind.
-    fn keep(&self) -> (u64, Rc<Kept>) {
-        let (process, client) = (&self.process, &self.client);
-        let mut ledger = self.ledger.borrow_mut();
-        if ledger.reasons.take_replaced() {
-            process.count("replaced in one transaction");
-        }
-        ledger.next += 1;
-        let number = ledger.next;
+    fn keep(&self, may_share: bool) -> Rc<Entry<Node>> {
+        let mut ledger = self.shared.ledger.borrow_mut();
+        self.count_if(std::mem::take(&mut ledger.replaced), "replaced in one transaction");
+        let number = ledger.number();
         let policies = [OnForeign::Wait, OnForeign::Wait, OnForeign::Steal, OnForeign::Fail];
-        let kind = match process.rng(|rng| rng.below(8)) {
-            0 | 1 if self.may_share => Kind::Shared(process.rng(|rng| rng.choose(&policies))),
-            2 | 3 => Kind::Sequential,
-            4 => Kind::Persistent,
-            _ => Kind::Own,
+        let (kind, mut path, predecessor) = match self.below(8) {
+            0 | 1 if may_share => (Kind::Shared(self.choose(&policies)), SHARED.to_owned(), None),
+            2 | 3 => (Kind::Sequential, format!("{PASSING}/seq-{number}-"), None),
+            4 => (Kind::Persistent, format!("{LASTING}/{number}"), None),
+            _ => match self.shared.legacies.borrow_mut().pop() {
+                Some((path, session)) => (Kind::Own, path, session),
+                None => (Kind::Own, format!("{PASSING}/own-{number}"), None),
+            },
         };
-        let mut legacy = None;
-        let path = match kind {
-            Kind::Own => {
-                legacy = ledger.legacies.pop();
-                legacy.as_ref().map_or_else(|| format!("{PASSING}/own-{number}"), |legacy| legacy.path.clone())
-            }
-            Kind::Shared(_) => SHARED.to_string(),
-            Kind::Sequential => format!("{PASSING}/seq-{number}-"),
-            Kind::Persistent => format!("{LASTING}/{number}"),
-        };
-        let policy = if process.rng(|rng| rng.once_in(3)) { OnChange::Accept } else { OnChange::Restore };
-        let mut plan = KeptNode::new(client, &path).expect("the path is fine").on_change(policy);
+        let on_change = if self.once_in(3) { OnChange::Accept } else { OnChange::Restore };
         let wanted = format!("first of {number}");
-        plan = plan.data(&wanted);
+        let mut plan = KeptNode::new(&self.client, &path).expect("the path is fine").on_change(on_change).data(&wanted);
+        self.note(|| format!("keeps {path}: {kind:?}, {on_change:?}"));
         match kind {
-            Kind::Own => {}
+            Kind::Own => _ = self.shared.owners.borrow_mut().insert(number, (self.task.clone(), path.clone())),
             Kind::Shared(policy) => plan = plan.on_foreign(policy),
             Kind::Sequential => {
-                process.count("sequential");
+                self.count("sequential");
                 plan = plan.mode(KeptMode::EphemeralSequential);
-                if process.rng(|rng| rng.once_in(2)) {
+                if self.once_in(2) {
                     plan = plan.protected();
                 }
+                path = path::name(&path).to_owned();
+                ledger.numbered.insert(path.clone());
             }
             Kind::Persistent => plan = plan.mode(KeptMode::Persistent),
         }
-        if let Some(session) = legacy.and_then(|legacy| legacy.session) {
-            process.count("inherited");
-            if process.rng(|rng| rng.once_in(2)) {
+        if let Some(session) = predecessor {
+            self.count("inherited");
+            if self.once_in(2) {
                 plan = plan.replaces_session(session);
             }
         }
-        let kept = Rc::new(plan.keep());
-        process.note(|| format!("keeps {path}: {kind:?}, {policy:?}"));
-        let path = if kind == Kind::Sequential { path::name(&path).to_string() } else { path };
-        if kind == Kind::Sequential {
-            ledger.numbered.insert(path.clone());
-        }
-        let (process, client) = (process.number(), client.clone());
-        let entry = Entry { process, client, kind, kept: kept.clone(), path, wanted, on_change: policy };
-        ledger.entries.insert(number, entry);
-        (number, kept)
+        self.shared.nodes.add(self, Node { number, kind, kept: plan.keep(), path, wanted: wanted.into(), on_change })
     }
 
-    /// Uses a kept node for a while. Returns whether it may be kept to the end.
-    async fn live(&self, number: u64, kept: &Rc<Kept>) -> bool {
-        let (process, client) = (&self.process, &self.client);
-        let kind = self.ledger.borrow().entries[&number].kind;
+    /// Uses a kept node for a while.
+    async fn live(&self, node: &Node) {
+        let (number, kind, kept) = (node.number, node.kind, &node.kept);
         let mut known = KeptState::Pending;
         let (mut last, mut was_blocked) = (None, false);
-        for turn in 0..process.rng(|rng| rng.between(0, 8)) {
-            if process.phase() > Phase::Trouble {
+        for turn in 0..self.between(0, 8) {
+            if self.is_settling() {
                 break;
             }
-            match process.rng(|rng| rng.below(8)) {
+            match self.below(8) {
                 0 | 1 => {
-                    let is_away = kept.presence().is_none();
-                    let data = format!("{turn} of {number}");
-                    kept.set_data(&data);
-                    if let Some(entry) = self.ledger.borrow_mut().entries.get_mut(&number) {
-                        entry.wanted = data;
-                    }
-                    process.count(if is_away { "set while away" } else { "set" });
+                    self.count(if kept.presence().is_none() { "set while away" } else { "set" });
+                    node.wanted.replace(format!("{turn} of {number}"));
+                    kept.set_data(&*node.wanted.borrow());
                 }
                 2 => self.interfere_as_operator().await,
                 3 if kind == Kind::Own => {
-                    let polls = process.rng(|rng| rng.below(12));
-                    if let Some(Ok(_)) = for_some_polls(kept.established(), polls).await {
-                        process.count("established");
-                    }
+                    self.count_if(matches!(self.cancel(12, kept.established()).await, Some(Ok(_))), "established");
                 }
                 4 => kept.retry(),
                 _ => {}
             }
-            let limit = process.rng(|rng| rng.millis(0, 4_000));
-            let Ok(state) = client.timeout(limit, kept.changed(&known)).await else { continue };
+            let Ok(state) = self.within(4_000, kept.changed(&known)).await else { continue };
             match &state {
                 KeptState::Present(presence) => {
-                    if std::mem::take(&mut was_blocked) {
-                        process.count("waited until it was free");
+                    self.count_if(std::mem::take(&mut was_blocked), "waited until it was free");
+                    let before = last.replace((presence.path.clone(), presence.created));
+                    if let Some((path, _)) = before.filter(|(_, created)| *created != presence.created) {
+                        self.count("made again");
+                        self.count_if(kind == Kind::Sequential && path == presence.path, "kept its number");
                     }
-                    match last.replace((presence.path.clone(), presence.created)) {
-                        Some((path, created)) if created != presence.created => {
-                            process.count("made again");
-                            if kind == Kind::Sequential && path == presence.path {
-                                process.count("kept its number");
-                            }
-                        }
-                        _ => {}
-                    }
-                    if kind == Kind::Shared(OnForeign::Steal) {
-                        process.count("stolen");
-                    }
+                    self.count_if(kind == Kind::Shared(OnForeign::Steal), "stolen");
                 }
                 KeptState::Blocked { .. } => {
                     was_blocked = true;
-                    process.count("blocked");
+                    self.count("blocked");
                 }
-                KeptState::Failed(error) if kind == Kind::Shared(OnForeign::Fail) => {
-                    process.note(|| format!("is refused: {error}"));
-                    process.count("refused");
+                KeptState::Failed(error) => {
+                    self.note(|| format!("fails: {error}"));
+                    self.count_if(kind == Kind::Shared(OnForeign::Fail), "refused");
                 }
-                KeptState::Failed(error) => process.note(|| format!("fails: {error}")),
                 KeptState::Pending | KeptState::Ended => {}
-                other => process.fail("kept", format!("an unknown state: {other:?}")),
+                other => self.violate(format!("an unknown state: {other:?}")),
             }
-            let ours = format!(" of {number}");
-            if !kept.data().ends_with(ours.as_bytes()) {
-                process.count("accepted");
-            }
+            self.count_if(!kept.data().ends_with(format!(" of {number}").as_bytes()), "accepted");
             known = state;
         }
-        // Two processes that steal the node from each other would never come to rest.
-        kind != Kind::Shared(OnForeign::Steal)
     }
 
     /// Deletes or changes the node of another process, as operators do.
     async fn interfere_as_operator(&self) {
-        let others: Vec<String> = {
-            let ledger = self.ledger.borrow();
-            let others = ledger.entries.values().filter(|entry| entry.process != self.process.number());
-            others.filter_map(|entry| Some(entry.kept.presence()?.path.to_string())).collect()
-        };
-        if others.is_empty() {
-            return;
-        }
-        let index = self.process.rng(|rng| rng.below(others.len()));
-        let path = &others[index];
+        let path = self.pick_foreign(&self.shared.nodes, |node| Some(node.kept.presence()?.path.to_string()));
         // Meanwhile, this process may have become the owner of the shared node.
-        if path == SHARED {
-            return;
+        let Some(path) = path.filter(|path| path != SHARED) else { return };
+        if self.once_in(2) {
+            self.disturb(&self.shared.ledger, &path, "disturbed by deletion").await;
+        } else if self.client.set_data(&path, INTRUDED).await.is_ok() {
+            self.count("disturbed by data");
         }
-        if self.process.rng(|rng| rng.once_in(2)) {
-            self.ledger.borrow_mut().reasons.expect_deletion(path);
-            if self.client.delete(path).await.is_ok() {
-                self.process.count("disturbed by deletion");
-            }
-        } else if self.client.set_data(path, INTRUDED).await.is_ok() {
-            self.process.count("disturbed by data");
-        }
-    }
-
-    /// Notes that the process gives up a node.
-    fn note_given_up(&self, number: u64) -> Option<(Kind, String)> {
-        let mut ledger = self.ledger.borrow_mut();
-        let entry = ledger.entries.remove(&number)?;
-        match entry.kind {
-            Kind::Sequential => ledger.reasons.leave_numbered(&entry.path, self.client.session()),
-            Kind::Own | Kind::Shared(_) | Kind::Persistent => ledger.reasons.leave(&entry.path, self.client.session()),
-        }
-        Some((entry.kind, entry.path))
     }
 
     /// Gives up a node in a random way.
-    async fn end(&self, number: u64, kept: Rc<Kept>) {
-        let process = &self.process;
-        let Some((kind, path)) = self.note_given_up(number) else { return };
-        let Ok(kept) = Rc::try_unwrap(kept) else { return };
-        process.note(|| format!("lets go of {path} in {:?}", kept.state()));
-        match process.rng(|rng| rng.below(4)) {
+    async fn end(&self, Node { kind, kept, path, .. }: Node) {
+        self.note(|| format!("lets go of {path} in {:?}", kept.state()));
+        match self.below(4) {
             0 if kind == Kind::Persistent => {
                 kept.leave();
-                process.count("left");
+                self.count("left");
             }
-            0 => {
-                let polls = process.rng(|rng| rng.below(6));
-                if for_some_polls(kept.remove(), polls).await.is_none() {
-                    process.count("removal given up");
-                }
-            }
+            0 => _ = self.count_if(self.cancel(6, kept.remove()).await.is_none(), "removal given up"),
             1 | 2 => {
-                let call = self.calls.begin(process, format!("removal of {path}"));
-                let removed = kept.remove().await;
-                drop(call);
-                match removed {
-                    Ok(()) => {
-                        process.count("removed");
-                        // An operator's write may still arrive, but the keeper does not recreate
-                        // the node.
-                        let is_left = |oracle: &Oracle| kind == Kind::Persistent && oracle.node(&path).is_some();
-                        process
-                            .ensure(!process.oracle(is_left), "kept", || format!("{path} was removed, and is there"));
-                    }
-                    Err(error) => {
-                        process.ensure(is_expected(&self.process, &self.client, &error), "kept", || {
-                            format!("removal of {path} fails: {error}")
-                        });
-                    }
+                // An operator's write may still arrive, but the keeper does not recreate the node.
+                if self.finish("removed", kept.remove()).await && kind == Kind::Persistent {
+                    self.require(self.created(&path).is_none(), || format!("{path} was removed, and is there"));
                 }
             }
             _ => {
                 drop(kept);
-                process.count("dropped");
+                self.count("dropped");
             }
         }
     }

@@ -6,23 +6,21 @@
 //! once.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use zk_proto::{
-    Zxid,
-    client::{Builder, Client, OnExpiry},
     path,
     recipes::{
         KeptState,
         discovery::{Discovery, ServiceDirectory, ServiceInstance, ServiceRegistration, ServiceType, Strategy},
     },
-    session::WatchedEventKind,
 };
 
-use super::reasons::DeletionReasons;
-use crate::sim::recipes::common::{PendingCalls, for_some_polls, is_active, is_expected, is_over};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use super::{Ledger, path_if_present};
+use crate::sim::recipes::script::{Entry, Registry, Script, Worker, check_none_left};
+use crate::sim::recipes::task::{EXITS, Exit};
+use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
 
 const BASE: &str = "/services";
 const SERVICES: [&str; 2] = ["search", "store"];
@@ -40,150 +38,87 @@ impl Workload for Services {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "disturbed",
+            "dropped",
+            "garbage seen",
+            "nothing picked",
+            "picked",
+            "picked without a connection",
+            "registered at rest",
+            "type Dynamic",
+            "type DynamicSequential",
+            "type Permanent",
+            "unregistered",
+            "updated",
+            "updated while away",
+        ]
     }
 
     fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Box::new(ServiceApp::default())
+        Registrations::default().into_application()
     }
 }
-
-const COUNTERS: &[&str] = &[
-    "disturbed",
-    "dropped",
-    "garbage seen",
-    "nothing picked",
-    "picked",
-    "picked without a connection",
-    "registered at rest",
-    "type Dynamic",
-    "type DynamicSequential",
-    "type Permanent",
-    "unregistered",
-    "updated",
-    "updated while away",
-];
 
 /// A registration that has not ended.
-struct Entry {
-    process: u32,
-    client: Client,
-    service: &'static str,
-    registration: Rc<ServiceRegistration>,
-    wanted: ServiceInstance,
+struct Offer {
+    path: String,
+    registration: ServiceRegistration,
+    wanted: RefCell<ServiceInstance>,
 }
 
 #[derive(Default)]
-struct Ledger {
-    entries: BTreeMap<u64, Entry>,
-    directories: Vec<(u32, Client, &'static str, ServiceDirectory)>,
-    next: u64,
-    reasons: DeletionReasons,
-    /// The ids of sequential instances, each of which may exist once.
-    numbered: BTreeSet<String>,
+struct Registrations {
+    ledger: RefCell<Ledger>,
+    offers: Registry<Offer>,
+    directories: Registry<(&'static str, ServiceDirectory)>,
 }
 
-#[derive(Default)]
-struct ServiceApp {
-    calls: PendingCalls,
-    ledger: Rc<RefCell<Ledger>>,
-    /// The last transaction up to which the history was checked.
-    looked_at: Zxid,
-}
+impl Script for Registrations {
+    const CHECK: &'static str = "discovery";
 
-impl Application for ServiceApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(6)) { builder.on_expiry(OnExpiry::End) } else { builder }
-    }
-
-    fn start(&mut self, process: Process, client: Client) {
-        let worker = Rc::new(Worker {
-            discovery: Discovery::new(&client, BASE).expect("the path is fine"),
-            process: process.clone(),
-            client,
-            calls: self.calls.clone(),
-            ledger: self.ledger.clone(),
-        });
-        process.spawn(worker.clone().use_services());
-        for _ in 0..process.rng(|rng| rng.between(1, 3)) {
-            process.spawn(worker.clone().register_services());
+    fn start(worker: Worker<Self>) {
+        worker.spawn(worker.clone().use_services());
+        for _ in 0..worker.between(1, 3) {
+            worker.spawn(worker.clone().register_services());
         }
     }
 
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        let mut ledger = self.ledger.borrow_mut();
-        for change in oracle.changes_since(self.looked_at) {
-            let Some(parent) = path::parent(&change.path).filter(|parent| path::parent(parent) == Some(BASE)) else {
-                continue;
-            };
-            if path::name(&change.path) == GARBAGE {
-                continue;
-            }
-            if change.kind == WatchedEventKind::NodeCreated {
-                for id in ledger.numbered.iter().filter(|id| change.path.contains(id.as_str())) {
-                    let all: Vec<&str> = oracle.children(parent).filter(|path| path.contains(id.as_str())).collect();
-                    if all.len() > 1 {
-                        return Err(Violation::new("discovery", format!("there are two of one: {all:?}")));
-                    }
-                }
-            }
-            ledger.reasons.check(oracle, change)?;
-        }
-        self.looked_at = oracle.last();
-        Ok(())
+    fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        let is_below = path::parent(&change.path).and_then(path::parent) == Some(BASE);
+        let is_instance = is_below && path::name(&change.path) != GARBAGE;
+        if is_instance { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.calls.check_at_rest()?;
-        let ledger = self.ledger.borrow();
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut wanted = BTreeSet::new();
-        for entry in ledger.entries.values().filter(|entry| !is_over(&entry.client)) {
-            wanted.insert(entry.check_at_rest(oracle)?);
+        for offer in self.offers.living() {
+            wanted.insert(check_offer(&offer, oracle)?);
         }
-        for service in SERVICES {
-            let path = format!("{BASE}/{service}");
-            let is_passing = |path: &&str| oracle.node(path).is_some_and(|node| node.owner.0 != 0);
-            if let Some(left) = oracle.children(&path).filter(is_passing).find(|path| !wanted.contains(*path)) {
-                return Err(Violation::new(
-                    "clean-up",
-                    format!("{left} is left although no process has registered it"),
-                ));
-            }
-        }
-        let following = ledger.directories.iter().filter(|(_, client, ..)| !is_over(client));
-        following.into_iter().try_for_each(|(process, _, service, directory)| {
+        let instances = oracle.children(BASE).flat_map(|service| oracle.children(service));
+        let passing = instances.filter(|path| oracle.node(path).is_some_and(|node| node.owner.0 != 0));
+        check_none_left(passing.filter(|path| !wanted.contains(*path)), "no process has registered it")?;
+        self.directories.living().iter().try_for_each(|entry| {
+            let (service, directory) = &entry.value;
             check_directory(oracle, &format!("{BASE}/{service}"), directory)
-                .map_err(|what| Violation::new("discovery", format!("client P{process} follows {service}: {what}")))
+                .map_err(|what| entry.violation(Self::CHECK, format!("follows {service}: {what}")))
         })
     }
-
-    fn killed(&mut self, process: u32) {
-        self.calls.killed(process);
-        let mut ledger = self.ledger.borrow_mut();
-        ledger.entries.retain(|_, entry| entry.process != process);
-        ledger.directories.retain(|(other, ..)| *other != process);
-    }
 }
 
-impl Entry {
-    /// Checks that the instance is registered as it was last set, and returns the path.
-    fn check_at_rest(&self, oracle: &Oracle) -> Result<String, Violation> {
-        let state = self.registration.state();
-        let session = self.client.session().unwrap_or_default();
-        let is_dynamic = matches!(self.wanted.service_type, ServiceType::Dynamic | ServiceType::DynamicSequential);
-        if let KeptState::Present(presence) = &state {
-            if let Some(node) = oracle.node(&presence.path) {
-                let data = node.data.clone().unwrap_or_default();
-                let is_same = ServiceInstance::from_json(&data).is_ok_and(|found| found == self.wanted);
-                let is_own = !is_dynamic || node.owner == session;
-                if is_same && is_own && presence.created == node.czxid {
-                    return Ok(presence.path.to_string());
-                }
-            }
+/// Checks that an instance is registered as it was last set, and returns the path.
+fn check_offer(offer: &Entry<Offer>, oracle: &Oracle) -> Result<String, Violation> {
+    let (state, wanted) = (offer.registration.state(), offer.wanted.borrow());
+    let session = offer.task.client.session().unwrap_or_default();
+    if let KeptState::Present(presence) = &state {
+        let is_lasting = wanted.service_type == ServiceType::Permanent;
+        let node = oracle.node(&presence.path).filter(|node| is_lasting || node.owner == session);
+        let is_same = ServiceInstance::from_json(oracle.data(&presence.path)).is_ok_and(|found| found == *wanted);
+        if is_same && node.is_some_and(|node| node.czxid == presence.created) {
+            return Ok(presence.path.to_string());
         }
-        let what = format!("client P{} of {session} offers {:?}: {state:?}", self.process, self.wanted);
-        Err(Violation::new("discovery", what))
     }
+    Err(offer.violation("discovery", format!("of {session} offers {wanted:?}: {state:?}")))
 }
 
 /// Checks a directory against the committed nodes.
@@ -216,23 +151,16 @@ fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) ->
     Ok(())
 }
 
-/// A process that registers and uses services.
-struct Worker {
-    process: Process,
-    client: Client,
-    discovery: Discovery,
-    calls: PendingCalls,
-    ledger: Rc<RefCell<Ledger>>,
-}
+impl Worker<Registrations> {
+    fn discovery(&self) -> Discovery {
+        Discovery::new(&self.client, BASE).expect("the path is fine")
+    }
 
-impl Worker {
     /// Picks instances again and again.
-    async fn use_services(self: Rc<Self>) {
-        let process = &self.process;
-        let service = process.rng(|rng| rng.choose(&SERVICES));
-        let directory = self.discovery.directory(service).expect("the name is fine");
-        let entry = (process.number(), self.client.clone(), service, directory.clone());
-        self.ledger.borrow_mut().directories.push(entry);
+    async fn use_services(self) {
+        let service = self.choose(&SERVICES);
+        let directory = self.discovery().directory(service).expect("the name is fine");
+        let _entry = self.shared.directories.add(&self, (service, directory.clone()));
         let strategies = [
             Strategy::Random,
             Strategy::RoundRobin,
@@ -240,189 +168,110 @@ impl Worker {
             Strategy::Weighted(|instance| u32::from(instance.port.unwrap_or(1))),
             Strategy::RendezvousHash,
         ];
-        let provider = directory.provider(process.rng(|rng| rng.choose(&strategies)));
-        while is_active(process, &self.client) {
+        let provider = directory.provider(self.choose(&strategies));
+        while self.is_active() {
             let view = directory.snapshot();
-            if !view.unreadable().is_empty() {
-                process.count("garbage seen");
-            }
+            self.count_if(!view.unreadable().is_empty(), "garbage seen");
             let usable = view.iter().filter(|instance| instance.enabled).count();
             match provider.pick_for("key") {
                 Some(picked) => {
-                    process.count(if view.is_stale() { "picked without a connection" } else { "picked" });
-                    process.ensure(picked.enabled, "discovery", || format!("{picked:?} is disabled"));
-                    if process.rng(|rng| rng.once_in(3)) {
+                    self.count(if view.is_stale() { "picked without a connection" } else { "picked" });
+                    self.require(picked.enabled, || format!("{picked:?} is disabled"));
+                    if self.once_in(3) {
                         provider.note_error(&picked);
                     }
                 }
                 None => {
-                    process.count("nothing picked");
-                    process.ensure(usable == 0, "discovery", || format!("none of {usable} is picked of {view:?}"));
+                    self.count("nothing picked");
+                    self.require(usable == 0, || format!("none of {usable} is picked of {view:?}"));
                 }
             }
-            if process.rng(|rng| rng.once_in(10)) {
-                let garbage = format!("{BASE}/{service}/{GARBAGE}");
-                if self.client.create(&garbage, b"{").await.is_err() {
-                    _ = self.client.delete(&garbage).await;
-                }
+            let garbage = format!("{BASE}/{service}/{GARBAGE}");
+            if self.once_in(10) && self.client.create(&garbage, b"{").await.is_err() {
+                _ = self.client.delete(&garbage).await;
             }
-            let pause = process.rng(|rng| rng.millis(10, 1_500));
-            if self.client.sleep(pause).await.is_err() {
+            if !self.sleep(self.millis(10, 1_500)).await {
                 break;
             }
         }
-        self.process.reached(Phase::Leaving).await;
-        self.ledger.borrow_mut().directories.retain(|(other, ..)| *other != self.process.number());
+        self.stay().await;
     }
 
     /// Registers one instance after the other.
-    async fn register_services(self: Rc<Self>) {
-        while is_active(&self.process, &self.client) {
-            let (number, registration) = self.register();
-            self.update_instance(number, &registration).await;
-            if self.process.phase() > Phase::Trouble {
-                self.process.count("registered at rest");
-                self.process.reached(Phase::Leaving).await;
-                self.note_given_up(number);
+    async fn register_services(self) {
+        while self.is_active() {
+            let offer = self.register();
+            self.update_instance(&offer).await;
+            let is_last = self.count_if(self.is_settling(), "registered at rest");
+            if is_last {
+                self.stay().await;
+            }
+            let Offer { path, registration, wanted } = offer.into_value();
+            let ServiceInstance { id, service_type, .. } = wanted.into_inner();
+            let node = if service_type == ServiceType::DynamicSequential { &id } else { &path };
+            self.shared.ledger.borrow_mut().leave(&self, node);
+            if is_last {
                 return;
             }
-            self.unregister(number, registration).await;
-            let pause = self.process.rng(|rng| rng.millis(0, 700));
-            if self.client.sleep(pause).await.is_err() {
+            // A permanent instance would stay for ever without an owner.
+            let exit = self.choose(if service_type == ServiceType::Permanent { &[Exit::Wait] } else { &EXITS });
+            if self.give_up(registration, exit, 6, ["dropped", "unregistered"], ServiceRegistration::unregister).await {
+                self.require(self.created(&path).is_none(), || format!("{id} was unregistered, and is there"));
+            }
+            if !self.pause(700).await {
                 return;
             }
         }
-        self.process.reached(Phase::Leaving).await;
+        self.stay().await;
     }
 
-    fn register(&self) -> (u64, Rc<ServiceRegistration>) {
-        let process = &self.process;
-        let mut ledger = self.ledger.borrow_mut();
-        ledger.next += 1;
-        let number = ledger.next;
-        let service = process.rng(|rng| rng.choose(&SERVICES));
-        let (service_type, name) = match process.rng(|rng| rng.below(4)) {
+    fn register(&self) -> Rc<Entry<Offer>> {
+        let mut ledger = self.shared.ledger.borrow_mut();
+        let (id, service) = (format!("instance-{}-", ledger.number()), self.choose(&SERVICES));
+        let (service_type, name) = match self.below(4) {
             0 => (ServiceType::DynamicSequential, "type DynamicSequential"),
             1 => (ServiceType::Permanent, "type Permanent"),
             _ => (ServiceType::Dynamic, "type Dynamic"),
         };
-        let id = format!("instance-{number}-");
-        let instance = ServiceInstance::new(service, &id).port(process.rng(|rng| rng.between(1, 9)) as u16);
-        let instance = instance.service_type(service_type.clone());
-        process.count(name);
-        process.note(|| format!("registers {id} of {service} as {service_type:?}"));
-        let registration = Rc::new(self.discovery.register(&instance).expect("the names are fine"));
+        self.count(name);
+        self.note(|| format!("registers {id} of {service} as {service_type:?}"));
         if service_type == ServiceType::DynamicSequential {
-            ledger.numbered.insert(id);
+            ledger.numbered.insert(id.clone());
         }
-        let entry = Entry {
-            process: process.number(),
-            client: self.client.clone(),
-            service,
-            registration: registration.clone(),
-            wanted: instance,
-        };
-        ledger.entries.insert(number, entry);
-        (number, registration)
+        let instance = ServiceInstance::new(service, &id).port(self.between(1, 9) as u16).service_type(service_type);
+        let registration = self.discovery().register(&instance).expect("the names are fine");
+        let path = format!("{BASE}/{service}/{id}");
+        self.shared.offers.add(self, Offer { path, registration, wanted: instance.into() })
     }
 
     /// Changes a registered instance, while operators interfere.
-    async fn update_instance(&self, number: u64, registration: &ServiceRegistration) {
-        let process = &self.process;
-        for turn in 0..process.rng(|rng| rng.between(0, 8)) {
-            if process.phase() > Phase::Trouble {
+    async fn update_instance(&self, Offer { registration, wanted, .. }: &Offer) {
+        for turn in 0..self.between(0, 8) {
+            if self.is_settling() {
                 return;
             }
-            match process.rng(|rng| rng.below(6)) {
+            match self.below(6) {
                 0 | 1 => {
-                    let is_away = !matches!(registration.state(), KeptState::Present(_));
-                    let is_enabled = process.rng(|rng| rng.once_in(2));
+                    let is_present = matches!(registration.state(), KeptState::Present(_));
+                    self.count(if is_present { "updated" } else { "updated while away" });
+                    let is_enabled = self.once_in(2);
                     let change = |instance: &mut ServiceInstance| {
                         instance.payload = Some(turn.into());
                         instance.enabled = is_enabled;
                     };
                     registration.update(change);
-                    if let Some(entry) = self.ledger.borrow_mut().entries.get_mut(&number) {
-                        change(&mut entry.wanted);
-                    }
-                    process.count(if is_away { "updated while away" } else { "updated" });
+                    change(&mut wanted.borrow_mut());
                 }
-                2 => self.interfere_as_operator().await,
+                2 => {
+                    let path = |other: &Offer| path_if_present(other.registration.state());
+                    if let Some(path) = self.pick_foreign(&self.shared.offers, path) {
+                        self.disturb(&self.shared.ledger, &path, "disturbed").await;
+                    }
+                }
                 _ => {}
             }
-            let pause = process.rng(|rng| rng.millis(0, 4_000));
-            if self.client.sleep(pause).await.is_err() {
+            if !self.pause(4_000).await {
                 return;
-            }
-        }
-    }
-
-    /// Deletes or changes an instance of another process, as operators do.
-    async fn interfere_as_operator(&self) {
-        let others: Vec<String> = {
-            let ledger = self.ledger.borrow();
-            let others = ledger.entries.values().filter(|entry| entry.process != self.process.number());
-            let path = |entry: &Entry| match entry.registration.state() {
-                KeptState::Present(presence) => Some(presence.path.to_string()),
-                _ => None,
-            };
-            others.filter_map(path).collect()
-        };
-        if others.is_empty() {
-            return;
-        }
-        let path = &others[self.process.rng(|rng| rng.below(others.len()))];
-        self.ledger.borrow_mut().reasons.expect_deletion(path);
-        if self.client.delete(path).await.is_ok() {
-            self.process.count("disturbed");
-        }
-    }
-
-    /// Notes that the process gives up an instance.
-    fn note_given_up(&self, number: u64) -> Option<Entry> {
-        let mut ledger = self.ledger.borrow_mut();
-        let entry = ledger.entries.remove(&number)?;
-        let session = self.client.session();
-        match entry.wanted.service_type {
-            ServiceType::DynamicSequential => ledger.reasons.leave_numbered(&entry.wanted.id, session),
-            _ => ledger.reasons.leave(&format!("{BASE}/{}/{}", entry.service, entry.wanted.id), session),
-        }
-        Some(entry)
-    }
-
-    async fn unregister(&self, number: u64, registration: Rc<ServiceRegistration>) {
-        let process = &self.process;
-        let Some(Entry { wanted, service, .. }) = self.note_given_up(number) else { return };
-        let Ok(registration) = Rc::try_unwrap(registration) else { return };
-        let id = &wanted.id;
-        let is_lasting = wanted.service_type == ServiceType::Permanent;
-        match process.rng(|rng| rng.below(4)) {
-            // A permanent instance would stay for ever without an owner.
-            0 if !is_lasting => {
-                drop(registration);
-                process.count("dropped");
-            }
-            1 if !is_lasting => {
-                let polls = process.rng(|rng| rng.below(6));
-                _ = for_some_polls(registration.unregister(), polls).await;
-            }
-            _ => {
-                let call = self.calls.begin(process, format!("{id} is to be unregistered"));
-                let unregistered = registration.unregister().await;
-                drop(call);
-                match unregistered {
-                    Ok(()) => {
-                        process.count("unregistered");
-                        let path = format!("{BASE}/{service}/{id}");
-                        let is_left = process.oracle(|oracle| oracle.node(&path).is_some());
-                        process.ensure(!is_left, "discovery", || format!("{id} was unregistered, and is there"));
-                    }
-                    Err(error) => {
-                        process.ensure(is_expected(&self.process, &self.client, &error), "discovery", || {
-                            format!("{id} cannot be unregistered: {error}")
-                        });
-                    }
-                }
             }
         }
     }

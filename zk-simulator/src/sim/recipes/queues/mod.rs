@@ -5,9 +5,8 @@
 //! which session deleted it. In `plain`, taking removes an item from its queue. In `work`, a worker
 //! claims it first, and acknowledges it later.
 //!
-//! Both consist of the workload itself, the `script` that its clients follow, the `history` of what
-//! was put and taken, and `checks` on each item that a client gets. [`client`] has what the scripts
-//! share. Begin there, and read `plain` next.
+//! Both consist of what the clients do, and of a `history` with the checks on it. This module has
+//! what they share. Read `plain` next.
 
 /// Evaluates an expression with a queue of any kind.
 macro_rules! each {
@@ -27,9 +26,26 @@ macro_rules! map {
     };
 }
 
-mod client;
 mod plain;
 mod work;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::time::Duration;
+
+use zk_proto::{
+    SessionId,
+    client::{Error, States},
+    code::ErrorCode,
+    recipes::{Put, ensure_path},
+    session::State,
+};
+
+use super::script::Registry;
+use super::task::{Attempt, Task};
+use crate::sim::futures::{before, for_some_polls, inspect_polls};
+use crate::sim::{Phase, Violation, report::ensure};
 
 pub use plain::Queues;
 pub use work::WorkQueues;
@@ -37,3 +53,156 @@ pub use work::WorkQueues;
 /// Numbers of entries above which clients keep the list of a queue. The queues of a world are
 /// short, so the number is low in most worlds.
 const KEEPS_ABOVE: [usize; 4] = [0, 0, 2, 100];
+
+/// How long a rush lasts, and how often one begins.
+const RUSH_MS: u64 = 400;
+const RUSH_INTERVAL_MS: u64 = 5_000;
+
+/// A child that the recipe did not create and must ignore.
+const FOREIGN_CHILD: &str = "stranger";
+
+/// The clients of the queues of a world.
+#[derive(Default)]
+struct Clients {
+    /// Whether consumers let items pile up, and then all take at once.
+    rushes: bool,
+    /// The takes that wait, by the names of their queues.
+    takes: Registry<&'static str>,
+    /// The sessions that each process has had, in order.
+    sessions: RefCell<BTreeMap<u32, Vec<SessionId>>>,
+}
+
+impl Clients {
+    /// Notes the sessions of a process until its client ends.
+    async fn note_sessions(&self, process: u32, mut states: States) {
+        while let Some(state) = states.next().await {
+            if let State::Connected { session, .. } = state {
+                let mut all = self.sessions.borrow_mut();
+                let sessions = all.entry(process).or_default();
+                if sessions.last() != Some(&session) {
+                    sessions.push(session);
+                }
+            }
+        }
+    }
+
+    fn sessions_of(&self, process: u32) -> Vec<SessionId> {
+        self.sessions.borrow().get(&process).cloned().unwrap_or_default()
+    }
+
+    /// Sleeps between two takes: for a random time, or until the next rush. Returns false if the
+    /// client has ended.
+    async fn rest(&self, task: &Task, longest_ms: u64) -> bool {
+        if !self.rushes {
+            return task.pause(longest_ms).await;
+        }
+        let since_ms = task.now().as_nanos() / 1_000_000 % RUSH_INTERVAL_MS;
+        task.sleep(Duration::from_millis(if since_ms < RUSH_MS { 1 } else { RUSH_INTERVAL_MS - since_ms })).await
+    }
+
+    /// Waits for the call of an attempt until all processes must leave, or cancels it. Without a
+    /// limit, it calls `on_poll` with each poll.
+    async fn take<T>(
+        &self,
+        task: &Task,
+        queue: &'static str,
+        attempt: Attempt,
+        call: impl Future<Output = Result<Option<T>, Error>>,
+        on_poll: impl FnMut(),
+    ) -> Result<Option<T>, Error> {
+        let taken = match attempt {
+            Attempt::Try | Attempt::Timeout(_) => Some(call.await),
+            Attempt::Cancel(polls) => before(task, Phase::Leaving, for_some_polls(call, polls)).await.flatten(),
+            Attempt::Wait(_) => {
+                let _waiting = self.takes.add(task, queue);
+                before(task, Phase::Leaving, inspect_polls(call, on_poll)).await
+            }
+        };
+        let taken = taken.transpose()?.flatten();
+        match (attempt, &taken) {
+            (Attempt::Try, Some(_)) => task.count("tried and taken"),
+            (Attempt::Try, None) => task.count("tried in vain"),
+            (Attempt::Timeout(_), None) => task.count("not had in time"),
+            (Attempt::Cancel(_), None) => task.count("take given up"),
+            (Attempt::Timeout(_) | Attempt::Cancel(_) | Attempt::Wait(_), _) => {}
+        }
+        Ok(taken)
+    }
+}
+
+/// # Queues
+impl Task {
+    /// Returns whether the client still takes items: until all processes must leave, or it has
+    /// ended.
+    fn is_taking(&self) -> bool {
+        self.phase() < Phase::Leaving && !self.is_over()
+    }
+
+    fn draw_take(&self) -> Attempt {
+        if self.is_settling() {
+            return Attempt::Wait(0);
+        }
+        match self.below(8) {
+            0 | 1 => Attempt::Try,
+            2 => Attempt::Timeout(self.millis(1, 2_000)),
+            3 => Attempt::Cancel(self.below(14)),
+            way => Attempt::Wait(way),
+        }
+    }
+
+    /// Puts an item, and drops the future after a number of polls. Returns `None` if it was
+    /// dropped.
+    async fn put(&self, put: impl Future<Output = Result<Put, Error>>, polls: usize) -> Option<Result<Put, Error>> {
+        let outcome = before(self, Phase::Leaving, for_some_polls(put, polls)).await.flatten();
+        match &outcome {
+            Some(Ok(Put::Done)) => self.count("put"),
+            Some(Ok(Put::Unknown)) => self.count("put perhaps"),
+            Some(Ok(Put::Full)) => self.count("put refused: full"),
+            Some(Ok(_)) => {}
+            Some(Err(error)) => self.check_error(error),
+            None => self.count("put given up"),
+        }
+        outcome
+    }
+
+    /// Creates a child in a container once faults have ended, so that the servers do not delete the
+    /// container and the world comes to rest.
+    async fn keep_container(self, container: String) {
+        self.reached(Phase::Settling).await;
+        let child = format!("{container}/{FOREIGN_CHILD}");
+        while !self.is_over() {
+            let is_made = ensure_path(&self.client, &container, None).await.is_ok();
+            let error = self.client.create(&child, b"").await.err();
+            let is_there = is_made && error.is_none_or(|error| error.code() == Some(ErrorCode::NodeExists));
+            if is_there || !self.sleep(Duration::from_millis(100)).await {
+                break;
+            }
+        }
+        self.stay().await;
+    }
+}
+
+/// Checks what a put has reported. `nodes` is how many nodes were created for the item.
+fn check_put(
+    text: &str,
+    outcome: Option<&Result<Put, Error>>,
+    may_repeat: bool,
+    nodes: usize,
+) -> Result<(), Violation> {
+    let is_wrong = match outcome {
+        Some(Ok(Put::Done)) => nodes == 0,
+        Some(Ok(Put::Full)) => nodes > 0,
+        Some(Err(error)) => error.is_certainly_not_applied() && !may_repeat && nodes > 0,
+        Some(Ok(_)) | None => false,
+    };
+    ensure(!is_wrong, "put", || format!("{nodes} nodes were created for {text}, its put gave {outcome:?}"))
+}
+
+/// Returns the text that an entry was put with. It is in angle brackets, so that it is found in
+/// Curator's framing too.
+fn content(data: &[u8]) -> String {
+    let start = data.iter().position(|byte| *byte == b'<').unwrap_or(data.len());
+    let text = &data[start..];
+    let end = text.iter().position(|byte| *byte == b'>').map_or(text.len(), |end| end + 1);
+    String::from_utf8_lossy(&text[..end]).into_owned()
+}

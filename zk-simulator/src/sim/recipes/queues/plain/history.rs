@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use zk_proto::{Instant, SessionId, Zxid, client::Error, path, recipes::Put, session::WatchedEventKind};
-
-use super::{DELAY, QUEUES};
-use crate::sim::{
-    Change, Oracle, Violation,
-    recipes::{
-        common::{Sessions, check_none_left, content},
-        queues::client::check_put,
-    },
+use zk_proto::{
+    Instant, SessionId, Zxid,
+    client::Error,
+    path,
+    recipes::{Item, Put},
+    session::WatchedEventKind,
 };
+
+use super::{DELAY, PRIORITY, Plain, QUEUES};
+use crate::sim::recipes::queues::{Clients, check_put, content};
+use crate::sim::recipes::script::{Worker, check_none_left};
+use crate::sim::{Change, Oracle, Process, Violation, report::ensure};
 
 /// What is known of an item that a process has put, or tried to put.
 #[derive(Default)]
@@ -49,13 +51,10 @@ pub(super) struct History {
     pub(super) perhaps: BTreeSet<Entry>,
     /// Entries that operators tried to delete.
     pub(super) operator_deletes: BTreeSet<String>,
-    /// The sessions of each process, in their order.
-    pub(super) sessions: Sessions,
+
     /// Sessions in which a take was cancelled, and whether it would have left a receipt.
     pub(super) cancelled: BTreeSet<(SessionId, bool)>,
     pub(super) killed: BTreeSet<u32>,
-    /// The last transaction up to which changes were checked.
-    checked_until: Zxid,
 }
 
 impl History {
@@ -66,59 +65,47 @@ impl History {
         data
     }
 
-    /// Notes what was committed since the last call, and checks that no item was put twice.
-    pub(super) fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        for change in oracle.changes_since(self.checked_until) {
-            if !path::parent(&change.path).is_some_and(|parent| QUEUES.contains(&parent)) {
-                continue;
-            }
-            match change.kind {
-                WatchedEventKind::NodeCreated => self.note_created(change, oracle)?,
-                WatchedEventKind::NodeDeleted => {
-                    let entry = oracle.node_at(&change.path, Zxid(change.zxid.0 - 1));
-                    if let (Some(entry), Some(deed)) = (entry, oracle.deed(change.zxid)) {
-                        self.deleted.insert((change.path.clone(), entry.czxid), deed.session);
-                    }
-                }
-                _ => {}
-            }
+    /// Notes a change, and checks that no item was put twice.
+    pub(super) fn check(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        let is_entry = path::parent(&change.path).is_some_and(|parent| QUEUES.contains(&parent));
+        let Some(deed) = oracle.deed(change.zxid).filter(|_| is_entry) else { return Ok(()) };
+        let before = Zxid(change.zxid.0 - 1);
+        if let (WatchedEventKind::NodeDeleted, Some(entry)) = (change.kind, oracle.node_at(&change.path, before)) {
+            self.deleted.insert((change.path.clone(), entry.czxid), deed.session);
         }
-        self.checked_until = oracle.last();
-        Ok(())
-    }
-
-    fn note_created(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        let state = oracle.node_at(&change.path, change.zxid);
-        let Some(data) = state.and_then(|state| state.data.as_ref()) else { return Ok(()) };
-        let Some(item) = self.items.get_mut(&content(data)) else { return Ok(()) };
+        if change.kind != WatchedEventKind::NodeCreated {
+            return Ok(());
+        }
+        let text = content(oracle.data_at(&change.path, change.zxid));
+        let Some(item) = self.items.get_mut(&text) else { return Ok(()) };
         item.paths.insert(change.path.clone());
         // Putting an item back deletes its receipt in the same transaction.
-        let before = Zxid(change.zxid.0 - 1);
-        let mut changed = oracle.deed(change.zxid).into_iter().flat_map(|deed| &deed.paths);
-        let is_back = changed.any(|path| path.contains("-receipts/") && oracle.node_at(path, before).is_some());
+        let is_back =
+            deed.paths.iter().any(|path| path.contains("-receipts/") && oracle.node_at(path, before).is_some());
         item.puts += usize::from(!is_back);
-        if item.puts > 1 && !item.may_repeat {
-            let what = format!("{} is there for the second time: {:?}", content(data), item.paths);
-            return Err(Violation::new("put twice", what));
-        }
-        Ok(())
+        ensure(item.puts <= 1 || item.may_repeat, "put twice", || format!("{text} is there again: {:?}", item.paths))
     }
 
-    /// Checks that no item and no receipt is left over or lost.
-    pub(super) fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+    /// Checks that no item and no receipt is left over or lost, and that no client waits in vain.
+    pub(super) fn check_at_rest(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
         for (data, item) in &self.items {
             check_put(data, item.outcome.as_ref(), item.may_repeat, item.paths.len())?;
         }
         for (entry, process) in &self.taken {
-            if !self.deleted.iter().any(|(deleted, by)| self.is_taken_by(entry, *process, deleted, *by)) {
-                let what = format!("P{process} has taken {entry:?}, which it has not deleted");
-                return Err(Violation::new("taken", what));
-            }
+            let is_deleted =
+                self.deleted.iter().any(|(deleted, by)| is_taken_by(clients, entry, *process, deleted, *by));
+            ensure(is_deleted, "taken", || format!("P{process} has taken {entry:?}, which it has not deleted"))?;
         }
         for (entry, session) in &self.deleted {
-            if !self.is_accounted_for(entry, *session, oracle) {
-                let what = format!("{entry:?} was deleted in {session}, and no process has it");
-                return Err(Violation::new("lost", what));
+            let is_known = self.is_accounted_for(clients, entry, *session, oracle);
+            ensure(is_known, "lost", || format!("{entry:?} was deleted in {session}, and no process has it"))?;
+        }
+        for take in clients.takes.all() {
+            // The process reads its clock only now and then.
+            let is_due = |item: &ItemRecord| take.value != DELAY || item.rank + 1_000 < millis(take.task.now());
+            let mut entries = oracle.children(take.value);
+            if let Some(left) = entries.find(|entry| self.items.get(&content(oracle.data(entry))).is_some_and(is_due)) {
+                return Err(take.violation("liveness", format!("waits at {}, where {left} is", take.value)));
             }
         }
         QUEUES.iter().try_for_each(|queue| {
@@ -126,26 +113,9 @@ impl History {
         })
     }
 
-    /// Returns an entry that a waiting process should have taken.
-    pub(super) fn due<'a>(&self, queue: &str, now_ms: i64, oracle: &'a Oracle) -> Option<&'a str> {
-        oracle.children(queue).find(|entry| {
-            let data = oracle.node(entry).and_then(|node| node.data.as_ref());
-            let item = data.and_then(|data| self.items.get(&content(data)));
-            // The process reads its clock only now and then.
-            item.is_some_and(|item| queue != DELAY || item.rank + 1_000 < now_ms)
-        })
-    }
-
-    /// Returns whether a process may have taken an entry by this deletion. The entry may have been
-    /// put back since it was read, at the same path and with the same data.
-    fn is_taken_by(&self, entry: &Entry, process: u32, deleted: &Entry, by: SessionId) -> bool {
-        let is_own = self.sessions.of(process).contains(&by);
-        entry.0 == deleted.0 && entry.1 <= deleted.1 && is_own
-    }
-
     /// Returns whether a deleted entry has a known fate, or one that no process can know.
-    fn is_accounted_for(&self, entry: &Entry, session: SessionId, oracle: &Oracle) -> bool {
-        let is_taken = self.taken.iter().any(|(taken, process)| self.is_taken_by(taken, *process, entry, session));
+    fn is_accounted_for(&self, clients: &Clients, entry: &Entry, session: SessionId, oracle: &Oracle) -> bool {
+        let is_taken = self.taken.iter().any(|(taken, process)| is_taken_by(clients, taken, *process, entry, session));
         let is_perhaps = self.perhaps.iter().any(|perhaps| perhaps.0 == entry.0 && perhaps.1 <= entry.1);
         if is_taken || is_perhaps || self.operator_deletes.contains(&*entry.0) {
             return true;
@@ -154,13 +124,102 @@ impl History {
         if oracle.states(&entry.0, entry.1, oracle.last()).into_iter().flatten().any(|state| state.czxid > entry.1) {
             return true;
         }
-        let is_dead = self.sessions.owner(session).is_none_or(|process| self.killed.contains(&process));
-        let is_over = oracle.session(session).is_none_or(|life| life.ended.is_some());
+        let is_dead = clients
+            .sessions
+            .borrow()
+            .iter()
+            .all(|(process, sessions)| !sessions.contains(&session) || self.killed.contains(process));
         let without_receipt = self.cancelled.contains(&(session, false));
-        is_dead || without_receipt || is_over && self.cancelled.contains(&(session, true))
+        is_dead || without_receipt || !oracle.is_alive(session) && self.cancelled.contains(&(session, true))
     }
+}
+
+/// Returns whether a process may have taken an entry by this deletion. The entry may have been put
+/// back since it was read, at the same path and with the same data.
+fn is_taken_by(clients: &Clients, entry: &Entry, process: u32, deleted: &Entry, by: SessionId) -> bool {
+    entry.0 == deleted.0 && entry.1 <= deleted.1 && clients.sessions_of(process).contains(&by)
 }
 
 pub(super) fn millis(at: Instant) -> i64 {
     i64::try_from(at.as_nanos() / 1_000_000).unwrap_or(i64::MAX)
+}
+
+impl Worker<Plain> {
+    /// Notes an item that was taken, and checks that no other process has it.
+    pub(super) fn check_taken(&self, queue: &str, item: &Item) {
+        self.count("taken");
+        self.note(|| format!("has taken {} of {}", item.path(), item.id()));
+        let mut history = self.shared.history.borrow_mut();
+        history.taken.insert((Arc::from(item.path()), item.id()), self.number());
+        let text = content(&item.data());
+        let Some(record) = history.items.get_mut(&text).filter(|record| record.queue == queue) else {
+            return self.fail("content", format!("{} has {text:?}, which no process has put there", item.path()));
+        };
+        record.taken += 1;
+        self.ensure(record.taken <= record.puts, "taken twice", || {
+            format!("{text} is taken {} times, and was put {} times", record.taken, record.puts)
+        });
+        let is_due = queue != DELAY || record.rank <= millis(self.now());
+        self.ensure(is_due, "due", || format!("{} is taken before its time, {}", item.path(), record.rank));
+        let was_there_before = |oracle: &Oracle| {
+            let states = record.paths.first().map(|first| oracle.states(first, Zxid(0), item.id()));
+            states.into_iter().flatten().flatten().any(|state| state.czxid < item.id())
+        };
+        self.count_if(self.oracle(was_there_before), "put back");
+    }
+
+    /// Checks that no more urgent item was left: one that the same client had put before, and that
+    /// was there all the time. If another session has put it back, the client must have `seen` that
+    /// before the take, because its server may lag.
+    pub(super) fn check_urgency(&self, item: &Item, began: Zxid, seen: Zxid, sessions: usize) {
+        let Some(priority) = item.priority() else { return };
+        if self.session_count() != sessions {
+            return;
+        }
+        let is_kazoo = item.path().contains("/entry-");
+        let until = self.committed();
+        let own_sessions = self.shared.clients.sessions_of(self.number());
+        let is_visible = |path: &str| {
+            self.oracle(|oracle| {
+                let is_own = |created| oracle.deed(created).is_some_and(|deed| own_sessions.contains(&deed.session));
+                oracle.node(path).is_some_and(|node| node.czxid <= seen || is_own(node.czxid))
+            })
+        };
+        for (data, record) in &self.shared.history.borrow().items {
+            let is_known = record.process == self.number()
+                && record.queue == PRIORITY
+                && matches!(record.outcome, Some(Ok(Put::Done)))
+                && record.sessions == sessions
+                && !record.may_repeat;
+            // Kazoo's layout has no priorities below zero.
+            let written = if is_kazoo { record.rank.max(0) } else { record.rank };
+            if !is_known || written >= i64::from(priority) {
+                continue;
+            }
+            let was_there =
+                |path: &Arc<str>| self.oracle(|oracle| oracle.states(path, began, until).iter().all(Option::is_some));
+            if let Some(path) = record.paths.iter().find(|path| was_there(path) && is_visible(path)) {
+                self.fail("urgency", format!("{} is taken although {data} in {path} is more urgent", item.path()));
+            }
+        }
+    }
+}
+
+/// The last item that a task has taken in order: its number, and the transaction that put it.
+#[derive(Default)]
+pub(super) struct LastTaken(Option<(i64, Zxid)>);
+
+impl LastTaken {
+    /// Checks that a single taker gets the items in the order in which they were put, unless one
+    /// was put back in between.
+    pub(super) fn check(&mut self, process: &Process, item: &Item) {
+        let digits = item.path().len() - 10;
+        let number: i64 = item.path()[digits..].parse().unwrap_or(-1);
+        if let Some((before, created)) = self.0 {
+            if number < before && item.id() < created {
+                process.fail("order", format!("{} comes behind number {before}, which was put later", item.path()));
+            }
+        }
+        self.0 = Some((number, item.id()));
+    }
 }

@@ -1,30 +1,22 @@
 //! Queues whose items are removed when they are taken, in every layout.
 
-mod checks;
 mod history;
-mod script;
 
 use std::cell::RefCell;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use zk_proto::{
-    client::{Builder, Client, Error, OnExpiry},
-    recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue, QueueLayout, Taken},
+    client::Error,
+    recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue, QueueLayout, Taken, WhenFull},
 };
 
-use super::{
-    KEEPS_ABOVE,
-    client::{QueueClient, TakeCalls},
-};
-use crate::sim::{
-    Application, Oracle, Process, Rng, Violation, Workload,
-    recipes::common::{PendingCalls, keep_container},
-};
-use history::{History, millis};
-use script::Worker;
+use super::{Clients, FOREIGN_CHILD, KEEPS_ABOVE};
+use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::task::Attempt;
+use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
+use history::{History, ItemRecord, LastTaken, millis};
 
 /// The queues of a world, one of each kind. Each world draws their layouts.
 const FIFO: &str = "/queues/fifo";
@@ -46,124 +38,75 @@ impl Workload for Queues {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "put",
+            "put perhaps",
+            "put refused: full",
+            "put given up",
+            "put twice on demand",
+            "taken",
+            "taken perhaps",
+            "taken after waiting",
+            "tried and taken",
+            "tried in vain",
+            "not had in time",
+            "take given up",
+            "looked at the first",
+            "put back",
+            "deleted by an operator",
+        ]
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
-        let rushes = rng.once_in(6);
+        let clients = Clients { rushes: rng.once_in(6), ..Clients::default() };
         let (layout, priority_layout) = (rng.choose(&LAYOUTS), rng.choose(&PRIORITY_LAYOUTS));
         let keeps_above = rng.choose(&KEEPS_ABOVE);
-        Box::new(QueueApp {
-            history: Rc::default(),
-            takes: PendingCalls::default(),
-            layout,
-            priority_layout,
-            keeps_above,
-            rushes,
-            clock: None,
-        })
+        Plain { clients, history: RefCell::default(), layout, priority_layout, keeps_above }.into_application()
     }
 }
 
-const COUNTERS: &[&str] = &[
-    "put",
-    "put perhaps",
-    "put refused: full",
-    "put given up",
-    "put twice on demand",
-    "taken",
-    "taken perhaps",
-    "taken after waiting",
-    "tried and taken",
-    "tried in vain",
-    "not had in time",
-    "take given up",
-    "looked at the first",
-    "put back",
-    "deleted by an operator",
-];
-
-struct QueueApp {
-    history: Rc<RefCell<History>>,
-    takes: PendingCalls,
+struct Plain {
+    clients: Clients,
+    history: RefCell<History>,
     layout: QueueLayout,
     priority_layout: PriorityLayout,
     keeps_above: usize,
-    rushes: bool,
-    /// A process, by which the application learns the time.
-    clock: Option<Process>,
 }
 
-impl Application for QueueApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(8)) { builder.on_expiry(OnExpiry::End) } else { builder }
-    }
+impl Script for Plain {
+    const CHECK: &'static str = "queue";
+    const ENDS_ONCE_IN: usize = 8;
 
-    fn start(&mut self, process: Process, client: Client) {
-        self.clock.get_or_insert_with(|| process.clone());
-        process.spawn(self.history.borrow().sessions.clone().note(process.number(), client.states()));
-        let wall = Arc::default();
+    fn start(worker: Worker<Self>) {
+        let (shared, number, states) = (worker.shared.clone(), worker.number(), worker.client.states());
+        worker.spawn(async move { shared.clients.note_sessions(number, states).await });
+        let wall = Wall::default();
         for name in QUEUES {
-            process.spawn(keep_container(process.clone(), client.clone(), name.to_owned()));
-            let worker = || Worker {
-                base: QueueClient {
-                    process: process.clone(),
-                    client: client.clone(),
-                    takes: self.takes.clone(),
-                    rushes: self.rushes,
-                },
-                history: self.history.clone(),
-                wall: Arc::clone(&wall),
-                name,
-                queue: self.queue(name, &client, &wall),
-            };
-            if process.rng(|rng| rng.once_in(2)) {
-                process.spawn(worker().put());
+            worker.spawn(worker.task.clone().keep_container(name.to_owned()));
+            if worker.once_in(2) {
+                worker.spawn(worker.clone().produce(name, worker.queue(name, wall.clone())));
             }
-            for _ in 0..process.rng(|rng| rng.below(3) + usize::from(self.rushes)) {
-                process.spawn(worker().take());
+            for _ in 0..worker.below(3) + usize::from(worker.shared.clients.rushes) {
+                worker.spawn(worker.clone().consume(name, worker.queue(name, wall.clone()), wall.clone()));
             }
         }
     }
 
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.history.borrow_mut().check(oracle)
+    fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        self.history.borrow_mut().check(change, oracle)
     }
 
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        let history = self.history.borrow();
-        history.check_at_rest(oracle)?;
-        let now_ms = self.clock.as_ref().map_or(0, |process| millis(process.now()));
-        for name in QUEUES {
-            if let (Some(process), Some(left)) = (self.takes.waiting_for(name), history.due(name, now_ms, oracle)) {
-                let what = format!("client P{process} waits at {name}, where {left} is");
-                return Err(Violation::new("liveness", what));
-            }
-        }
-        Ok(())
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        self.history.borrow().check_at_rest(&self.clients, oracle)
     }
 
-    fn killed(&mut self, process: u32) {
+    fn killed(&self, process: u32) {
         self.history.borrow_mut().killed.insert(process);
-        self.takes.killed(process);
     }
 }
 
-impl QueueApp {
-    fn queue(&self, name: &'static str, client: &Client, wall: &Arc<AtomicU64>) -> AnyQueue {
-        let fine = "the path is fine";
-        let queue = match name {
-            FIFO => AnyQueue::Fifo(Queue::new(client, name).expect(fine).layout(self.layout)),
-            PRIORITY => AnyQueue::Priority(PriorityQueue::new(client, name).expect(fine).layout(self.priority_layout)),
-            _ => {
-                let wall = wall.clone();
-                let clock = move || SystemTime::UNIX_EPOCH + Duration::from_nanos(wall.load(Ordering::Relaxed));
-                AnyQueue::Delay(DelayQueue::new(client, name, clock).expect(fine))
-            }
-        };
-        map!(queue, Fifo | Priority | Delay, queue => queue.keep_list_above(self.keeps_above))
-    }
-}
+/// The wall clock of a process, in nanoseconds since 1970.
+type Wall = Arc<AtomicU64>;
 
 #[derive(Clone)]
 enum AnyQueue {
@@ -186,18 +129,142 @@ impl AnyQueue {
     }
 }
 
-impl TakeCalls for AnyQueue {
-    type Item = Taken;
-
-    async fn try_take(&self) -> Result<Option<Taken>, Error> {
-        each!(self, Fifo | Priority | Delay, queue => queue.try_take().await)
+impl Worker<Plain> {
+    fn queue(&self, name: &str, wall: Wall) -> AnyQueue {
+        let (Plain { layout, priority_layout, keeps_above, .. }, client) = (&*self.shared, &self.client);
+        let clock = move || SystemTime::UNIX_EPOCH + Duration::from_nanos(wall.load(Ordering::Relaxed));
+        let fine = "the path is fine";
+        let queue = match name {
+            FIFO => AnyQueue::Fifo(Queue::new(client, name).expect(fine).layout(*layout)),
+            PRIORITY => AnyQueue::Priority(PriorityQueue::new(client, name).expect(fine).layout(*priority_layout)),
+            _ => AnyQueue::Delay(DelayQueue::new(client, name, clock).expect(fine)),
+        };
+        map!(queue, Fifo | Priority | Delay, queue => queue.keep_list_above(*keeps_above))
     }
 
-    async fn take_timeout(&self, limit: Duration) -> Result<Option<Taken>, Error> {
-        each!(self, Fifo | Priority | Delay, queue => queue.take_timeout(limit).await)
+    /// Puts items until no more faults happen, or the client has ended.
+    async fn produce(self, name: &'static str, queue: AnyQueue) {
+        let put = async || {
+            let rank = match name {
+                FIFO => 0,
+                // Includes the priorities that kazoo supports.
+                PRIORITY => self.choose(&[-2, -1, 0, 1, 5, 700]),
+                _ => millis(self.now() + self.millis(0, 4_000)),
+            };
+            let mut queue = queue.clone();
+            if self.once_in(3) {
+                queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
+            }
+            let may_repeat = self.once_in(5);
+            if may_repeat {
+                queue = map!(queue, Fifo | Priority | Delay, queue => queue.put_again());
+            }
+            if self.once_in(3) {
+                let when_full = self.choose(&[WhenFull::Wait, WhenFull::Refuse, WhenFull::Refuse]);
+                queue = map!(queue, Fifo | Priority | Delay, queue => queue.limit(2, when_full));
+            }
+            let item = ItemRecord { queue: name, process: self.number(), may_repeat, rank, ..ItemRecord::default() };
+            let data = self.shared.history.borrow_mut().add(item);
+            let outcome = self.put(queue.put(rank, data.as_bytes()), self.rarely_few_polls(8, 12)).await;
+            if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
+                self.count_if(item.puts > 1, "put twice on demand");
+                item.outcome = outcome;
+                item.sessions = self.session_count();
+            }
+        };
+        self.repeat(if self.shared.clients.rushes { 300 } else { 800 }, put).await;
+        self.stay().await;
     }
 
-    async fn take(&self) -> Result<Taken, Error> {
-        each!(self, Fifo | Priority | Delay, queue => queue.take().await)
+    /// Takes items until all processes must leave, or the client has ended.
+    async fn consume(self, name: &'static str, plain: AnyQueue, wall: Wall) {
+        let note_time = || wall.store(self.now().as_nanos(), Ordering::Relaxed);
+        let mut last = LastTaken::default();
+        while self.is_taking() {
+            note_time();
+            let mut queue = plain.clone();
+            let (is_exact, is_ordered) = (self.once_in(2), !self.once_in(6));
+            if is_exact {
+                queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
+            }
+            if !is_ordered {
+                queue = map!(queue, Fifo | Priority | Delay, queue => queue.among(3));
+            }
+            if self.once_in(6) {
+                queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
+            }
+            let (began, seen, sessions) = (self.committed(), self.client.last_zxid(), self.session_count());
+            let (attempt, mut polls) = (self.draw_take(), 0);
+            let call = async {
+                each!(&queue, Fifo | Priority | Delay, queue => match attempt {
+                    Attempt::Try => queue.try_take().await,
+                    Attempt::Timeout(limit) => queue.take_timeout(limit).await,
+                    Attempt::Cancel(_) | Attempt::Wait(_) => queue.take().await.map(Some),
+                })
+            };
+            let on_poll = || {
+                polls += 1;
+                note_time();
+            };
+            let taken = self.ok(self.shared.clients.take(&self, name, attempt, call, on_poll).await);
+            self.count_if(matches!(taken, Some(Some(_))) && polls > 6, "taken after waiting");
+            match taken {
+                Some(Some(Taken::Item(item))) => {
+                    self.check_taken(name, &item);
+                    match name {
+                        FIFO if is_ordered => last.check(&self, &item),
+                        PRIORITY if is_ordered => self.check_urgency(&item, began, seen, sessions),
+                        _ => {}
+                    }
+                }
+                Some(Some(Taken::Unknown(item))) => {
+                    self.count("taken perhaps");
+                    self.shared.history.borrow_mut().perhaps.insert((item.path().into(), item.id()));
+                }
+                Some(None) => match attempt {
+                    Attempt::Try => {}
+                    // An item that was taken at that moment is put back, as it is when the future
+                    // is dropped.
+                    Attempt::Timeout(_) => self.note_cancelled(sessions, true),
+                    Attempt::Cancel(_) | Attempt::Wait(_) => self.note_cancelled(sessions, is_exact),
+                },
+                None => {}
+            }
+            // While the world settles, processes only take.
+            if !self.is_settling() {
+                self.interfere(name, &plain).await;
+                if !self.shared.clients.rest(&self, 600).await {
+                    break;
+                }
+            }
+        }
+        self.stay().await;
+    }
+
+    /// Interferes as other programs and operators do.
+    async fn interfere(&self, name: &str, queue: &AnyQueue) {
+        match self.below(12) {
+            0 => {
+                let Ok(Some(item)) = each!(queue, Fifo | Priority | Delay, queue => queue.peek().await) else { return };
+                self.count("looked at the first");
+                if self.once_in(3) {
+                    self.shared.history.borrow_mut().operator_deletes.insert(item.path().to_owned());
+                    self.delete_as_operator(item.path(), "deleted by an operator").await;
+                }
+            }
+            1 => _ = self.client.create(&format!("{name}/{FOREIGN_CHILD}"), b"").await,
+            _ => {}
+        }
+    }
+
+    /// Returns how many sessions the process has had.
+    fn session_count(&self) -> usize {
+        self.shared.clients.sessions_of(self.number()).len()
+    }
+
+    /// Notes that a take was cancelled, in one of the sessions since number `since`.
+    fn note_cancelled(&self, since: usize, has_receipt: bool) {
+        let sessions = self.shared.clients.sessions_of(self.number()).into_iter().skip(since.saturating_sub(1));
+        self.shared.history.borrow_mut().cancelled.extend(sessions.map(|session| (session, has_receipt)));
     }
 }

@@ -1,24 +1,19 @@
 //! What was put, claimed and acknowledged, and the checks on it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use zk_proto::{
     SessionId, Zxid,
     client::Error,
     path,
-    recipes::{Delivery, Put},
+    recipes::{Delivery, Item, LockStatus, Put, Settled},
     session::WatchedEventKind,
 };
 
-use super::QueuePaths;
-use crate::sim::{
-    Change, Oracle, Violation,
-    recipes::{
-        common::{FOREIGN_CHILD, PendingCalls, Sessions, check_none_left, content},
-        queues::client::check_put,
-    },
-};
+use super::{QueuePaths, Work};
+use crate::sim::recipes::queues::{FOREIGN_CHILD, check_put, content};
+use crate::sim::recipes::script::{Worker, check_none_left};
+use crate::sim::{Change, Oracle, Violation, report::ensure};
 
 /// What is known of an item.
 #[derive(Default)]
@@ -34,77 +29,41 @@ pub(super) struct ItemRecord {
     pub(super) was_diverted: bool,
 }
 
-/// A claim that a worker holds.
-pub(super) struct HeldClaim {
-    pub(super) claim: String,
-    pub(super) entry: String,
-    pub(super) session: SessionId,
-    pub(super) delivery: Rc<Delivery>,
-}
-
+#[derive(Default)]
 pub(super) struct History {
-    paths: [QueuePaths; 2],
-    most_claims: Option<u32>,
     /// The items by their data.
     pub(super) items: BTreeMap<String, ItemRecord>,
-    pub(super) held: BTreeMap<u64, HeldClaim>,
     /// Entries that were acknowledged with success.
-    pub(super) acked: BTreeSet<(String, Zxid)>,
+    acked: BTreeSet<(String, Zxid)>,
     /// Entries and claims that operators tried to delete.
     pub(super) operator_deletes: BTreeSet<String>,
     /// The ids that were removed.
     pub(super) removed: BTreeSet<&'static str>,
-    pub(super) sessions: Sessions,
-    next: u64,
-    /// The last transaction up to which changes were checked.
-    checked_until: Zxid,
+    /// The number of puts and deliveries, which makes the data of an item unique.
+    events: u64,
 }
 
 impl History {
-    pub(super) fn new(paths: [QueuePaths; 2], most_claims: Option<u32>) -> Self {
-        Self {
-            paths,
-            most_claims,
-            items: BTreeMap::new(),
-            held: BTreeMap::new(),
-            acked: BTreeSet::new(),
-            operator_deletes: BTreeSet::new(),
-            removed: BTreeSet::new(),
-            sessions: Sessions::default(),
-            next: 0,
-            checked_until: Zxid(0),
+    /// Notes an item that a process is about to put. Returns its data.
+    pub(super) fn add(&mut self, process: u32, item: ItemRecord) -> String {
+        self.events += 1;
+        let text = format!("<{process}-{}>", self.events);
+        self.items.insert(text.clone(), item);
+        text
+    }
+
+    pub(super) fn check(&mut self, work: &Work, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        match change.kind {
+            WatchedEventKind::NodeCreated => self.check_created(work, change, oracle),
+            WatchedEventKind::NodeDeleted => self.check_deleted(work, change, oracle),
+            _ => Ok(()),
         }
-    }
-
-    /// Returns a number that no other item or claim has.
-    pub(super) fn number(&mut self) -> u64 {
-        self.next += 1;
-        self.next
-    }
-
-    pub(super) fn killed(&mut self, process: u32) {
-        let sessions = self.sessions.of(process);
-        self.held.retain(|_, held| !sessions.contains(&held.session));
-    }
-
-    /// Checks what was committed since the last call.
-    pub(super) fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        for change in oracle.changes_since(self.checked_until) {
-            match change.kind {
-                WatchedEventKind::NodeCreated => self.check_created(change, oracle)?,
-                WatchedEventKind::NodeDeleted => self.check_deleted(change, oracle)?,
-                _ => {}
-            }
-        }
-        self.checked_until = oracle.last();
-        Ok(())
     }
 
     /// Checks that an item is put once, and diverted only after the most claims.
-    fn check_created(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        let Self { paths, items, most_claims, .. } = self;
-        let Some(state) = oracle.node_at(&change.path, change.zxid) else { return Ok(()) };
-        let Some(item) = items.get_mut(&content(state.data.as_deref().unwrap_or_default())) else { return Ok(()) };
+    fn check_created(&mut self, work: &Work, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        let Work { paths, most_claims, .. } = work;
+        let Some(item) = self.items.get_mut(&content(oracle.data_at(&change.path, change.zxid))) else { return Ok(()) };
         let parent = path::parent(&change.path);
         let before = Zxid(change.zxid.0 - 1);
         // The entry that the same transaction has deleted: the item was moved.
@@ -118,51 +77,44 @@ impl History {
             item.was_diverted = true;
             let claims = moved_from.and_then(|path| oracle.node_at(path, before)).map(|entry| entry.version);
             let most_claims = most_claims.map_or(0, |most| i32::try_from(most).unwrap_or(0));
-            if claims.is_none_or(|claims| claims <= most_claims) {
-                let what = format!("{} is there after {claims:?} claims", change.path);
-                return Err(Violation::new("diverted", what));
-            }
+            ensure(claims > Some(most_claims), "diverted", || {
+                format!("{} is there after {claims:?} claims", change.path)
+            })?;
         } else if moved_from.is_none() && paths.iter().any(|paths| parent == Some(&paths.entries)) {
             item.puts += 1;
-            if item.puts > 1 && !item.may_repeat {
-                return Err(Violation::new("put twice", format!("{} has been put before", change.path)));
-            }
+            ensure(item.puts <= 1 || item.may_repeat, "put twice", || format!("{} has been put before", change.path))?;
         }
         Ok(())
     }
 
     /// Checks that only the holder of its claim deletes an entry.
-    fn check_deleted(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+    fn check_deleted(&self, work: &Work, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let parent = path::parent(&change.path);
-        let Some(paths) = self.paths.iter().find(|paths| parent == Some(&paths.entries)) else { return Ok(()) };
+        let Some(paths) = work.paths.iter().find(|paths| parent == Some(&paths.entries)) else { return Ok(()) };
         let before = Zxid(change.zxid.0 - 1);
-        let data = oracle.node_at(&change.path, before).and_then(|state| state.data.as_ref());
-        let is_entry = data.is_some_and(|data| self.items.contains_key(&content(data)));
+        let is_entry = self.items.contains_key(&content(oracle.data_at(&change.path, before)));
         let Some(deed) = oracle.deed(change.zxid).filter(|_| is_entry) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
-        let claim = oracle.node_at(&claim_path, before);
+        let owner = oracle.node_at(&claim_path, before).map(|claim| claim.owner);
         // If an operator deleted the claim and claims are not counted, a later claim cannot be told
         // from it.
         let is_operators_delete = self.operator_deletes.contains(&*change.path)
-            || self.most_claims.is_none() && self.operator_deletes.contains(&claim_path);
-        if claim.is_none_or(|claim| claim.owner != deed.session) && !is_operators_delete {
-            let owner = claim.map(|claim| claim.owner);
-            let what = format!("{} deletes {}, claimed by {owner:?}", deed.session, change.path);
-            return Err(Violation::new("without a claim", what));
-        }
-        Ok(())
+            || work.most_claims.is_none() && self.operator_deletes.contains(&claim_path);
+        let is_right = owner == Some(deed.session) || is_operators_delete;
+        ensure(is_right, "without a claim", || {
+            format!("{} deletes {}, claimed by {owner:?}", deed.session, change.path)
+        })
     }
 
     /// Checks that no item is lost, that no client waits in vain, and that no claim is left.
-    pub(super) fn check_at_rest(&self, takes: &PendingCalls, oracle: &Oracle) -> Result<(), Violation> {
-        for paths in &self.paths {
+    pub(super) fn check_at_rest(&self, work: &Work, oracle: &Oracle) -> Result<(), Violation> {
+        for paths in &work.paths {
             let queue = paths.queue;
-            let data = |path| content(oracle.node(path).and_then(|node| node.data.as_deref()).unwrap_or_default());
-            let entries = oracle.children(&paths.entries).map(|path| (data(path), path));
+            let entries = oracle.children(&paths.entries).map(|path| (content(oracle.data(path)), path));
             let entries: BTreeMap<_, _> = entries.filter(|(text, _)| self.items.contains_key(text)).collect();
-            if let (Some(process), Some((text, path))) = (takes.waiting_for(queue), entries.first_key_value()) {
-                let what = format!("client P{process} waits at {queue}, where {text} is: {path}");
-                return Err(Violation::new("liveness", what));
+            let take = work.clients.takes.all().into_iter().find(|take| take.value == queue);
+            if let (Some(take), Some((text, path))) = (take, entries.first_key_value()) {
+                return Err(take.violation("liveness", format!("waits at {queue}, where {text} is: {path}")));
             }
             let is_claim = |name: &str| name != FOREIGN_CHILD && !name.starts_with("waiting-");
             let claims = oracle.children(&paths.claims).filter(|claim| is_claim(path::name(claim)));
@@ -170,13 +122,116 @@ impl History {
             for (text, item) in self.items.iter().filter(|(_, item)| item.queue == queue) {
                 let is_removed = item.id.is_some_and(|id| self.removed.contains(id));
                 let is_done = item.was_delivered || item.was_diverted || is_removed || entries.contains_key(text);
-                if item.puts > 0 && !is_done {
-                    let what = format!("{text} was put, but never delivered");
-                    return Err(Violation::new("lost", what));
-                }
+                ensure(item.puts == 0 || is_done, "lost", || format!("{text} was put, but never delivered"))?;
                 check_put(text, item.outcome.as_ref(), item.may_repeat, item.puts)?;
             }
         }
         Ok(())
+    }
+}
+
+impl Worker<Work> {
+    /// Returns the entries that a worker which has `seen` this transaction must know, and that were
+    /// free all the time since. With the transactions that created them.
+    fn free_since(&self, paths: &QueuePaths, seen: Zxid) -> Vec<(String, Zxid)> {
+        let history = self.shared.history.borrow();
+        self.oracle(|oracle| {
+            let if_free = |entry: &str| {
+                let node = oracle.node(entry).filter(|node| node.czxid <= seen)?;
+                let is_entry = history.items.contains_key(&content(oracle.data(entry)));
+                let is_there = oracle.states(entry, seen, oracle.last()).iter().all(Option::is_some);
+                let claims = oracle.states(&paths.claim(entry), seen, oracle.last());
+                (is_entry && is_there && claims.iter().all(Option::is_none)).then(|| (entry.to_owned(), node.czxid))
+            };
+            oracle.children(&paths.entries).filter_map(if_free).collect()
+        })
+    }
+
+    /// Checks that no earlier item of the same priority was free all the time.
+    pub(super) fn check_order(&self, paths: &QueuePaths, item: &Item, seen: Zxid) {
+        // Where a name has a priority, it ends before the unique id or the number.
+        let rank_bytes =
+            if path::name(item.path()).starts_with("e-") { 12 } else { path::name(item.path()).len() - 10 };
+        let is_alike = |entry: &str| path::name(entry).get(..rank_bytes) == path::name(item.path()).get(..rank_bytes);
+        let skipped =
+            self.free_since(paths, seen).into_iter().find(|(entry, created)| *created < item.id() && is_alike(entry));
+        if let Some((skipped, _)) = skipped {
+            self.fail("order", format!("{} is delivered while {skipped} is free", item.path()));
+        }
+    }
+
+    /// Checks that a take which found nothing was right: no item that the worker must have seen was
+    /// free all the time.
+    pub(super) fn check_nothing_was_free(&self, paths: &QueuePaths, seen: Zxid) {
+        if let Some((free, _)) = self.free_since(paths, seen).first() {
+            self.fail("gives up", format!("nothing is found, although {free} was free all the time"));
+        }
+    }
+
+    /// Notes a delivery, and checks that no other worker holds or has finished the same item.
+    pub(super) fn check_delivery(&self, paths: &QueuePaths, delivery: &Delivery) {
+        self.count("delivered");
+        let (entry, claim, session) = (delivery.item().path(), delivery.claim(), delivery.session());
+        let has_marker = self.oracle(|oracle| {
+            let deed = oracle.node(claim).and_then(|node| oracle.deed(node.czxid));
+            deed.is_some_and(|deed| deed.paths.iter().any(|path| path.contains("/marker-")))
+        });
+        self.count_if(has_marker, "claimed with a marker");
+        let mut history = self.shared.history.borrow_mut();
+        // Either worker may have lost its session without having learned of that yet.
+        let is_alive = |session| self.oracle(|oracle| oracle.is_alive(session));
+        // If an operator deleted the claim and claims are not counted, the former holder
+        // acknowledges by the claim of the next one.
+        let is_fenced = delivery.count().is_some() || !history.operator_deletes.contains(claim);
+        // If names are reused and claims are counted, a new entry may get the data of an old one.
+        // The worker then holds the new entry.
+        let is_another = delivery.count().is_some() && self.created(entry).is_some_and(|id| id != delivery.item().id());
+        let is_acked = history.acked.contains(&(entry.to_owned(), delivery.item().id()));
+        if is_acked && is_fenced && !is_another && is_alive(session) {
+            self.fail("delivered again", format!("{entry} was acked"));
+        }
+        let other = self.shared.held.all().into_iter().filter(|_| is_alive(session)).find(|other| {
+            other.item().path() == entry && is_alive(other.session()) && !matches!(other.status(), LockStatus::Lost(_))
+        });
+        if other.is_some_and(|other| !history.operator_deletes.contains(other.claim())) {
+            self.fail("two claims", format!("{entry} is held by two live sessions, one of them {session}"));
+        }
+        let text = content(&delivery.item().data());
+        match history.items.get_mut(&text) {
+            Some(item) if item.queue == paths.queue && (item.id.is_none() || item.id == delivery.item().key()) => {
+                self.count_if(std::mem::replace(&mut item.was_delivered, true), "delivered again");
+            }
+            _ => self.fail("content", format!("{entry} has {text:?}, which no process has put there")),
+        }
+        history.events += 1;
+    }
+
+    /// Notes an acknowledged entry, and checks that it is gone.
+    pub(super) fn check_acked(&self, entry: String, id: Zxid) {
+        self.count("acked");
+        self.ensure(self.created(&entry) != Some(id), "acked", || format!("{entry} was acked, and is there"));
+        self.shared.history.borrow_mut().acked.insert((entry, id));
+    }
+
+    /// Checks that an acknowledgement was refused for a reason: the session has ended, or an
+    /// operator interfered. The phase of the world does not matter: the session may have ended
+    /// earlier, without the client knowing.
+    pub(super) fn check_refusal(&self, refused: &Settled, entry: &str, id: Zxid, claim: &str, session: SessionId) {
+        let history = self.shared.history.borrow();
+        let is_over = !self.oracle(|oracle| oracle.is_alive(session));
+        let is_deleted = |path| history.operator_deletes.contains(path);
+        let was_hidden = |path| self.oracle(|oracle| oracle.was_hidden_since(path, id));
+        let (counter, is_allowed) = match refused {
+            Settled::ClaimLost => ("ack refused", is_over || is_deleted(claim)),
+            // After a lost reply, an ACL may hide whether the entry or the claim is gone.
+            Settled::Unknown => ("acked perhaps", is_over || was_hidden(entry) || was_hidden(claim)),
+            // A later holder or an operator has deleted the entry.
+            Settled::Gone => ("acked, but gone", is_over || is_deleted(claim) || is_deleted(entry)),
+            other => return self.fail("settled", format!("{other:?}")),
+        };
+        self.count(counter);
+        self.ensure(is_allowed, "refused", || {
+            format!("{entry}: {refused:?}, with {claim} in hand and {session} alive")
+        });
     }
 }

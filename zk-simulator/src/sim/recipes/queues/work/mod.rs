@@ -1,30 +1,21 @@
 //! Work queues: workers claim items, finish or abandon them, lose their claims, and learn late of
 //! that.
 
-mod checks;
 mod history;
-mod script;
 
 use std::cell::RefCell;
-use std::rc::Rc;
-use std::time::Duration;
 
 use zk_proto::{
-    client::{Builder, Client, Error, OnExpiry},
+    client::Error,
     path,
-    recipes::{Delivery, IdQueue, WorkLayout, WorkQueue},
+    recipes::{Delivery, IdQueue, Put, Settled, WorkLayout, WorkQueue},
 };
 
-use super::{
-    KEEPS_ABOVE,
-    client::{QueueClient, TakeCalls},
-};
-use crate::sim::{
-    Application, Oracle, Process, Rng, Violation, Workload,
-    recipes::common::{PendingCalls, keep_container},
-};
-use history::History;
-use script::Worker;
+use super::{Clients, KEEPS_ABOVE};
+use crate::sim::recipes::script::{Registry, Script, Worker};
+use crate::sim::recipes::task::Attempt;
+use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
+use history::{History, ItemRecord};
 
 /// A plain work queue, and one with ids for its items.
 const PLAIN: &str = "/work/plain";
@@ -33,6 +24,8 @@ const QUEUES: [&str; 2] = [PLAIN, WITH_IDS];
 
 const LAYOUTS: [WorkLayout; 4] =
     [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
+
+const IDS: [&str; 2] = ["one", "two"];
 
 /// Work queues, which deliver items at least once.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,50 +37,48 @@ impl Workload for WorkQueues {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        COUNTERS
+        &[
+            "put",
+            "put perhaps",
+            "put several",
+            "put given up",
+            "delivered",
+            "delivered again",
+            "claimed with a marker",
+            "tried and taken",
+            "tried in vain",
+            "not had in time",
+            "take given up",
+            "acked",
+            "ack refused",
+            "acked perhaps",
+            "acked, but gone",
+            "nacked",
+            "dropped",
+            "requeued",
+            "lost: Presumed",
+            "lost: SessionOver",
+            "lost: Removed",
+            "diverted",
+            "removed by id",
+            "claim deleted by an operator",
+            "item deleted by an operator",
+        ]
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
         let most_claims = rng.once_in(2).then_some(2);
         let (layout, keeps_above) = (rng.choose(&LAYOUTS), rng.choose(&KEEPS_ABOVE));
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
-        let history = Rc::new(RefCell::new(History::new(paths, most_claims)));
         // Workers that count claims try one item at a time, however many compete.
-        let rushes = most_claims.is_none() && rng.once_in(3);
-        Box::new(WorkQueueApp { rushes, history, takes: PendingCalls::default(), layout, keeps_above, most_claims })
+        let clients = Clients { rushes: most_claims.is_none() && rng.once_in(3), ..Clients::default() };
+        let (history, held) = Default::default();
+        Work { clients, history, held, paths, layout, keeps_above, most_claims }.into_application()
     }
 }
 
-const COUNTERS: &[&str] = &[
-    "put",
-    "put perhaps",
-    "put several",
-    "put given up",
-    "delivered",
-    "delivered again",
-    "claimed with a marker",
-    "tried and taken",
-    "tried in vain",
-    "not had in time",
-    "take given up",
-    "acked",
-    "ack refused",
-    "acked perhaps",
-    "acked, but gone",
-    "nacked",
-    "dropped",
-    "requeued",
-    "lost: Presumed",
-    "lost: SessionOver",
-    "lost: Removed",
-    "diverted",
-    "removed by id",
-    "claim deleted by an operator",
-    "item deleted by an operator",
-];
-
 /// The paths of the nodes of a queue.
-#[derive(Clone)]
+
 struct QueuePaths {
     queue: &'static str,
     entries: String,
@@ -97,20 +88,12 @@ struct QueuePaths {
 
 impl QueuePaths {
     fn new(queue: &'static str, layout: WorkLayout) -> Self {
-        match layout {
-            WorkLayout::Native | WorkLayout::Kazoo if queue == PLAIN => Self {
-                queue,
-                entries: format!("{queue}/entries"),
-                claims: format!("{queue}/taken"),
-                dead: format!("{queue}-dead/entries"),
-            },
-            _ => Self {
-                queue,
-                entries: queue.to_owned(),
-                claims: format!("{queue}-claims"),
-                dead: format!("{queue}-dead"),
-            },
-        }
+        let suffixes = match layout {
+            WorkLayout::Native | WorkLayout::Kazoo if queue == PLAIN => ["/entries", "/taken", "-dead/entries"],
+            _ => ["", "-claims", "-dead"],
+        };
+        let [entries, claims, dead] = suffixes.map(|suffix| format!("{queue}{suffix}"));
+        Self { queue, entries, claims, dead }
     }
 
     fn claim(&self, entry: &str) -> String {
@@ -118,75 +101,45 @@ impl QueuePaths {
     }
 }
 
-struct WorkQueueApp {
-    history: Rc<RefCell<History>>,
-    takes: PendingCalls,
+struct Work {
+    clients: Clients,
+    history: RefCell<History>,
+    /// The deliveries that workers have not settled.
+    held: Registry<Delivery>,
+    paths: [QueuePaths; QUEUES.len()],
     layout: WorkLayout,
     keeps_above: usize,
-    rushes: bool,
     /// How often an item is claimed before it is diverted to the dead letters.
     most_claims: Option<u32>,
 }
 
-impl Application for WorkQueueApp {
-    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        if process.rng(|rng| rng.once_in(8)) { builder.on_expiry(OnExpiry::End) } else { builder }
-    }
+impl Script for Work {
+    const CHECK: &'static str = "queue";
+    const ENDS_ONCE_IN: usize = 8;
 
-    fn start(&mut self, process: Process, client: Client) {
-        let sessions = self.history.borrow().sessions.clone();
-        process.spawn(sessions.note(process.number(), client.states()));
-        for name in QUEUES {
-            let paths = QueuePaths::new(name, self.layout);
+    fn start(worker: Worker<Self>) {
+        let (shared, number, states) = (worker.shared.clone(), worker.number(), worker.client.states());
+        worker.spawn(async move { shared.clients.note_sessions(number, states).await });
+        for (index, paths) in worker.shared.paths.iter().enumerate() {
             for container in [&paths.entries, &paths.claims] {
-                process.spawn(keep_container(process.clone(), client.clone(), container.clone()));
+                worker.spawn(worker.task.clone().keep_container(container.clone()));
             }
-            let worker = Worker {
-                base: QueueClient {
-                    process: process.clone(),
-                    client: client.clone(),
-                    takes: self.takes.clone(),
-                    rushes: self.rushes,
-                },
-                history: self.history.clone(),
-                paths,
-                queue: self.queue(name, &client),
-            };
-            if process.rng(|rng| rng.once_in(2)) {
-                process.spawn(worker.clone().put());
+            let queue = worker.queue(paths.queue);
+            if worker.once_in(2) {
+                worker.spawn(worker.clone().produce(index, queue.clone()));
             }
-            for _ in 0..process.rng(|rng| rng.below(3) + usize::from(self.rushes)) {
-                process.spawn(worker.clone().work());
+            for _ in 0..worker.below(3) + usize::from(worker.shared.clients.rushes) {
+                worker.spawn(worker.clone().work(index, queue.clone()));
             }
         }
     }
 
-    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.history.borrow_mut().check(oracle)
+    fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        self.history.borrow_mut().check(self, change, oracle)
     }
 
-    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-        self.history.borrow().check_at_rest(&self.takes, oracle)
-    }
-
-    fn killed(&mut self, process: u32) {
-        self.takes.killed(process);
-        self.history.borrow_mut().killed(process);
-    }
-}
-
-impl WorkQueueApp {
-    fn queue(&self, name: &str, client: &Client) -> AnyQueue {
-        let fine = "the path is fine";
-        let queue = match name {
-            PLAIN => AnyQueue::Plain(WorkQueue::new(client, name).expect(fine).layout(self.layout)),
-            _ => AnyQueue::Ids(IdQueue::new(client, name).expect(fine)),
-        };
-        let queue = map!(queue, Plain | Ids, queue => queue.keep_list_above(self.keeps_above));
-        match self.most_claims {
-            Some(most) => map!(queue, Plain | Ids, queue => queue.divert_after(most)),
-            None => queue,
-        }
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        self.history.borrow().check_at_rest(self, oracle)
     }
 }
 
@@ -196,18 +149,177 @@ enum AnyQueue {
     Ids(IdQueue),
 }
 
-impl TakeCalls for AnyQueue {
-    type Item = Delivery;
-
-    async fn try_take(&self) -> Result<Option<Delivery>, Error> {
-        each!(self, Plain | Ids, queue => queue.try_take().await)
+impl Worker<Work> {
+    fn queue(&self, name: &str) -> AnyQueue {
+        let fine = "the path is fine";
+        let queue = match name {
+            PLAIN => AnyQueue::Plain(WorkQueue::new(&self.client, name).expect(fine).layout(self.shared.layout)),
+            _ => AnyQueue::Ids(IdQueue::new(&self.client, name).expect(fine)),
+        };
+        let queue = map!(queue, Plain | Ids, queue => queue.keep_list_above(self.shared.keeps_above));
+        match self.shared.most_claims {
+            Some(most) => map!(queue, Plain | Ids, queue => queue.divert_after(most)),
+            None => queue,
+        }
     }
 
-    async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, Error> {
-        each!(self, Plain | Ids, queue => queue.take_timeout(limit).await)
+    /// Puts items until no more faults happen, or the client has ended.
+    async fn produce(self, index: usize, queue: AnyQueue) {
+        let put = async || {
+            let mut queue = queue.clone();
+            if self.once_in(3) {
+                queue = map!(queue, Plain | Ids, queue => queue.exact());
+            }
+            let may_repeat = self.once_in(5);
+            if may_repeat {
+                queue = map!(queue, Plain | Ids, queue => queue.put_again());
+            }
+            let (texts, outcome) = self.put_to(&self.shared.paths[index], &queue, may_repeat).await;
+            for text in texts {
+                if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&text) {
+                    item.outcome.clone_from(&outcome);
+                }
+            }
+        };
+        self.repeat(if self.shared.clients.rushes { 400 } else { 1_000 }, put).await;
+        self.stay().await;
     }
 
-    async fn take(&self) -> Result<Delivery, Error> {
-        each!(self, Plain | Ids, queue => queue.take().await)
+    /// Puts one item or two. Returns their data, and the outcome.
+    async fn put_to(
+        &self,
+        paths: &QueuePaths,
+        queue: &AnyQueue,
+        may_repeat: bool,
+    ) -> (Vec<String>, Option<Result<Put, Error>>) {
+        let add_item = |id| {
+            let item = ItemRecord { queue: paths.queue, id, may_repeat, ..ItemRecord::default() };
+            self.shared.history.borrow_mut().add(self.number(), item)
+        };
+        let polls = self.rarely_few_polls(10, 10);
+        match queue {
+            AnyQueue::Ids(queue) => {
+                let id = self.choose(&IDS);
+                let text = add_item(Some(id));
+                let outcome = self.put(queue.put(id, text.as_bytes()), polls).await;
+                (vec![text], outcome)
+            }
+            AnyQueue::Plain(queue) if self.once_in(4) => {
+                // Some layouts write several items into one entry.
+                let is_framed = !paths.entries.ends_with("/entries");
+                let (first, second) = (add_item(None), if is_framed { "besides".to_owned() } else { add_item(None) });
+                let outcome = self.put(queue.put_all(&[first.as_bytes(), second.as_bytes()]), polls).await;
+                self.count_if(matches!(outcome, Some(Ok(Put::Done))), "put several");
+                (vec![first, second], outcome)
+            }
+            AnyQueue::Plain(queue) => {
+                let (text, priority) = (add_item(None), self.choose(&[1, 5, 200]));
+                let outcome = self.put(queue.put_with_priority(priority, text.as_bytes()), polls).await;
+                (vec![text], outcome)
+            }
+        }
+    }
+
+    /// Works on items until all processes must leave, or the client has ended.
+    async fn work(self, index: usize, queue: AnyQueue) {
+        let (paths, is_ordered) = (&self.shared.paths[index], !self.once_in(4));
+        let queue = if is_ordered { queue } else { map!(queue, Plain | Ids, queue => queue.among(3)) };
+        while self.is_taking() {
+            let (seen, session, attempt) = (self.client.last_zxid(), self.client.session(), self.draw_take());
+            let call = async {
+                each!(&queue, Plain | Ids, queue => match attempt {
+                    Attempt::Try => queue.try_take().await,
+                    Attempt::Timeout(limit) => queue.take_timeout(limit).await,
+                    Attempt::Cancel(_) | Attempt::Wait(_) => queue.take().await.map(Some),
+                })
+            };
+            match self.shared.clients.take(&self, paths.queue, attempt, call, || {}).await {
+                Ok(Some(delivery)) => {
+                    if is_ordered && session == Some(delivery.session()) {
+                        self.check_order(paths, delivery.item(), seen);
+                    }
+                    self.handle(paths, delivery).await;
+                    if self.is_over() {
+                        break;
+                    }
+                }
+                Ok(None) => {
+                    if matches!(attempt, Attempt::Try) && session.is_some() && self.client.session() == session {
+                        self.check_nothing_was_free(paths, seen);
+                    }
+                }
+                Err(error) => self.check_error(&error),
+            }
+            if !self.is_settling() {
+                self.interfere(&queue).await;
+                if !self.shared.clients.rest(&self, 500).await {
+                    break;
+                }
+            }
+        }
+        self.stay().await;
+    }
+
+    /// Removes items by their id, or works on dead letters.
+    async fn interfere(&self, queue: &AnyQueue) {
+        if let (true, AnyQueue::Ids(queue)) = (self.once_in(20), queue) {
+            let id = self.choose(&IDS);
+            self.shared.history.borrow_mut().removed.insert(id);
+            self.count_if(matches!(queue.remove(id).await, Ok(1..)), "removed by id");
+        }
+        if let (true, AnyQueue::Plain(queue)) = (self.once_in(10), queue) {
+            if let Ok(Some(dead)) = queue.dead_letters().try_take().await {
+                self.count("diverted");
+                _ = dead.ack().await;
+            }
+        }
+    }
+
+    /// Works on an item for a while, or until its claim is lost. Then it settles the delivery.
+    async fn handle(&self, paths: &QueuePaths, delivery: Delivery) {
+        self.note(|| format!("has {} by {}", delivery.item().path(), delivery.session()));
+        self.check_delivery(paths, &delivery);
+        if self.is_settling() {
+            return self.ack(delivery).await;
+        }
+        let held = self.shared.held.add(self, delivery);
+        self.interfere_with(&held).await;
+        let limit = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
+        let limit = if self.shared.clients.rushes { limit / 50 } else { limit };
+        if let Ok(loss) = self.client.timeout(limit, held.lost()).await {
+            self.count_loss(loss);
+        }
+        let delivery = held.into_value();
+        match self.below(10) {
+            0 => {
+                drop(delivery);
+                self.count("dropped");
+            }
+            1 | 2 => _ = self.finish("nacked", delivery.nack()).await,
+            3 => _ = self.count_if(self.ok(delivery.requeue_at_tail().await) == Some(Settled::Done), "requeued"),
+            4 => _ = self.cancel(6, delivery.ack()).await,
+            _ => self.ack(delivery).await,
+        }
+    }
+
+    /// Sometimes deletes the claim or the entry of a delivery.
+    async fn interfere_with(&self, delivery: &Delivery) {
+        let (path, counter) = match self.below(25) {
+            0 => (delivery.claim(), "claim deleted by an operator"),
+            1 => (delivery.item().path(), "item deleted by an operator"),
+            _ => return,
+        };
+        self.shared.history.borrow_mut().operator_deletes.insert(path.to_owned());
+        self.delete_as_operator(path, counter).await;
+    }
+
+    async fn ack(&self, delivery: Delivery) {
+        let (entry, id) = (delivery.item().path().to_owned(), delivery.item().id());
+        let (claim, session) = (delivery.claim().to_owned(), delivery.session());
+        match delivery.ack().await {
+            Ok(Settled::Done) => self.check_acked(entry, id),
+            Ok(refused) => self.check_refusal(&refused, &entry, id, &claim, session),
+            Err(error) => self.check_error(&error),
+        }
     }
 }

@@ -1,0 +1,57 @@
+//! The ways in which workloads wait for futures, and drop them.
+
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
+
+use super::{Phase, Process};
+
+/// Waits for a future, and drops it if `stop` ends first.
+pub(super) async fn unless<T>(future: impl Future<Output = T>, stop: impl Future) -> Option<T> {
+    let (mut future, mut stop) = (pin!(future), pin!(stop));
+    poll_fn(|cx| match future.as_mut().poll(cx) {
+        Poll::Ready(output) => Poll::Ready(Some(output)),
+        Poll::Pending => stop.as_mut().poll(cx).map(|_| None),
+    })
+    .await
+}
+
+/// Waits for a future, and drops it when the world reaches a phase.
+pub(super) async fn before<T>(process: &Process, phase: Phase, future: impl Future<Output = T>) -> Option<T> {
+    unless(future, process.reached(phase)).await
+}
+
+/// Polls a future once.
+pub(super) fn now_or_never<T>(future: impl Future<Output = T>) -> Option<T> {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => Some(output),
+        Poll::Pending => None,
+    }
+}
+
+/// Waits for a future, and drops it after a number of polls.
+pub(super) async fn for_some_polls<T>(future: impl Future<Output = T>, mut polls: usize) -> Option<T> {
+    let mut future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
+    poll_fn(move |cx| {
+        if polls == 0 {
+            return Poll::Ready(None);
+        }
+        polls -= 1;
+        let polled = future.as_mut().poll(cx);
+        if polled.is_pending() && polls == 0 {
+            return Poll::Ready(None);
+        }
+        polled.map(Some)
+    })
+    .await
+}
+
+/// Waits for a future, and calls `on_poll` before each poll.
+pub(super) async fn inspect_polls<T>(future: impl Future<Output = T>, mut on_poll: impl FnMut()) -> T {
+    let mut future = pin!(future);
+    poll_fn(|cx| {
+        on_poll();
+        future.as_mut().poll(cx)
+    })
+    .await
+}

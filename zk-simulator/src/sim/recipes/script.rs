@@ -1,0 +1,236 @@
+//! What the workload of a recipe consists of, and the checks that all of them get.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use zk_proto::{
+    Zxid,
+    client::{Builder, Client, OnExpiry},
+};
+
+use super::task::Task;
+use crate::sim::{Application, Change, Oracle, Process, Violation, report::ensure};
+
+/// What the clients of a recipe do, and the checks on it. One value serves all processes of a
+/// world. The methods are those of [`Application`].
+pub(super) trait Script: Sized + 'static {
+    /// The name of the check that an unexpected error or result violates.
+    const CHECK: &'static str;
+    /// One client in so many ends when its session expires.
+    const ENDS_ONCE_IN: usize = 6;
+
+    fn configure(&self, process: &Process, builder: Builder) -> Builder {
+        end_on_expiry_once_in(Self::ENDS_ONCE_IN, process, builder)
+    }
+
+    fn start(worker: Worker<Self>);
+
+    /// Checks each committed change once, before [`check`](Self::check).
+    fn check_change(&self, _: &Change, _: &Oracle) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    fn check(&self, _: &Oracle) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    fn check_at_rest(&self, _: &Oracle) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    fn killed(&self, _process: u32) {}
+
+    /// Returns the application that runs this script.
+    fn into_application(self) -> Box<dyn Application> {
+        let script = Rc::new(self);
+        Box::new(Running { script, calls: Registry::default(), tokens: BTreeMap::new(), checked_until: Zxid(0) })
+    }
+}
+
+pub(super) fn end_on_expiry_once_in(n: usize, process: &Process, builder: Builder) -> Builder {
+    if process.once_in(n) { builder.on_expiry(OnExpiry::End) } else { builder }
+}
+
+/// A task, with the state that all tasks of its script share. Cheap to clone.
+pub(super) struct Worker<S> {
+    pub(super) task: Task,
+    pub(super) shared: Rc<S>,
+}
+
+impl<S> Clone for Worker<S> {
+    fn clone(&self) -> Self {
+        Self { task: self.task.clone(), shared: self.shared.clone() }
+    }
+}
+
+impl<S> Deref for Worker<S> {
+    type Target = Task;
+
+    fn deref(&self) -> &Task {
+        &self.task
+    }
+}
+
+/// The application of a script.
+struct Running<S> {
+    script: Rc<S>,
+    /// The calls that tasks wait for. One that is left at rest has hung.
+    calls: Registry<String>,
+    /// The last fencing token in each node whose path begins with `/guarded`.
+    tokens: BTreeMap<Arc<str>, u64>,
+    /// The last transaction up to which changes were checked.
+    checked_until: Zxid,
+}
+
+impl<S: Script> Application for Running<S> {
+    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
+        self.script.configure(process, builder)
+    }
+
+    fn start(&mut self, process: Process, client: Client) {
+        let task = Task { process, client, calls: self.calls.clone(), check: S::CHECK };
+        S::start(Worker { task, shared: self.script.clone() });
+    }
+
+    fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
+        for change in oracle.changes_since(self.checked_until) {
+            self.check_fencing_token(change, oracle)?;
+            self.script.check_change(change, oracle)?;
+        }
+        self.checked_until = oracle.last();
+        self.script.check(oracle)
+    }
+
+    fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
+        match self.calls.all().first() {
+            Some(call) => Err(call.violation("liveness", format!("still waits: {}", call.value))),
+            None => self.script.check_at_rest(oracle),
+        }
+    }
+
+    fn killed(&mut self, process: u32) {
+        self.script.killed(process);
+    }
+}
+
+impl<S> Running<S> {
+    /// Holders write their fencing tokens to the node that their lock guards. If one wrote after it
+    /// had lost the lock, the tokens in that node would go back.
+    fn check_fencing_token(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        if !change.path.starts_with("/guarded") {
+            return Ok(());
+        }
+        let text = std::str::from_utf8(oracle.data_at(&change.path, change.zxid)).ok();
+        let Some(token) = text.and_then(|text| text.parse().ok()) else { return Ok(()) };
+        let last = self.tokens.insert(change.path.clone(), token).unwrap_or(0);
+        ensure(token >= last, "fencing", || format!("holder {token} writes {} after holder {last}", change.path))
+    }
+}
+
+/// Values that tasks own and checks look at. An entry is listed until its task drops it, which also
+/// happens when the process is killed. Cheap to clone.
+pub(super) struct Registry<T>(Rc<RefCell<Vec<Weak<Entry<T>>>>>);
+
+/// A value in a [`Registry`], with its owner.
+pub(super) struct Entry<T> {
+    pub(super) task: Task,
+    pub(super) value: T,
+}
+
+impl<T> Registry<T> {
+    pub(super) fn add(&self, task: &Task, value: T) -> Rc<Entry<T>> {
+        let entry = Rc::new(Entry { task: task.clone(), value });
+        let mut entries = self.0.borrow_mut();
+        entries.retain(|entry| entry.strong_count() > 0);
+        entries.push(Rc::downgrade(&entry));
+        entry
+    }
+
+    /// Returns the entries, oldest first. The caller must not keep them across an await.
+    pub(super) fn all(&self) -> Vec<Rc<Entry<T>>> {
+        self.0.borrow().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Returns the entries of clients that have not ended.
+    pub(super) fn living(&self) -> Vec<Rc<Entry<T>>> {
+        self.all().into_iter().filter(|entry| !entry.task.is_over()).collect()
+    }
+}
+
+impl<T> Default for Registry<T> {
+    fn default() -> Self {
+        Self(Rc::default())
+    }
+}
+
+impl<T> Clone for Registry<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<T> Entry<T> {
+    /// Removes the entry from its registry.
+    pub(super) fn into_value(self: Rc<Self>) -> T {
+        Rc::into_inner(self).expect("only its task keeps an entry").value
+    }
+
+    /// Returns a violation that names the owner.
+    pub(super) fn violation(&self, check: &'static str, what: String) -> Violation {
+        Violation::new(check, format!("client P{} {what}", self.task.number()))
+    }
+}
+
+impl<T> Deref for Entry<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
+/// The locks or leases that clients believe to hold, by the paths of their nodes. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Beliefs<T>(Rc<RefCell<BTreeMap<String, T>>>);
+
+/// Marks a lock or lease as believed to be held until this is dropped.
+pub(super) struct Belief<T> {
+    beliefs: Beliefs<T>,
+    path: String,
+}
+
+impl<T> Default for Beliefs<T> {
+    fn default() -> Self {
+        Self(Rc::default())
+    }
+}
+
+impl<T: Copy> Beliefs<T> {
+    /// Notes that a client believes to hold `what` from now on.
+    pub(super) fn hold(&self, path: &str, what: T) -> Belief<T> {
+        self.0.borrow_mut().insert(path.to_owned(), what);
+        Belief { beliefs: self.clone(), path: path.to_owned() }
+    }
+
+    /// Returns what clients hold rightly: their node exists.
+    pub(super) fn justified(&self, oracle: &Oracle) -> Vec<T> {
+        self.0.borrow().iter().filter(|(path, _)| oracle.node(path).is_some()).map(|(_, what)| *what).collect()
+    }
+}
+
+impl<T> Drop for Belief<T> {
+    fn drop(&mut self) {
+        self.beliefs.0.borrow_mut().remove(&self.path);
+    }
+}
+
+/// Checks that no node is left over. `reason` says why none should be.
+pub(super) fn check_none_left<'a>(mut nodes: impl Iterator<Item = &'a str>, reason: &str) -> Result<(), Violation> {
+    match nodes.next() {
+        Some(left) => Err(Violation::new("clean-up", format!("{left} is left although {reason}"))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,248 @@
+//! What the clients of all recipes do: repeat, pause, cancel calls, and report errors.
+
+use std::future::Future;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::time::Duration;
+
+use zk_proto::{
+    Zxid,
+    client::{Client, Error},
+    code::ErrorCode,
+    recipes::Loss,
+};
+
+use super::script::{Entry, Registry};
+use crate::sim::futures::{for_some_polls, now_or_never};
+use crate::sim::{Oracle, Phase, Process};
+
+/// A process and its client. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Task {
+    pub(super) process: Process,
+    pub(super) client: Client,
+    /// The calls that must return before the world is at rest.
+    pub(super) calls: Registry<String>,
+    /// The name of the check that an unexpected error or result violates.
+    pub(super) check: &'static str,
+}
+
+impl Deref for Task {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+/// How a client acquires a lock, or takes an item.
+#[derive(Clone, Copy)]
+pub(super) enum Attempt {
+    Try,
+    Timeout(Duration),
+    /// Drops the future after a number of polls, so at any of its awaits.
+    Cancel(usize),
+    /// Waits as long as it takes. The number lets workloads add what happens meanwhile.
+    Wait(usize),
+}
+
+/// How a client gives something up.
+#[derive(Clone, Copy)]
+pub(super) enum Exit {
+    Drop,
+    /// Begins the call that gives it up, and drops the future at any of its awaits.
+    Cancel,
+    /// Waits for that call.
+    Wait,
+}
+
+/// The ways to give something up, by their frequency.
+pub(super) const EXITS: [Exit; 4] = [Exit::Drop, Exit::Cancel, Exit::Wait, Exit::Wait];
+
+/// # Time
+impl Task {
+    /// Returns whether the client has ended, so that it gets no other session.
+    pub(super) fn is_over(&self) -> bool {
+        matches!(now_or_never(self.client.connected()), Some(Err(_)))
+    }
+
+    /// Returns whether the client still begins new work: faults happen, and it has not ended.
+    pub(super) fn is_active(&self) -> bool {
+        !self.is_settling() && !self.is_over()
+    }
+
+    /// Returns whether all faults have ended.
+    pub(super) fn is_settling(&self) -> bool {
+        self.phase() > Phase::Trouble
+    }
+
+    /// Sleeps. Returns false if the client has ended.
+    pub(super) async fn sleep(&self, time: Duration) -> bool {
+        self.client.sleep(time).await.is_ok()
+    }
+
+    /// Sleeps for a random time. Returns false if the client has ended.
+    pub(super) async fn pause(&self, longest_ms: u64) -> bool {
+        self.sleep(self.millis(0, longest_ms)).await
+    }
+
+    /// Waits for a future, for a random time at most.
+    pub(super) async fn within<T>(&self, longest_ms: u64, future: impl Future<Output = T>) -> Result<T, Error> {
+        self.client.timeout(self.millis(0, longest_ms), future).await
+    }
+
+    /// Keeps the client until all processes must leave, so that the check at rest sees what it
+    /// leaves behind.
+    pub(super) async fn stay(&self) {
+        self.reached(Phase::Leaving).await;
+    }
+
+    /// Repeats `round` with random pauses while the client is active. Returns false if the client
+    /// has ended in a pause.
+    pub(super) async fn repeat(&self, longest_pause_ms: u64, mut round: impl AsyncFnMut()) -> bool {
+        while self.is_active() {
+            round().await;
+            if !self.pause(longest_pause_ms).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    pub(super) async fn repeat_and_stay(&self, longest_pause_ms: u64, round: impl AsyncFnMut()) {
+        if self.repeat(longest_pause_ms, round).await {
+            self.stay().await;
+        }
+    }
+}
+
+/// # Calls
+impl Task {
+    /// Marks a call as pending until the result of this is dropped.
+    pub(super) fn begin(&self, what: impl Into<String>) -> Rc<Entry<String>> {
+        self.calls.add(self, what.into())
+    }
+
+    /// Waits for a call that must return before the world is at rest. Returns whether it has
+    /// succeeded, and counts that.
+    pub(super) async fn finish(&self, counter: &'static str, call: impl Future<Output = Result<(), Error>>) -> bool {
+        let _call = self.begin(format!("to have {counter}"));
+        self.count_if(self.ok(call.await).is_some(), counter)
+    }
+
+    /// Drops a future after a random number of polls, unless it ends before.
+    pub(super) async fn cancel<T>(&self, most_polls: usize, future: impl Future<Output = T>) -> Option<T> {
+        for_some_polls(future, self.below(most_polls)).await
+    }
+
+    /// Draws after how many polls to drop a future: once in `n` times a few, otherwise never.
+    pub(super) fn rarely_few_polls(&self, n: usize, most_polls: usize) -> usize {
+        if self.once_in(n) { self.below(most_polls) } else { usize::MAX }
+    }
+
+    /// Gives up a guard by dropping it or by `leave`, and counts which. Returns whether it has
+    /// waited for `leave` with success.
+    pub(super) async fn give_up<G>(
+        &self,
+        guard: G,
+        exit: Exit,
+        most_polls: usize,
+        [dropped, left]: [&'static str; 2],
+        leave: impl AsyncFnOnce(G) -> Result<(), Error>,
+    ) -> bool {
+        match exit {
+            Exit::Drop => {
+                drop(guard);
+                self.count(dropped);
+            }
+            Exit::Cancel => _ = self.cancel(most_polls, leave(guard)).await,
+            Exit::Wait => return self.finish(left, leave(guard)).await,
+        }
+        false
+    }
+
+    /// Creates empty nodes, unless another client has.
+    pub(super) async fn create_all(&self, paths: &[&str]) {
+        for path in paths {
+            _ = self.client.create(path, b"").await;
+        }
+    }
+
+    /// Deletes a node as an operator might, and counts a success.
+    pub(super) async fn delete_as_operator(&self, path: &str, counter: &'static str) {
+        self.count_if(self.client.delete(path).await.is_ok(), counter);
+    }
+
+    /// Returns a random one of the items, if there are any.
+    pub(super) fn pick<T>(&self, mut items: Vec<T>) -> Option<T> {
+        (!items.is_empty()).then(|| items.swap_remove(self.below(items.len())))
+    }
+}
+
+/// # Checks and counters
+impl Task {
+    /// Returns the last committed transaction.
+    pub(super) fn committed(&self) -> Zxid {
+        self.oracle(Oracle::last)
+    }
+
+    /// Returns the transaction that created a node, if the node exists.
+    pub(super) fn created(&self, path: &str) -> Option<Zxid> {
+        self.oracle(|oracle| oracle.node(path).map(|node| node.czxid))
+    }
+
+    /// Reports a violation of the script's check.
+    pub(super) fn violate(&self, what: impl Into<String>) {
+        self.fail(self.check, what);
+    }
+
+    /// Reports a violation of the script's check unless a condition holds.
+    pub(super) fn require(&self, holds: bool, what: impl FnOnce() -> String) {
+        self.ensure(holds, self.check, what);
+    }
+
+    /// Returns whether a recipe may report this error as a refusal of the server: that of a quota
+    /// or an ACL of this world. Recipes send throttled requests again.
+    pub(super) fn is_refused(&self, error: &Error) -> bool {
+        self.is_refusal(error) && error.code() != Some(ErrorCode::ThrottledOp)
+    }
+
+    /// Reports a violation, unless the client has ended or a server has refused.
+    pub(super) fn check_error(&self, error: &Error) {
+        self.note(|| format!("has a call that fails: {error}"));
+        let is_expected = matches!(error, Error::Ended { .. }) || self.is_over() || self.is_refused(error);
+        self.require(is_expected, || format!("a call fails: {error}"));
+    }
+
+    /// Returns the output of a call, or checks its error.
+    pub(super) fn ok<T>(&self, result: Result<T, Error>) -> Option<T> {
+        result.inspect_err(|error| self.check_error(error)).ok()
+    }
+
+    /// Counts an event if it has happened, and returns whether it has.
+    pub(super) fn count_if(&self, has_happened: bool, counter: &'static str) -> bool {
+        if has_happened {
+            self.count(counter);
+        }
+        has_happened
+    }
+
+    /// Counts whether a write in the transaction of a lock was applied.
+    pub(super) fn count_guarded_write<T>(&self, written: Result<T, Error>) {
+        match written {
+            Ok(_) => self.count("guarded write"),
+            Err(error) if error.is_certainly_not_applied() => self.count("guarded write refused"),
+            Err(_) => {}
+        }
+    }
+
+    /// Counts why a lock or lease was lost.
+    pub(super) fn count_loss(&self, loss: Loss) {
+        match loss {
+            Loss::Presumed => self.count("lost: Presumed"),
+            Loss::SessionOver => self.count("lost: SessionOver"),
+            Loss::Removed => self.count("lost: Removed"),
+            other => self.violate(format!("an unknown loss: {other:?}")),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! What a world reports: a violation, or counts of what has happened; and its trace.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use zk_proto::Instant;
+
+/// The result of a world without a violation.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Report {
+    /// How much time has passed in the world.
+    pub simulated: Duration,
+    /// What has happened, in counts.
+    pub coverage: Coverage,
+    /// A hash of all events, which is the same for each run of one seed.
+    pub digest: u64,
+    /// The trace of all events, if one was kept.
+    pub trace: Vec<String>,
+}
+
+/// The violation that ended a world.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The seed of the world.
+    pub seed: u64,
+    /// The violation.
+    pub violation: Violation,
+    /// When it was found, in the time of the world.
+    pub at: Duration,
+    /// How many faults had happened until then.
+    pub faults: usize,
+    /// The trace of all events, if one was kept.
+    pub trace: Vec<String>,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { seed, violation, at, faults, trace: _ } = self;
+        write!(f, "seed {seed}, after {:.3} s and {faults} faults: {violation}", at.as_secs_f64())
+    }
+}
+
+impl std::error::Error for Failure {}
+
+/// A violated invariant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// The check that failed.
+    pub check: &'static str,
+    /// What is wrong, and with which client, session or node.
+    pub what: String,
+}
+
+impl Violation {
+    /// Creates a violation.
+    pub fn new(check: &'static str, what: impl Into<String>) -> Self {
+        Self { check, what: what.into() }
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.check, self.what)
+    }
+}
+
+impl std::error::Error for Violation {}
+
+/// Returns a violation unless a condition holds.
+pub(crate) fn ensure(holds: bool, check: &'static str, what: impl FnOnce() -> String) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(Violation::new(check, what())) }
+}
+
+/// A record of all events. The lines are only kept if the caller wants to read them.
+#[derive(Debug, Default)]
+pub(crate) struct Trace {
+    lines: Option<Vec<String>>,
+    /// The hash of all events, so that two runs can be compared without keeping lines.
+    digest: u64,
+}
+
+impl Trace {
+    pub(crate) fn new(is_kept: bool) -> Self {
+        Self { lines: is_kept.then(Vec::new), digest: 0xCBF2_9CE4_8422_2325 }
+    }
+
+    /// Adds a line.
+    pub(crate) fn note(&mut self, at: Instant, line: impl FnOnce() -> String) {
+        if let Some(lines) = &mut self.lines {
+            lines.push(format!("{:>12.6} {}", at.as_nanos() as f64 / 1e9, line()));
+        }
+    }
+
+    /// Mixes numbers into the digest, which tell this run from another one.
+    pub(crate) fn mix(&mut self, numbers: [u64; 4]) {
+        for number in numbers {
+            self.digest = (self.digest ^ number).wrapping_mul(0x0000_0100_0000_01B3).rotate_left(17);
+        }
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    pub(crate) fn take(&mut self) -> Vec<String> {
+        self.lines.take().unwrap_or_default()
+    }
+}
+
+/// How often things happened, by class and name. It shows whether a run has tested what it should.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    counts: BTreeMap<(&'static str, &'static str), u64>,
+}
+
+impl Coverage {
+    /// Counts one occurrence.
+    pub fn count(&mut self, class: &'static str, name: &'static str) {
+        *self.counts.entry((class, name)).or_default() += 1;
+    }
+
+    /// Returns the count of a name in a class.
+    pub fn get(&self, class: &str, name: &str) -> u64 {
+        self.counts.iter().find(|((a, b), _)| *a == class && *b == name).map_or(0, |(_, count)| *count)
+    }
+
+    /// Adds the counts of another run.
+    pub fn add(&mut self, other: &Self) {
+        for (key, count) in &other.counts {
+            *self.counts.entry(*key).or_default() += count;
+        }
+    }
+
+    /// Returns the expected names that were never counted.
+    pub fn missing(
+        &self,
+        expected: impl IntoIterator<Item = (&'static str, &'static str)>,
+    ) -> Vec<(&'static str, &'static str)> {
+        expected.into_iter().filter(|key| !self.counts.contains_key(key)).collect()
+    }
+
+    /// Returns whether something was counted for which [`expected`](super::expected) has no
+    /// decision.
+    pub fn has_undecided(&self) -> bool {
+        self.counts.keys().any(|(_, name)| *name == super::names::UNDECIDED)
+    }
+
+    /// Returns all counts, by class and name.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> {
+        self.counts.iter().map(|((class, name), count)| (*class, *name, *count))
+    }
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (class, name, count) in self.iter() {
+            writeln!(f, "{class:<12} {name:<44} {count:>12}")?;
+        }
+        Ok(())
+    }
+}
