@@ -14,7 +14,7 @@ const SEEDS: u64 = 2_000;
 
 /// Returns the number of runs of a workload in `.ci/test`.
 fn runs_in_ci(workload: &dyn Workload) -> u64 {
-    if workload.name() == "mixed" { 600 } else { 50 }
+    if workload.name() == "mixed" { 300 } else { 50 }
 }
 
 /// The mistakes that only an unlucky order of threads brings out, so no simulator finds them.

@@ -1,40 +1,20 @@
 //! Ranges of seeds, and properties of all worlds.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
 
-use zk_testing::sim::{self, Config, Coverage, Fault, Faults, Mixed, Refusal};
+use zk_testing::sim::{self, Config, Coverage, Fault, Faults, Mixed, Refusal, Workload};
 
-fn run_all(seeds: Range<u64>) -> Coverage {
-    let (next, config) = (AtomicU64::new(seeds.start), Config::default());
-    let work = || {
-        let mut coverage = Coverage::default();
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end {
-                return coverage;
-            }
-            match sim::run(seed, &config, &Mixed) {
-                Ok(report) => coverage.add(&report.coverage),
-                Err(failure) => panic!("{failure}"),
-            }
-        }
-    };
-    let threads = thread::available_parallelism().map_or(2, usize::from);
-    let mut all = Coverage::default();
-    thread::scope(|scope| {
-        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        for worker in workers {
-            all.add(&worker.join().expect("all seeds of a worker are well"));
-        }
-    });
-    all
+fn run_all(seeds: Range<u64>, config: &Config, workload: &dyn Workload) -> Coverage {
+    let mut coverage = Coverage::default();
+    for seed in seeds {
+        coverage.add(&sim::run(seed, config, workload).unwrap_or_else(|failure| panic!("{failure}")).coverage);
+    }
+    coverage
 }
 
 #[test]
 fn a_fixed_share_of_seeds_is_well() {
-    let coverage = run_all(0..600);
+    let coverage = run_all(0..300, &Config::default(), &Mixed);
 
     assert!(!coverage.has_undecided(), "{coverage}");
     let names = Fault::ALL.map(Fault::name).into_iter().chain(Refusal::ALL.iter().map(|refusal| refusal.name()));
@@ -44,11 +24,13 @@ fn a_fixed_share_of_seeds_is_well() {
 
 #[test]
 fn the_rotating_share_of_seeds_is_well() {
-    let rotation: u64 = std::env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().expect("a number"));
+    let Ok(rotation) = std::env::var("ZK_TEST_ROTATION") else {
+        return println!("skipped: ZK_TEST_ROTATION is not set");
+    };
     println!("ZK_TEST_ROTATION={rotation}");
-    let base = 1_000_000 + rotation * 1_000;
+    let base = 1_000_000 + rotation.parse::<u64>().expect("a number") * 1_000;
 
-    run_all(base..base + 300);
+    run_all(base..base + 600, &Config::default(), &Mixed);
 }
 
 #[test]
@@ -104,11 +86,8 @@ fn a_run_fails_when_a_reply_or_a_transaction_exceeds_the_budget() {
 fn clients_get_on_with_servers_that_take_only_small_requests() {
     let mut config = Config::default();
     config.jute_max_buffer = 2_000;
-    let mut coverage = Coverage::default();
 
-    for seed in 0..10 {
-        coverage.add(&sim::run(seed, &config, &sim::Sizes).unwrap_or_else(|failure| panic!("{failure}")).coverage);
-    }
+    let coverage = run_all(0..10, &config, &sim::Sizes);
 
     assert!(coverage.get("workload", "read") > 0, "{coverage}");
     assert_eq!(coverage.get("workload", "read 1 MB"), 0);

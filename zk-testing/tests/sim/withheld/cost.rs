@@ -10,7 +10,7 @@ use zk_proto::{
 };
 use zk_testing::server::Version;
 
-use super::{BOUND, MOMENT, TURN, bench::Bench};
+use super::{BOUND, Bench, MOMENT, TURN};
 
 const MINUTE: Duration = Duration::from_secs(60);
 

@@ -10,7 +10,7 @@ use zk_proto::{
 };
 use zk_testing::server::Version;
 
-use super::{BOUND, MOMENT, TURN, bench::Bench};
+use super::{BOUND, Bench, MOMENT, TURN};
 
 /// Starts a cache with one recursive watch, or with watches on each node.
 fn tree_cache(client: &Client, watches_each: bool) -> TreeCache {

@@ -12,7 +12,7 @@ use zk_proto::{
     record::Acl,
 };
 
-use super::{BOUND, MOMENT, bench::Bench};
+use super::{BOUND, Bench, MOMENT};
 
 /// Lets a waiter begin, withholds the event that it waits for by `change`, and returns its result.
 #[track_caller]
