@@ -1,7 +1,7 @@
 //! Measures `explore` and virtual time. Tests are debug builds, so run it as one:
 //!
 //! ```text
-//! cargo run -q -p zk-tests --features tokio --example explore_speed
+//! cargo run -q -p zk-tests --example explore_speed
 //! ```
 
 use std::{

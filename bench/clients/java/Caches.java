@@ -1,6 +1,4 @@
 import java.lang.management.ManagementFactory;
-import java.util.ArrayList;
-import java.util.List;
 import java.util.concurrent.CountDownLatch;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
@@ -10,18 +8,13 @@ import org.apache.curator.framework.recipes.cache.TreeCache;
 import org.apache.curator.framework.recipes.cache.TreeCacheEvent;
 import org.apache.curator.retry.RetryOneTime;
 
-/** Curator's caches of a tree. Caches tree|reconnect HOST:PORT OPERATIONS */
+/** Curator's caches of a tree. Caches tree HOST:PORT OPERATIONS */
 final class Caches {
     private static final String TREE = "/bench/tree";
-    private static final int SESSIONS = 50;
 
     private Caches() {}
 
     public static void main(String[] args) throws Exception {
-        if (args[0].equals("reconnect")) {
-            reconnect(args[1]);
-            return;
-        }
         CuratorFramework client = connect(args[1]);
         long cpu = cpu();
         long began = System.nanoTime();
@@ -40,20 +33,6 @@ final class Caches {
         client.start();
         client.blockUntilConnected();
         return client;
-    }
-
-    /** Fills a cache for each session, and waits until the runner has restarted the server. */
-    private static void reconnect(String server) throws Exception {
-        List<CuratorCache> caches = new ArrayList<>();
-        for (int i = 0; i < SESSIONS; i++) {
-            caches.add(curatorCache(connect(server)));
-        }
-        int nodes = caches.get(0).size();
-        tell("filled", caches.size());
-        System.in.read();
-        tell("caches", caches.stream().filter(cache -> cache.size() == nodes).count());
-        System.out.flush();
-        Runtime.getRuntime().halt(0);
     }
 
     private static void treeCache(CuratorFramework client) throws Exception {

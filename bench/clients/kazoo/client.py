@@ -104,21 +104,11 @@ def fill(client):
     return cache
 
 
-def reconnect(server):
-    """Fills a cache for each session, and waits until the runner has restarted the server."""
-    caches = [fill(connect(server, 60.0)) for _ in range(50)]
-    tell("filled", len(caches))
-    sys.stdin.read()
-    tell("caches", sum(cache.get_data("/bench/tree") is not None for cache in caches))
-
-
 def main():
     workload, server, count = sys.argv[1], sys.argv[2], int(sys.argv[3])
     logging.disable(logging.CRITICAL)
     if workload == "w7":
         return idle(server, count)
-    if workload == "reconnect":
-        return reconnect(server)
     client = connect(server)
     read = lambda _: client.get_async(next(NODES))
     write = lambda _: client.set_async(SMALL, b"x" * 100)

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, future::Future, time::Duration, time::Instant};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
-    BIG, BIG_BYTES, BIG_WINDOW, Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW, Workload, idle,
+    BIG, BIG_DATA, BIG_WINDOW, Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW, Workload, idle,
     next_node, watching,
 };
 
@@ -33,12 +33,34 @@ pub trait Client: Clone + Send + Sync + 'static {
     /// Waits until all watches have fired, and returns their number. May wait for ever.
     fn all_fired(watchers: Vec<Self::Watcher>) -> impl Future<Output = usize> + Send;
 
-    /// Runs a future beside the caller. Returns a future that waits for its end.
+    /// Runs a future beside the caller, by default on tokio. Returns a future that waits for its
+    /// end.
     fn spawn<T: Send + 'static>(
         work: impl Future<Output = T> + Send + 'static,
-    ) -> impl Future<Output = T> + Send + 'static;
-    /// Sleeps.
-    fn sleep(time: Duration) -> impl Future<Output = ()> + Send;
+    ) -> impl Future<Output = T> + Send + 'static {
+        let task = tokio::spawn(work);
+        async { task.await.expect("a task does not panic") }
+    }
+
+    /// Sleeps, by default on tokio.
+    fn sleep(time: Duration) -> impl Future<Output = ()> + Send {
+        tokio::time::sleep(time)
+    }
+}
+
+/// Returns tokio's runtime of the order's flavour: `mt` has two workers, `ct` is the current thread.
+pub fn tokio_runtime(order: &Order) -> tokio::runtime::Runtime {
+    let mut builder = match order.flavour.as_str() {
+        "mt" => tokio::runtime::Builder::new_multi_thread(),
+        _ => tokio::runtime::Builder::new_current_thread(),
+    };
+    builder.worker_threads(2).enable_all().build().expect("the system has a poll")
+}
+
+/// Runs the workload that the command line names, in a task of tokio.
+pub fn run_on_tokio<C: Client>() {
+    let order = Order::from_args();
+    tokio_runtime(&order).block_on(async { tokio::spawn(run::<C>(order)).await }).expect("nothing panics");
 }
 
 /// Runs a workload, and prints the results.
@@ -49,63 +71,43 @@ pub async fn run<C: Client>(order: Order) {
     }
     let client = C::connect(&order.server, TIMEOUT).await;
     match order.workload {
-        Workload::OneByOne => one_by_one(&client, &order).await,
-        Workload::Reads | Workload::TlsReads => {
-            reads(&client, next_node, order.warm_up(), WINDOW).await;
-            let measure = Measure::begin();
-            reads(&client, next_node, order.operations, WINDOW).await;
-            measure.print_per_operation(order.operations);
-        }
-        Workload::Writes => {
-            writes(&client, SMALL, &SMALL_DATA, order.warm_up(), WINDOW).await;
-            let measure = Measure::begin();
-            writes(&client, SMALL, &SMALL_DATA, order.operations, WINDOW).await;
-            measure.print_per_operation(order.operations);
-        }
-        Workload::Crowd => crowd(&client, &order).await,
-        Workload::BigReads | Workload::TlsBigReads => {
-            reads(&client, || BIG, order.warm_up(), BIG_WINDOW).await;
-            let measure = Measure::begin();
-            reads(&client, || BIG, order.operations, BIG_WINDOW).await;
-            measure.print_per_megabyte(order.operations * BIG_BYTES);
-        }
-        Workload::BigReadsKept => big_reads_kept(&client, &order).await,
-        Workload::BigWrites | Workload::TlsBigWrites => {
-            let data = vec![b'z'; BIG_BYTES].leak();
-            writes(&client, BIG, data, order.warm_up(), BIG_WINDOW).await;
-            let measure = Measure::begin();
-            writes(&client, BIG, data, order.operations, BIG_WINDOW).await;
-            measure.print_per_megabyte(order.operations * BIG_BYTES);
-        }
         Workload::Watches => watching::watches(&client, &order).await,
         Workload::Rewatch => watching::rewatch(&client, &order).await,
-        Workload::Idle
-        | Workload::Tree
-        | Workload::Bundles
-        | Workload::Bulk
-        | Workload::Growth
-        | Workload::Reconnect
-        | Workload::Lock
-        | Workload::LockChain => order.refuse(),
+        _ => {
+            calls(&client, &order, order.warm_up()).await;
+            let measure = Measure::begin();
+            let latencies = calls(&client, &order, order.operations).await;
+            measure.print(&order);
+            latencies.print_metric();
+        }
     }
 }
 
-async fn one_by_one<C: Client>(client: &C, order: &Order) {
-    for _ in 0..order.warm_up() {
-        client.read(SMALL).await;
+/// Makes this many calls of a workload. Returns their latencies, if the workload measures them.
+async fn calls<C: Client>(client: &C, order: &Order, count: usize) -> Latencies {
+    match order.workload {
+        Workload::OneByOne => return one_by_one(client, count).await,
+        Workload::Crowd => return crowd(client, count).await,
+        Workload::Reads | Workload::TlsReads => reads(client, next_node, count, WINDOW).await,
+        Workload::Writes => writes(client, SMALL, &SMALL_DATA, count, WINDOW).await,
+        Workload::BigReads | Workload::TlsBigReads => reads(client, || BIG, count, BIG_WINDOW).await,
+        Workload::BigWrites | Workload::TlsBigWrites => writes(client, BIG, &BIG_DATA, count, BIG_WINDOW).await,
+        _ => order.refuse(),
     }
-    let mut latencies = Latencies::with_capacity(order.operations);
-    let measure = Measure::begin();
-    for _ in 0..order.operations {
+    Latencies::default()
+}
+
+async fn one_by_one<C: Client>(client: &C, count: usize) -> Latencies {
+    let mut latencies = Latencies::with_capacity(count);
+    for _ in 0..count {
         let began = Instant::now();
         client.read(SMALL).await;
         latencies.note(began.elapsed());
     }
-    measure.print_per_operation(order.operations);
-    latencies.print_metric();
+    latencies
 }
 
-async fn crowd<C: Client>(client: &C, order: &Order) {
+async fn crowd<C: Client>(client: &C, count: usize) -> Latencies {
     async fn member<C: Client>(client: C, count: usize) -> Latencies {
         let mut sampled = Sampled::default();
         for _ in 0..count {
@@ -116,29 +118,12 @@ async fn crowd<C: Client>(client: &C, order: &Order) {
         sampled.into_latencies()
     }
 
-    async fn all<C: Client>(client: &C, count: usize) -> Latencies {
-        let members: Vec<_> = (0..TASKS).map(|_| C::spawn(member(client.clone(), count / TASKS))).collect();
-        let mut latencies = Latencies::default();
-        for member in members {
-            latencies.merge(member.await);
-        }
-        latencies
+    let members: Vec<_> = (0..TASKS).map(|_| C::spawn(member(client.clone(), count / TASKS))).collect();
+    let mut latencies = Latencies::default();
+    for member in members {
+        latencies.merge(member.await);
     }
-
-    all(client, order.warm_up()).await;
-    let measure = Measure::begin();
-    let latencies = all(client, order.operations).await;
-    measure.print_per_operation(order.operations);
-    latencies.print_metric();
-}
-
-async fn big_reads_kept<C: Client>(client: &C, order: &Order) {
-    let measure = Measure::begin();
-    let mut kept = Vec::with_capacity(order.operations);
-    let call = || client.start_read(BIG);
-    windowed::<C, _, _>(order.operations, BIG_WINDOW, call, |data| kept.push(data)).await;
-    measure.print_per_megabyte(order.operations * BIG_BYTES);
-    assert!(kept.iter().all(|data| data.as_ref().len() == BIG_BYTES), "a payload is short");
+    latencies
 }
 
 async fn reads<C: Client>(client: &C, path: impl Fn() -> &'static str, count: usize, window: usize) {

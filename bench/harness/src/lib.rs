@@ -1,14 +1,14 @@
 //! Shared by the clients of the benchmark: their arguments, and their measurements.
 //!
 //! Each client is a program, called as `CLIENT WORKLOAD HOST:PORT OPERATIONS FLAVOUR`. It warms up,
-//! measures, and prints lines with a name and a number, which the runner collects. The runner
-//! itself only measures counts of whole processes.
+//! measures, and prints lines with a name and a number, which the runner collects.
 
+pub mod blocking;
 mod client;
 mod idle;
 mod measure;
 mod order;
-mod system;
+pub mod requests;
 mod watching;
 
 use std::sync::{
@@ -16,10 +16,11 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-pub use client::{Client, run};
-pub use measure::{Latencies, Measure, Sampled, print_metric};
+pub use client::{Client, run, run_on_tokio, tokio_runtime};
+pub use measure::{
+    Latencies, Measure, Sampled, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count,
+};
 pub use order::{Order, Workload};
-pub use system::{cpu_time, raise_file_limit, resident_bytes, thread_count};
 
 /// A node with 100 bytes of data.
 pub const SMALL: &str = "/bench/small";
@@ -27,6 +28,8 @@ pub const SMALL: &str = "/bench/small";
 pub const BIG: &str = "/bench/big";
 /// The data of small writes.
 pub const SMALL_DATA: [u8; 100] = [b'x'; 100];
+/// The data of large writes.
+pub static BIG_DATA: [u8; BIG_BYTES] = [b'z'; BIG_BYTES];
 /// Half a megabyte, in the sense of jute.maxbuffer.
 pub const BIG_BYTES: usize = 512 * 1024;
 /// The number of requests in flight in workloads with a window.
@@ -51,9 +54,6 @@ pub const IDLE_TIMEOUT_MS: u64 = 3000;
 pub const TREE: &str = "/bench/tree";
 /// The number of children of each node below the root of the tree.
 pub const TREE_CHILDREN: usize = 100;
-
-/// The number of sessions that reconnect to a restarted server.
-pub const SESSIONS: usize = 50;
 
 /// Returns the paths of a tree with about this many nodes, parents first.
 pub fn tree_paths(nodes: usize) -> impl Iterator<Item = String> {

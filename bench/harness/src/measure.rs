@@ -1,11 +1,15 @@
-//! Measures time for each operation or byte.
+//! Measures time for each operation or byte, and the resources of this process. Linux only.
 
 use std::{
     fmt::Display,
+    fs,
     time::{Duration, Instant},
 };
 
-use crate::system::cpu_time;
+use cpu_time::ProcessTime;
+use rlimit::Resource;
+
+use crate::{BIG_BYTES, Order};
 
 /// Prints one result for the runner.
 pub fn print_metric(name: &str, value: impl Display) {
@@ -30,19 +34,16 @@ impl Measure {
         (cpu_time() - self.cpu, self.began.elapsed())
     }
 
-    /// Ends the measurement, and prints the cost of an operation.
-    pub fn print_per_operation(self, operations: usize) {
+    /// Ends the measurement, and prints the cost of an operation, or of a megabyte of large ones.
+    pub fn print(self, order: &Order) {
         let (cpu, wall) = self.end();
-        print_metric("cpu_us_per_op", cpu.as_secs_f64() * 1e6 / operations as f64);
-        print_metric("ops_per_s", operations as f64 / wall.as_secs_f64());
-    }
-
-    /// Ends the measurement, and prints the cost of a megabyte of payload.
-    pub fn print_per_megabyte(self, bytes: usize) {
-        let (cpu, wall) = self.end();
-        let megabytes = bytes as f64 / 1e6;
-        print_metric("cpu_us_per_mb", cpu.as_secs_f64() * 1e6 / megabytes);
-        print_metric("mb_per_s", megabytes / wall.as_secs_f64());
+        let (cost, rate, amount) = if order.workload.is_large() {
+            ("cpu_us_per_mb", "mb_per_s", (order.operations * BIG_BYTES) as f64 / 1e6)
+        } else {
+            ("cpu_us_per_op", "ops_per_s", order.operations as f64)
+        };
+        print_metric(cost, cpu.as_secs_f64() * 1e6 / amount);
+        print_metric(rate, amount / wall.as_secs_f64());
     }
 }
 
@@ -66,13 +67,13 @@ impl Latencies {
         self.0.extend(other.0);
     }
 
-    /// Prints the percentiles.
+    /// Prints the percentiles, if there are latencies.
     pub fn print_metric(mut self) {
         self.0.sort_unstable();
-        for (name, share) in [("p50_us", 0.5), ("p90_us", 0.9), ("p99_us", 0.99), ("p999_us", 0.999)] {
-            let index = (self.0.len() as f64 * share) as usize;
-            let latency = self.0.get(index.min(self.0.len().saturating_sub(1)));
-            print_metric(name, latency.copied().unwrap_or_default().as_secs_f64() * 1e6);
+        for (name, percent) in [("p50_us", 50), ("p99_us", 99)] {
+            if let Some(latency) = self.0.get(self.0.len() * percent / 100) {
+                print_metric(name, latency.as_secs_f64() * 1e6);
+            }
         }
     }
 }
@@ -103,5 +104,30 @@ impl Sampled {
     /// Returns the latencies.
     pub fn into_latencies(self) -> Latencies {
         self.latencies
+    }
+}
+
+/// Returns the processor time of this process, with all its threads and its time in the kernel.
+pub fn cpu_time() -> Duration {
+    ProcessTime::now().as_duration()
+}
+
+/// Returns the resident memory of this process.
+pub fn resident_bytes() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").expect("Linux tells of memory");
+    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
+    let kilobytes: u64 = resident.and_then(|text| text.parse().ok()).expect("there is a line of resident memory");
+    kilobytes * 1024
+}
+
+/// Returns the number of threads of this process.
+pub fn thread_count() -> usize {
+    fs::read_dir("/proc/self/task").map_or(0, Iterator::count)
+}
+
+/// Raises the limit of open files as far as the system allows.
+pub fn raise_file_limit() {
+    if let Ok((_, most)) = Resource::NOFILE.get() {
+        _ = Resource::NOFILE.set(most, most);
     }
 }

@@ -1,6 +1,6 @@
 //! The arguments of a client.
 
-use std::{env, fmt, process::exit, str::FromStr};
+use std::{env, process::exit};
 
 macro_rules! workloads {
     ($($(#[doc = $doc:literal])* $name:ident = $text:literal,)*) => {
@@ -34,8 +34,6 @@ workloads! {
     Crowd = "w4",
     /// Reads of 512 kB, 8 in flight. Each payload is dropped when it has arrived.
     BigReads = "w5",
-    /// Reads of 512 kB, 8 in flight, every payload kept.
-    BigReadsKept = "w5-kept",
     /// Writes of 512 kB, 8 in flight.
     BigWrites = "w5-writes",
     /// One-shot watches on paths of their own, which then all fire.
@@ -58,27 +56,22 @@ workloads! {
     Bulk = "bulk",
     /// Operations of recipes among few and among many entries. Real servers only.
     Growth = "growth",
-    /// Sessions with a cache of a tree each, while the server restarts. Real servers only.
-    Reconnect = "reconnect",
-    /// A lock without other contenders, acquired again and again on a server with delayed replies:
-    /// it measures the number of round trips.
-    Lock = "w10",
-    /// A hundred contenders for one lock, which release it at once.
-    LockChain = "w10-chain",
 }
 
-impl FromStr for Workload {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        let mut all = Self::ALL.iter().copied();
-        all.find(|workload| workload.name() == name).ok_or_else(|| format!("there is no workload {name}"))
+impl Workload {
+    /// Returns whether its requests or replies have [`BIG_BYTES`](crate::BIG_BYTES).
+    pub fn is_large(self) -> bool {
+        matches!(self, Self::BigReads | Self::BigWrites | Self::TlsBigReads | Self::TlsBigWrites)
     }
-}
 
-impl fmt::Display for Workload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
+    /// Returns whether it runs over TLS.
+    pub fn is_tls(self) -> bool {
+        matches!(self, Self::TlsReads | Self::TlsBigReads | Self::TlsBigWrites)
+    }
+
+    /// Returns whether it works on many nodes, which only a real server stores.
+    pub fn needs_real_server(self) -> bool {
+        matches!(self, Self::Tree | Self::Bundles | Self::Bulk | Self::Growth)
     }
 }
 
@@ -99,18 +92,16 @@ impl Order {
     /// Parses the command line. Ends the program if it is invalid.
     pub fn from_args() -> Self {
         let args: Vec<String> = env::args().skip(1).collect();
-        let order = match &args[..] {
-            [workload, server, operations, flavour @ ..] if flavour.len() < 2 => {
-                workload.parse().ok().zip(operations.parse().ok()).map(|(workload, operations)| Self {
-                    workload,
-                    server: server.clone(),
-                    operations,
-                    flavour: flavour.first().cloned().unwrap_or_default(),
-                })
-            }
-            _ => None,
+        let parse = || {
+            let [name, server, operations, flavour @ ..] = &args[..] else { return None };
+            Some(Self {
+                workload: *Workload::ALL.iter().find(|workload| workload.name() == name)?,
+                server: server.clone(),
+                operations: operations.parse().ok()?,
+                flavour: flavour.first().cloned().unwrap_or_default(),
+            })
         };
-        order.unwrap_or_else(|| {
+        parse().unwrap_or_else(|| {
             let names: Vec<_> = Workload::ALL.iter().map(|workload| workload.name()).collect();
             eprintln!("usage: CLIENT {} HOST:PORT OPERATIONS [FLAVOUR]", names.join("|"));
             exit(2)
@@ -121,28 +112,14 @@ impl Order {
     pub fn warm_up(&self) -> usize {
         match self.workload {
             Workload::OneByOne => 2000,
-            Workload::Reads | Workload::Writes | Workload::Crowd | Workload::TlsReads => 20_000.min(self.operations),
-            Workload::BigReads
-            | Workload::BigReadsKept
-            | Workload::BigWrites
-            | Workload::TlsBigReads
-            | Workload::TlsBigWrites => 16,
-            Workload::Watches
-            | Workload::Idle
-            | Workload::Rewatch
-            | Workload::Tree
-            | Workload::Bundles
-            | Workload::Bulk
-            | Workload::Growth
-            | Workload::Reconnect
-            | Workload::Lock
-            | Workload::LockChain => 0,
+            workload if workload.is_large() => 16,
+            _ => 20_000.min(self.operations),
         }
     }
 
     /// Ends the program, because this client does not support the workload.
     pub fn refuse(&self) -> ! {
-        eprintln!("this client does not know how to do {}", self.workload);
+        eprintln!("this client does not know how to do {}", self.workload.name());
         exit(3)
     }
 }

@@ -49,27 +49,20 @@ pub(crate) struct Clients {
     pub(crate) found: Vec<Client>,
     /// The clients that cannot run, with the reason.
     pub(crate) missing: Vec<String>,
-    /// The names of all clients, selected or not.
-    known: Vec<String>,
 }
 
 use Workload::{
-    BigReads, BigReadsKept, BigWrites, Crowd, Idle, Lock, LockChain, OneByOne, Reads, Reconnect, Rewatch, TlsBigReads,
-    TlsBigWrites, TlsReads, Tree, Watches, Writes,
+    BigReads, BigWrites, Crowd, Idle, OneByOne, Reads, Rewatch, TlsBigReads, TlsBigWrites, TlsReads, Tree, Watches,
+    Writes,
 };
 
 const ALL: &[Workload] = Workload::ALL;
-/// All workloads except trees and recipes.
-const BY_BASELINE: &[Workload] = ALL.split_at(ALL.len() - 7).0;
-const PLAIN: &[Workload] =
-    &[OneByOne, Reads, Writes, Crowd, BigReads, BigReadsKept, BigWrites, Watches, Idle, Rewatch, Lock, LockChain];
+/// All workloads except those that need a real server.
+const BY_BASELINE: &[Workload] = ALL.split_at(ALL.len() - 4).0;
+const PLAIN: &[Workload] = &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle, Rewatch];
 const TLS: &[Workload] = &[TlsReads, TlsBigReads, TlsBigWrites];
-const FUTURES: &[Workload] =
-    &[OneByOne, Reads, Writes, Crowd, BigReads, BigReadsKept, BigWrites, Watches, Idle, Rewatch];
 const BLOCKING: &[Workload] = &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle];
-const BY_KAZOO: &[Workload] =
-    &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle, Rewatch, Tree, Reconnect];
-const FOREIGN: &[Workload] = BY_KAZOO.split_at(BY_KAZOO.len() - 2).0;
+const BY_KAZOO: &[Workload] = &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle, Rewatch, Tree];
 
 /// The libraries that Curator needs beside ZooKeeper's own client.
 pub(crate) const CURATOR: &[&str] =
@@ -81,17 +74,16 @@ pub(crate) const CURATOR: &[&str] =
 ///
 /// When an unknown client is selected.
 pub(crate) fn find(options: &Options) -> Outcome<Clients> {
-    let mut clients = Clients { found: Vec::new(), missing: Vec::new(), known: Vec::new() };
+    let mut candidates = Vec::new();
     let rust = [
         (BASELINE, "floor", &[""][..], Pace::Fast, BY_BASELINE),
-        ("bare", "floor", &["threads"], Pace::Fast, &[Crowd]),
         ("zk-blocking", "client-zk-blocking", &[""], Pace::Fast, PLAIN),
         ("zk-tokio", "client-zk-tokio", &["ct", "mt"], Pace::Fast, ALL),
         ("zk-async-std", "client-zk-async-std", &[""], Pace::Fast, PLAIN),
         ("tokio-rustls", "client-tokio-rustls", &[""], Pace::Fast, TLS),
-        ("zookeeper-client", "client-zookeeper-client", &["ct", "mt"], Pace::Middling, FUTURES),
-        ("tokio-zookeeper", "client-tokio-zookeeper", &["ct", "mt"], Pace::Middling, FUTURES),
-        ("zookeeper-async", "client-zookeeper-async", &["ct", "mt"], Pace::Middling, FUTURES),
+        ("zookeeper-client", "client-zookeeper-client", &["ct", "mt"], Pace::Middling, PLAIN),
+        ("tokio-zookeeper", "client-tokio-zookeeper", &["ct", "mt"], Pace::Middling, PLAIN),
+        ("zookeeper-async", "client-zookeeper-async", &["ct", "mt"], Pace::Middling, PLAIN),
         ("zookeeper", "client-zookeeper", &[""], Pace::Middling, BLOCKING),
     ];
     for (name, binary, flavours, pace, workloads) in rust {
@@ -105,55 +97,31 @@ pub(crate) fn find(options: &Options) -> Outcome<Clients> {
             };
             let program = program.exists().then(|| vec![program.display().to_string()]);
             let program = program.ok_or_else(|| format!("the program {binary} was not built"));
-            clients.take(options, name, program, |name, program| Client {
-                name,
-                program,
-                flavour,
-                pace,
-                threads,
-                workloads,
-            });
+            candidates.push((name, program, flavour, pace, threads, workloads));
         }
     }
     for (name, program, pace, workloads) in [
-        ("c", c(), Pace::Middling, FOREIGN),
-        ("java", java("Client", &[]), Pace::Middling, FOREIGN),
-        ("curator", java("Caches", CURATOR), Pace::Middling, &[Tree, Reconnect]),
+        ("c", c(), Pace::Middling, PLAIN),
+        ("java", java("Client", &[]), Pace::Middling, PLAIN),
+        ("curator", java("Caches", CURATOR), Pace::Middling, &[Tree]),
         ("kazoo", kazoo(), Pace::Slow, BY_KAZOO),
     ] {
-        clients.take(options, name.to_owned(), program, |name, program| Client {
-            name,
-            program,
-            flavour: "",
-            pace,
-            threads: Threads::Many,
-            workloads,
-        });
+        candidates.push((name.to_owned(), program, "", pace, Threads::Many, workloads));
     }
-    clients.known.push(Variant::Plain.client().to_owned());
-    match options.clients.iter().find(|name| !clients.known.contains(name)) {
-        Some(unknown) => Err(format!("no client {unknown:?}; there are {}", clients.known.join(", ")).into()),
-        None => Ok(clients),
-    }
-}
 
-impl Clients {
-    fn take(
-        &mut self,
-        options: &Options,
-        name: String,
-        program: Result<Vec<String>, String>,
-        make: impl FnOnce(String, Vec<String>) -> Client,
-    ) {
-        self.known.push(name.clone());
-        if !options.clients.is_empty() && !options.clients.contains(&name) {
-            return;
-        }
+    let known: Vec<&str> = candidates.iter().map(|(name, ..)| name.as_str()).chain([Variant::Plain.client()]).collect();
+    if let Some(unknown) = options.clients.iter().find(|name| !known.contains(&name.as_str())) {
+        return Err(format!("no client {unknown:?}; there are {}", known.join(", ")).into());
+    }
+    candidates.retain(|(name, ..)| options.clients.is_empty() || options.clients.contains(name));
+    let mut clients = Clients { found: Vec::new(), missing: Vec::new() };
+    for (name, program, flavour, pace, threads, workloads) in candidates {
         match program {
-            Ok(program) => self.found.push(make(name, program)),
-            Err(why) => self.missing.push(format!("{name} ({why})")),
+            Ok(program) => clients.found.push(Client { name, program, flavour, pace, threads, workloads }),
+            Err(why) => clients.missing.push(format!("{name} ({why})")),
         }
     }
+    Ok(clients)
 }
 
 /// Returns the folder with this program and the clients.
@@ -161,12 +129,12 @@ pub(crate) fn binaries() -> PathBuf {
     env::current_exe().ok().and_then(|program| Some(program.parent()?.to_owned())).unwrap_or_default()
 }
 
-pub(crate) fn sources() -> PathBuf {
+fn sources() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients")
 }
 
 /// Runs a build command. The error contains its output.
-pub(crate) fn make(command: &mut Command) -> Result<(), String> {
+fn make(command: &mut Command) -> Result<(), String> {
     let name = command.get_program().display().to_string();
     let output = command.output().map_err(|error| format!("{name}: {error}"))?;
     if output.status.success() {

@@ -2,23 +2,20 @@
 //!
 //! `bench/run` builds everything first. Arguments: `--rounds N`, `--workloads latency,reads`,
 //! `--clients baseline,zk-tokio-ct`, `--out FOLDER`, `--scale X` (for fewer operations: 0.1),
-//! `--counts` (system calls, allocations and instructions too), `--real` (against a real ZooKeeper
-//! instead), `--draw` (draws and prints again what is in the folder, and measures nothing).
+//! `--real` (against a real ZooKeeper instead), `--draw` (draws and prints again what is in the
+//! folder, and measures nothing).
 
 mod clients;
 mod contention;
-mod counts;
-mod machine;
 mod options;
 mod plan;
 mod plot;
-mod reconnect;
 mod results;
 mod round;
 mod servers;
 mod table;
 
-use std::{error::Error, fs};
+use std::{error::Error, fs, process::Command, thread};
 
 use crate::{options::Options, results::Results};
 
@@ -32,7 +29,7 @@ fn main() -> Outcome<()> {
     let mut results = if path.exists() { Results::read(&path)? } else { Results::default() };
     if !options.only_draws && !plans.is_empty() {
         let clients = clients::find(&options)?;
-        results.machine = machine::describe();
+        results.machine = describe_machine();
         for client in &clients.missing {
             println!("not measured: {}", client);
         }
@@ -40,11 +37,6 @@ fn main() -> Outcome<()> {
         for plan in plans {
             let measured = round::measure(plan, &clients.found, &options)?;
             results.take(plan.name, measured);
-            if options.counts {
-                for (client, counts) in counts::measure(plan, &clients.found, &options)? {
-                    results.add(plan.name, &client, counts);
-                }
-            }
             // Saves the results so far, in case a later workload fails.
             results.write(&path)?;
         }
@@ -53,7 +45,7 @@ fn main() -> Outcome<()> {
     let rows = contention::rows::selected(&options);
     if !options.only_draws && !rows.is_empty() {
         let bench = contention::Bench::start(&options)?;
-        results.machine = machine::describe();
+        results.machine = describe_machine();
         for row in rows {
             results.take(row.name, bench.measure(row, &options)?);
             results.write(&path)?;
@@ -64,4 +56,16 @@ fn main() -> Outcome<()> {
     fs::write(path.with_extension("md"), table)?;
     plot::draw(&results, &options.out, options.is_real)?;
     Ok(())
+}
+
+/// Returns a line about the machine.
+fn describe_machine() -> String {
+    let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model =
+        cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": ")).map_or("", |(_, name)| name);
+    let system = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let rust = Command::new("rustc").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
+    let rust = String::from_utf8_lossy(&rust);
+    let count = thread::available_parallelism().map_or(1, usize::from);
+    format!("{count} cores of {model}, Linux {}, {}", system.trim(), rust.trim())
 }

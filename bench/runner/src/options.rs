@@ -12,7 +12,6 @@ pub(crate) struct Options {
     pub(crate) clients: Vec<String>,
     pub(crate) out: PathBuf,
     pub(crate) scale: f64,
-    pub(crate) counts: bool,
     pub(crate) is_real: bool,
     pub(crate) only_draws: bool,
 }
@@ -25,7 +24,6 @@ impl Options {
             clients: Vec::new(),
             out: PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../results"),
             scale: 1.0,
-            counts: false,
             is_real: false,
             only_draws: false,
         };
@@ -39,7 +37,6 @@ impl Options {
                 "--clients" => options.clients = list(value()?),
                 "--out" => options.out = value()?.into(),
                 "--scale" => options.scale = value()?.parse()?,
-                "--counts" => options.counts = true,
                 "--real" => options.is_real = true,
                 "--draw" => options.only_draws = true,
                 _ => return Err(format!("what is {name}?").into()),
@@ -50,24 +47,20 @@ impl Options {
 }
 
 /// Returns the name of a workload or client, given that name or an alias.
-pub(crate) fn current_name(name: &str) -> String {
+fn current_name(name: &str) -> String {
     let name = match name {
         "w1" => "latency",
         "w2" => "reads",
         "w3" => "writes",
         "w4" => "tasks",
         "w5" => "large-reads",
-        "w5-kept" => "large-reads-kept",
         "w5-writes" => "large-writes",
         "w6" => "watches",
         "w7" => "idle",
         "w8" => "rewatch",
-        "w8-5000" => "rewatch-5000",
         "w9-reads" => "tls-reads",
         "w9-big" => "tls-large-reads",
         "w9-big-writes" => "tls-large-writes",
-        "w10" => "lock",
-        "w10-chain" => "lock-chain",
         "floor" => "baseline",
         name => name,
     };

@@ -134,15 +134,6 @@ pub(crate) const PLANS: &[Plan] = &[
         metrics: PAYLOADS,
     },
     Plan {
-        name: "large-reads-kept",
-        title: "Large reads, kept: every payload stays in memory",
-        workload: Workload::BigReadsKept,
-        operations: 800,
-        slow_operations: 200,
-        placement: Placement::Apart,
-        metrics: PAYLOADS,
-    },
-    Plan {
         name: "large-writes",
         title: "Large writes: 512 kB, 8 in flight",
         workload: Workload::BigWrites,
@@ -184,15 +175,6 @@ pub(crate) const PLANS: &[Plan] = &[
         workload: Workload::Rewatch,
         operations: 100_000,
         slow_operations: 20_000,
-        placement: Placement::Apart,
-        metrics: REWATCHED,
-    },
-    Plan {
-        name: "rewatch-5000",
-        title: "Rewatch: 5000 watches, the server closes the connection",
-        workload: Workload::Rewatch,
-        operations: 5000,
-        slow_operations: 5000,
         placement: Placement::Apart,
         metrics: REWATCHED,
     },
@@ -259,41 +241,6 @@ pub(crate) const PLANS: &[Plan] = &[
             metric("group", "Group", 2),
         ],
     },
-    Plan {
-        name: "reconnect",
-        title: "Reconnect: 50 sessions with a cache of 2000 nodes each, the server restarts",
-        workload: Workload::Reconnect,
-        operations: 2000,
-        slow_operations: 2000,
-        placement: Placement::Free,
-        metrics: &[
-            metric("ready_ms", "ms until all caches are ready", 0),
-            metric("server_cpu_ms", "CPU ms of the server", 0),
-            metric("requests", "requests", 0),
-            metric("caches", "complete caches", 0),
-        ],
-    },
-    Plan {
-        name: "lock",
-        title: "Lock: no contention; the server answers 5 ms late",
-        workload: Workload::Lock,
-        operations: 50,
-        slow_operations: 20,
-        placement: Placement::Free,
-        metrics: &[
-            metric("acquire_round_trips", "round trips to acquire", 2),
-            metric("release_round_trips", "round trips to release", 2),
-        ],
-    },
-    Plan {
-        name: "lock-chain",
-        title: "Lock chain: 100 contenders pass a lock on; the server answers 5 ms late",
-        workload: Workload::LockChain,
-        operations: 100,
-        slow_operations: 100,
-        placement: Placement::Free,
-        metrics: &[metric("handover_round_trips", "round trips to pass it on", 2)],
-    },
 ];
 
 impl Plan {
@@ -312,10 +259,7 @@ impl Plan {
         // The result per watch depends on the number of watches, so all but the slowest clients use
         // the same number.
         let is_fixed = matches!(self.workload, Workload::Watches | Workload::Rewatch | Workload::Idle);
-        if matches!(
-            self.workload,
-            Workload::Tree | Workload::Bundles | Workload::Bulk | Workload::Growth | Workload::Reconnect
-        ) {
+        if self.workload.needs_real_server() {
             return ((self.operations as f64 * options.scale) as usize).max(TREE_CHILDREN + 1);
         }
         let operations = match (pace, options.is_real) {
@@ -335,9 +279,9 @@ impl Plan {
 ///
 /// When an unknown workload is selected.
 pub(crate) fn plans(options: &Options) -> Outcome<Vec<&'static Plan>> {
-    let is_possible = |plan: &&Plan| match plan.family() {
-        "bundles" | "tree" | "bulk" | "growth" | "reconnect" => options.is_real,
-        name => !options.is_real || matches!(name, "latency" | "reads" | "writes" | "tasks"),
+    let is_possible = |plan: &&Plan| {
+        matches!(plan.name, "latency" | "reads" | "writes" | "tasks")
+            || plan.workload.needs_real_server() == options.is_real
     };
     let mut plans: Vec<_> = PLANS.iter().filter(is_possible).collect();
     let mut known: Vec<_> = plans.iter().map(|plan| plan.name).collect();

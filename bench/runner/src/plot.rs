@@ -3,9 +3,11 @@
 use std::{fmt::Write, fs, path::Path};
 
 use crate::{
-    Outcome, contention,
+    Outcome,
+    clients::BASELINE,
+    contention,
     plan::find,
-    results::{Results, is_baseline, is_ours},
+    results::{Results, is_ours},
 };
 
 const WIDTH: f64 = 760.0;
@@ -21,57 +23,29 @@ pub(crate) const STYLE: &str = "text{font:13px system-ui,sans-serif;fill:#24292f
 @media(prefers-color-scheme:dark){text{fill:#e6edf3}.note{fill:#9198a1}.ours{fill:#4493f8}.peer{fill:#6e7681}.baseline{fill:#d29922}\
 .range{stroke:#e6edf3}}";
 
-/// What a picture shows.
-struct Subject {
-    workload: &'static str,
-    /// The index of the metric among those of the workload.
-    metric: usize,
-    /// Whether a higher number is better.
-    is_more_better: bool,
-}
-
-const fn less(workload: &'static str) -> Subject {
-    Subject { workload, metric: 0, is_more_better: false }
-}
-
-/// With a real server, most processor time is the server's, so these pictures show how many
-/// operations it answers in a second.
-const fn rate(workload: &'static str) -> Subject {
-    Subject { workload, metric: 1, is_more_better: true }
-}
-
-const FAST_SERVER: [Subject; 8] = [
-    less("latency"),
-    less("reads"),
-    less("writes"),
-    less("tasks"),
-    less("large-reads"),
-    less("watches"),
-    less("idle"),
-    less("rewatch"),
-];
-const REAL_SERVER: [Subject; 5] = [less("tree-1ms"), less("bulk"), less("reconnect"), rate("reads"), rate("tasks")];
-
-/// Draws all results.
+/// Draws the pictures that the pages show.
 pub(crate) fn draw(results: &Results, folder: &Path, is_real: bool) -> Outcome<()> {
-    let (subjects, prefix) = if is_real { (&REAL_SERVER[..], "real-") } else { (&FAST_SERVER[..], "") };
-    for subject in subjects {
-        if let Some(picture) = picture(results, subject) {
-            fs::write(folder.join(format!("{prefix}{}.svg", subject.workload)), picture)?;
+    let pictures = if is_real {
+        vec![
+            ("real-tree-1ms.svg", bars(results, "tree-1ms")),
+            ("real-contention.svg", contention::report::picture(results)),
+        ]
+    } else {
+        vec![("reads.svg", bars(results, "reads"))]
+    };
+    for (name, picture) in pictures {
+        if let Some(picture) = picture {
+            fs::write(folder.join(name), picture)?;
         }
-    }
-    if let Some(picture) = contention::report::picture(results) {
-        fs::write(folder.join(format!("{prefix}contention.svg")), picture)?;
     }
     Ok(())
 }
 
-/// Returns bars on a logarithmic scale, the best on top, with lines from the lowest to the highest
-/// value.
-fn picture(results: &Results, subject: &Subject) -> Option<String> {
-    let name = subject.workload;
+/// Returns bars of a workload's first metric on a logarithmic scale, the best on top, with lines
+/// from the lowest to the highest value.
+fn bars(results: &Results, name: &str) -> Option<String> {
     let plan = find(name)?;
-    let metric = plan.metrics[subject.metric];
+    let metric = plan.metrics[0];
     let mut bars: Vec<_> = results
         .clients(name)
         .filter_map(|client| Some((client, results.spread(name, client, metric.key)?)))
@@ -82,10 +56,6 @@ fn picture(results: &Results, subject: &Subject) -> Option<String> {
     }
     bars.sort_by(|(_, a), (_, b)| a.median.total_cmp(&b.median));
     let least = bars.iter().map(|(_, spread)| spread.least).reduce(f64::min)?.max(f64::MIN_POSITIVE);
-    if subject.is_more_better {
-        bars.reverse();
-    }
-    let better = if subject.is_more_better { "more" } else { "less" };
     let most = bars.iter().map(|(_, spread)| spread.most).fold(least, f64::max);
     // The axis has whole decades, and the smallest bar must be visible.
     let (first, last) = ((least / 1.5).log10().floor(), most.log10().ceil());
@@ -99,7 +69,7 @@ fn picture(results: &Results, subject: &Subject) -> Option<String> {
         plan.title
     );
     _ = write!(svg, "<text class=\"title\" x=\"8\" y=\"22\">{}</text>", plan.title);
-    _ = write!(svg, "<text class=\"note\" x=\"8\" y=\"44\">{}, logarithmic: {better} is better</text>", metric.title);
+    _ = write!(svg, "<text class=\"note\" x=\"8\" y=\"44\">{}, logarithmic: less is better</text>", metric.title);
     let bottom = height - 26.0;
     for decade in first as i32..=last as i32 {
         let value = 10_f64.powi(decade);
@@ -118,7 +88,7 @@ fn picture(results: &Results, subject: &Subject) -> Option<String> {
     for (index, (client, spread)) in bars.iter().enumerate() {
         let y = TOP + STEP * index as f64;
         let class = match *client {
-            client if is_baseline(client) => "baseline",
+            BASELINE => "baseline",
             client if is_ours(client) => "ours",
             _ => "peer",
         };

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use serde_json::{Map, Value, json};
 
-use crate::{Outcome, clients::BASELINE, options::current_name, round::Samples};
+use crate::{Outcome, clients::BASELINE, round::Samples};
 
 #[derive(Default)]
 pub(crate) struct Results {
@@ -28,22 +28,9 @@ impl Results {
         for (client, reported) in measured {
             let row = self.rows.entry(workload.to_owned()).or_default();
             match row.iter_mut().find(|(name, _)| *name == client) {
-                // Counts are not measured each time, so earlier ones stay.
-                Some((_, old)) if !reported.is_empty() => {
-                    old.retain(|name, _| name.ends_with("_per_op") && !reported.contains_key(name));
-                    old.extend(reported);
-                }
-                Some((_, old)) => old.clear(),
+                Some((_, old)) => *old = reported,
                 None => row.push((client, reported)),
             }
-        }
-    }
-
-    /// Adds counts.
-    pub(crate) fn add(&mut self, workload: &str, client: &str, counts: Samples) {
-        let row = self.rows.entry(workload.to_owned()).or_default();
-        if let Some((_, reported)) = row.iter_mut().find(|(name, _)| name == client) {
-            reported.extend(counts);
         }
     }
 
@@ -62,21 +49,10 @@ impl Results {
         Some(Spread { median: f64::midpoint(low, high), least, most })
     }
 
-    /// Returns a client's median as a multiple of the baseline's.
-    pub(crate) fn times_baseline(&self, workload: &str, client: &str, metric: &str) -> Option<f64> {
-        // The baseline for kept payloads is the one for dropped payloads, so that the cost of
-        // keeping them shows, also for the baseline itself.
-        let baseline_of = if workload == "large-reads-kept" { "large-reads" } else { workload };
-        let baseline = self.spread(baseline_of, BASELINE, metric)?.median;
-        let own = self.spread(workload, client, metric)?.median;
-        (baseline > 0.0).then_some(own / baseline)
-    }
-
-    /// Returns the client of another project with the lowest value of a metric.
-    pub(crate) fn best_peer(&self, workload: &str, metric: &str) -> Option<(&str, f64)> {
-        let peers = self.clients(workload).filter(|client| !is_ours(client) && !is_baseline(client));
-        let numbers = peers.filter_map(|client| Some((client, self.spread(workload, client, metric)?.median)));
-        numbers.min_by(|(_, a), (_, b)| a.total_cmp(b))
+    /// Returns the lowest median of a metric among the clients of other projects.
+    pub(crate) fn best_peer(&self, workload: &str, metric: &str) -> Option<f64> {
+        let peers = self.clients(workload).filter(|client| !is_ours(client) && *client != BASELINE);
+        peers.filter_map(|client| Some(self.spread(workload, client, metric)?.median)).reduce(f64::min)
     }
 
     pub(crate) fn read(path: &Path) -> Outcome<Self> {
@@ -92,9 +68,9 @@ impl Results {
                 let reported = reported.as_object().into_iter().flatten();
                 let numbers =
                     |values: &Value| values.as_array().into_iter().flatten().filter_map(Value::as_f64).collect();
-                (current_name(client), reported.map(|(metric, values)| (metric.clone(), numbers(values))).collect())
+                (client.clone(), reported.map(|(metric, values)| (metric.clone(), numbers(values))).collect())
             });
-            results.rows.insert(current_name(workload), row.collect());
+            results.rows.insert(workload.clone(), row.collect());
         }
         Ok(results)
     }
@@ -113,11 +89,6 @@ impl Results {
         fs::write(path, serde_json::to_string_pretty(&value)?)?;
         Ok(())
     }
-}
-
-/// Returns whether it is one of the baseline programs, not a client.
-pub(crate) fn is_baseline(client: &str) -> bool {
-    matches!(client, BASELINE | "bare-threads")
 }
 
 /// Returns whether a client belongs to this project.

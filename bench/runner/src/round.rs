@@ -12,8 +12,7 @@ use crate::{
     clients::{Client, Pace, Threads},
     options::Options,
     plan::{Placement, Plan},
-    reconnect,
-    servers::{DELAY, Server, certificate, on_cores},
+    servers::{Server, certificate},
 };
 
 /// The numbers that a client has printed, by name, one for each round.
@@ -27,7 +26,7 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
     let clients: Vec<&Client> = clients.iter().filter(|client| client.does(plan.workload)).collect();
     let mut results: Vec<(String, Samples)> =
         clients.iter().map(|client| (client.name.clone(), Samples::new())).collect();
-    let has_tree = matches!(plan.workload, Workload::Tree | Workload::Bundles | Workload::Reconnect);
+    let has_tree = matches!(plan.workload, Workload::Tree | Workload::Bundles);
     let tree = if has_tree { plan.operations(Pace::Fast, options) } else { 0 };
     let real = if options.is_real { Some(Server::start_real(tree, plan.delay())?) } else { None };
     for round in 0..options.rounds {
@@ -36,16 +35,8 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
             let client = clients[index];
             let fresh = if real.is_some() { None } else { Some(Server::start(plan)?) };
             let server = fresh.as_ref().or(real.as_ref()).ok_or("there is a server")?;
-            let mut command = Command::new("timeout");
-            command.arg(LIMIT_S).args(words(plan, client)).args(arguments(plan, client, server, options, 1));
             eprintln!("{} {} {}/{}", plan.name, client.name, round + 1, options.rounds);
-            let reported = match server {
-                Server::Real(server, _) if plan.workload == Workload::Reconnect => {
-                    reconnect::run(&mut command, server)?
-                }
-                _ => run(&mut command)?,
-            };
-            for (name, value) in reported {
+            for (name, value) in run(plan, client, server, options)? {
                 results[index].1.entry(name).or_default().push(value);
             }
         }
@@ -53,42 +44,24 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
     Ok(results)
 }
 
-/// Returns the commands that wrap that of the client.
-fn words(plan: &Plan, client: &Client) -> Vec<String> {
+/// Runs a client, and reads the numbers that it prints. A client that fails has none.
+fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Outcome<Vec<(String, f64)>> {
     let cores = match (plan.placement, client.threads) {
         (Placement::Together, _) | (Placement::Apart, Threads::One) => "0",
         (Placement::Apart, Threads::Many) | (Placement::Free, _) => "0,1",
     };
-    let pinned = on_cores(cores);
-    let mut words = vec![pinned.get_program().display().to_string()];
-    words.extend(pinned.get_args().map(|arg| arg.display().to_string()));
-    words
-}
-
-/// Returns the command line of a client, for a multiple of the usual number of operations.
-pub(crate) fn arguments(plan: &Plan, client: &Client, server: &Server, options: &Options, times: usize) -> Vec<String> {
-    let operations = plan.operations(client.pace, options) * times;
-    let mut words = client.program.clone();
-    words.extend([plan.workload.name().to_owned(), server.address(plan.workload), operations.to_string()]);
-    words.extend((!client.flavour.is_empty()).then(|| client.flavour.to_owned()));
-    words
-}
-
-/// Reads the numbers that a client has printed.
-pub(crate) fn numbers(reported: &str) -> Vec<(String, f64)> {
-    let pairs = reported.lines().filter_map(|line| line.split_once(' '));
-    pairs.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect()
-}
-
-/// Runs a client, and reads the numbers that it prints. A client that fails has none.
-pub(crate) fn run(command: &mut Command) -> Outcome<Vec<(String, f64)>> {
-    let (certificate, _) = certificate()?;
-    command.env("BENCH_CERTIFICATE", certificate).env("BENCH_DELAY_MS", DELAY.as_millis().to_string());
-    let output = command.stdin(Stdio::null()).stderr(Stdio::piped()).output()?;
+    let operations = plan.operations(client.pace, options).to_string();
+    let mut command = Command::new("timeout");
+    command.args([LIMIT_S, "taskset", "-c", cores]).args(&client.program);
+    command.args([plan.workload.name(), &server.address(plan.workload), &operations]);
+    command.args((!client.flavour.is_empty()).then_some(client.flavour));
+    let output = command.env("BENCH_CERTIFICATE", certificate()?.0).stdin(Stdio::null()).output()?;
     if !output.status.success() {
         let error_text = String::from_utf8_lossy(&output.stderr);
         eprintln!("  {}: {}", output.status, error_text.lines().next().unwrap_or_default());
         return Ok(Vec::new());
     }
-    Ok(numbers(&String::from_utf8(output.stdout)?))
+    let reported = String::from_utf8(output.stdout)?;
+    let pairs = reported.lines().filter_map(|line| line.split_once(' '));
+    Ok(pairs.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect())
 }

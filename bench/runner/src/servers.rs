@@ -10,7 +10,7 @@ use std::{
 
 use bench_harness::{BIG, BIG_BYTES, NODES, SMALL, SMALL_DATA, Workload, tree_paths};
 use zk_blocking::{Wait, recipes::BulkWrites, request::Op};
-use zk_testing::{TestServer, ensemble};
+use zk_testing::ensemble;
 
 use crate::{
     Outcome,
@@ -19,27 +19,19 @@ use crate::{
     plan::{Placement, Plan},
 };
 
-/// The delay of each reply when round trips are counted.
-pub(crate) const DELAY: Duration = Duration::from_millis(5);
-
 /// A server, for as long as it is needed.
 pub(crate) enum Server {
     Ours { process: Child, plain: String, secure: String },
-    InMemory(TestServer),
     Real(Box<ensemble::Server>, Option<DelayingProxy>),
 }
 
 impl Server {
     /// Starts the server that a workload needs.
     pub(crate) fn start(plan: &Plan) -> Outcome<Self> {
-        if matches!(plan.workload, Workload::Lock | Workload::LockChain) {
-            let server = TestServer::start()?;
-            server.delay_replies(DELAY);
-            return Ok(Self::InMemory(server));
-        }
         let (certificate, key) = certificate()?;
         let core = if plan.placement == Placement::Together { "0" } else { "1" };
-        let mut command = on_cores(core);
+        let mut command = Command::new("taskset");
+        command.args(["-c", core]);
         command.arg(binaries().join("bench-server")).arg(certificate).arg(key).stdout(Stdio::piped());
         let mut process = command.spawn()?;
         let mut line = String::new();
@@ -68,13 +60,8 @@ impl Server {
 
     pub(crate) fn address(&self, workload: Workload) -> String {
         match self {
-            Self::Ours { secure, .. }
-                if matches!(workload, Workload::TlsReads | Workload::TlsBigReads | Workload::TlsBigWrites) =>
-            {
-                secure.clone()
-            }
+            Self::Ours { secure, .. } if workload.is_tls() => secure.clone(),
             Self::Ours { plain, .. } => plain.clone(),
-            Self::InMemory(server) => server.connect_string(),
             Self::Real(server, None) => server.connect_string(),
             Self::Real(_, Some(proxy)) => proxy.address().to_string(),
         }
@@ -95,13 +82,6 @@ pub(crate) fn real_server() -> Outcome<ensemble::Server> {
     // Servers for tests have a small heap and no optimizing compiler. The watches of other clients'
     // caches do not fit that heap. These options override the command line's.
     Ok(ensemble::Builder::new().env("_JAVA_OPTIONS", "-Xmx2g -XX:TieredStopAtLevel=4").start()?)
-}
-
-/// Returns a command that may only run on these cores.
-pub(crate) fn on_cores(cores: &str) -> Command {
-    let mut command = Command::new("taskset");
-    command.args(["-c", cores]);
-    command
 }
 
 /// Returns the paths of a certificate for localhost and of its key. Creates them if they are

@@ -8,16 +8,18 @@
 mod frames;
 mod replies;
 mod state;
-mod tls;
 
 use std::{
     env,
     error::Error,
-    io::{self, Read, Write},
+    fs::File,
+    io::{self, BufReader, Read, Write},
     net::{TcpListener, TcpStream},
     sync::Arc,
     thread,
 };
+
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::{
     frames::Frames,
@@ -34,12 +36,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut addresses = listener.local_addr()?.to_string();
     let args: Vec<String> = env::args().skip(1).collect();
     if let [certificate, key] = &args[..] {
-        let secure = tls::config(certificate, key)?;
+        let secure = tls_config(certificate, key)?;
         let listener = TcpListener::bind("127.0.0.1:0")?;
         addresses = format!("{addresses} {}", listener.local_addr()?);
         let state = state.clone();
         thread::spawn(move || {
-            accept(&listener, &state, move |stream, state| tls::serve(stream, secure.clone(), state));
+            accept(&listener, &state, move |stream, state| serve_tls(stream, secure.clone(), state));
         });
     }
     println!("{addresses}");
@@ -86,4 +88,19 @@ fn serve(stream: &mut (impl Read + Write), state: &State) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn tls_config(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, Box<dyn Error>> {
+    let certificates =
+        rustls_pemfile::certs(&mut BufReader::new(File::open(certificate)?)).collect::<Result<_, _>>()?;
+    let key =
+        rustls_pemfile::private_key(&mut BufReader::new(File::open(key)?))?.ok_or("there is no key in the file")?;
+    Ok(Arc::new(ServerConfig::builder().with_no_client_auth().with_single_cert(certificates, key)?))
+}
+
+fn serve_tls(stream: TcpStream, config: Arc<ServerConfig>, state: &State) -> io::Result<()> {
+    let mut connection = ServerConnection::new(config).map_err(io::Error::other)?;
+    // With the default limit, a batch of replies would be written in pieces of 64 kB.
+    connection.set_buffer_limit(None);
+    serve(&mut StreamOwned::new(connection, stream), state)
 }

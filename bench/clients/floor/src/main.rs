@@ -1,9 +1,6 @@
 //! The baseline: a program that writes prepared requests to a blocking socket and counts the
 //! replies, without decoding them. Over TLS, it shows the cost of rustls for the same bytes.
 
-mod requests;
-mod threads;
-mod tls;
 mod wire;
 
 use std::{
@@ -13,9 +10,9 @@ use std::{
 };
 
 use bench_harness::{
-    BIG, BIG_BYTES, BIG_WINDOW, DROP, FIRE, IDLE_TIMEOUT_MS, Latencies, Measure, NODES, Order, PINGS, REWATCHED, SMALL,
-    SMALL_DATA, TASKS, WINDOW, Workload, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count,
-    watched_path,
+    BIG, BIG_DATA, BIG_WINDOW, DROP, FIRE, IDLE_TIMEOUT_MS, Measure, NODES, Order, PINGS, REWATCHED, SMALL, SMALL_DATA,
+    TASKS, WINDOW, Workload, blocking, cpu_time, print_metric, raise_file_limit, requests, resident_bytes,
+    thread_count, watched_path,
 };
 
 use crate::wire::Wire;
@@ -26,92 +23,28 @@ const PATHS_A_FRAME: usize = 5900;
 fn main() -> io::Result<()> {
     let order = Order::from_args();
     match order.workload {
-        Workload::OneByOne => one_by_one(&order),
-        Workload::Reads => windowed(&order, &reads_of_nodes(), WINDOW),
-        Workload::Crowd if order.flavour == "threads" => threads::run(&order, &reads_of_nodes()),
-        Workload::Crowd => windowed(&order, &reads_of_nodes(), TASKS),
-        Workload::Writes => windowed(&order, &requests::set_data(SMALL, &SMALL_DATA), WINDOW),
-        Workload::BigReads => big(&order, &requests::get_data(BIG, false)),
-        Workload::BigReadsKept => big_kept(&order),
-        Workload::BigWrites => big(&order, &requests::set_data(BIG, &vec![b'z'; BIG_BYTES])),
         Workload::Watches => watches(&order),
         Workload::Idle => idle(&order),
         Workload::Rewatch => rewatch(&order),
-        Workload::TlsReads => {
-            let mut wire = Wire::handshake(tls::connect(&order.server)?)?;
-            run_window(&mut wire, &order, &reads_of_nodes(), WINDOW)
-        }
-        Workload::TlsBigReads => {
-            let mut wire = Wire::handshake(tls::connect(&order.server)?)?;
-            run_big(&mut wire, &order, &requests::get_data(BIG, false))
-        }
-        Workload::TlsBigWrites => {
-            let mut wire = Wire::handshake(tls::connect(&order.server)?)?;
-            run_big(&mut wire, &order, &requests::set_data(BIG, &vec![b'z'; BIG_BYTES]))
-        }
-        Workload::Tree
-        | Workload::Bundles
-        | Workload::Bulk
-        | Workload::Growth
-        | Workload::Reconnect
-        | Workload::Lock
-        | Workload::LockChain => order.refuse(),
+        workload if workload.is_tls() => Wire::connect_tls(&order.server).map(|wire| calls(wire, &order)),
+        _ => Wire::connect(&order.server).map(|wire| calls(wire, &order)),
     }
 }
 
-fn reads_of_nodes() -> Vec<u8> {
-    NODES.iter().flat_map(|path| requests::get_data(path, false)).collect()
-}
-
-fn one_by_one(order: &Order) -> io::Result<()> {
-    let mut wire = Wire::connect(&order.server)?;
-    let request = requests::get_data(SMALL, false);
-    wire.window(&request, order.warm_up(), 1)?;
-    let mut latencies = Latencies::with_capacity(order.operations);
-    let measure = Measure::begin();
-    for _ in 0..order.operations {
-        let began = Instant::now();
-        wire.window(&request, 1, 1)?;
-        latencies.note(began.elapsed());
-    }
-    measure.print_per_operation(order.operations);
-    latencies.print_metric();
-    Ok(())
-}
-
-fn windowed(order: &Order, request: &[u8], window: usize) -> io::Result<()> {
-    run_window(&mut Wire::connect(&order.server)?, order, request, window)
-}
-
-fn run_window<S: Read + Write>(wire: &mut Wire<S>, order: &Order, request: &[u8], window: usize) -> io::Result<()> {
-    wire.window(request, order.warm_up(), window)?;
-    let measure = Measure::begin();
-    wire.window(request, order.operations, window)?;
-    measure.print_per_operation(order.operations);
-    Ok(())
-}
-
-fn big(order: &Order, request: &[u8]) -> io::Result<()> {
-    run_big(&mut Wire::connect(&order.server)?, order, request)
-}
-
-/// As [`big`], but each reply gets memory of its own, which shows what the system takes for new
-/// memory.
-fn big_kept(order: &Order) -> io::Result<()> {
-    let mut wire = Wire::connect_small(&order.server)?;
-    let measure = Measure::begin();
-    let kept = wire.keep_all(&requests::get_data(BIG, false), order.operations, BIG_WINDOW)?;
-    measure.print_per_megabyte(order.operations * BIG_BYTES);
-    assert!(kept.iter().all(|reply| reply.len() >= BIG_BYTES), "a payload is short");
-    Ok(())
-}
-
-fn run_big<S: Read + Write>(wire: &mut Wire<S>, order: &Order, request: &[u8]) -> io::Result<()> {
-    wire.window(request, order.warm_up(), BIG_WINDOW)?;
-    let measure = Measure::begin();
-    wire.window(request, order.operations, BIG_WINDOW)?;
-    measure.print_per_megabyte(order.operations * BIG_BYTES);
-    Ok(())
+/// Measures a workload of reads or writes.
+fn calls<S: Read + Write>(mut wire: Wire<S>, order: &Order) {
+    let reads_of_nodes = || NODES.iter().flat_map(|path| requests::get_data(path, false)).collect();
+    let (bytes, window) = match order.workload {
+        Workload::OneByOne => (requests::get_data(SMALL, false), 1),
+        Workload::Reads | Workload::TlsReads => (reads_of_nodes(), WINDOW),
+        Workload::Crowd => (reads_of_nodes(), TASKS),
+        Workload::Writes => (requests::set_data(SMALL, &SMALL_DATA), WINDOW),
+        Workload::BigReads | Workload::TlsBigReads => (requests::get_data(BIG, false), BIG_WINDOW),
+        Workload::BigWrites | Workload::TlsBigWrites => (requests::set_data(BIG, &BIG_DATA), BIG_WINDOW),
+        _ => order.refuse(),
+    };
+    let mut run = |count| wire.window(&bytes, count, window).expect("the server answers");
+    if window == 1 { blocking::one_by_one(order, || run(1)) } else { blocking::measure(order, run) }
 }
 
 fn watches(order: &Order) -> io::Result<()> {

@@ -1,11 +1,15 @@
 //! A connection that counts replies.
 
 use std::{
-    io::{self, Read, Write},
+    env,
+    fs::File,
+    io::{self, BufReader, Read, Write},
     net::TcpStream,
+    sync::Arc,
 };
 
-use crate::requests;
+use bench_harness::requests;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, pki_types::ServerName};
 
 const ROOM: usize = 4 << 20;
 const LITTLE_ROOM: usize = 64;
@@ -18,7 +22,7 @@ pub(crate) struct Wire<S> {
 
 /// Finds the ends of replies.
 #[derive(Default)]
-pub(crate) struct Frames {
+struct Frames {
     /// The number of missing bytes of the current reply, with its length field as far as it is
     /// known.
     missing: usize,
@@ -28,29 +32,41 @@ pub(crate) struct Frames {
 
 impl Wire<TcpStream> {
     pub(crate) fn connect(server: &str) -> io::Result<Self> {
-        Self::handshake(open(server)?)
+        Self::handshake(open(server)?, ROOM)
     }
 
     /// Connects with small buffers.
     pub(crate) fn connect_small(server: &str) -> io::Result<Self> {
-        Self::greet_with(open(server)?, LITTLE_ROOM)
+        Self::handshake(open(server)?, LITTLE_ROOM)
     }
 }
 
-pub(crate) fn open(server: &str) -> io::Result<TcpStream> {
+impl Wire<StreamOwned<ClientConnection, TcpStream>> {
+    /// Connects by TLS, and trusts the runner's certificate.
+    pub(crate) fn connect_tls(server: &str) -> io::Result<Self> {
+        let path = env::var_os("BENCH_CERTIFICATE").ok_or(io::ErrorKind::NotFound)?;
+        let mut roots = RootCertStore::empty();
+        for certificate in rustls_pemfile::certs(&mut BufReader::new(File::open(path)?)) {
+            roots.add(certificate?).map_err(io::Error::other)?;
+        }
+        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
+        let mut connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
+        connection.set_buffer_limit(None);
+        Self::handshake(StreamOwned::new(connection, open(server)?), ROOM)
+    }
+}
+
+fn open(server: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(server)?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
 impl<S: Read + Write> Wire<S> {
-    pub(crate) fn handshake(stream: S) -> io::Result<Self> {
-        Self::greet_with(stream, ROOM)
-    }
-
-    fn greet_with(stream: S, room: usize) -> io::Result<Self> {
+    fn handshake(stream: S, room: usize) -> io::Result<Self> {
         let mut wire = Self { stream, buffer: vec![0; room], frames: Frames::default() };
-        wire.send(&requests::greeting())?;
+        wire.send(&requests::handshake())?;
         wire.receive(1)?;
         Ok(wire)
     }
@@ -98,27 +114,6 @@ impl<S: Read + Write> Wire<S> {
         Ok(())
     }
 
-    /// Makes this many requests, at most `window` of them in flight, and reads each reply into
-    /// memory of its own.
-    pub(crate) fn keep_all(&mut self, request: &[u8], count: usize, window: usize) -> io::Result<Vec<Vec<u8>>> {
-        let mut replies = Vec::with_capacity(count);
-        for _ in 0..window.min(count) {
-            self.send(request)?;
-        }
-        while replies.len() < count {
-            let mut head = [0; 4];
-            self.stream.read_exact(&mut head)?;
-            let length = u32::from_be_bytes(head);
-            let mut reply = Vec::with_capacity(length as usize);
-            (&mut self.stream).take(u64::from(length)).read_to_end(&mut reply)?;
-            replies.push(reply);
-            if replies.len() + window <= count {
-                self.send(request)?;
-            }
-        }
-        Ok(replies)
-    }
-
     /// Sends requests of equal length, at most `window` of them in flight.
     pub(crate) fn stream_all(&mut self, requests: &[u8], count: usize, window: usize) -> io::Result<()> {
         let batch = requests.len().div_ceil(count.max(1)) * window;
@@ -161,7 +156,7 @@ impl<S: Read + Write> Wire<S> {
 
 impl Frames {
     /// Returns how many replies end in these bytes, which follow the earlier ones.
-    pub(crate) fn count(&mut self, bytes: &[u8]) -> usize {
+    fn count(&mut self, bytes: &[u8]) -> usize {
         let (mut frames, mut at) = (0, 0);
         while at < bytes.len() {
             if self.missing > 0 {

@@ -3,7 +3,7 @@
 
 use std::{env, fs::File, io, io::BufReader, sync::Arc};
 
-use bench_harness::{BIG, BIG_BYTES, BIG_WINDOW, Measure, Order, SMALL, WINDOW, Workload};
+use bench_harness::{BIG, BIG_BYTES, BIG_DATA, BIG_WINDOW, Measure, Order, SMALL, WINDOW, Workload, requests};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -16,27 +16,18 @@ use tokio_rustls::{
 
 fn main() -> io::Result<()> {
     let order = Order::from_args();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        match order.workload {
-            Workload::TlsReads => {
-                let (mut wire, request) = (Wire::connect(&order.server).await?, get_data(SMALL));
-                wire.window(&request, order.warm_up(), WINDOW).await?;
-                let measure = Measure::begin();
-                wire.window(&request, order.operations, WINDOW).await?;
-                measure.print_per_operation(order.operations);
-            }
-            Workload::TlsBigReads | Workload::TlsBigWrites => {
-                let is_write = order.workload == Workload::TlsBigWrites;
-                let request = if is_write { set_data(BIG, &vec![b'z'; BIG_BYTES]) } else { get_data(BIG) };
-                let mut wire = Wire::connect(&order.server).await?;
-                wire.window(&request, order.warm_up(), BIG_WINDOW).await?;
-                let measure = Measure::begin();
-                wire.window(&request, order.operations, BIG_WINDOW).await?;
-                measure.print_per_megabyte(order.operations * BIG_BYTES);
-            }
-            _ => order.refuse(),
-        }
+    let (request, window) = match order.workload {
+        Workload::TlsReads => (requests::get_data(SMALL, false), WINDOW),
+        Workload::TlsBigReads => (requests::get_data(BIG, false), BIG_WINDOW),
+        Workload::TlsBigWrites => (requests::set_data(BIG, &BIG_DATA), BIG_WINDOW),
+        _ => order.refuse(),
+    };
+    bench_harness::tokio_runtime(&order).block_on(async {
+        let mut wire = Wire::connect(&order.server).await?;
+        wire.window(&request, order.warm_up(), window).await?;
+        let measure = Measure::begin();
+        wire.window(&request, order.operations, window).await?;
+        measure.print(&order);
         Ok(())
     })
 }
@@ -60,7 +51,7 @@ impl Wire {
         stream.set_nodelay(true)?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
         let mut wire = Self { stream, frame: Vec::new() };
-        wire.send(&greeting()).await?;
+        wire.send(&requests::handshake()).await?;
         wire.receive().await?;
         Ok(wire)
     }
@@ -104,32 +95,4 @@ impl Wire {
         }
         Ok(())
     }
-}
-
-fn greeting() -> Vec<u8> {
-    let mut greeting = 45_u32.to_be_bytes().to_vec();
-    greeting.extend_from_slice(&[0; 12]);
-    greeting.extend_from_slice(&10_000_u32.to_be_bytes());
-    greeting.extend_from_slice(&[0; 8]);
-    greeting.extend_from_slice(&16_u32.to_be_bytes());
-    greeting.extend_from_slice(&[0; 17]);
-    greeting
-}
-
-fn get_data(path: &str) -> Vec<u8> {
-    request(4, &[&length(path.as_bytes()), path.as_bytes(), &[0]])
-}
-
-fn set_data(path: &str, data: &[u8]) -> Vec<u8> {
-    request(5, &[&length(path.as_bytes()), path.as_bytes(), &length(data), data, &(-1_i32).to_be_bytes()])
-}
-
-/// Returns a request. All have the same number.
-fn request(op: u32, body: &[&[u8]]) -> Vec<u8> {
-    let frame = [&1_u32.to_be_bytes(), &op.to_be_bytes(), &body.concat()[..]].concat();
-    [&length(&frame), &frame[..]].concat()
-}
-
-fn length(bytes: &[u8]) -> [u8; 4] {
-    u32::try_from(bytes.len()).expect("requests are small").to_be_bytes()
 }

@@ -1,56 +1,29 @@
 //! This project's client for threads.
 
-use std::{
-    collections::VecDeque,
-    future::Future,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{collections::VecDeque, future::Future, thread, time::Duration};
 
-use bench_harness::{Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW, Workload, next_node};
+use bench_harness::{Order, SMALL, SMALL_DATA, TASKS, WINDOW, Workload, blocking, next_node};
 use zk_blocking::{Client, ResponseFuture, Wait};
 use zk_client::Runtime;
 
 fn main() {
     let order = Order::from_args();
+    if !matches!(order.workload, Workload::OneByOne | Workload::Reads | Workload::Writes | Workload::Crowd) {
+        return zk_client::run::<Threads>(order).wait();
+    }
+    let client = zk_blocking::connect(&order.server).expect("a server is there");
+    let read = |path: &str| client.get_data(path).wait().expect("it is there");
     match order.workload {
-        Workload::OneByOne => one_by_one(&connect(&order), &order),
-        Workload::Reads => {
-            let client = connect(&order);
-            pipeline(&order, || client.get_data(next_node()).send());
-        }
-        Workload::Writes => {
-            let client = connect(&order);
-            pipeline(&order, || client.set_data(SMALL, &SMALL_DATA).send());
-        }
-        Workload::Crowd => crowd(&connect(&order), &order),
-        _ => zk_client::run::<Threads>(order).wait(),
+        Workload::OneByOne => blocking::one_by_one(&order, || read(SMALL)),
+        Workload::Reads => pipeline(&order, || client.get_data(next_node()).send()),
+        Workload::Writes => pipeline(&order, || client.set_data(SMALL, &SMALL_DATA).send()),
+        _ => blocking::crowd(&order, TASKS, || read(next_node())),
     }
-}
-
-fn connect(order: &Order) -> Client {
-    zk_blocking::connect(&order.server).expect("a server is there")
-}
-
-fn one_by_one(client: &Client, order: &Order) {
-    let read = || client.get_data(SMALL).wait().expect("it is there");
-    for _ in 0..order.warm_up() {
-        read();
-    }
-    let mut latencies = Latencies::with_capacity(order.operations);
-    let measure = Measure::begin();
-    for _ in 0..order.operations {
-        let began = Instant::now();
-        read();
-        latencies.note(began.elapsed());
-    }
-    measure.print_per_operation(order.operations);
-    latencies.print_metric();
 }
 
 /// Runs one thread with a thousand requests in flight.
 fn pipeline<T>(order: &Order, call: impl Fn() -> ResponseFuture<T>) {
-    let run = |count| {
+    blocking::measure(order, |count| {
         let mut calls = VecDeque::with_capacity(WINDOW);
         let mut started = 0;
         loop {
@@ -63,36 +36,7 @@ fn pipeline<T>(order: &Order, call: impl Fn() -> ResponseFuture<T>) {
                 None => break,
             }
         }
-    };
-    run(order.warm_up());
-    let measure = Measure::begin();
-    run(order.operations);
-    measure.print_per_operation(order.operations);
-}
-
-fn crowd(client: &Client, order: &Order) {
-    let run = |count: usize| {
-        let member = || {
-            let mut sampled = Sampled::default();
-            for _ in 0..count / TASKS {
-                sampled.begin();
-                client.get_data(next_node()).wait().expect("it is there");
-                sampled.end();
-            }
-            sampled.into_latencies()
-        };
-        thread::scope(|scope| {
-            let members: Vec<_> = (0..TASKS).map(|_| scope.spawn(member)).collect();
-            let mut latencies = Latencies::default();
-            members.into_iter().for_each(|member| latencies.merge(member.join().expect("a thread does not panic")));
-            latencies
-        })
-    };
-    run(order.warm_up());
-    let measure = Measure::begin();
-    let latencies = run(order.operations);
-    measure.print_per_operation(order.operations);
-    latencies.print_metric();
+    });
 }
 
 /// The workloads of a single thread.

@@ -1,8 +1,6 @@
 //! This project's client: the code that all runtimes share.
 
-mod bundles;
 pub mod growth;
-mod locks;
 mod trees;
 
 use std::{
@@ -13,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use bench_harness::{Order, SESSIONS, Workload};
+use bench_harness::{Order, Workload};
 use bytes::Bytes;
 use zk_proto::client::{Client, Error, Watcher};
 
@@ -30,14 +28,13 @@ pub trait Runtime: Send + Sync + 'static {
 }
 
 /// The client on a runtime.
-pub struct Ours<R> {
+struct Ours<R> {
     client: Client,
     runtime: PhantomData<R>,
 }
 
 impl<R> Ours<R> {
-    /// Wraps a client.
-    pub fn new(client: Client) -> Self {
+    fn new(client: Client) -> Self {
         Self { client, runtime: PhantomData }
     }
 }
@@ -96,18 +93,9 @@ impl<R: Runtime> bench_harness::Client for Ours<R> {
 pub async fn run<R: Runtime>(order: Order) {
     const TIMEOUT: Duration = Duration::from_secs(30);
     match order.workload {
-        Workload::Lock => locks::uncontended(&R::connect(&order.server, TIMEOUT).await, &order).await,
-        Workload::LockChain => locks::chain::<R>(&R::connect(&order.server, TIMEOUT).await, &order).await,
         Workload::Tree => trees::cache(&R::connect(&order.server, TIMEOUT).await, &order).await,
-        Workload::Bundles => bundles::reads(&R::connect(&order.server, TIMEOUT).await, &order).await,
+        Workload::Bundles => trees::bundles(&R::connect(&order.server, TIMEOUT).await, &order).await,
         Workload::Bulk => trees::bulk(&R::connect(&order.server, TIMEOUT).await, &order).await,
-        Workload::Reconnect => {
-            let mut clients = Vec::new();
-            for _ in 0..SESSIONS {
-                clients.push(R::connect(&order.server, TIMEOUT).await);
-            }
-            trees::reconnect::<R>(&clients, &order).await;
-        }
         _ => bench_harness::run::<Ours<R>>(order).await,
     }
 }

@@ -1,29 +1,30 @@
-//! Many nodes: filling caches, and bulk writes.
+//! Many nodes: reads that share requests, filling caches, and bulk writes.
 
-use std::{
-    collections::VecDeque,
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
-    time::{Duration, Instant},
-};
+use std::{collections::VecDeque, time::Instant};
 
-use bench_harness::{Measure, Order, SMALL_DATA, TREE, print_metric, tree_paths};
+use bench_harness::{Measure, Order, SMALL_DATA, TREE, WINDOW, print_metric, tree_paths};
 use zk_proto::{
     client::{Client, ResponseFuture},
     recipes::{BulkWrites, TreeCache, TreeWalk},
     request::Op,
 };
 
-use crate::Runtime;
-
 /// The size that the nodes of the tree are promised to have at most.
-pub(crate) const PROMISE: usize = 4096;
-/// The number of single writes in flight.
-const SINGLES: usize = 1000;
+const PROMISE: usize = 4096;
+
+/// Measures reads of different nodes, without and with the promise of small nodes.
+pub(crate) async fn bundles(client: &Client, order: &Order) {
+    let paths: Vec<String> = tree_paths(order.operations).collect();
+    let (some, small) = (&paths[..paths.len() / 2], client.with_small_nodes(PROMISE));
+    // Warms up the server, which compiles its code while it runs.
+    each(&paths, |path| small.get_data(path).send()).await;
+
+    let single = some.len() as f64 / each(some, |path| client.get_data(path).send()).await;
+    let bundled = paths.len() as f64 / each(&paths, |path| small.get_data(path).send()).await;
+    print_metric("single_per_s", single);
+    print_metric("bundled_per_s", bundled);
+    print_metric("bundled_ratio", bundled / single);
+}
 
 /// Measures reading a whole tree: by a cache and a walk with the promise of small nodes, and by a
 /// cache without it.
@@ -77,55 +78,11 @@ pub(crate) async fn bulk(client: &Client, order: &Order) {
         print_metric(delete, began.elapsed().as_secs_f64() * 1e3);
     }
 
-    let began = Instant::now();
-    let mut pending = VecDeque::new();
-    for path in &paths {
-        if pending.len() == SINGLES {
-            next(&mut pending).await;
-        }
-        pending.push_back(client.create(path, &SMALL_DATA).send());
-    }
-    while !pending.is_empty() {
-        next(&mut pending).await;
-    }
-    print_metric("create_each_ms", began.elapsed().as_secs_f64() * 1e3);
-
-    let began = Instant::now();
-    let mut pending = VecDeque::new();
-    for path in &paths {
-        if pending.len() == SINGLES {
-            next(&mut pending).await;
-        }
-        pending.push_back(client.delete(path).send());
-    }
-    while !pending.is_empty() {
-        next(&mut pending).await;
-    }
-    print_metric("delete_each_ms", began.elapsed().as_secs_f64() * 1e3);
+    let seconds = each(&paths, |path| client.create(path, &SMALL_DATA).send()).await;
+    print_metric("create_each_ms", seconds * 1e3);
+    let seconds = each(&paths, |path| client.delete(path).send()).await;
+    print_metric("delete_each_ms", seconds * 1e3);
     client.delete("/bulk").await.expect("it is empty");
-}
-
-/// Fills a cache for each session, and waits until the runner has restarted the server. The runner
-/// measures.
-pub(crate) async fn reconnect<R: Runtime>(clients: &[Client], order: &Order) {
-    let nodes = tree_paths(order.operations).count();
-    let caches: Vec<_> = clients.iter().map(|client| TreeCache::new(client, TREE).expect("a good path")).collect();
-    for cache in &caches {
-        assert_eq!(cache.synced().await.expect("the server is there").len(), nodes);
-    }
-    print_metric("filled", caches.len());
-    // The runner closes the input when the server has nothing more to do.
-    let is_over = Arc::new(AtomicBool::new(false));
-    let ending = is_over.clone();
-    thread::spawn(move || {
-        _ = io::stdin().read_line(&mut String::new());
-        ending.store(true, Ordering::Relaxed);
-    });
-    while !is_over.load(Ordering::Relaxed) {
-        R::sleep(Duration::from_millis(50)).await;
-    }
-    let views = caches.iter().map(TreeCache::snapshot);
-    print_metric("caches", views.filter(|view| !view.is_stale() && view.len() == nodes).count());
 }
 
 pub(crate) async fn write(client: &Client, ops: Vec<Op<'static>>) {
@@ -135,6 +92,18 @@ pub(crate) async fn write(client: &Client, ops: Vec<Op<'static>>) {
     }
 }
 
-pub(crate) async fn next<T>(pending: &mut VecDeque<ResponseFuture<T>>) {
-    pending.pop_front().expect("some are in flight").await.expect("it succeeds");
+/// Sends a request for each path, [`WINDOW`] of them in flight. Returns the seconds that it took.
+async fn each<T>(paths: &[String], send: impl Fn(&str) -> ResponseFuture<T>) -> f64 {
+    let began = Instant::now();
+    let mut pending: VecDeque<ResponseFuture<T>> = VecDeque::with_capacity(WINDOW);
+    for path in paths {
+        if pending.len() == WINDOW {
+            pending.pop_front().expect("some are in flight").await.expect("it succeeds");
+        }
+        pending.push_back(send(path));
+    }
+    for response in pending {
+        response.await.expect("it succeeds");
+    }
+    began.elapsed().as_secs_f64()
 }

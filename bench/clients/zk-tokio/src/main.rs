@@ -36,15 +36,11 @@ impl Runtime for Tokio {
 
 fn main() {
     let mut order = Order::from_args();
-    if matches!(order.workload, Workload::TlsReads | Workload::TlsBigReads | Workload::TlsBigWrites) {
+    if order.workload.is_tls() {
         let port = order.server.rsplit_once(':').expect("an address has a port").1;
         order.server = format!("tls://localhost:{port}");
     }
-    let mut builder = match order.flavour.as_str() {
-        "mt" => tokio::runtime::Builder::new_multi_thread(),
-        _ => tokio::runtime::Builder::new_current_thread(),
-    };
-    let runtime = builder.worker_threads(2).enable_all().build().expect("the system has a poll");
+    let runtime = bench_harness::tokio_runtime(&order);
     if order.workload == Workload::Growth {
         return runtime.block_on(zk_client::growth::run::<Tokio>(order));
     }

@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use bench_harness::Order;
 use futures_util::FutureExt;
 use zookeeper_async::{WatchedEvent, Watcher, ZooKeeper};
 
@@ -56,25 +55,8 @@ impl bench_harness::Client for Peer {
         }
         EVENTS.load(Relaxed)
     }
-
-    fn spawn<T: Send + 'static>(
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> impl Future<Output = T> + Send + 'static {
-        let task = tokio::spawn(work);
-        async { task.await.expect("a task does not panic") }
-    }
-
-    fn sleep(time: Duration) -> impl Future<Output = ()> + Send {
-        tokio::time::sleep(time)
-    }
 }
 
 fn main() {
-    let order = Order::from_args();
-    let mut builder = match order.flavour.as_str() {
-        "mt" => tokio::runtime::Builder::new_multi_thread(),
-        _ => tokio::runtime::Builder::new_current_thread(),
-    };
-    let runtime = builder.worker_threads(2).enable_all().build().expect("the system has a poll");
-    runtime.block_on(async { tokio::spawn(bench_harness::run::<Peer>(order)).await }).expect("nothing panics");
+    bench_harness::run_on_tokio::<Peer>();
 }

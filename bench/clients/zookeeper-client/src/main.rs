@@ -2,7 +2,6 @@
 
 use std::{future::Future, time::Duration};
 
-use bench_harness::Order;
 use zookeeper_client::{Client, OneshotWatcher};
 
 #[derive(Clone)]
@@ -44,25 +43,8 @@ impl bench_harness::Client for Peer {
         }
         count
     }
-
-    fn spawn<T: Send + 'static>(
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> impl Future<Output = T> + Send + 'static {
-        let task = tokio::spawn(work);
-        async { task.await.expect("a task does not panic") }
-    }
-
-    fn sleep(time: Duration) -> impl Future<Output = ()> + Send {
-        tokio::time::sleep(time)
-    }
 }
 
 fn main() {
-    let order = Order::from_args();
-    let mut builder = match order.flavour.as_str() {
-        "mt" => tokio::runtime::Builder::new_multi_thread(),
-        _ => tokio::runtime::Builder::new_current_thread(),
-    };
-    let runtime = builder.worker_threads(2).enable_all().build().expect("the system has a poll");
-    runtime.block_on(async { tokio::spawn(bench_harness::run::<Peer>(order)).await }).expect("nothing panics");
+    bench_harness::run_on_tokio::<Peer>();
 }

@@ -7,8 +7,9 @@ use std::{
 };
 
 use bench_harness::{
-    BIG, BIG_BYTES, BIG_WINDOW, FIRE, IDLE_TIMEOUT_MS, Latencies, Measure, Order, PINGS, SMALL, SMALL_DATA, Sampled,
-    TASKS, Workload, cpu_time, next_node, print_metric, raise_file_limit, resident_bytes, thread_count, watched_path,
+    BIG, BIG_DATA, BIG_WINDOW, FIRE, IDLE_TIMEOUT_MS, Measure, Order, PINGS, SMALL, SMALL_DATA, TASKS, Workload,
+    blocking::{crowd, one_by_one},
+    cpu_time, next_node, print_metric, raise_file_limit, resident_bytes, thread_count, watched_path,
 };
 use zookeeper::{WatchedEvent, Watcher, ZooKeeper};
 
@@ -19,92 +20,33 @@ impl Watcher for Ignore {
 }
 
 fn main() {
-    let order = Order::from_args();
+    let order = &Order::from_args();
+    if order.workload == Workload::Idle {
+        return idle(order);
+    }
+    let client = &connect(order, Duration::from_secs(30));
+    let read = |path: &str| client.get_data(path, false).expect("it is there");
+    let write = |path: &str, data: &[u8]| client.set_data(path, data.to_vec(), None).expect("it succeeds");
     match order.workload {
-        Workload::OneByOne => one_by_one(&connect(&order), &order),
+        Workload::OneByOne => one_by_one(order, || read(SMALL)),
         // Uses the number of threads that gives the highest throughput.
-        Workload::Reads | Workload::Crowd => {
-            small(&order, |client| _ = client.get_data(next_node(), false).expect("it is there"))
-        }
-        Workload::Writes => {
-            small(&order, |client| _ = client.set_data(SMALL, SMALL_DATA.to_vec(), None).expect("it succeeds"));
-        }
-        Workload::BigReads => big(&order, |client| _ = client.get_data(BIG, false).expect("it is there")),
-        Workload::BigWrites => {
-            big(&order, |client| _ = client.set_data(BIG, vec![b'z'; BIG_BYTES], None).expect("it succeeds"));
-        }
-        Workload::Watches => watches(&order),
-        Workload::Idle => idle(&order),
+        Workload::Reads | Workload::Crowd => crowd(order, TASKS, || read(next_node())),
+        Workload::Writes => crowd(order, TASKS, || write(SMALL, &SMALL_DATA)),
+        Workload::BigReads => crowd(order, BIG_WINDOW, || read(BIG)),
+        Workload::BigWrites => crowd(order, BIG_WINDOW, || write(BIG, &BIG_DATA)),
+        Workload::Watches => watches(client, order),
         _ => order.refuse(),
     }
 }
 
-fn connect(order: &Order) -> ZooKeeper {
-    connect_for(order, Duration::from_secs(30))
-}
-
-fn connect_for(order: &Order, timeout: Duration) -> ZooKeeper {
+fn connect(order: &Order, timeout: Duration) -> ZooKeeper {
     ZooKeeper::connect(&order.server, timeout, Ignore).expect("a server is there")
 }
 
-fn one_by_one(client: &ZooKeeper, order: &Order) {
-    let read = || client.get_data(SMALL, false).expect("it is there");
-    for _ in 0..order.warm_up() {
-        read();
-    }
-    let mut latencies = Latencies::with_capacity(order.operations);
-    let measure = Measure::begin();
-    for _ in 0..order.operations {
-        let began = Instant::now();
-        read();
-        latencies.note(began.elapsed());
-    }
-    measure.print_per_operation(order.operations);
-    latencies.print_metric();
-}
-
-fn small(order: &Order, call: impl Fn(&ZooKeeper) + Sync) {
-    let client = connect(order);
-    crowd(&client, TASKS, order.warm_up(), &call);
-    let measure = Measure::begin();
-    let latencies = crowd(&client, TASKS, order.operations, &call);
-    measure.print_per_operation(order.operations);
-    if order.workload == Workload::Crowd {
-        latencies.print_metric();
-    }
-}
-
-fn big(order: &Order, call: impl Fn(&ZooKeeper) + Sync) {
-    let client = connect(order);
-    crowd(&client, BIG_WINDOW, order.warm_up(), &call);
-    let measure = Measure::begin();
-    crowd(&client, BIG_WINDOW, order.operations, &call);
-    measure.print_per_megabyte(order.operations * BIG_BYTES);
-}
-
-fn crowd(client: &ZooKeeper, threads: usize, count: usize, call: &(impl Fn(&ZooKeeper) + Sync)) -> Latencies {
-    let member = || {
-        let mut sampled = Sampled::default();
-        for _ in 0..count / threads {
-            sampled.begin();
-            call(client);
-            sampled.end();
-        }
-        sampled.into_latencies()
-    };
-    thread::scope(|scope| {
-        let members: Vec<_> = (0..threads).map(|_| scope.spawn(member)).collect();
-        let mut latencies = Latencies::default();
-        members.into_iter().for_each(|member| latencies.merge(member.join().expect("a thread does not panic")));
-        latencies
-    })
-}
-
-fn watches(order: &Order) {
+fn watches(client: &ZooKeeper, order: &Order) {
     static EVENTS: AtomicUsize = AtomicUsize::new(0);
-    let client = connect(order);
     let paths: Vec<String> = (0..order.operations).map(watched_path).collect();
-    let (client, next) = (&client, &AtomicUsize::new(0));
+    let next = AtomicUsize::new(0);
     let resident = resident_bytes();
     let measure = Measure::begin();
     thread::scope(|scope| {
@@ -136,7 +78,7 @@ fn idle(order: &Order) {
     raise_file_limit();
     let before = resident_bytes();
     let timeout = Duration::from_millis(IDLE_TIMEOUT_MS);
-    let clients: Vec<_> = (0..order.operations).map(|_| connect_for(order, timeout)).collect();
+    let clients: Vec<_> = (0..order.operations).map(|_| connect(order, timeout)).collect();
     thread::sleep(Duration::from_secs(1));
     let pings_before = pings(&clients[0]);
     let began = cpu_time();
