@@ -1,11 +1,13 @@
-//! Measures a server in memory: what sessions and nodes cost, and how fast it answers.
+//! Measures what sessions and nodes cost a server in memory and how fast it answers, or what
+//! `dedicated_thread()` costs a client on tokio.
 //!
 //! ```text
 //! cargo run --release -p zk-tests --example measure
+//! cargo run --release -p zk-tests --example measure -- own-thread
 //! ```
 //!
 //! The server is a process of its own, so that its memory is its own. On Linux only, where `/proc`
-//! tells of memory.
+//! tells of memory and processor time.
 
 use std::{
     env,
@@ -13,7 +15,7 @@ use std::{
     fs,
     io::{self, BufRead, BufReader, Read, Write},
     net::TcpStream,
-    process::{Child, Command, Stdio},
+    process::{self, Child, Command, Stdio},
     time::{Duration, Instant},
 };
 
@@ -40,29 +42,39 @@ const TIMEOUT_MS: i32 = 60_000;
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 fn main() -> Outcome<()> {
-    if env::args().nth(1).as_deref() == Some("serve") {
-        return serve();
-    }
     raise_file_limit()?;
-    let mut server = Serving::start()?;
+    match env::args().nth(1).as_deref() {
+        None => measure_server(&Serving::start()?),
+        Some("own-thread") => {
+            let server = Serving::start()?;
+            let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+            runtime.block_on(measure_own_thread(&server.address))
+        }
+        Some("serve") => serve(),
+        Some(_) => Err("usage: measure [own-thread]".into()),
+    }
+}
+
+fn measure_server(server: &Serving) -> Outcome<()> {
+    let process = server.child.id();
     let mut client = Client::connect(&server.address)?;
     client.create(["/n".to_owned()].into_iter())?;
 
-    let before = server.memory_bytes()?;
+    let before = memory_bytes(process)?;
     let began = Instant::now();
     let sessions = (0..SESSIONS).map(|_| Client::connect(&server.address)).collect::<Outcome<Vec<_>>>()?;
-    tell(&format!("{SESSIONS} idle sessions"), began.elapsed(), server.memory_bytes()? - before, SESSIONS);
+    tell(&format!("{SESSIONS} idle sessions"), began.elapsed(), memory_bytes(process)? - before, SESSIONS);
 
     let parents = (0..NODES / SIBLINGS).map(|parent| format!("/n/{parent:04}"));
     client.create(parents)?;
-    let before = server.memory_bytes()?;
+    let before = memory_bytes(process)?;
     let began = Instant::now();
     client.create((0..NODES).map(path))?;
-    tell(&format!("{NODES} nodes of {} bytes", DATA.len()), began.elapsed(), server.memory_bytes()? - before, NODES);
+    tell(&format!("{NODES} nodes of {} bytes", DATA.len()), began.elapsed(), memory_bytes(process)? - before, NODES);
 
-    let (began, busy) = (Instant::now(), server.processor_time()?);
+    let (began, busy) = (Instant::now(), processor_time(process)?);
     client.read(READS)?;
-    let (elapsed, busy) = (began.elapsed(), server.processor_time()? - busy);
+    let (elapsed, busy) = (began.elapsed(), processor_time(process)? - busy);
     let rate = |time: Duration| READS as f64 / time.as_secs_f64();
     println!(
         "{READS} pipelined reads: {elapsed:.2?}, {:.0} a second; {:.0} a second of the server's processor time",
@@ -70,7 +82,56 @@ fn main() -> Outcome<()> {
         rate(busy)
     );
     drop(sessions);
-    server.stop()
+    Ok(())
+}
+
+/// Compares a client that is a task among others with one in its own thread. They take turns,
+/// because the load of the machine changes.
+async fn measure_own_thread(server: &str) -> Outcome<()> {
+    const IDLE: usize = 200;
+    const ROUNDS: usize = 9;
+    const ONE_BY_ONE: u32 = 20_000;
+    let connect = async |has_own_thread: bool| {
+        let builder = zk_tokio::builder(server)?;
+        if has_own_thread { builder.dedicated_thread().connect().await } else { builder.connect().await }
+    };
+    let names = ["as a task", "in its own thread"];
+    let clients = [connect(false).await?, connect(true).await?];
+
+    // All stay until the end of this part, so that none uses memory that others have freed.
+    let mut idle = Vec::new();
+    for (name, has_own_thread) in names.into_iter().zip([false, true]) {
+        let (began, before) = (Instant::now(), memory_bytes(process::id())?);
+        for _ in 0..IDLE {
+            idle.push(connect(has_own_thread).await?);
+        }
+        tell(
+            &format!("{IDLE} idle clients, each {name}"),
+            began.elapsed(),
+            memory_bytes(process::id())? - before,
+            IDLE,
+        );
+    }
+    drop(idle);
+
+    let mut figures = [(Vec::new(), Duration::ZERO), (Vec::new(), Duration::ZERO)];
+    for _ in 0..ROUNDS {
+        for (client, (latencies, busy)) in clients.iter().zip(&mut figures) {
+            let before = processor_time(process::id())?;
+            for _ in 0..ONE_BY_ONE {
+                let began = Instant::now();
+                client.exists("/").await?;
+                latencies.push(began.elapsed());
+            }
+            *busy += processor_time(process::id())? - before;
+        }
+    }
+    for (name, (mut latencies, busy)) in names.into_iter().zip(figures) {
+        latencies.sort_unstable();
+        let (median, busy) = (latencies[latencies.len() / 2], busy.div_f64(latencies.len() as f64));
+        println!("a read of a client {name}: {median:.2?} in the median, {busy:.2?} of processor time");
+    }
+    Ok(())
 }
 
 fn tell(what: &str, time: Duration, bytes: u64, count: usize) {
@@ -86,7 +147,6 @@ fn path(number: usize) -> String {
 
 /// Serves until the input ends.
 fn serve() -> Outcome<()> {
-    raise_file_limit()?;
     let server = TestServer::start()?;
     println!("{}", server.connect_string());
     io::stdin().read_to_end(&mut Vec::new())?;
@@ -106,6 +166,21 @@ fn raise_file_limit() -> io::Result<()> {
     Ok(())
 }
 
+fn memory_bytes(process: u32) -> Outcome<u64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("no memory")?;
+    Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? * KIB)
+}
+
+/// Returns the processor time of all threads of a process, those that have ended included.
+fn processor_time(process: u32) -> Outcome<Duration> {
+    /// Linux counts in hundredths of a second for programs, independently of the kernel's own tick.
+    const TICK: Duration = Duration::from_millis(10);
+    let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
+    let (_, fields) = stat.rsplit_once(')').ok_or("no name in parentheses")?;
+    Ok(TICK * fields.split_whitespace().skip(11).take(2).map(str::parse::<u32>).sum::<Result<u32, _>>()?)
+}
+
 /// The process of the server.
 struct Serving {
     child: Child,
@@ -120,28 +195,6 @@ impl Serving {
         let mut address = String::new();
         BufReader::new(output).read_line(&mut address)?;
         Ok(Self { child, address: address.trim().to_owned() })
-    }
-
-    fn memory_bytes(&self) -> Outcome<u64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("no memory")?;
-        let kib: u64 = line.trim().trim_end_matches(" kB").parse()?;
-        Ok(kib * KIB)
-    }
-
-    fn processor_time(&self) -> Outcome<Duration> {
-        let mut nanos: u64 = 0;
-        for task in fs::read_dir(format!("/proc/{}/task", self.child.id()))? {
-            let stat = fs::read_to_string(task?.path().join("schedstat"))?;
-            nanos += stat.split(' ').next().ok_or("no time")?.parse::<u64>()?;
-        }
-        Ok(Duration::from_nanos(nanos))
-    }
-
-    fn stop(&mut self) -> Outcome<()> {
-        drop(self.child.stdin.take());
-        self.child.wait()?;
-        Ok(())
     }
 }
 

@@ -9,72 +9,55 @@
 //! kills, halts, cuts off and wipes servers, and cuts off, halts and kills clients, in an order
 //! that the seed decides. Clients record all their operations. Checkers compare this history with
 //! the promises of ZooKeeper and the recipes. At the end the program prints a summary and the
-//! violations, and draws the run. The exit code is 1 if a promise was broken, and 2 if nothing is
-//! known: for wrong flags, and without servers.
+//! violations. The exit code is 1 if a promise was broken, and 2 if nothing is known: for wrong
+//! flags, without servers, and if a checker had nothing to compare.
 
-mod args;
-mod rig;
+mod admin;
+mod check;
+mod client_process;
+mod collector;
+mod faults;
+mod history;
+mod plan;
+mod run;
+mod schedule;
+mod testbed;
 
-use std::{
-    env, fs, io,
-    process::{Command, ExitCode},
-};
+use std::{env, error::Error, process::ExitCode};
 
-use self::args::{Args, HELP};
-pub use self::rig::{Adapter, FaultTargets, Plan, Report, Violation, run, run_if_client_process};
+use self::plan::{HELP, Plan};
+
+/// The number of registers.
+const REGISTERS: usize = 6;
+/// The tree in which clients create, change and delete nodes.
+const TREE: &str = "/chaos/tree";
+const EPHEMERALS: &str = "/chaos/eph";
+const NUMBERED: &str = "/chaos/log";
+const FIFO: &str = "/chaos/fifo";
+const WORK: &str = "/chaos/work";
+/// Locks, each with the node that it guards.
+const LOCKS: [(&str, &str); 3] = [
+    ("/chaos/locks/0", "/chaos/guarded/0"),
+    ("/chaos/locks/1", "/chaos/guarded/1"),
+    ("/chaos/locks/2", "/chaos/guarded/2"),
+];
 
 /// Runs the rig as the arguments of this process say, and returns the exit code.
 pub fn main() -> ExitCode {
-    match run_if_client_process() {
-        Ok(true) => return ExitCode::SUCCESS,
-        Ok(false) => {}
-        Err(error) => {
-            eprintln!("chaos, a process of clients: {error}");
-            return ExitCode::from(2);
-        }
-    }
-    match Args::parse(env::args().skip(1)) {
-        Ok(Some(args)) => match run_and_report(args) {
-            Ok(true) => ExitCode::SUCCESS,
-            Ok(false) => ExitCode::FAILURE,
-            Err(error) => {
-                eprintln!("chaos: {error}");
-                ExitCode::from(2)
-            }
-        },
-        Ok(None) => {
-            println!("{HELP}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("chaos: {error}\n\n{HELP}");
-            ExitCode::from(2)
-        }
-    }
+    try_main().unwrap_or_else(|error| {
+        eprintln!("chaos: {error}");
+        ExitCode::from(2)
+    })
 }
 
-/// Returns whether every promise was kept.
-fn run_and_report(args: Args) -> io::Result<bool> {
-    let client_process = || env::current_exe().map(Command::new);
-    // Fails early, before the run, if the folder cannot be written.
-    fs::create_dir_all(&args.out)?;
-    let plan = Plan {
-        duration: args.duration,
-        seed: args.seed,
-        servers: args.servers,
-        adapters: args.adapters,
-        clients: args.clients,
-        rate: args.rate,
-        fault_targets: args.fault_targets,
-        session_timeout: args.timeout,
-        client_process,
-        mistake: args.mistake,
-        evidence: args.out.clone(),
-    };
-    let report = run(&plan)?;
-    println!("{report}");
-    fs::write(args.out.join("summary.txt"), format!("{report}\n"))?;
-    fs::write(args.out.join("chaos.svg"), report.svg())?;
-    println!("see {}", args.out.join("chaos.svg").display());
-    Ok(report.violations.is_empty())
+fn try_main() -> Result<ExitCode, Box<dyn Error>> {
+    if client_process::run_if_client_process()? {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if env::args().any(|flag| flag == "--help" || flag == "-h") {
+        println!("{HELP}");
+        return Ok(ExitCode::SUCCESS);
+    }
+    let plan = Plan::parse(env::args().skip(1)).map_err(|error| format!("{error}\n\n{HELP}"))?;
+    Ok(if run::run(&plan)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

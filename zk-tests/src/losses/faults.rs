@@ -13,13 +13,21 @@ use super::{
 /// A fault that makes clients lose their connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
+    /// All servers stopped by SIGSTOP.
     ServersPaused,
+    /// All servers killed.
     ServersKilled,
+    /// Two of three servers killed.
     QuorumLost,
+    /// No packet comes through.
     NoPackets,
+    /// Connections closed on the way.
     ConnectionsCut,
+    /// Connections closed, and name lookups hang.
     SlowLookups,
+    /// The client's process stopped by SIGSTOP.
     ClientPaused,
+    /// All threads of the runtime blocked.
     ExecutorBlocked,
 }
 
@@ -55,19 +63,6 @@ impl Fault {
             // A stopped process reads no commands.
             Self::ClientPaused => !matches!(self, Self::ExecutorBlocked | Self::SlowLookups),
             _ => true,
-        }
-    }
-
-    pub(crate) fn about(self) -> &'static str {
-        match self {
-            Self::ServersPaused => "all servers stopped by SIGSTOP",
-            Self::ServersKilled => "all servers killed",
-            Self::QuorumLost => "two of three servers killed",
-            Self::NoPackets => "no packet comes through",
-            Self::ConnectionsCut => "connections closed on the way",
-            Self::SlowLookups => "connections closed, and name lookups hang",
-            Self::ClientPaused => "the client's process stopped by SIGSTOP",
-            Self::ExecutorBlocked => "all threads of the runtime blocked",
         }
     }
 

@@ -5,7 +5,7 @@
 //! cargo run --release -p zk-tests --bin losses -- 3
 //! ```
 //!
-//! does so three times for each cause and each pair of causes, and prints a table of what was
+//! does so three times for each cause and each pair of causes, and prints the causes that were
 //! named. Fails if fewer than 95 of 100 clients name a cause that was there, or one names a wrong
 //! cause with certainty. Needs Java, `unshare`, `ip` and `tc`: `.ci/install zookeeper`. A second
 //! number sets how many ensembles are used at the same time; the default is 3.
@@ -13,13 +13,12 @@
 mod clients;
 mod faults;
 mod network;
-mod table;
 
 use std::{error::Error, io, process::ExitCode, sync::Mutex, thread};
 
 use self::{
+    clients::NamedCause,
     faults::{Fault, Testbed},
-    table::Table,
 };
 
 /// Runs the rig as the arguments of this process say, and returns the exit code.
@@ -32,7 +31,7 @@ pub fn main() -> Result<ExitCode, Box<dyn Error>> {
     let rounds = numbers.first().copied().unwrap_or(1);
     let ensembles = numbers.get(1).copied().unwrap_or(3);
     let cases = Fault::single_and_pairs();
-    let table = Mutex::new(Table::new(&cases));
+    let named = Mutex::new(Vec::new());
     let work = Mutex::new((0..rounds).flat_map(|round| cases.iter().map(move |faults| (faults, round))));
     // Most of the time passes with waiting.
     thread::scope(|scope| {
@@ -48,11 +47,26 @@ pub fn main() -> Result<ExitCode, Box<dyn Error>> {
                     named_causes = testbed.run_case(faults, round)?;
                 }
                 eprintln!("{faults:?}: {named_causes:?}");
-                table.lock().unwrap().add(faults, &named_causes);
+                named.lock().unwrap().extend(named_causes.into_iter().map(|cause| (&faults[..], cause)));
             }
         };
         let threads: Vec<_> = (0..ensembles).map(|_| scope.spawn(run_cases)).collect();
         threads.into_iter().try_for_each(|thread| thread.join().expect("no ensemble panics"))
     })?;
-    Ok(if table.into_inner()?.print() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if judge(&cases, &named.into_inner().unwrap()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints a summary. Returns whether each case has cost connections, and enough of the named causes
+/// are right.
+fn judge(cases: &[Vec<Fault>], named: &[(&[Fault], NamedCause)]) -> bool {
+    let is_right = |faults: &[Fault], cause: &str| faults.iter().any(|fault| fault.causes().contains(&cause));
+    let wrong: Vec<_> = named.iter().filter(|(faults, named)| !is_right(faults, &named.cause)).collect();
+    let harmless: Vec<_> =
+        cases.iter().filter(|case| named.iter().all(|(faults, _)| *faults != case.as_slice())).collect();
+    wrong.iter().for_each(|(faults, named)| println!("{faults:?}: wrongly {named:?}"));
+    harmless.iter().for_each(|faults| println!("{faults:?}: no client has named a cause"));
+    let (all, right) = (named.len(), named.len() - wrong.len());
+    let certain = wrong.iter().filter(|(_, named)| named.is_certain).count();
+    println!("{right} of {all} named a cause that was there, {certain} a wrong one with certainty");
+    harmless.is_empty() && right * 100 >= all * 95 && certain == 0
 }

@@ -7,13 +7,11 @@ use std::{
     time::Duration,
 };
 
-/// One measurement of the process and the server.
+/// One measurement of the process and the server, at a quiet point.
 #[derive(Clone, Copy, Debug)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Seconds since the start.
     pub(crate) at: f64,
-    /// Whether no client existed.
-    pub(crate) is_quiet: bool,
     pub(crate) resident_bytes: f64,
     pub(crate) allocated_bytes: f64,
     pub(crate) descriptors: f64,
@@ -31,10 +29,9 @@ pub(crate) struct ServerCounters {
 }
 
 /// Takes a sample.
-pub(crate) fn measure(at: Duration, is_quiet: bool, allocated: usize, counters: ServerCounters) -> Sample {
+pub(crate) fn measure(at: Duration, allocated: usize, counters: ServerCounters) -> Sample {
     Sample {
         at: at.as_secs_f64(),
-        is_quiet,
         resident_bytes: resident() as f64,
         allocated_bytes: allocated as f64,
         descriptors: entries("/proc/self/fd"),

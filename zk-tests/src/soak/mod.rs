@@ -10,44 +10,70 @@
 //! It runs in rounds: a few seconds of everything that can happen to a client, then a pause in
 //! which no client is left and the server has forgotten every session. At these quiet points it
 //! measures the memory, descriptors and threads of the process, and checks after a warm-up that
-//! they do not rise; see `trend.rs` for the limits. The exit code is 1 if something grows. With
-//! `--plot FILE` it draws the run.
+//! they do not rise; see `trend.rs` for the limits. The exit code is 1 if something grows.
 
-mod args;
 mod measure;
-mod plot;
 mod rounds;
 mod scenarios;
 mod trend;
 
-use std::process::ExitCode;
+use std::{env, process::ExitCode, time::Duration};
 
-pub use self::{
-    args::Args,
-    measure::Sample,
-    plot::svg,
-    rounds::run,
-    trend::{Trend, trends},
-};
+use crate::between;
+
+const USAGE: &str = "usage: soak [--minutes N | --seconds N] [--round SECONDS] [--real] [--leak memory|client]";
+
+/// The parsed flags.
+struct Args {
+    duration: Duration,
+    /// How long clients come and go between two quiet points.
+    round: Duration,
+    real: bool,
+    leak: Option<Leak>,
+}
+
+/// A deliberate leak, to test that it is noticed.
+#[derive(Clone, Copy)]
+enum Leak {
+    /// 256 KiB in each round.
+    Memory,
+    /// A client in each round.
+    Client,
+}
+
+impl Args {
+    fn from_env() -> Result<Self, String> {
+        let mut words = env::args().skip(1).peekable();
+        let mut args =
+            Self { duration: Duration::from_secs(30 * 60), round: Duration::from_secs(5), real: false, leak: None };
+        let seconds = |value: &str| between(value, 1, 1_000_000).map(Duration::from_secs);
+        while let Some(flag) = words.next() {
+            let value = words.next_if(|word| !word.starts_with("--")).unwrap_or_default();
+            match (flag.as_str(), value.as_str()) {
+                ("--minutes", value) => args.duration = seconds(value)? * 60,
+                ("--seconds", value) => args.duration = seconds(value)?,
+                ("--round", value) => args.round = seconds(value)?,
+                ("--real", "") => args.real = true,
+                ("--leak", "memory") => args.leak = Some(Leak::Memory),
+                ("--leak", "client") => args.leak = Some(Leak::Client),
+                _ => return Err(format!("unknown flag: {flag} {value}")),
+            }
+        }
+        Ok(args)
+    }
+}
 
 /// Runs the rig as the arguments of this process say, and returns the exit code. `allocated`
 /// returns how many bytes the process has allocated, which only its global allocator knows.
 pub fn main(allocated: fn() -> usize) -> ExitCode {
-    let args = match Args::parse(std::env::args().skip(1)) {
+    let args = match Args::from_env() {
         Ok(args) => args,
-        Err(complaint) => {
-            eprintln!("{complaint}");
+        Err(error) => {
+            eprintln!("soak: {error}\n{USAGE}");
             return ExitCode::from(2);
         }
     };
-    let samples = run(&args, allocated);
-    if let Some(path) = &args.plot {
-        if let Err(error) = std::fs::write(path, svg(&samples)) {
-            eprintln!("{}: {error}", path.display());
-            return ExitCode::from(2);
-        }
-    }
-    let trends = trends(&samples);
+    let trends = trend::trends(&rounds::run(&args, allocated));
     trends.iter().for_each(|trend| println!("{trend}"));
     if trends.iter().all(|trend| trend.is_flat()) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

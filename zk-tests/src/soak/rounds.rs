@@ -2,29 +2,27 @@
 
 use std::{
     array,
+    hint::black_box,
     net::SocketAddr,
-    sync::{
-        atomic::{AtomicU64, Ordering},
-        mpsc,
-    },
+    sync::atomic::{AtomicU64, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
+use async_std::task::block_on;
 use zk_async_std::AsyncStd;
 use zk_blocking::{Blocking, Wait};
-use zk_proto::client::Client;
+use zk_proto::client::Builder;
 use zk_testing::{
     TestServer,
     ensemble::{self, Proxy},
-    sim::Rng,
 };
 use zk_tokio::Tokio;
 
 use super::{
-    args::{Args, Leak},
+    Args, Leak,
     measure::{self, Sample, ServerCounters},
-    scenarios::{SCENARIOS, SoakContext, run_scenarios},
+    scenarios::{SCENARIOS, SoakContext},
 };
 
 /// How long the server may take to forget abandoned sessions.
@@ -33,86 +31,57 @@ const EXPIRY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The number of tasks on each adapter.
 const TASKS: u64 = 3;
 
-enum Server {
-    Memory(TestServer),
-    Real(Box<ensemble::Server>),
-}
-
-impl Server {
-    fn address(&self) -> SocketAddr {
-        match self {
-            Self::Memory(server) => server.address(),
-            Self::Real(server) => server.address(),
-        }
-    }
-}
-
 /// Runs for as long as asked, and returns the measurements.
-pub fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
-    let server = match args.real {
-        false => Server::Memory(TestServer::builder().start().expect("a port of this machine")),
-        true => Server::Real(Box::new(ensemble::Server::start().expect("a real server"))),
-    };
-    let proxy = Proxy::start(server.address()).expect("a port of this machine");
+pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
+    let real_server = args.real.then(|| ensemble::Server::start().expect("a real server"));
+    let memory_server = (!args.real).then(|| TestServer::start().expect("a port of this machine"));
+    let address =
+        real_server.as_ref().map(ensemble::Server::address).or(memory_server.as_ref().map(TestServer::address));
+    let address = address.expect("there is one of the servers");
+    let proxy = Proxy::start(address).expect("a port of this machine");
     let completed: [AtomicU64; SCENARIOS.len()] = array::from_fn(|_| AtomicU64::new(0));
-    let (mut samples, mut leaked) = (Vec::with_capacity(max_samples(args)), Leaked::default());
+    // Has room for all rounds, so that storing a sample allocates no memory.
+    let mut samples = Vec::with_capacity(usize::try_from(args.duration.as_secs()).unwrap_or(0) + 1);
+    let (mut leaked_memory, mut leaked_clients) = (Vec::new(), Vec::new());
     let tokio = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
 
     let start = Instant::now();
-    let mut rounds = 0;
     while start.elapsed() < args.duration {
         let context = SoakContext {
-            servers: server.address().to_string(),
+            servers: address.to_string(),
             proxy: &proxy,
-            memory_server: if let Server::Memory(server) = &server { Some(server) } else { None },
+            memory_server: memory_server.as_ref(),
             until: Instant::now() + args.round,
             completed: &completed,
         };
-        let take = |is_quiet, counters| measure::measure(start.elapsed(), is_quiet, allocated(), counters);
         thread::scope(|scope| {
-            let (over, is_over) = mpsc::channel::<()>();
             for task in 0..TASKS {
-                let (context, tokio, number) = (&context, &tokio, 3 * (TASKS * rounds + task));
-                let ends = [over.clone(), over.clone(), over.clone()];
-                let [first, second, third] = ends;
-                scope.spawn(move || {
-                    let _end = first;
-                    tokio.block_on(run_scenarios(Tokio, context, Rng::new(number), &format!("tokio-{task}")));
-                });
-                scope.spawn(move || {
-                    let _end = second;
-                    async_std::task::block_on(run_scenarios(
-                        AsyncStd,
-                        context,
-                        Rng::new(number + 1),
-                        &format!("async-std-{task}"),
-                    ));
-                });
-                scope.spawn(move || {
-                    let _end = third;
-                    Box::pin(run_scenarios(Blocking, context, Rng::new(number + 2), &format!("blocking-{task}")))
-                        .wait();
-                });
-            }
-            drop(over);
-            while is_over.recv_timeout(Duration::from_secs(1)) == Err(mpsc::RecvTimeoutError::Timeout) {
-                if let Ok(counters) = measure::server_counters(server.address()) {
-                    samples.push(take(false, counters));
-                }
+                let (context, tokio, seed) = (&context, &tokio, 3 * (TASKS * samples.len() as u64 + task));
+                scope.spawn(move || tokio.block_on(context.run(Tokio, seed, format!("tokio-{task}"))));
+                scope.spawn(move || block_on(context.run(AsyncStd, seed + 1, format!("async-std-{task}"))));
+                scope.spawn(move || Box::pin(context.run(Blocking, seed + 2, format!("blocking-{task}"))).wait());
             }
         });
-        let counters = wait_until_quiet(server.address(), leaked.clients.len() as u64);
-        samples.push(take(true, counters));
-        leaked.add(args.leak, &context.servers, &tokio);
-        rounds += 1;
-        status(rounds, &samples, &completed);
+        let counters = wait_until_quiet(address, leaked_clients.len() as u64);
+        let sample = measure::measure(start.elapsed(), allocated(), counters);
+        eprintln!("{sample:.0?}");
+        samples.push(sample);
+        match args.leak {
+            None => {}
+            Some(Leak::Memory) => leaked_memory.push(vec![1_u8; 256 << 10]),
+            Some(Leak::Client) => {
+                let _inside = tokio.enter();
+                let builder = Builder::new(&context.servers).expect("an address").with_runtime(Tokio);
+                leaked_clients.push(tokio.block_on(builder.connect()).expect("the server is there"));
+            }
+        }
+    }
+    // Keeps the optimizer from removing the leak.
+    black_box(leaked_memory);
+    for (name, count) in SCENARIOS.iter().zip(&completed) {
+        println!("{name:>24}: completed {} times", count.load(Ordering::Relaxed));
     }
     samples
-}
-
-/// Returns the most samples that there can be, so that storing them allocates no memory later.
-fn max_samples(args: &Args) -> usize {
-    usize::try_from(args.duration.as_secs()).unwrap_or(0) * 3 + 100
 }
 
 /// Waits until the server has at most this many sessions.
@@ -132,42 +101,4 @@ fn wait_until_quiet(server: SocketAddr, left: u64) -> ServerCounters {
             _ => thread::sleep(Duration::from_millis(20)),
         }
     }
-}
-
-/// Deliberate leaks. They are kept here, and never freed during a run.
-#[derive(Default)]
-struct Leaked {
-    memory: Vec<Vec<u8>>,
-    clients: Vec<Client>,
-}
-
-impl Leaked {
-    fn add(&mut self, leak: Option<Leak>, servers: &str, tokio: &tokio::runtime::Runtime) {
-        match leak {
-            None => {}
-            Some(Leak::Memory) => self.memory.push(vec![1; 256 << 10]),
-            Some(Leak::Client) => {
-                let _inside = tokio.enter();
-                let client = zk_proto::client::Builder::new(servers).expect("an address").with_runtime(Tokio);
-                self.clients.push(tokio.block_on(client.connect()).expect("the server is there"));
-            }
-        }
-    }
-}
-
-fn status(rounds: u64, samples: &[Sample], completed: &[AtomicU64; SCENARIOS.len()]) {
-    let Some(Sample { at, resident_bytes, allocated_bytes, descriptors, threads, watches, sessions, .. }) =
-        samples.last()
-    else {
-        return;
-    };
-    let counts =
-        SCENARIOS.iter().zip(completed).map(|(name, count)| format!("{} {name}", count.load(Ordering::Relaxed)));
-    let counts = counts.collect::<Vec<_>>().join(", ");
-    eprintln!(
-        "{at:.0} s, round {rounds}: {:.1} MiB resident, {:.0} KiB allocated, {descriptors} descriptors, {threads} threads; \
-         on the server {sessions} sessions, {watches} watches; {counts}",
-        resident_bytes / 1_048_576.0,
-        allocated_bytes / 1024.0,
-    );
 }

@@ -37,25 +37,28 @@ pub(crate) struct SoakContext<'a> {
 pub(crate) const SCENARIOS: [&str; 8] =
     ["dropped connecting", "dropped lazy", "watches", "cancels", "expiries", "cuts", "locks", "caches"];
 
-/// Runs one scenario after another until the time is over. Faults lead to errors; scenarios that
-/// fail are not counted.
-pub(crate) async fn run_scenarios<R: Runtime + Clone>(runtime: R, context: &SoakContext<'_>, mut rng: Rng, name: &str) {
-    while Instant::now() < context.until {
-        let scenario = rng.below(SCENARIOS.len());
-        // Boxed, because one future with all scenarios would be too large for a small stack.
-        let work: Pin<Box<dyn Future<Output = Result<(), Error>> + '_>> = match scenario {
-            0 => Box::pin(drop_while_connecting(&runtime, context, &mut rng)),
-            1 => Box::pin(drop_lazy(&runtime, context, &mut rng)),
-            2 => Box::pin(watches(&runtime, context, &mut rng, name)),
-            3 => Box::pin(cancels(&runtime, context, &mut rng, name)),
-            4 => Box::pin(expiry(&runtime, context, &mut rng, name)),
-            5 => Box::pin(cut(&runtime, context, &mut rng)),
-            6 => Box::pin(locks(&runtime, context, &mut rng, name)),
-            _ => Box::pin(cache(&runtime, context, &mut rng, name)),
-        };
-        // A scenario that hangs is dropped too.
-        if let Some(Ok(())) = with_timeout(Duration::from_secs(5), work).await {
-            context.completed[scenario].fetch_add(1, Ordering::Relaxed);
+impl SoakContext<'_> {
+    /// Runs one scenario after another until the time is over. Faults lead to errors; scenarios
+    /// that fail are not counted.
+    pub(crate) async fn run<R: Runtime + Clone>(&self, runtime: R, seed: u64, name: String) {
+        let mut task = Task { context: self, runtime, rng: Rng::new(seed), name };
+        while Instant::now() < self.until {
+            let scenario = task.rng.below(SCENARIOS.len());
+            // Boxed, because one future with all scenarios would be too large for a small stack.
+            let work: Pin<Box<dyn Future<Output = Result<(), Error>> + '_>> = match scenario {
+                0 => Box::pin(task.drop_while_connecting()),
+                1 => Box::pin(task.drop_lazy()),
+                2 => Box::pin(task.watches()),
+                3 => Box::pin(task.cancels()),
+                4 => Box::pin(task.expiry()),
+                5 => Box::pin(task.cut()),
+                6 => Box::pin(task.locks()),
+                _ => Box::pin(task.cache()),
+            };
+            // A scenario that hangs is dropped too.
+            if let Some(Ok(())) = with_timeout(Duration::from_secs(5), work).await {
+                self.completed[scenario].fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 }
@@ -68,161 +71,147 @@ async fn with_timeout<F: Future>(limit: Duration, work: F) -> Option<F::Output> 
     .await
 }
 
-fn builder<R: Runtime + Clone>(runtime: &R, servers: &str) -> Builder<R> {
-    let backoff = Backoff { initial: Duration::from_millis(5), max: Duration::from_millis(50) };
-    let builder = Builder::new(servers).expect("an address").session_timeout(SESSION_TIMEOUT).backoff(backoff);
-    builder.with_runtime(runtime.clone())
+/// One of the tasks that run scenarios side by side.
+struct Task<'a, R> {
+    context: &'a SoakContext<'a>,
+    runtime: R,
+    rng: Rng,
+    /// Begins the names of its nodes.
+    name: String,
 }
 
-async fn connect<R: Runtime + Clone>(runtime: &R, context: &SoakContext<'_>) -> Result<Client, Error> {
-    builder(runtime, &context.servers).connect().await
-}
-
-async fn drop_while_connecting<R: Runtime + Clone>(
-    runtime: &R,
-    context: &SoakContext<'_>,
-    rng: &mut Rng,
-) -> Result<(), Error> {
-    for _ in 0..4 {
-        let limit = rng.millis(0, 2);
-        with_timeout(limit, connect(runtime, context)).await.transpose()?;
+impl<R: Runtime + Clone> Task<'_, R> {
+    fn builder(&self, servers: &str) -> Builder<R> {
+        let backoff = Backoff { initial: Duration::from_millis(5), max: Duration::from_millis(50) };
+        let builder = Builder::new(servers).expect("an address").session_timeout(SESSION_TIMEOUT).backoff(backoff);
+        builder.with_runtime(self.runtime.clone())
     }
-    Ok(())
-}
 
-async fn drop_lazy<R: Runtime + Clone>(runtime: &R, context: &SoakContext<'_>, rng: &mut Rng) -> Result<(), Error> {
-    let client = builder(runtime, &context.servers).connect_lazy();
-    let kept: Vec<_> = (0..rng.below(20)).map(|_| client.get_data("/").send()).collect();
-    let watched = client.get_data("/").watch().send();
-    Timer::after(rng.millis(0, 3)).await;
-    drop((client, kept));
-    drop(watched);
-    Ok(())
-}
-
-async fn watches<R: Runtime + Clone>(
-    runtime: &R,
-    context: &SoakContext<'_>,
-    rng: &mut Rng,
-    name: &str,
-) -> Result<(), Error> {
-    let client = connect(runtime, context).await?;
-    let (node, _) = client.create(&format!("/{name}-watched-"), b"0").ephemeral().sequential().await?;
-    let (mut once, mut stay) = (Vec::new(), Vec::new());
-    for _ in 0..20 {
-        once.push(client.get_data(&node).watch().await?.2);
-        once.push(client.exists(&format!("{node}-{}", rng.below(10))).watch().await?.1);
-        let mode = [AddWatchMode::Persistent, AddWatchMode::PersistentRecursive][rng.below(2)];
-        stay.push(client.add_watch(&node, mode).await?);
+    async fn connect(&self) -> Result<Client, Error> {
+        self.builder(&self.context.servers).connect().await
     }
-    once.truncate(rng.below(40));
-    stay.truncate(rng.below(20));
-    client.set_data(&node, b"1").await?;
-    if let Some(watcher) = stay.first_mut() {
-        watcher.next().await;
-    }
-    Ok(())
-}
 
-async fn cancels<R: Runtime + Clone>(
-    runtime: &R,
-    context: &SoakContext<'_>,
-    rng: &mut Rng,
-    name: &str,
-) -> Result<(), Error> {
-    let client = connect(runtime, context).await?;
-    let (node, _) = client.create(&format!("/{name}-cancelled-"), b"0").ephemeral().sequential().await?;
-    let data = vec![7; 10_000];
-    for _ in 0..10 {
-        let sent: Vec<_> = (0..20).map(|_| client.set_data(&node, &data).send()).collect();
-        let read = client.get_data(&node).watch();
-        with_timeout(rng.millis(0, 2), async { read.await.map(drop) }).await.transpose()?;
-        for (index, pending) in sent.into_iter().enumerate() {
-            if index % 2 == rng.below(2) {
-                with_timeout(rng.millis(0, 3), pending).await.transpose()?;
+    fn path(&self, suffix: &str) -> String {
+        format!("/{}-{suffix}", self.name)
+    }
+
+    async fn drop_while_connecting(&mut self) -> Result<(), Error> {
+        for _ in 0..4 {
+            let limit = self.rng.millis(0, 2);
+            with_timeout(limit, self.connect()).await.transpose()?;
+        }
+        Ok(())
+    }
+
+    async fn drop_lazy(&mut self) -> Result<(), Error> {
+        let client = self.builder(&self.context.servers).connect_lazy();
+        let kept: Vec<_> = (0..self.rng.below(20)).map(|_| client.get_data("/").send()).collect();
+        let watched = client.get_data("/").watch().send();
+        Timer::after(self.rng.millis(0, 3)).await;
+        drop((client, kept));
+        drop(watched);
+        Ok(())
+    }
+
+    async fn watches(&mut self) -> Result<(), Error> {
+        let client = self.connect().await?;
+        let (node, _) = client.create(&self.path("watched-"), b"0").ephemeral().sequential().await?;
+        let (mut once, mut stay) = (Vec::new(), Vec::new());
+        for _ in 0..20 {
+            once.push(client.get_data(&node).watch().await?.2);
+            once.push(client.exists(&format!("{node}-{}", self.rng.below(10))).watch().await?.1);
+            let mode = [AddWatchMode::Persistent, AddWatchMode::PersistentRecursive][self.rng.below(2)];
+            stay.push(client.add_watch(&node, mode).await?);
+        }
+        once.truncate(self.rng.below(40));
+        stay.truncate(self.rng.below(20));
+        client.set_data(&node, b"1").await?;
+        if let Some(watcher) = stay.first_mut() {
+            watcher.next().await;
+        }
+        Ok(())
+    }
+
+    async fn cancels(&mut self) -> Result<(), Error> {
+        let client = self.connect().await?;
+        let (node, _) = client.create(&self.path("cancelled-"), b"0").ephemeral().sequential().await?;
+        let data = vec![7; 10_000];
+        for _ in 0..10 {
+            let sent: Vec<_> = (0..20).map(|_| client.set_data(&node, &data).send()).collect();
+            let read = client.get_data(&node).watch();
+            with_timeout(self.rng.millis(0, 2), async { read.await.map(drop) }).await.transpose()?;
+            for (index, pending) in sent.into_iter().enumerate() {
+                if index % 2 == self.rng.below(2) {
+                    with_timeout(self.rng.millis(0, 3), pending).await.transpose()?;
+                }
             }
         }
+        Ok(())
     }
-    Ok(())
-}
 
-async fn expiry<R: Runtime + Clone>(
-    runtime: &R,
-    context: &SoakContext<'_>,
-    rng: &mut Rng,
-    name: &str,
-) -> Result<(), Error> {
-    let Some(server) = context.memory_server else { return drop_lazy(runtime, context, rng).await };
-    let client = connect(runtime, context).await?;
-    let lock = Lock::new(&client, &format!("/{name}-expired"))?;
-    let held = lock.acquire().await?;
-    let _watcher = client.exists("/nothing").watch().await?;
-    if let Some(session) = client.session() {
-        server.expire_session(session);
-    }
-    if rng.once_in(2) {
-        held.lost().await;
-        client.connected().await?;
-        client.sync("/").await?;
-    }
-    Ok(())
-}
-
-async fn cut<R: Runtime + Clone>(runtime: &R, context: &SoakContext<'_>, rng: &mut Rng) -> Result<(), Error> {
-    let client = builder(runtime, &context.proxy.connect_string()).connect().await?;
-    let _watcher = client.add_watch("/", AddWatchMode::Persistent).await?;
-    let reads: Vec<_> = (0..50).map(|_| client.get_children("/").resend().send()).collect();
-    context.proxy.cut();
-    if rng.once_in(2) {
-        for read in reads {
-            read.await.ok();
+    async fn expiry(&mut self) -> Result<(), Error> {
+        let Some(server) = self.context.memory_server else { return self.drop_lazy().await };
+        let client = self.connect().await?;
+        let lock = Lock::new(&client, &self.path("expired"))?;
+        let held = lock.acquire().await?;
+        let _watcher = client.exists("/nothing").watch().await?;
+        if let Some(session) = client.session() {
+            server.expire_session(session);
         }
-        client.connected().await?;
-    }
-    Ok(())
-}
-
-async fn locks<R: Runtime + Clone>(
-    runtime: &R,
-    context: &SoakContext<'_>,
-    rng: &mut Rng,
-    name: &str,
-) -> Result<(), Error> {
-    let (one, two) = (connect(runtime, context).await?, connect(runtime, context).await?);
-    let path = format!("/{name}-lock");
-    let (first, second) = (Lock::new(&one, &path)?, Lock::new(&two, &path)?);
-    for _ in 0..3 {
-        let held = first.acquire().await?;
-        with_timeout(rng.millis(0, 10), second.acquire()).await.transpose()?;
-        if rng.once_in(2) {
-            held.release().await.ok();
-        } else {
-            drop(held);
+        if self.rng.once_in(2) {
+            held.lost().await;
+            client.connected().await?;
+            client.sync("/").await?;
         }
-        second.acquire().await?.release().await.ok();
+        Ok(())
     }
-    Ok(())
-}
 
-async fn cache<R: Runtime + Clone>(
-    runtime: &R,
-    context: &SoakContext<'_>,
-    rng: &mut Rng,
-    name: &str,
-) -> Result<(), Error> {
-    let client = connect(runtime, context).await?;
-    let (node, _) = client.create(&format!("/{name}-tree-"), b"root").sequential().await?;
-    let cache = TreeCache::new(&client, &node)?;
-    let known = cache.synced().await?;
-    for child in 0..5 {
-        client.create(&format!("{node}/{child}"), b"child").await?;
+    async fn cut(&mut self) -> Result<(), Error> {
+        let client = self.builder(&self.context.proxy.connect_string()).connect().await?;
+        let _watcher = client.add_watch("/", AddWatchMode::Persistent).await?;
+        let reads: Vec<_> = (0..50).map(|_| client.get_children("/").resend().send()).collect();
+        self.context.proxy.cut();
+        if self.rng.once_in(2) {
+            for read in reads {
+                read.await.ok();
+            }
+            client.connected().await?;
+        }
+        Ok(())
     }
-    cache.changed(&known).await?;
-    if rng.once_in(2) {
-        drop(cache);
+
+    async fn locks(&mut self) -> Result<(), Error> {
+        let (one, two) = (self.connect().await?, self.connect().await?);
+        let path = self.path("lock");
+        let (first, second) = (Lock::new(&one, &path)?, Lock::new(&two, &path)?);
+        for _ in 0..3 {
+            let held = first.acquire().await?;
+            with_timeout(self.rng.millis(0, 10), second.acquire()).await.transpose()?;
+            if self.rng.once_in(2) {
+                held.release().await.ok();
+            } else {
+                drop(held);
+            }
+            second.acquire().await?.release().await.ok();
+        }
+        Ok(())
     }
-    for child in 0..5 {
-        client.delete(&format!("{node}/{child}")).await?;
+
+    async fn cache(&mut self) -> Result<(), Error> {
+        let client = self.connect().await?;
+        let (node, _) = client.create(&self.path("tree-"), b"root").sequential().await?;
+        let cache = TreeCache::new(&client, &node)?;
+        let known = cache.synced().await?;
+        for child in 0..5 {
+            client.create(&format!("{node}/{child}"), b"child").await?;
+        }
+        cache.changed(&known).await?;
+        if self.rng.once_in(2) {
+            drop(cache);
+        }
+        for child in 0..5 {
+            client.delete(&format!("{node}/{child}")).await?;
+        }
+        client.delete(&node).await
     }
-    client.delete(&node).await
 }

@@ -33,9 +33,8 @@ const QUANTITIES: [Quantity; 6] = [
 
 /// The result for one quantity.
 #[derive(Debug)]
-pub struct Trend {
-    /// The quantity.
-    pub name: &'static str,
+pub(crate) struct Trend {
+    name: &'static str,
     points: usize,
     mean: f64,
     rise: f64,
@@ -44,7 +43,7 @@ pub struct Trend {
 
 impl Trend {
     /// Returns whether it does not grow. Without enough points, it is not flat.
-    pub fn is_flat(&self) -> bool {
+    pub(crate) fn is_flat(&self) -> bool {
         self.points >= MIN_POINTS && self.rise < self.limit
     }
 }
@@ -62,9 +61,9 @@ impl fmt::Display for Trend {
 }
 
 /// Returns the trend of each quantity.
-pub fn trends(samples: &[Sample]) -> Vec<Trend> {
+pub(crate) fn trends(samples: &[Sample]) -> Vec<Trend> {
     let end = samples.last().map_or(0.0, |sample| sample.at);
-    let warm: Vec<_> = samples.iter().filter(|sample| sample.is_quiet && sample.at >= WARM_UP * end).collect();
+    let warm: Vec<_> = samples.iter().filter(|sample| sample.at >= WARM_UP * end).collect();
     let trend = |Quantity { name, of, limit }: &Quantity| {
         let points: Vec<_> = warm.iter().map(|sample| (sample.at, of(sample))).collect();
         let mean = points.iter().map(|(_, value)| value).sum::<f64>() / points.len().max(1) as f64;
@@ -94,15 +93,14 @@ mod tests {
     fn samples(allocated: impl Fn(usize) -> f64) -> Vec<Sample> {
         let sample = |number: usize| Sample {
             at: number as f64,
-            is_quiet: number % 2 == 0,
             resident_bytes: 1e8,
-            allocated_bytes: if number % 2 == 0 { allocated(number) } else { 1e9 * number as f64 },
+            allocated_bytes: allocated(number),
             descriptors: 20.0,
             threads: 9.0,
             watches: 0.0,
             sessions: 0.0,
         };
-        (0..100).map(sample).collect()
+        (0..100).step_by(2).map(sample).collect()
     }
 
     fn grown(samples: &[Sample]) -> Vec<&'static str> {

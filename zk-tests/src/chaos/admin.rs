@@ -1,0 +1,113 @@
+//! A client that faults do not reach. It creates the initial nodes, and reads the final state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::{Duration, Instant};
+
+use zk_blocking::{Client, Wait};
+use zk_proto::code::ErrorCode;
+use zk_proto::recipes::{Queue, WorkQueue};
+
+use super::history::{FinalState, NodeRevision, writer_of};
+use super::{EPHEMERALS, FIFO, LOCKS, NUMBERED, REGISTERS, TREE, WORK};
+
+pub(crate) struct Admin {
+    client: Client,
+}
+
+impl Admin {
+    pub(crate) fn connect(servers: &str) -> io::Result<Self> {
+        let builder = zk_blocking::builder(servers).map_err(io::Error::other)?;
+        let connected = builder.session_timeout(Duration::from_secs(30)).connect().wait();
+        Ok(Self { client: connected.map_err(io::Error::other)? })
+    }
+
+    /// Creates the nodes that always exist.
+    pub(crate) fn create_initial_nodes(&self, processes: usize, clients: u32) -> io::Result<()> {
+        let mut paths: Vec<String> =
+            ["/chaos", "/chaos/reg", TREE, EPHEMERALS, NUMBERED, "/chaos/own", "/chaos/locks", "/chaos/guarded"]
+                .map(str::to_owned)
+                .to_vec();
+        paths.extend((0..REGISTERS).map(|register| format!("/chaos/reg/{register}")));
+        paths.extend(
+            (0..processes).flat_map(|process| (0..clients).map(move |client| format!("/chaos/own/{process}-{client}"))),
+        );
+        paths.extend(LOCKS.map(|(_, guarded)| guarded.to_owned()));
+        for path in paths {
+            match self.client.create(&path, b"0").wait() {
+                Ok(_) => {}
+                Err(error) if error.code() == Some(ErrorCode::NodeExists) => {}
+                Err(error) => return Err(io::Error::other(format!("{path}: {error}"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the final state when all clients rest. Waits for nodes of locks and claims that are
+    /// still being deleted.
+    pub(crate) fn read_final_state(&self, timeout: Duration) -> io::Result<FinalState> {
+        let mut final_state = FinalState::default();
+        let deadline = Instant::now() + timeout;
+        for (lock, _) in LOCKS {
+            final_state.names.insert(lock.to_owned(), self.names_left(lock, deadline)?);
+        }
+        for path in [NUMBERED, EPHEMERALS] {
+            final_state.names.insert(path.to_owned(), self.names(path)?);
+        }
+        for root in ["/chaos/reg", "/chaos/own", "/chaos/guarded", TREE] {
+            self.walk(root, &mut final_state.nodes)?;
+        }
+        final_state.items.insert(FIFO.to_owned(), self.drain_queue()?);
+        final_state.items.insert(WORK.to_owned(), self.drain_work_queue()?);
+        Ok(final_state)
+    }
+
+    /// Waits until a node has no children, and returns the names of those that remain.
+    pub(crate) fn names_left(&self, path: &str, deadline: Instant) -> io::Result<BTreeSet<String>> {
+        loop {
+            let names = self.names(path)?;
+            if names.is_empty() || Instant::now() >= deadline {
+                return Ok(names);
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
+    /// Returns the names of a node's current children, or none if the node does not exist.
+    fn names(&self, path: &str) -> io::Result<BTreeSet<String>> {
+        self.client.sync(path).resend().wait().map_err(io::Error::other)?;
+        match self.client.get_children(path).resend().wait() {
+            Ok((names, _)) => Ok(names.iter().map(|name| name.to_string()).collect()),
+            Err(error) if error.code() == Some(ErrorCode::NoNode) => Ok(BTreeSet::new()),
+            Err(error) => Err(io::Error::other(format!("{path}: {error}"))),
+        }
+    }
+
+    fn walk(&self, path: &str, nodes: &mut BTreeMap<String, NodeRevision>) -> io::Result<()> {
+        let (data, stat) = self.client.get_data(path).resend().wait().map_err(io::Error::other)?;
+        nodes.insert(path.to_owned(), NodeRevision::new(&stat, writer_of(&data)));
+        for name in self.names(path)? {
+            self.walk(&format!("{path}/{name}"), nodes)?;
+        }
+        Ok(())
+    }
+
+    fn drain_queue(&self) -> io::Result<Vec<u64>> {
+        let queue = Queue::new(&self.client, FIFO).map_err(io::Error::other)?;
+        let mut items = Vec::new();
+        while let Some(taken) = queue.try_take().wait().map_err(io::Error::other)? {
+            items.push(writer_of(&taken.into_item().data()));
+        }
+        Ok(items)
+    }
+
+    fn drain_work_queue(&self) -> io::Result<Vec<u64>> {
+        let queue = WorkQueue::new(&self.client, WORK).map_err(io::Error::other)?;
+        let mut items = Vec::new();
+        while let Some(delivery) = queue.try_take().wait().map_err(io::Error::other)? {
+            items.push(writer_of(&delivery.item().data()));
+            _ = delivery.ack().wait().map_err(io::Error::other)?;
+        }
+        Ok(items)
+    }
+}

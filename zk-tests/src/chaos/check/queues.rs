@@ -1,0 +1,201 @@
+//! Queues: each item is taken, and by one client only.
+//!
+//! A plain queue deletes items when a client takes them. It may lose one item for each take that is
+//! in doubt or ended with its process, and delivers none twice. A work queue may deliver an item
+//! several times, and deletes it once, when a client has acknowledged it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Violation;
+use crate::chaos::history::{Call, History, Op, OpId, Returned};
+
+/// The operations on one queue.
+#[derive(Default)]
+struct QueueHistory<'a> {
+    puts: BTreeMap<OpId, &'a Op>,
+    /// The operations that certainly took each item.
+    taken: BTreeMap<OpId, Vec<&'a Op>>,
+    /// The items that an operation may have taken.
+    taken_in_doubt: BTreeSet<OpId>,
+    /// The operations that certainly acknowledged each item.
+    acked: BTreeMap<OpId, Vec<&'a Op>>,
+    /// The items that an operation may have acknowledged.
+    acked_in_doubt: BTreeSet<OpId>,
+    /// The number of takes that may have taken an item.
+    takes_in_doubt: usize,
+    is_work_queue: bool,
+}
+
+/// Checks that no item is taken twice, and at the end that none is lost.
+pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
+    let mut queues: BTreeMap<&str, QueueHistory<'_>> = BTreeMap::new();
+    for op in history.ops.values() {
+        match (&op.call, op.returned()) {
+            (Call::Put { queue }, _) => drop(queues.entry(queue).or_default().puts.insert(op.id, op)),
+            (Call::Take { queue }, Some(Returned::Item { item, is_certain: true })) => {
+                queues.entry(queue).or_default().taken.entry(*item).or_default().push(op);
+            }
+            (Call::Take { queue }, Some(Returned::Item { item, .. })) => {
+                queues.entry(queue).or_default().taken_in_doubt.insert(*item);
+            }
+            (Call::Take { queue }, None) if op.is_in_doubt() => queues.entry(queue).or_default().takes_in_doubt += 1,
+            (Call::Ack { queue, item }, returned) => {
+                let queue_ops = queues.entry(queue).or_default();
+                queue_ops.is_work_queue = true;
+                if returned.is_some() {
+                    queue_ops.acked.entry(*item).or_default().push(op);
+                } else if op.is_in_doubt() {
+                    queue_ops.acked_in_doubt.insert(*item);
+                }
+            }
+            _ => {}
+        }
+    }
+    let mut compared = 0;
+    for (queue, queue_ops) in &queues {
+        compared += queue_ops.puts.len();
+        let consumed = if queue_ops.is_work_queue { &queue_ops.acked } else { &queue_ops.taken };
+        for (item, ops) in consumed.iter().filter(|(_, ops)| ops.len() > 1) {
+            let what = format!("item {item} of {queue} was consumed {} times", ops.len());
+            violations.push(Violation::new("queues", what, queue_ops.puts.get(item).into_iter().chain(ops).copied()));
+        }
+        for (item, ops) in &queue_ops.taken {
+            let put = queue_ops.puts.get(item);
+            if put.is_some_and(|put| put.is_refused()) || put.is_none() && history.final_state.is_some() {
+                let what = format!("item {item} of {queue} was taken, and was never put");
+                violations.push(Violation::new("queues", what, put.into_iter().chain(ops).copied()));
+            }
+        }
+        let Some(final_state) = &history.final_state else { continue };
+        let mut remaining = BTreeMap::<OpId, usize>::new();
+        for item in final_state.items.get(*queue).into_iter().flatten() {
+            *remaining.entry(*item).or_default() += 1;
+        }
+        let lost = queue_ops.puts.iter().filter(|(item, put)| {
+            let is_known = consumed.contains_key(item) || remaining.contains_key(item);
+            let is_in_doubt = if queue_ops.is_work_queue {
+                queue_ops.acked_in_doubt.contains(item)
+            } else {
+                queue_ops.taken_in_doubt.contains(item)
+            };
+            put.acked().is_some() && !is_known && !is_in_doubt
+        });
+        let lost: Vec<&Op> = lost.map(|(_, put)| *put).collect();
+        let max_lost = if queue_ops.is_work_queue { 0 } else { queue_ops.takes_in_doubt };
+        if lost.len() > max_lost {
+            let what = format!("{} items of {queue} are lost, and {max_lost} takes are in doubt", lost.len());
+            violations.push(Violation::new("queues", what, lost));
+        }
+        for (item, count) in remaining {
+            if count > 1 || consumed.contains_key(&item) {
+                let what = format!(
+                    "item {item} of {queue} is in the queue {count} times, and was consumed: {:?}",
+                    consumed.get(&item)
+                );
+                violations.push(Violation::new("queues", what, queue_ops.puts.get(&item).copied()));
+            }
+        }
+    }
+    compared
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::history_builder::{HistoryBuilder, assert_violations, refused, unknown};
+    use super::*;
+    use crate::chaos::history::Outcome;
+
+    const QUEUE: &str = "/q";
+
+    fn put(history: &mut HistoryBuilder, id: u64, outcome: Outcome) {
+        history.op(id, 1, (id, id + 1), Call::Put { queue: QUEUE.to_owned() }, outcome);
+    }
+
+    fn take(history: &mut HistoryBuilder, id: u64, item: u64) {
+        let outcome = Outcome::Done(Returned::Item { item, is_certain: true });
+        history.op(id, 1, (id, id + 1), Call::Take { queue: QUEUE.to_owned() }, outcome);
+    }
+
+    fn ack(history: &mut HistoryBuilder, id: u64, item: u64, outcome: Outcome) {
+        history.op(id, 1, (id, id + 1), Call::Ack { queue: QUEUE.to_owned(), item }, outcome);
+    }
+
+    fn done() -> Outcome {
+        Outcome::Done(Returned::Nothing)
+    }
+
+    #[test]
+    fn items_are_taken_or_left_in_the_queue() {
+        let mut history = HistoryBuilder::default();
+        put(&mut history, 1, done());
+        put(&mut history, 2, done());
+        put(&mut history, 3, unknown());
+        take(&mut history, 4, 1);
+        history.final_state(&[]).items.insert(QUEUE.to_owned(), vec![2]);
+
+        assert_violations(0, check, &history);
+    }
+
+    #[test]
+    fn an_item_that_is_lost_is_noticed_unless_a_take_is_in_doubt() {
+        let mut history = HistoryBuilder::default();
+        put(&mut history, 1, done());
+        history.final_state(&[]);
+        assert_violations(1, check, &history);
+
+        history.op(2, 1, (2, 3), Call::Take { queue: QUEUE.to_owned() }, unknown());
+        assert_violations(0, check, &history);
+    }
+
+    #[test]
+    fn an_item_that_is_had_twice_is_noticed() {
+        let mut history = HistoryBuilder::default();
+        put(&mut history, 1, done());
+        take(&mut history, 2, 1);
+        take(&mut history, 3, 1);
+        assert_violations(1, check, &history);
+
+        let mut history = HistoryBuilder::default();
+        put(&mut history, 1, done());
+        take(&mut history, 2, 1);
+        history.final_state(&[]).items.insert(QUEUE.to_owned(), vec![1]);
+        assert_violations(1, check, &history);
+    }
+
+    #[test]
+    fn an_item_that_was_never_put_is_noticed() {
+        let mut history = HistoryBuilder::default();
+        put(&mut history, 1, refused());
+        take(&mut history, 2, 1);
+
+        assert_violations(1, check, &history);
+    }
+
+    #[test]
+    fn work_may_be_given_twice_and_is_finished_once() {
+        let mut history = HistoryBuilder::default();
+        put(&mut history, 1, done());
+        take(&mut history, 2, 1);
+        take(&mut history, 3, 1);
+        ack(&mut history, 4, 1, refused());
+        ack(&mut history, 5, 1, done());
+        history.final_state(&[]);
+        assert_violations(0, check, &history);
+
+        ack(&mut history, 6, 1, done());
+        assert_violations(1, check, &history);
+    }
+
+    #[test]
+    fn missing_unfinished_work_is_noticed() {
+        let mut history = HistoryBuilder::default();
+        put(&mut history, 1, done());
+        take(&mut history, 2, 1);
+        ack(&mut history, 4, 1, refused());
+        history.final_state(&[]);
+        assert_violations(1, check, &history);
+
+        ack(&mut history, 5, 1, unknown());
+        assert_violations(0, check, &history);
+    }
+}

@@ -1,0 +1,190 @@
+//! Reads: a session never goes back, and a read behind a sync is current.
+//!
+//! Once a session has seen a transaction, by a write of its own or in any read, every later read
+//! shows at least that state of the whole tree, on whichever server. Other sessions may have seen
+//! more, unless a sync asks the leader first.
+//!
+//! ZooKeeper answers a sync without a vote (ZOOKEEPER-1675), so a leader that was replaced and has
+//! not noticed may answer too early. The check leaves such times out: those of faults that replace
+//! a leader, and some seconds after the first write under a new leader, which the number of its
+//! transaction shows.
+
+use std::collections::BTreeMap;
+
+use super::{Violation, with_latest_before};
+use crate::chaos::history::{Call, History, Op, Returned, Time};
+
+/// How long an old leader may continue after the first write of a new one, if no fault halts it:
+/// until it misses its followers.
+const OLD_LEADERS_TIME: Time = 10_000_000_000;
+
+/// Compares each read with the transactions that its session had seen before it began.
+pub(super) fn check_sessions(history: &History, violations: &mut Vec<Violation>) -> usize {
+    let known = known(history);
+    let mut sessions: BTreeMap<i64, Vec<(&Op, Time, i64)>> = BTreeMap::new();
+    for op in history.ops.values().filter(|op| op.session != 0) {
+        if let Some(end) = op.acked() {
+            sessions.entry(op.session).or_default().push((op, end, seen_up_to(op)));
+        }
+    }
+    let mut compared = 0;
+    for ops in sessions.into_values() {
+        for ((op, _), (returned, zxid)) in with_latest_before(&ops) {
+            let Some((path, Some(revision))) = op.read() else { continue };
+            compared += 1;
+            let changes = known.get(path).map_or(&[][..], Vec::as_slice);
+            let index = changes.partition_point(|(change, _)| *change <= zxid);
+            let Some((change, by)) = index.checked_sub(1).map(|last| changes[last]) else { continue };
+            if change > revision.mzxid {
+                let what = format!(
+                    "the session had seen {zxid:#x}, and then reads {path} as of {:#x}, which {change:#x} has changed",
+                    revision.mzxid
+                );
+                violations.push(Violation::new("sessions go forward", what, [returned, by, op]));
+            }
+        }
+    }
+    compared
+}
+
+/// Compares each read behind a sync with the writes that any client had acknowledged before.
+pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) -> usize {
+    let mut acked: BTreeMap<&str, Vec<(Time, i64, &Op)>> = BTreeMap::new();
+    for op in history.ops.values() {
+        for (path, revision) in op.writes() {
+            acked.entry(path).or_default().push((op.acked().unwrap_or(Time::MAX), revision.mzxid, op));
+        }
+    }
+    for writes in acked.values_mut() {
+        writes.sort_by_key(|(end, ..)| *end);
+        // The acknowledged writes, each with the latest transaction up to it.
+        let mut latest: Option<(i64, &Op)> = None;
+        for (_, zxid, op) in writes {
+            match latest {
+                Some((latest, by)) if latest > *zxid => (*zxid, *op) = (latest, by),
+                Some(_) | None => latest = Some((*zxid, *op)),
+            }
+        }
+    }
+    let replaced = replaced(history);
+    let is_in_doubt = |op: &Op, end: Time| {
+        history.in_doubt.iter().any(|(from, to)| *from <= end && op.start_time <= *to)
+            || replaced.iter().any(|at| *at <= end && op.start_time <= *at + OLD_LEADERS_TIME)
+    };
+    let mut compared = 0;
+    for op in history.ops.values() {
+        let (Call::Get { sync: true, .. }, Some((path, Some(revision))), Some(end)) = (&op.call, op.read(), op.acked())
+        else {
+            continue;
+        };
+        if is_in_doubt(op, end) {
+            continue;
+        }
+        compared += 1;
+        let writes = acked.get(path).map_or(&[][..], Vec::as_slice);
+        let index = writes.partition_point(|(end, ..)| *end < op.start_time);
+        let Some((_, zxid, by)) = index.checked_sub(1).map(|last| writes[last]) else { continue };
+        if zxid > revision.mzxid {
+            let what =
+                format!("{path} is read as of {:#x}, behind a sync, and {zxid:#x} was acknowledged", revision.mzxid);
+            violations.push(Violation::new("sync", what, [by, op]));
+        }
+    }
+    compared
+}
+
+/// Returns when the first write was acknowledged under each leader but the first. The upper half of
+/// a transaction's number counts the leaders.
+fn replaced(history: &History) -> Vec<Time> {
+    let mut leaders: BTreeMap<i64, Time> = BTreeMap::new();
+    for op in history.ops.values() {
+        for (_, revision) in op.writes() {
+            let first = leaders.entry(revision.mzxid >> 32).or_insert(Time::MAX);
+            *first = op.acked().unwrap_or(Time::MAX).min(*first);
+        }
+    }
+    leaders.into_values().skip(1).collect()
+}
+
+/// Returns the transactions that are known to have changed each node, in order, with an operation
+/// that shows each.
+fn known(history: &History) -> BTreeMap<&str, Vec<(i64, &Op)>> {
+    let mut known: BTreeMap<&str, Vec<(i64, &Op)>> = BTreeMap::new();
+    for op in history.ops.values() {
+        for (path, revision) in op.writes().chain(op.read().and_then(|(path, revision)| Some((path, revision?)))) {
+            known.entry(path).or_default().push((revision.mzxid, op));
+        }
+    }
+    for changes in known.values_mut() {
+        changes.sort_by_key(|(zxid, op)| (*zxid, op.id));
+        changes.dedup_by_key(|(zxid, _)| *zxid);
+    }
+    known
+}
+
+/// Returns the latest transaction that an operation has shown.
+fn seen_up_to(op: &Op) -> i64 {
+    match op.returned() {
+        Some(Returned::Nodes(revisions)) => {
+            revisions.iter().flatten().map(|revision| revision.mzxid.max(revision.czxid)).max().unwrap_or(0)
+        }
+        Some(Returned::Created { czxid, .. }) => *czxid,
+        Some(Returned::Token(token)) => i64::try_from(*token).unwrap_or(0),
+        Some(Returned::Nothing | Returned::Names(_) | Returned::Item { .. }) | None => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::history_builder::{HistoryBuilder, SECOND, assert_violations, done, get, revision};
+    use super::*;
+
+    #[test]
+    fn a_session_that_goes_back_on_a_node_is_noticed() {
+        let mut history = HistoryBuilder::default();
+        history.set(1, (1, 2), "/a", 10, 1).set(2, (3, 4), "/a", 20, 2);
+        history.get(3, 7, (5, 6), "/a", revision(20, 2, 2)).get(4, 8, (7, 8), "/a", revision(10, 1, 1));
+        history.get(9, 7, (7, 8), "/a", revision(20, 2, 2));
+        assert_violations(0, check_sessions, &history);
+
+        history.get(5, 7, (7, 8), "/a", revision(10, 1, 1));
+        assert_violations(1, check_sessions, &history);
+    }
+
+    #[test]
+    fn a_session_that_goes_back_on_another_node_is_noticed() {
+        let mut history = HistoryBuilder::default();
+        history.set(1, (1, 2), "/a", 10, 1).set(2, (3, 4), "/b", 20, 1).set(3, (5, 6), "/a", 30, 2);
+        history.get(4, 7, (7, 8), "/b", revision(20, 1, 2)).get(5, 7, (9, 10), "/a", revision(10, 1, 1));
+        assert_violations(0, check_sessions, &history);
+
+        history.get(6, 7, (11, 12), "/a", revision(30, 2, 3)).get(7, 7, (13, 14), "/b", revision(5, 0, 0));
+        assert_violations(1, check_sessions, &history);
+    }
+
+    #[test]
+    fn a_sync_that_is_passed_by_is_noticed_unless_the_leader_is_in_doubt() {
+        let mut history = HistoryBuilder::default();
+        history.set(1, (1, 4), "/a", 20, 2).set(2, (2, 3), "/a", 10, 1);
+        history.op(3, 7, (3, 5), get("/a", true), done([revision(10, 1, 2)]));
+        assert_violations(0, check_syncs, &history);
+
+        history.op(4, 7, (5, 6), get("/a", true), done([revision(10, 1, 2)]));
+        assert_violations(1, check_syncs, &history);
+
+        history.0.in_doubt.push((6 * SECOND, 9 * SECOND));
+        assert_violations(0, check_syncs, &history);
+    }
+
+    #[test]
+    fn an_old_leader_is_given_some_seconds() {
+        let mut history = HistoryBuilder::default();
+        history.set(1, (1, 2), "/a", 10, 1).set(2, (3, 4), "/a", 1 << 32, 2);
+        history.op(3, 7, (5, 6), get("/a", true), done([revision(10, 1, 1)]));
+        history.op(4, 7, (16, 17), get("/b", true), done([revision(5, 0, 0)]));
+        assert_violations(0, check_syncs, &history);
+
+        history.op(5, 7, (16, 17), get("/a", true), done([revision(10, 1, 1)]));
+        assert_violations(1, check_syncs, &history);
+    }
+}

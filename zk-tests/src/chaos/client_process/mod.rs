@@ -1,0 +1,140 @@
+//! A process with some clients, which work until the main process tells them to finish.
+//!
+//! Clients run in processes of their own, because faults of processes are real then: a halted
+//! process stands still with all its clocks, and a killed one closes nothing. A client writes the
+//! record of an operation to a socket before it sends the request, so no operation is missing when
+//! the process dies.
+
+mod adapter;
+mod recorded_client;
+mod tasks;
+
+use std::io::{self, BufRead, BufReader};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use zk_proto::client::Builder;
+use zk_testing::sim::Rng;
+
+pub(crate) use adapter::Adapter;
+
+use crate::chaos::history::Record;
+use adapter::AdapterRuntime;
+use recorded_client::{Phase, Phases, RecordedClient, Recorder};
+
+/// The environment variable with the configuration of a client process. A process that finds it
+/// runs the clients.
+pub(crate) const CONFIG_VARIABLE: &str = "ZK_CHAOS_ORDERS";
+
+/// The configuration of a client process.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ProcessConfig {
+    /// The address to which it sends its records.
+    pub(crate) address: SocketAddr,
+    pub(crate) process: u32,
+    /// How often this process was started again.
+    pub(crate) incarnation: u32,
+    pub(crate) adapter: Adapter,
+    pub(crate) servers: String,
+    pub(crate) session_timeout: Duration,
+    pub(crate) seed: u64,
+    pub(crate) clients: u32,
+    /// The number of operations on registers a second.
+    pub(crate) rate: u32,
+    /// A mistake to make in the client, if it was built with deliberate mistakes.
+    pub(crate) mistake: Option<String>,
+}
+
+/// Later commands to a client process, one per line.
+pub(crate) const FINISH: &str = "finish";
+pub(crate) const COMPARE: &str = "compare";
+pub(crate) const EXIT: &str = "exit";
+
+/// Runs the clients that the environment configures, until they have finished. Returns whether
+/// there is a configuration.
+pub(crate) fn run_if_client_process() -> io::Result<bool> {
+    match std::env::var(CONFIG_VARIABLE) {
+        Ok(config) => run(&serde_json::from_str(&config)?).map(|()| true),
+        Err(_) => Ok(false),
+    }
+}
+
+fn run(config: &ProcessConfig) -> io::Result<()> {
+    // This process dies with the one that started it, even while it is halted.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    #[cfg(zk_broken)]
+    if let Some(mistake) = &config.mistake {
+        zk_proto::mistakes::set_everywhere(mistake);
+    }
+    let stream = TcpStream::connect(config.address)?;
+    let recorder = Arc::new(Recorder::new(stream.try_clone()?, config)?);
+    let phases = Arc::new(Phases::default());
+    read_commands(stream, phases.clone());
+
+    let runtime = AdapterRuntime::new(config.adapter)?;
+    let mut rng = Rng::new(config.seed);
+    let (workers, watchers) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let mut clients = Vec::new();
+    for number in 0..config.clients {
+        let builder = Builder::new(&config.servers).map_err(io::Error::other)?;
+        let builder = builder.session_timeout(config.session_timeout).random_seed(rng.seed());
+        let client = runtime.client(builder);
+        clients.push(client.clone());
+        let client = Arc::new(RecordedClient::new(client, number, config, recorder.clone(), phases.clone()));
+        for task in tasks::all(&client, &mut rng) {
+            runtime.spawn(counted(workers.clone(), task));
+        }
+        for task in tasks::caches(&client) {
+            runtime.spawn(counted(watchers.clone(), task));
+        }
+        runtime.spawn(tasks::states(client));
+    }
+    for (count, until) in [(workers, Phase::Compare), (watchers, Phase::Exit)] {
+        while count.load(Ordering::SeqCst) > 0 {
+            thread::sleep(Duration::from_millis(20));
+        }
+        recorder.send(&Record::PhaseDone);
+        phases.wait(until);
+    }
+    runtime.close(clients);
+    Ok(())
+}
+
+/// Runs a task, and counts it until it ends.
+fn counted<F: Future<Output = ()> + Send>(
+    count: Arc<AtomicUsize>,
+    task: F,
+) -> impl Future<Output = ()> + Send + use<F> {
+    struct CountGuard(Arc<AtomicUsize>);
+    impl Drop for CountGuard {
+        fn drop(&mut self) {
+            self.0.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+    count.fetch_add(1, Ordering::SeqCst);
+    let counted = CountGuard(count);
+    async move {
+        let _counted = counted;
+        task.await;
+    }
+}
+
+/// Reads commands in the background.
+fn read_commands(stream: TcpStream, phases: Arc<Phases>) {
+    thread::spawn(move || {
+        for line in BufReader::new(stream).lines().map_while(Result::ok) {
+            phases.set(match line.as_str() {
+                FINISH => Phase::Finish,
+                COMPARE => Phase::Compare,
+                _ => Phase::Exit,
+            });
+        }
+        // The main process has ended.
+        std::process::exit(0);
+    });
+}

@@ -1,0 +1,295 @@
+//! A client, and how it records its operations.
+
+use std::future::Future;
+use std::io::{self, Write};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
+
+use zk_proto::{
+    Instant, SessionId,
+    client::{Client, Error},
+    code::{CreateMode, ErrorCode},
+    record::Stat,
+    session::State,
+};
+
+use super::ProcessConfig;
+use crate::chaos::history::{
+    Call, Kind, NodeRevision, Observation, Op, OpId, Outcome, Record, Returned, Set, Time, now, writer_of,
+};
+
+/// The limit for operations that should not wait for other clients.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The phases of a client process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    #[default]
+    Run,
+    /// Finish the operations that have begun, and begin none.
+    Finish,
+    /// Report the contents of caches, because nothing changes any more.
+    Compare,
+    Exit,
+}
+
+/// The current phase, and the tasks that wait for the next one.
+#[derive(Default)]
+pub(super) struct Phases {
+    now: Mutex<Phase>,
+    changed: Condvar,
+}
+
+impl Phases {
+    pub(super) fn now(&self) -> Phase {
+        *self.now.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set(&self, phase: Phase) {
+        *self.now.lock().unwrap_or_else(PoisonError::into_inner) = phase;
+        self.changed.notify_all();
+    }
+
+    pub(super) fn wait(&self, phase: Phase) {
+        let now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(self.changed.wait_while(now, |now| *now < phase));
+    }
+}
+
+/// Writes records to the socket of the main process.
+pub(super) struct Recorder {
+    stream: Mutex<TcpStream>,
+    next: AtomicU64,
+}
+
+impl Recorder {
+    pub(super) fn new(stream: TcpStream, config: &ProcessConfig) -> io::Result<Self> {
+        stream.set_nodelay(true)?;
+        let recorder = Self {
+            stream: Mutex::new(stream),
+            next: AtomicU64::new((u64::from(config.process) + 1) << 48 | u64::from(config.incarnation) << 32 | 1),
+        };
+        recorder.write(format!("{}\n", config.process).as_bytes());
+        Ok(recorder)
+    }
+
+    /// When this returns, the record is sent, even if this process is killed next.
+    pub(super) fn send(&self, record: &Record) {
+        let mut line = serde_json::to_vec(record).expect("a record is text and numbers");
+        line.push(b'\n');
+        self.write(&line);
+    }
+
+    fn write(&self, line: &[u8]) {
+        if self.stream.lock().unwrap_or_else(PoisonError::into_inner).write_all(line).is_err() {
+            // The main process has ended.
+            std::process::exit(0);
+        }
+    }
+}
+
+/// A client that records its operations.
+pub(super) struct RecordedClient {
+    pub(super) zk: Client,
+    pub(super) client_id: u32,
+    /// The register that only this client writes.
+    pub(super) own: String,
+    /// The average pause between operations on registers.
+    pub(super) pause: Duration,
+    recorder: Arc<Recorder>,
+    phases: Arc<Phases>,
+    /// The most that the client's clock is behind the machine's.
+    offset: AtomicU64,
+}
+
+impl RecordedClient {
+    pub(super) fn new(
+        zk: Client,
+        number: u32,
+        config: &ProcessConfig,
+        recorder: Arc<Recorder>,
+        phases: Arc<Phases>,
+    ) -> Self {
+        let tasks = super::tasks::REGISTER_TASKS * config.clients;
+        Self {
+            zk,
+            client_id: config.incarnation * 10_000 + (config.process + 1) * 100 + number,
+            own: format!("/chaos/own/{}-{number}", config.process),
+            pause: Duration::from_secs_f64(f64::from(tasks) / f64::from(config.rate.max(1))),
+            recorder,
+            phases,
+            offset: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    pub(super) fn is_working(&self) -> bool {
+        self.phases.now() == Phase::Run
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.phases.now()
+    }
+
+    /// Pauses, but ends with the work phase.
+    pub(super) async fn pause(&self, pause: Duration) {
+        let mut left = pause;
+        while self.is_working() && !left.is_zero() {
+            let step = left.min(Duration::from_millis(200));
+            left -= step;
+            if self.zk.sleep(step).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Waits for a session, until the work phase ends.
+    pub(super) async fn session(&self) -> Option<SessionId> {
+        while self.is_working() {
+            match self.zk.timeout(Duration::from_millis(500), self.zk.connected()).await {
+                Ok(Ok(())) => return self.zk.session(),
+                Ok(Err(_)) => return None,
+                Err(_) => {}
+            }
+        }
+        None
+    }
+
+    /// Returns the number of a new operation, and the data that identifies its write.
+    pub(super) fn next(&self) -> (OpId, String) {
+        let id = self.recorder.next.fetch_add(1, Ordering::Relaxed);
+        (id, id.to_string())
+    }
+
+    /// Runs an operation, and records it before and after.
+    pub(super) async fn record<T>(
+        &self,
+        id: OpId,
+        session: Option<SessionId>,
+        call: Call,
+        work: impl Future<Output = Result<T, Error>>,
+        returned: impl FnOnce(&T) -> Outcome,
+    ) -> Result<T, Error> {
+        let is_read = matches!(call, Call::Get { .. });
+        let session = session.map_or(0, |session| session.0);
+        self.recorder.send(&Record::Began(Op {
+            id,
+            client_id: self.client_id,
+            session,
+            call,
+            start_time: now(),
+            end: None,
+        }));
+        let result = work.await;
+        let outcome = match &result {
+            Ok(answer) => returned(answer),
+            Err(error) if is_read && error.code() == Some(ErrorCode::NoNode) => {
+                Outcome::Done(Returned::Nodes(vec![None]))
+            }
+            Err(error) if error.is_certainly_not_applied() => Outcome::Refused(error.to_string()),
+            Err(error) => Outcome::Unknown(error.to_string()),
+        };
+        self.recorder.send(&Record::Ended(id, now(), outcome));
+        if let Err(Error::Malformed(error)) = &result {
+            self.report_violation(format!("op {id}: {error}"));
+        }
+        let behind = now().saturating_sub(self.zk.driver_time().as_nanos());
+        self.offset.fetch_min(behind, Ordering::Relaxed);
+        result
+    }
+
+    /// Creates a node, whose path may contain the operation's number. Returns the path.
+    pub(super) async fn create(
+        &self,
+        session: SessionId,
+        kind: Kind,
+        path: impl FnOnce(OpId) -> String,
+    ) -> Result<String, Error> {
+        let (id, data) = self.next();
+        let path = path(id);
+        let mode = match kind {
+            Kind::Plain => CreateMode::Persistent,
+            Kind::Ephemeral => CreateMode::Ephemeral,
+            Kind::Numbered => CreateMode::PersistentSequential,
+        };
+        let create = self.zk.create(&path, data.as_bytes()).mode(mode).in_session(session).timeout(REQUEST_TIMEOUT);
+        let call = Call::Create { path: path.clone(), kind };
+        let returned = |(path, stat): &(String, Stat)| {
+            Outcome::Done(Returned::Created { path: path.clone(), czxid: stat.czxid.0 })
+        };
+        Ok(self.record(id, Some(session), call, create.into_future(), returned).await?.0)
+    }
+
+    pub(super) async fn delete(&self, session: SessionId, path: &str) {
+        let (id, _) = self.next();
+        let delete = self.zk.delete(path).in_session(session).timeout(REQUEST_TIMEOUT).into_future();
+        let call = Call::Delete { path: path.to_owned() };
+        _ = self.record(id, Some(session), call, delete, |()| Outcome::Done(Returned::Nothing)).await;
+    }
+
+    /// Sets a register. The operation's number is the data.
+    pub(super) async fn set(&self, session: SessionId, path: &str, expected: Option<i32>) -> Result<Stat, Error> {
+        let (id, data) = self.next();
+        let set = Set { path: path.to_owned(), expected };
+        let call = self.zk.set_data(path, data.as_bytes()).in_session(session).timeout(REQUEST_TIMEOUT);
+        let call = match expected {
+            Some(version) => call.version(version),
+            None => call,
+        };
+        self.record(id, Some(session), Call::Set(vec![set]), call.into_future(), |stat| {
+            Outcome::nodes([NodeRevision::new(stat, id)])
+        })
+        .await
+    }
+
+    /// Reads a node, behind a sync if asked for.
+    pub(super) async fn get(&self, session: SessionId, path: &str, sync: bool) -> Result<NodeRevision, Error> {
+        let (id, _) = self.next();
+        let work = async {
+            if sync {
+                self.zk.sync(path).in_session(session).timeout(REQUEST_TIMEOUT).await?;
+            }
+            let (data, stat) = self.zk.get_data(path).in_session(session).timeout(REQUEST_TIMEOUT).await?;
+            Ok(NodeRevision::new(&stat, writer_of(&data)))
+        };
+        let call = Call::Get { path: path.to_owned(), sync };
+        self.record(id, Some(session), call, work, |revision| Outcome::nodes([*revision])).await
+    }
+
+    /// Reads a node, and drops the request after some time, so that no caller gets the reply.
+    pub(super) async fn get_impatiently(&self, session: SessionId, path: &str, limit: Duration) {
+        let (id, _) = self.next();
+        let call = Call::Get { path: path.to_owned(), sync: false };
+        let read = self.zk.get_data(path).in_session(session).into_future();
+        let work = async {
+            match self.zk.timeout(limit, read).await {
+                Ok(read) => read.map(|(data, stat)| Some(NodeRevision::new(&stat, writer_of(&data)))),
+                Err(_) => Ok(None),
+            }
+        };
+        let returned = |revision: &Option<NodeRevision>| match revision {
+            Some(revision) => Outcome::nodes([*revision]),
+            None => Outcome::Refused("given up".to_owned()),
+        };
+        _ = self.record(id, Some(session), call, work, returned).await;
+    }
+
+    pub(super) fn record_observation(&self, observation: Observation) {
+        self.recorder.send(&Record::Observation(observation));
+    }
+
+    pub(super) fn report_violation(&self, what: String) {
+        self.record_observation(Observation::Violation { client_id: self.client_id, at: now(), what });
+    }
+
+    /// Converts a time of the client's clock to one of the machine's, or somewhat later.
+    pub(super) fn time(&self, instant: Instant) -> Option<Time> {
+        let offset = self.offset.load(Ordering::Relaxed);
+        (offset != u64::MAX).then(|| instant.as_nanos() + offset)
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        matches!(self.zk.state(), State::Ended(_))
+    }
+}

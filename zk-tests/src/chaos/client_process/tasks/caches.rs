@@ -1,0 +1,66 @@
+//! Caches. They report their contents when nothing changes any more.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use zk_proto::recipes::{NodeCache, NodeState, TreeCache};
+
+use super::{Phase, RecordedClient, Task};
+use crate::chaos::history::Observation;
+use crate::chaos::{REGISTERS, TREE};
+
+/// How long a cache may take to show the final state.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns tasks that follow a tree and a node, and report their contents in the phase `Compare`.
+pub(in crate::chaos::client_process) fn caches(client: &Arc<RecordedClient>) -> Vec<Task> {
+    vec![Box::pin(tree(client.clone())), Box::pin(node(client.clone()))]
+}
+
+async fn tree(client: Arc<RecordedClient>) {
+    let Ok(cache) = TreeCache::new(&client.zk, TREE) else { return };
+    wait_until_quiet(&client).await;
+    let Ok(Ok(view)) = client.zk.timeout(SYNC_TIMEOUT, cache.synced()).await else {
+        client.report_violation(format!("the cache of {TREE} does not come to know it"));
+        return;
+    };
+    let nodes = view.iter().map(|(path, node)| (path.to_owned(), (node.stat.czxid.0, node.stat.mzxid.0))).collect();
+    client.record_observation(Observation::CacheContents {
+        client_id: client.client_id,
+        cache: TREE.to_owned(),
+        nodes,
+    });
+}
+
+async fn node(client: Arc<RecordedClient>) {
+    let path = format!("/chaos/reg/{}", client.client_id as usize % REGISTERS);
+    let Ok(cache) = NodeCache::new(&client.zk, &path) else { return };
+    wait_until_quiet(&client).await;
+    let is_fresh = |view: &zk_proto::recipes::NodeView| (!view.is_stale).then(|| view.node.clone());
+    let Ok(Ok(node)) = client.zk.timeout(SYNC_TIMEOUT, cache.when(is_fresh)).await else {
+        client.report_violation(format!("the cache of {path} does not come to know it"));
+        return;
+    };
+    let nodes = match node {
+        NodeState::Present { stat, .. } => [(path.clone(), (stat.czxid.0, stat.mzxid.0))].into(),
+        NodeState::Unknown | NodeState::Absent => std::collections::BTreeMap::new(),
+    };
+    client.record_observation(Observation::CacheContents { client_id: client.client_id, cache: path, nodes });
+}
+
+/// Waits until nothing changes any more, and caches have received all events.
+async fn wait_until_quiet(client: &RecordedClient) {
+    while client.phase() < Phase::Compare {
+        if client.zk.sleep(Duration::from_millis(100)).await.is_err() {
+            return;
+        }
+    }
+    // After a sync this server has all transactions, and its events come before the reply.
+    for _ in 0..10 {
+        if client.zk.sync(TREE).await.is_ok() {
+            break;
+        }
+    }
+    // Caches read the nodes of these events again.
+    _ = client.zk.sleep(Duration::from_secs(1)).await;
+}

@@ -1,0 +1,122 @@
+//! Locks, and the nodes that they guard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use zk_proto::{
+    client::Error,
+    recipes::{Lock, LockGuard, LockStatus, Loss},
+    request::OpResult,
+};
+use zk_testing::sim::Rng;
+
+use super::RecordedClient;
+use crate::chaos::LOCKS;
+use crate::chaos::client_process::recorded_client::REQUEST_TIMEOUT;
+use crate::chaos::history::{Call, NodeRevision, Observation, Outcome, Returned, now};
+
+/// How often to look for a leftover node, four times a second, before it is a violation.
+const MAX_CHECKS: usize = 40;
+
+/// Acquires locks, writes to the guarded nodes, and releases or drops the locks.
+pub(super) async fn acquire_and_release(client: Arc<RecordedClient>, mut rng: Rng) {
+    while client.session().await.is_some() {
+        let (path, guarded) = rng.choose(&LOCKS);
+        let Ok(lock) = Lock::new(&client.zk, path) else { return };
+        let (id, _) = client.next();
+        let returned = |held: &Option<LockGuard>| match held {
+            Some(held) => Outcome::Done(Returned::Token(held.fencing_token().0)),
+            None => Outcome::Refused("not had in time".to_owned()),
+        };
+        let limit = rng.millis(1_000, 10_000);
+        let call = Call::Acquire { lock: path.to_owned() };
+        let acquired = client.record(id, None, call, lock.acquire_timeout(limit), returned).await;
+        match acquired {
+            Ok(Some(held)) => hold(&client, path, guarded, held, &mut rng).await,
+            Ok(None) => {}
+            Err(Error::Ended { .. }) => return,
+            Err(error) => client.report_violation(format!("{path} cannot be locked: {error}")),
+        }
+        if rng.once_in(2) {
+            check_leftover_nodes(&client).await;
+        }
+        client.pause(rng.millis(5, 400)).await;
+    }
+}
+
+/// Checks that this client, which neither holds nor awaits a lock now, has no node left in its
+/// queue. Other clients would wait for such a node as long as its session lives. Nodes are deleted
+/// in the background, so the check allows some time, in which the server must answer.
+async fn check_leftover_nodes(client: &RecordedClient) {
+    let Some(session) = client.session().await else { return };
+    let mut left = Vec::new();
+    for _ in 0..MAX_CHECKS {
+        match client.zk.get_ephemerals("/chaos/locks").in_session(session).timeout(REQUEST_TIMEOUT).await {
+            Ok(found) if found.is_empty() => return,
+            Ok(found) => left = found,
+            Err(_) => return,
+        }
+        if client.zk.sleep(Duration::from_millis(250)).await.is_err() {
+            return;
+        }
+    }
+    client.report_violation(format!("{left:?} are left of locks that session {session} does not hold"));
+}
+
+async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str, held: LockGuard, rng: &mut Rng) {
+    let token = held.fencing_token().0;
+    let mut loss = None;
+    for _ in 0..rng.between(1, 6) {
+        if let Some(until) = held.valid_until().and_then(|until| client.time(until)) {
+            client.record_observation(Observation::LockHeldUntil {
+                lock: path.to_owned(),
+                token,
+                client_id: client.client_id,
+                until,
+            });
+        }
+        write(client, guarded, &held, false).await;
+        let pause = rng.millis(5, 250);
+        if let Ok(lost) = client.zk.timeout(pause, held.lost()).await {
+            client.record_observation(Observation::LockLost { token, at: now() });
+            loss = Some(lost);
+            break;
+        }
+        if !client.is_working() {
+            break;
+        }
+    }
+    if let LockStatus::Lost(lost) = held.status() {
+        loss = Some(lost);
+    }
+    if let Some(loss) = loss {
+        // A holder that does not check its status, and writes as soon as it can. If the session
+        // lives, it may still hold the lock.
+        if let Some(session) = client.session().await {
+            let is_over = session != held.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
+            write(client, guarded, &held, is_over).await;
+        }
+    }
+    let (id, _) = client.next();
+    let call = Call::Release { lock: path.to_owned(), token };
+    let release = async {
+        if rng.once_in(4) {
+            drop(held);
+            return Ok(());
+        }
+        client.zk.timeout(Duration::from_secs(60), held.release()).await?
+    };
+    _ = client.record(id, None, call, release, |()| Outcome::Done(Returned::Nothing)).await;
+}
+
+/// Writes to the node that a lock guards, in the lock's transaction.
+async fn write(client: &RecordedClient, guarded: &str, held: &LockGuard, lost: bool) {
+    let (id, data) = client.next();
+    let call = Call::Guarded { path: guarded.to_owned(), token: held.fencing_token().0, lost };
+    let transaction = held.transaction().set_data(guarded, data.as_bytes(), None).timeout(REQUEST_TIMEOUT);
+    let returned = |results: &Vec<OpResult>| match results.last() {
+        Some(OpResult::DataSet(stat)) => Outcome::nodes([NodeRevision::new(stat, id)]),
+        other => Outcome::Unknown(format!("{other:?}")),
+    };
+    _ = client.record(id, Some(held.session()), call, transaction.into_future(), returned).await;
+}

@@ -1,0 +1,62 @@
+//! What the clients do.
+
+mod caches;
+mod locks;
+mod nodes;
+mod queues;
+mod registers;
+mod watches;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use zk_proto::session::State;
+use zk_testing::sim::Rng;
+
+use super::recorded_client::{Phase, RecordedClient};
+use crate::chaos::history::{Observation, now};
+
+pub(super) use caches::caches;
+
+/// The number of tasks of a client that read and write registers.
+pub(super) const REGISTER_TASKS: u32 = 3;
+
+pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Returns all work of a client, except that of caches.
+pub(super) fn all(client: &Arc<RecordedClient>, rng: &mut Rng) -> Vec<Task> {
+    let mut tasks: Vec<Task> = Vec::new();
+    let mut rng = || Rng::new(rng.number());
+    for _ in 0..REGISTER_TASKS {
+        tasks.push(Box::pin(registers::read_and_write(client.clone(), rng())));
+    }
+    tasks.push(Box::pin(watches::follow(client.clone(), rng())));
+    tasks.push(Box::pin(watches::once(client.clone(), rng())));
+    tasks.push(Box::pin(nodes::change_tree(client.clone(), rng())));
+    tasks.push(Box::pin(nodes::create_numbered(client.clone(), rng())));
+    tasks.push(Box::pin(nodes::create_ephemerals(client.clone(), rng())));
+    tasks.push(Box::pin(nodes::list_ephemerals(client.clone(), rng())));
+    tasks.push(Box::pin(locks::acquire_and_release(client.clone(), rng())));
+    tasks.push(Box::pin(queues::put(client.clone(), rng())));
+    tasks.push(Box::pin(queues::take(client.clone(), rng())));
+    tasks.push(Box::pin(queues::work(client.clone(), rng())));
+    tasks
+}
+
+/// Records the states of a client until it ends.
+pub(super) async fn states(client: Arc<RecordedClient>) {
+    let (mut states, mut last) = (client.zk.states(), None);
+    while let Some(state) = states.next().await {
+        let (at, client_id) = (now(), client.client_id);
+        if let State::Connected { session, .. } = &state {
+            if let Some(before) = last.replace(*session).filter(|before| before != session) {
+                client.record_observation(Observation::SessionEnded { client_id, at, session: before.0 });
+            }
+        }
+        client.record_observation(Observation::State { client_id, at, state: format!("{state:?}") });
+        if client.phase() >= Phase::Exit {
+            return;
+        }
+    }
+}

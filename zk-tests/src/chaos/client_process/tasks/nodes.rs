@@ -1,0 +1,78 @@
+//! Nodes that clients create: ephemeral ones, sequential ones, and a tree for caches to follow.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use zk_proto::SessionId;
+use zk_testing::sim::Rng;
+
+use super::RecordedClient;
+use crate::chaos::client_process::recorded_client::REQUEST_TIMEOUT;
+use crate::chaos::history::{Call, Kind, Outcome, Returned};
+use crate::chaos::{EPHEMERALS, NUMBERED};
+
+/// The number of ephemeral nodes that a client keeps.
+const MAX_NODES: usize = 4;
+
+/// Creates ephemeral nodes, and deletes the oldest of its session when there are enough.
+pub(super) async fn create_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
+    let mut own: VecDeque<(SessionId, String)> = VecDeque::new();
+    while let Some(session) = client.session().await {
+        own.retain(|(of, _)| *of == session);
+        if let Ok(path) = client.create(session, Kind::Ephemeral, |id| format!("{EPHEMERALS}/{id}")).await {
+            own.push_back((session, path));
+        }
+        if own.len() > MAX_NODES {
+            let Some((session, path)) = own.pop_front() else { continue };
+            client.delete(session, &path).await;
+        }
+        client.pause(rng.millis(300, 2_000)).await;
+    }
+}
+
+/// Lists ephemeral nodes behind a write of its own, so that the list shows everything that was
+/// acknowledged before.
+pub(super) async fn list_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
+    while let Some(session) = client.session().await {
+        let (id, _) = client.next();
+        let call = Call::List { path: EPHEMERALS.to_owned() };
+        let work = async {
+            client.set(session, &client.own, None).await?;
+            let (names, _) = client.zk.get_children(EPHEMERALS).in_session(session).timeout(REQUEST_TIMEOUT).await?;
+            Ok(names.iter().map(|name| name.to_string()).collect())
+        };
+        let returned = |names: &BTreeSet<String>| Outcome::Done(Returned::Names(names.clone()));
+        _ = client.record(id, Some(session), call, work, returned).await;
+        client.pause(rng.millis(1_000, 4_000)).await;
+    }
+}
+
+/// Creates sequential nodes, which are never deleted.
+pub(super) async fn create_numbered(client: Arc<RecordedClient>, mut rng: Rng) {
+    while let Some(session) = client.session().await {
+        _ = client.create(session, Kind::Numbered, |id| format!("{NUMBERED}/{id}-")).await;
+        client.pause(rng.millis(100, 900)).await;
+    }
+}
+
+/// Creates, sets and deletes nodes of the tree, with a few names, so that names recur.
+pub(super) async fn change_tree(client: Arc<RecordedClient>, mut rng: Rng) {
+    while let Some(session) = client.session().await {
+        let path = node(&mut rng);
+        match rng.below(5) {
+            0 | 1 => drop(client.create(session, Kind::Plain, |_| path).await),
+            2 | 3 => drop(client.set(session, &path, None).await),
+            _ => client.delete(session, &path).await,
+        }
+        client.pause(rng.millis(50, 500)).await;
+    }
+}
+
+/// Returns the path of a node of the tree that may exist.
+pub(super) fn node(rng: &mut Rng) -> String {
+    let parent = rng.below(3);
+    match rng.below(4) {
+        0 => format!("/chaos/tree/{parent}"),
+        child => format!("/chaos/tree/{parent}/{child}"),
+    }
+}

@@ -1,0 +1,129 @@
+//! Queues: a plain one, which deletes items when they are taken, and a work queue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use zk_proto::{
+    client::Error,
+    recipes::{Delivery, Put, Queue, Settled, Taken, WhenFull, WorkQueue},
+};
+use zk_testing::sim::Rng;
+
+use super::RecordedClient;
+use crate::chaos::client_process::recorded_client::Phase;
+use crate::chaos::history::{Call, Outcome, Returned, writer_of};
+use crate::chaos::{FIFO, WORK};
+
+/// Clients put no more items into a queue with about this many.
+const MAX_ITEMS: usize = 1_000;
+/// How long to wait for an item. At the end, clients empty a queue until no item comes for this
+/// long.
+const ITEM_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Puts items into both queues.
+pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
+    let (Ok(fifo), Ok(work)) = (Queue::new(&client.zk, FIFO), WorkQueue::new(&client.zk, WORK)) else { return };
+    let (fifo, work) =
+        (with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse), work.limit(MAX_ITEMS, WhenFull::Refuse));
+    while client.session().await.is_some() {
+        let (id, data) = client.next();
+        let returned = |put: &Put| match put {
+            Put::Done => Outcome::Done(Returned::Nothing),
+            Put::Full => Outcome::Refused("full".to_owned()),
+            _ => Outcome::Unknown("the link broke".to_owned()),
+        };
+        if rng.once_in(2) {
+            let call = Call::Put { queue: FIFO.to_owned() };
+            _ = client.record(id, None, call, fifo.put(data.as_bytes()), returned).await;
+        } else {
+            let call = Call::Put { queue: WORK.to_owned() };
+            _ = client.record(id, None, call, work.put(data.as_bytes()), returned).await;
+        }
+        client.pause(rng.millis(100, 900)).await;
+    }
+}
+
+/// Takes items from the plain queue.
+pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
+    let Ok(queue) = Queue::new(&client.zk, FIFO) else { return };
+    let queue = with_receipts(&client, queue).among(4);
+    loop {
+        let (id, _) = client.next();
+        let returned = |taken: &Option<Taken>| match taken {
+            Some(taken) => {
+                let (item, is_certain) = (writer_of(&taken.clone().into_item().data()), taken.is_certain());
+                Outcome::Done(Returned::Item { item, is_certain })
+            }
+            None => Outcome::Refused("nothing there".to_owned()),
+        };
+        let call = Call::Take { queue: FIFO.to_owned() };
+        let taken = client.record(id, None, call, queue.take_timeout(ITEM_TIMEOUT), returned).await;
+        if should_stop(&client, taken.map(|taken| taken.is_some())) {
+            return;
+        }
+        client.pause(rng.millis(1, 200)).await;
+    }
+}
+
+/// Works on items, and acknowledges some of them.
+pub(super) async fn work(client: Arc<RecordedClient>, mut rng: Rng) {
+    let Ok(queue) = WorkQueue::new(&client.zk, WORK) else { return };
+    let queue = queue.among(4);
+    loop {
+        let (id, _) = client.next();
+        let item_of = |delivery: &Delivery| writer_of(&delivery.item().data());
+        let returned = |delivery: &Option<Delivery>| match delivery {
+            Some(delivery) => Outcome::Done(Returned::Item { item: item_of(delivery), is_certain: true }),
+            None => Outcome::Refused("nothing there".to_owned()),
+        };
+        let call = Call::Take { queue: WORK.to_owned() };
+        let taken = client.record(id, None, call, queue.take_timeout(ITEM_TIMEOUT), returned).await;
+        let found = taken.as_ref().map(Option::is_some).map_err(Clone::clone);
+        if let Ok(Some(delivery)) = taken {
+            client.pause(rng.millis(1, 60)).await;
+            if rng.once_in(8) {
+                if rng.once_in(2) {
+                    _ = delivery.nack().await;
+                }
+            } else {
+                acknowledge(&client, delivery).await;
+            }
+        }
+        if should_stop(&client, found) {
+            return;
+        }
+        client.pause(rng.millis(1, 200)).await;
+    }
+}
+
+async fn acknowledge(client: &RecordedClient, delivery: Delivery) {
+    let (id, _) = client.next();
+    let item = writer_of(&delivery.item().data());
+    let call = Call::Ack { queue: WORK.to_owned(), item };
+    let returned = |settled: &Settled| match settled {
+        Settled::Done => Outcome::Done(Returned::Nothing),
+        Settled::ClaimLost => Outcome::Refused("the claim is lost".to_owned()),
+        Settled::Gone => Outcome::Refused("gone".to_owned()),
+        _ => Outcome::Unknown("the session ended".to_owned()),
+    };
+    if let Ok(Settled::Gone) = client.record(id, None, call, delivery.ack(), returned).await {
+        client.report_violation(format!("item {item} is gone, and was claimed"));
+    }
+}
+
+/// Lets every other client leave receipts, which the other clients need not support.
+fn with_receipts(client: &RecordedClient, queue: Queue) -> Queue {
+    if client.client_id % 2 == 0 { queue.exact() } else { queue }
+}
+
+/// Returns whether the queue is empty, or the client has ended.
+fn should_stop(client: &RecordedClient, found: Result<bool, Error>) -> bool {
+    match found {
+        Ok(found) => client.phase() >= Phase::Finish && !found,
+        Err(Error::Ended { .. }) => client.is_over(),
+        Err(error) => {
+            client.report_violation(format!("nothing can be taken: {error}"));
+            client.phase() >= Phase::Finish
+        }
+    }
+}

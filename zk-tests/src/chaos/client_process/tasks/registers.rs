@@ -1,0 +1,58 @@
+//! Registers: nodes that all clients read and write.
+
+use std::sync::Arc;
+
+use zk_proto::request::OpResult;
+use zk_testing::sim::Rng;
+
+use super::RecordedClient;
+use crate::chaos::REGISTERS;
+use crate::chaos::client_process::recorded_client::REQUEST_TIMEOUT;
+use crate::chaos::history::{Call, NodeRevision, Outcome, Returned, Set};
+
+/// Reads, writes, compares and sets, syncs, and sets two registers at once.
+pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
+    // The register that was read last, with its version.
+    let mut last: Option<(String, i32)> = None;
+    while let Some(session) = client.session().await {
+        let path = register(&mut rng);
+        if rng.once_in(20) {
+            client.get_impatiently(session, &path, rng.millis(0, 10)).await;
+        }
+        match (rng.below(20), &last) {
+            (0..=8, _) => {
+                last = client.get(session, &path, false).await.ok().map(|revision| (path, revision.version));
+            }
+            (9..=11, _) => {
+                last = client.get(session, &path, true).await.ok().map(|revision| (path, revision.version));
+            }
+            (12..=14, _) | (_, None) => drop(client.set(session, &path, None).await),
+            (15..=17, Some((path, version))) => drop(client.set(session, path, Some(*version)).await),
+            (_, Some((first, version))) if *first != path => {
+                let (id, data) = client.next();
+                let sets = vec![
+                    Set { path: first.clone(), expected: Some(*version) },
+                    Set { path: path.clone(), expected: None },
+                ];
+                let multi = client.zk.multi().set_data(first, data.as_bytes(), *version);
+                let multi = multi.set_data(&path, data.as_bytes(), None).in_session(session).timeout(REQUEST_TIMEOUT);
+                let returned = |results: &Vec<OpResult>| {
+                    let revision = |result: &OpResult| match result {
+                        OpResult::DataSet(stat) => Some(NodeRevision::new(stat, id)),
+                        _ => None,
+                    };
+                    Outcome::Done(Returned::Nodes(results.iter().map(revision).collect()))
+                };
+                _ = client.record(id, Some(session), Call::Set(sets), multi.into_future(), returned).await;
+            }
+            (_, Some(_)) => last = None,
+        }
+        let pause = client.pause;
+        client.pause(rng.duration(pause / 2, pause * 3 / 2)).await;
+    }
+}
+
+/// Returns the path of a random register.
+pub(super) fn register(rng: &mut Rng) -> String {
+    format!("/chaos/reg/{}", rng.below(REGISTERS))
+}

@@ -1,0 +1,207 @@
+//! Watches, compared with reads beside them.
+
+use std::future::Future;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use zk_proto::{
+    SessionId,
+    client::{Error, WatchEnd, Watcher},
+    code::AddWatchMode,
+    session::{WatchedEvent, WatchedEventKind},
+};
+use zk_testing::sim::Rng;
+
+use super::{RecordedClient, nodes::node, registers::register};
+use crate::chaos::client_process::recorded_client::REQUEST_TIMEOUT;
+use crate::chaos::history::{Observation, now};
+
+/// Follows a register by a persistent watch, or all registers by a recursive one, until its session
+/// ends or for a while.
+pub(super) async fn follow(client: Arc<RecordedClient>, mut rng: Rng) {
+    while let Some(session) = client.session().await {
+        let (path, recursive) = (register(&mut rng), rng.once_in(2));
+        let watched = if recursive { "/chaos/reg" } else { path.as_str() };
+        let mode = if recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
+        match client.zk.add_watch(watched, mode).in_session(session).timeout(REQUEST_TIMEOUT).await {
+            Ok(mut watcher) => {
+                let rounds = rng.between(20, 200);
+                count(&client, session, &path, recursive, &mut watcher, rounds, &mut rng).await;
+            }
+            Err(_) => client.pause(rng.millis(100, 500)).await,
+        }
+    }
+}
+
+/// Counts the events of a watch between reads.
+async fn count(
+    client: &RecordedClient,
+    session: SessionId,
+    path: &str,
+    recursive: bool,
+    watcher: &mut Watcher,
+    rounds: usize,
+    rng: &mut Rng,
+) {
+    // The version since which all changes were reported, and the number of changes since.
+    let mut known: Option<(i32, i32)> = None;
+    for _ in 0..rounds {
+        // The events so far are of changes before the read. Otherwise the read would show an older
+        // state than the events.
+        let (before, reading) = (take_buffered(watcher, path), client.get(session, path, false).await);
+        let after = take_buffered(watcher, path);
+        let Ok(revision) = reading else {
+            if before.is_over || after.is_over || !client.is_working() {
+                return;
+            }
+            known = None;
+            client.pause(rng.millis(50, 200)).await;
+            continue;
+        };
+        if before.has_gap || after.has_gap {
+            known = None;
+        } else if let Some((from, events)) = &mut known {
+            let before = *events + before.changes;
+            *events = before + after.changes;
+            client.record_observation(Observation::PersistentWatch {
+                client_id: client.client_id,
+                at: now(),
+                session: session.0,
+                path: path.to_owned(),
+                recursive,
+                from: *from,
+                to: revision.version,
+                before,
+                events: *events,
+            });
+        } else if after.changes == 0 {
+            known = Some((revision.version, 0));
+        }
+        if before.is_over || after.is_over || !client.is_working() {
+            return;
+        }
+        client.pause(rng.millis(20, 300)).await;
+    }
+}
+
+/// The events that a watcher had buffered.
+#[derive(Default)]
+struct BufferedEvents {
+    changes: i32,
+    has_gap: bool,
+    is_over: bool,
+}
+
+/// Takes the buffered events of a watcher, without waiting.
+fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
+    let mut drained = BufferedEvents::default();
+    loop {
+        match pin!(watcher.next()).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Some(Ok(event))) => match event.kind {
+                WatchedEventKind::NodeDataChanged if event.path.as_str() == path => drained.changes += 1,
+                WatchedEventKind::Resync => (drained.changes, drained.has_gap) = (0, true),
+                _ => {}
+            },
+            Poll::Ready(Some(Err(_)) | None) => {
+                drained.is_over = true;
+                return drained;
+            }
+            Poll::Pending => return drained,
+        }
+    }
+}
+
+/// Sets one-shot watches, and checks that they have fired when the watched state has changed.
+pub(super) async fn once(client: Arc<RecordedClient>, mut rng: Rng) {
+    while let Some(session) = client.session().await {
+        let (path, what) = match rng.below(4) {
+            0 | 1 => (register(&mut rng), WatchKind::Data),
+            2 => (node(&mut rng), WatchKind::Presence),
+            _ => (format!("/chaos/tree/{}", rng.below(3)), WatchKind::Children),
+        };
+        let Ok((left, mut watcher)) = set_watch(&client, session, &path, what).await else {
+            client.pause(rng.millis(50, 300)).await;
+            continue;
+        };
+        let limit = rng.millis(20, 3_000);
+        let mut event = client.zk.timeout(limit, watcher.changed()).await.ok();
+        let Ok(read) = read_state(&client, session, &path, what).await else { continue };
+        // Events come before the replies that show their cause.
+        if event.is_none() {
+            event = match pin!(watcher.changed()).poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(event) => Some(event),
+                Poll::Pending => None,
+            };
+        }
+        let fired = match event {
+            Some(Ok(WatchedEvent { .. })) => true,
+            Some(Err(WatchEnd::Session(_))) => continue,
+            Some(Err(end)) => {
+                client.report_violation(format!("a one-shot watch on {path} has ended: {end}"));
+                continue;
+            }
+            None => false,
+        };
+        let (client_id, session, what) = (client.client_id, session.0, format!("{what:?}"));
+        client.record_observation(Observation::OneShotWatch {
+            client_id,
+            at: now(),
+            session,
+            path,
+            what,
+            left,
+            read,
+            fired,
+        });
+        client.pause(rng.millis(10, 200)).await;
+    }
+}
+
+/// The kind of a one-shot watch.
+#[derive(Clone, Copy, Debug)]
+enum WatchKind {
+    Data,
+    Presence,
+    Children,
+}
+
+/// Sets a watch, and returns the state of the node in two numbers that change with what the watch
+/// covers.
+async fn set_watch(
+    client: &RecordedClient,
+    session: SessionId,
+    path: &str,
+    what: WatchKind,
+) -> Result<((i64, i64), Watcher), Error> {
+    let client = &client.zk;
+    Ok(match what {
+        WatchKind::Data => {
+            let (_, stat, watcher) = client.get_data(path).in_session(session).timeout(REQUEST_TIMEOUT).watch().await?;
+            ((stat.czxid.0, stat.mzxid.0), watcher)
+        }
+        WatchKind::Presence => {
+            let (stat, watcher) = client.exists(path).in_session(session).timeout(REQUEST_TIMEOUT).watch().await?;
+            (stat.map_or((0, 0), |stat| (stat.czxid.0, stat.mzxid.0)), watcher)
+        }
+        WatchKind::Children => {
+            let (_, stat, watcher) =
+                client.get_children(path).in_session(session).timeout(REQUEST_TIMEOUT).watch().await?;
+            ((stat.czxid.0, stat.pzxid.0), watcher)
+        }
+    })
+}
+
+async fn read_state(
+    client: &RecordedClient,
+    session: SessionId,
+    path: &str,
+    what: WatchKind,
+) -> Result<(i64, i64), Error> {
+    let stat = client.zk.exists(path).in_session(session).timeout(REQUEST_TIMEOUT).await?;
+    Ok(match (what, stat) {
+        (WatchKind::Data | WatchKind::Presence, Some(stat)) => (stat.czxid.0, stat.mzxid.0),
+        (WatchKind::Children, Some(stat)) => (stat.czxid.0, stat.pzxid.0),
+        (_, None) => (0, 0),
+    })
+}

@@ -1,0 +1,114 @@
+//! Collects the records of all client processes, and sends them commands.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{io, thread};
+
+use super::history::{History, Record};
+
+/// The history so far, and the sockets to the client processes.
+pub(crate) struct Collector {
+    address: SocketAddr,
+    history: Mutex<History>,
+    processes: Mutex<Vec<ProcessState>>,
+    changed: Condvar,
+}
+
+/// The state of a client process.
+#[derive(Default)]
+struct ProcessState {
+    control: Option<TcpStream>,
+    /// How many phases it has finished.
+    phases_done: usize,
+}
+
+impl Collector {
+    /// Listens for this many client processes.
+    pub(crate) fn start(processes: usize) -> io::Result<Arc<Self>> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let collector = Arc::new(Self {
+            address: listener.local_addr()?,
+            history: Mutex::default(),
+            processes: Mutex::new((0..processes).map(|_| ProcessState::default()).collect()),
+            changed: Condvar::new(),
+        });
+        let own = collector.clone();
+        thread::spawn(move || {
+            for stream in listener.incoming().map_while(Result::ok) {
+                let collector = own.clone();
+                thread::spawn(move || drop(collector.read_records(stream)));
+            }
+        });
+        Ok(collector)
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends a command to all client processes.
+    pub(crate) fn send_command(&self, word: &str) {
+        for control in self.processes().iter_mut().filter_map(|seat| seat.control.as_mut()) {
+            // A client process that was killed gets no command.
+            _ = control.write_all(format!("{word}\n").as_bytes());
+        }
+    }
+
+    /// Waits until a client process has connected.
+    pub(crate) fn wait_connected(&self, process: usize, timeout: Duration) -> bool {
+        self.wait(timeout, |processes| processes[process].control.is_some())
+    }
+
+    /// Waits until all records of a process that has ended were read.
+    pub(crate) fn wait_disconnected(&self, process: usize, timeout: Duration) -> bool {
+        self.wait(timeout, |processes| processes[process].control.is_none())
+    }
+
+    /// Waits until each client process has finished this many phases. Returns those that have not.
+    pub(crate) fn wait_phase_done(&self, times: usize, timeout: Duration) -> Vec<usize> {
+        self.wait(timeout, |processes| processes.iter().all(|seat| seat.phases_done >= times));
+        let processes = self.processes();
+        processes.iter().enumerate().filter(|(_, seat)| seat.phases_done < times).map(|(process, _)| process).collect()
+    }
+
+    fn wait(&self, timeout: Duration, is_met: impl Fn(&[ProcessState]) -> bool) -> bool {
+        let waited = self.changed.wait_timeout_while(self.processes(), timeout, |processes| !is_met(processes));
+        is_met(&waited.unwrap_or_else(PoisonError::into_inner).0)
+    }
+
+    /// Reads the number of a client process, and then its records to their end.
+    fn read_records(&self, stream: TcpStream) -> io::Result<()> {
+        let control = stream.try_clone()?;
+        let mut lines = BufReader::with_capacity(1 << 16, stream).lines().map_while(Result::ok);
+        let process: usize = lines.next().unwrap_or_default().parse().map_err(io::Error::other)?;
+        self.change(process, |state| state.control = Some(control));
+        // The last line is incomplete if the process was killed while it wrote it.
+        for record in lines.map_while(|line| serde_json::from_str(&line).ok()) {
+            match record {
+                Record::Began(op) => drop(self.history().ops.insert(op.id, op)),
+                Record::Ended(id, at, outcome) => {
+                    self.history().ops.entry(id).and_modify(|op| op.end = Some((at, outcome)));
+                }
+                Record::Observation(observation) => self.history().observations.push(observation),
+                Record::PhaseDone => self.change(process, |state| state.phases_done += 1),
+            }
+        }
+        self.change(process, |state| state.control = None);
+        Ok(())
+    }
+
+    fn change(&self, process: usize, change: impl FnOnce(&mut ProcessState)) {
+        change(&mut self.processes()[process]);
+        self.changed.notify_all();
+    }
+
+    fn processes(&self) -> MutexGuard<'_, Vec<ProcessState>> {
+        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

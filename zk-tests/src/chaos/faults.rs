@@ -1,0 +1,218 @@
+//! The faults, and how to cause each of them.
+//!
+//! The function that causes a fault of servers also ends it, except that servers may still be
+//! recovering; its caller waits until there is a quorum again. So at most one such fault is active
+//! at a time, and a member's data is wiped only while all other members work.
+
+use std::io;
+use std::time::Duration;
+
+use zk_testing::ensemble::Direction;
+use zk_testing::sim::Rng;
+
+use super::testbed::Testbed;
+
+/// The kinds of faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fault {
+    LeaderKilled,
+    LeaderPaused,
+    LeaderCutOff,
+    FollowerKilled,
+    FollowerStopped,
+    FollowerPaused,
+    FollowerWiped,
+    FollowerCutOff,
+    OneWayBetweenServers,
+    QuorumLost,
+    LinksCut,
+    LinksRefused,
+    SilentToServer,
+    SilentToClient,
+    RepliesLost,
+    ClientsCutOff,
+    ClientsPaused,
+    ClientsPausedLong,
+    ClientsKilled,
+}
+
+impl Fault {
+    pub(crate) const SERVER_FAULTS: [Self; 10] = [
+        Self::LeaderKilled,
+        Self::LeaderPaused,
+        Self::LeaderCutOff,
+        Self::FollowerKilled,
+        Self::FollowerStopped,
+        Self::FollowerPaused,
+        Self::FollowerWiped,
+        Self::FollowerCutOff,
+        Self::OneWayBetweenServers,
+        Self::QuorumLost,
+    ];
+
+    pub(crate) const CLIENT_FAULTS: [Self; 9] = [
+        Self::LinksCut,
+        Self::LinksRefused,
+        Self::SilentToServer,
+        Self::SilentToClient,
+        Self::RepliesLost,
+        Self::ClientsCutOff,
+        Self::ClientsPaused,
+        Self::ClientsPausedLong,
+        Self::ClientsKilled,
+    ];
+
+    /// Returns whether an old leader may continue for a while after another one has taken over.
+    pub(crate) fn may_leave_old_leader(self) -> bool {
+        matches!(
+            self,
+            Self::LeaderPaused
+                | Self::LeaderCutOff
+                | Self::FollowerPaused
+                | Self::FollowerCutOff
+                | Self::OneWayBetweenServers
+        )
+    }
+}
+
+/// Causes a fault of servers, holds it and ends it.
+pub(super) fn cause_server_faults(
+    testbed: &Testbed,
+    fault: Fault,
+    rng: &mut Rng,
+    hold: impl Fn(Duration),
+) -> io::Result<()> {
+    let (ensemble, count) = (&testbed.ensemble, testbed.ensemble.servers().len());
+    let leader = ensemble.leader().unwrap_or(0);
+    let follower = (leader + rng.between(1, count.saturating_sub(1).max(1))) % count;
+    let span = rng.millis(2_000, 8_000);
+    let others = |of: usize| (0..count).filter(move |other| *other != of);
+    let restart = |member: usize| {
+        ensemble.server(member).kill()?;
+        hold(span);
+        ensemble.server(member).start_again()
+    };
+    let halt = |member: usize| {
+        ensemble.server(member).pause()?;
+        hold(span);
+        ensemble.server(member).resume()
+    };
+    let cut_off = |member: usize, sever: bool| {
+        let Some(peers) = ensemble.peers() else { return Ok(()) };
+        for other in others(member) {
+            if sever {
+                peers.sever(member, other);
+            } else {
+                peers.silence(member, other);
+                peers.silence(other, member);
+            }
+        }
+        hold(span);
+        peers.heal()
+    };
+    match fault {
+        Fault::LeaderKilled => restart(leader),
+        Fault::LeaderPaused => halt(leader),
+        Fault::LeaderCutOff => cut_off(leader, rng.once_in(2)),
+        Fault::FollowerKilled => restart(follower),
+        Fault::FollowerStopped => {
+            ensemble.server(follower).stop()?;
+            ensemble.server(follower).start_again()
+        }
+        Fault::FollowerPaused => halt(follower),
+        Fault::FollowerWiped => {
+            ensemble.server(follower).kill()?;
+            ensemble.server(follower).wipe()?;
+            ensemble.server(follower).start_again()
+        }
+        Fault::FollowerCutOff => cut_off(follower, rng.once_in(2)),
+        Fault::OneWayBetweenServers => {
+            let Some(peers) = ensemble.peers() else { return Ok(()) };
+            let (from, to) = if rng.once_in(2) { (leader, follower) } else { (follower, leader) };
+            if from != to {
+                peers.silence(from, to);
+            }
+            hold(span);
+            peers.heal()
+        }
+        Fault::QuorumLost => {
+            let dead: Vec<usize> = (0..count).map(|offset| (leader + offset) % count).take(count / 2 + 1).collect();
+            dead.iter().try_for_each(|member| ensemble.server(*member).kill())?;
+            hold(span);
+            dead.iter().try_for_each(|member| ensemble.server(*member).start_again())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Causes a fault of clients, holds it and ends it.
+pub(super) fn cause_client_faults(
+    testbed: &Testbed,
+    fault: Fault,
+    process: usize,
+    timeout: Duration,
+    rng: &mut Rng,
+    hold: impl Fn(Duration),
+) -> io::Result<()> {
+    let index = process;
+    let process = &testbed.processes[index];
+    // The connections to all servers, or to one.
+    let one = rng.below(process.proxies.len());
+    let some = if rng.once_in(3) { &process.proxies[one..=one] } else { &process.proxies[..] };
+    let black_hole = |direction| some.iter().for_each(|proxy| proxy.black_hole(direction));
+    let cut = || some.iter().for_each(|proxy| proxy.cut());
+    let allow = || some.iter().try_for_each(|proxy| proxy.allow());
+    match fault {
+        Fault::LinksCut => {
+            cut();
+            Ok(())
+        }
+        Fault::LinksRefused => {
+            some.iter().for_each(|proxy| proxy.refuse());
+            cut();
+            hold(rng.millis(500, 3_000));
+            allow()
+        }
+        Fault::SilentToServer => {
+            black_hole(Direction::ToServer);
+            hold(rng.millis(1_000, 7_000));
+            allow()
+        }
+        Fault::SilentToClient => {
+            black_hole(Direction::ToClient);
+            hold(rng.millis(1_000, 7_000));
+            allow()
+        }
+        Fault::RepliesLost => {
+            // Servers apply the requests, and their replies are lost.
+            black_hole(Direction::ToClient);
+            hold(rng.millis(100, 1_500));
+            cut();
+            allow()
+        }
+        Fault::ClientsCutOff => {
+            process.proxies.iter().for_each(|proxy| proxy.black_hole(Direction::Both));
+            process.proxies.iter().for_each(|proxy| proxy.cut());
+            hold(timeout + rng.millis(2_000, 5_000));
+            process.proxies.iter().try_for_each(|proxy| proxy.allow())
+        }
+        Fault::ClientsPaused => {
+            process.pause();
+            hold(rng.millis(200, 4_000));
+            process.resume();
+            Ok(())
+        }
+        Fault::ClientsPausedLong => {
+            process.pause();
+            hold(timeout + rng.millis(2_000, 5_000));
+            process.resume();
+            Ok(())
+        }
+        Fault::ClientsKilled => {
+            testbed.kill(index)?;
+            hold(rng.millis(100, 3_000));
+            testbed.start(index)
+        }
+        _ => Ok(()),
+    }
+}

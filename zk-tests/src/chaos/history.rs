@@ -1,0 +1,319 @@
+//! The history of a run: the operations of all clients, and their outcomes.
+//!
+//! A client records an operation before it begins and after it has ended, by the machine's
+//! monotonic clock, which all processes share. An operation that has begun and never ended, because
+//! its process was killed, stays in doubt, like one that ended in doubt.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+use zk_proto::record::Stat;
+
+/// Nanoseconds of the monotonic clock.
+pub(crate) type Time = u64;
+
+/// The number of an operation, unique among all processes. The data of its writes contain this
+/// number, so every write has its own data.
+pub(crate) type OpId = u64;
+
+/// A line that a client process sends.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Record {
+    Began(Op),
+    Ended(OpId, Time, Outcome),
+    Observation(Observation),
+    /// The client process has finished all work, and holds nothing.
+    PhaseDone,
+}
+
+/// An operation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Op {
+    pub(crate) id: OpId,
+    /// The client, unique among all processes.
+    pub(crate) client_id: u32,
+    /// The session that it was limited to, or zero for any.
+    pub(crate) session: i64,
+    pub(crate) call: Call,
+    pub(crate) start_time: Time,
+    /// When it ended, and how; nothing while it runs, or if its process was killed.
+    #[serde(default)]
+    pub(crate) end: Option<(Time, Outcome)>,
+}
+
+/// The request.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Call {
+    /// Sets data, in one transaction.
+    Set(Vec<Set>),
+    Get {
+        path: String,
+        /// Whether a sync went before, as part of the operation.
+        sync: bool,
+    },
+    Create {
+        path: String,
+        kind: Kind,
+    },
+    Delete {
+        path: String,
+    },
+    /// Lists the names of a node's children, behind a sync.
+    List {
+        path: String,
+    },
+    Acquire {
+        lock: String,
+    },
+    /// Sets data in a lock's own transaction.
+    Guarded {
+        path: String,
+        token: u64,
+        /// Whether the client knew before that it had lost the lock.
+        lost: bool,
+    },
+    Release {
+        lock: String,
+        token: u64,
+    },
+    Put {
+        queue: String,
+    },
+    Take {
+        queue: String,
+    },
+    Ack {
+        queue: String,
+        item: u64,
+    },
+}
+
+/// One node of a [`Call::Set`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Set {
+    pub(crate) path: String,
+    pub(crate) expected: Option<i32>,
+}
+
+/// The kind of a created node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    Plain,
+    Ephemeral,
+    Numbered,
+}
+
+/// The outcome of an operation.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    Done(Returned),
+    /// Certainly not applied, or a read that was dropped before its reply.
+    Refused(String),
+    /// Perhaps applied.
+    Unknown(String),
+}
+
+/// The result of an applied operation.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Returned {
+    Nothing,
+    /// The states of nodes; nothing for one that does not exist.
+    Nodes(Vec<Option<NodeRevision>>),
+    Created {
+        path: String,
+        czxid: i64,
+    },
+    Names(BTreeSet<String>),
+    Token(u64),
+    Item {
+        /// The operation that put the item.
+        item: u64,
+        /// Whether this operation certainly took it.
+        is_certain: bool,
+    },
+}
+
+/// The state of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct NodeRevision {
+    pub(crate) czxid: i64,
+    pub(crate) mzxid: i64,
+    pub(crate) version: i32,
+    /// The operation that wrote its data, or zero for none.
+    pub(crate) value: u64,
+}
+
+/// Reports beside operations.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Observation {
+    /// A holder was certain to hold a lock until then.
+    LockHeldUntil { lock: String, token: u64, client_id: u32, until: Time },
+    /// A holder learned that it had lost the lock.
+    LockLost { token: u64, at: Time },
+    /// The changes that a persistent watch reported between two reads of a node, if it never said
+    /// that it may have missed some.
+    PersistentWatch {
+        client_id: u32,
+        at: Time,
+        session: i64,
+        path: String,
+        recursive: bool,
+        from: i32,
+        to: i32,
+        /// The number of changes that it had reported before the second read, and after it.
+        before: i32,
+        events: i32,
+    },
+    /// The events of a one-shot watch until a read. The numbers are the same if the node did not
+    /// change.
+    OneShotWatch {
+        client_id: u32,
+        at: Time,
+        session: i64,
+        path: String,
+        what: String,
+        left: (i64, i64),
+        read: (i64, i64),
+        fired: bool,
+    },
+    /// A session has ended, and not by being closed.
+    SessionEnded { client_id: u32, at: Time, session: i64 },
+    /// A client changed its state.
+    State { client_id: u32, at: Time, state: String },
+    /// The contents of a cache at the end: for each path, the transactions that created it and last
+    /// set it.
+    CacheContents { client_id: u32, cache: String, nodes: BTreeMap<String, (i64, i64)> },
+    /// A violation that a client found itself.
+    Violation { client_id: u32, at: Time, what: String },
+}
+
+/// All records of a run.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    pub(crate) ops: BTreeMap<OpId, Op>,
+    pub(crate) observations: Vec<Observation>,
+    /// Times when an old leader may still have answered.
+    pub(crate) in_doubt: Vec<(Time, Time)>,
+    /// The final state; nothing while the run goes on.
+    pub(crate) final_state: Option<FinalState>,
+}
+
+/// The state of the servers at the end.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FinalState {
+    /// The nodes that clients set data of.
+    pub(crate) nodes: BTreeMap<String, NodeRevision>,
+    /// The names of children, while the clients still existed.
+    pub(crate) names: BTreeMap<String, BTreeSet<String>>,
+    /// The items left in queues, by the operation that put them.
+    pub(crate) items: BTreeMap<String, Vec<u64>>,
+    /// The ephemeral nodes that remained when all sessions had ended.
+    pub(crate) ephemerals: BTreeSet<String>,
+}
+
+impl NodeRevision {
+    pub(crate) fn new(stat: &Stat, value: OpId) -> Self {
+        Self { czxid: stat.czxid.0, mzxid: stat.mzxid.0, version: stat.version, value }
+    }
+}
+
+/// Returns the operation that wrote this data, or zero for none.
+pub(crate) fn writer_of(data: &[u8]) -> OpId {
+    std::str::from_utf8(data).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+impl Outcome {
+    /// Returns the outcome of an operation that found or left nodes in these states.
+    pub(crate) fn nodes<const N: usize>(revisions: [NodeRevision; N]) -> Self {
+        Self::Done(Returned::Nodes(revisions.into_iter().map(Some).collect()))
+    }
+}
+
+impl Op {
+    pub(crate) fn returned(&self) -> Option<&Returned> {
+        match &self.end {
+            Some((_, Outcome::Done(returned))) => Some(returned),
+            Some((_, Outcome::Refused(_) | Outcome::Unknown(_))) | None => None,
+        }
+    }
+
+    /// Returns when the operation was acknowledged.
+    pub(crate) fn acked(&self) -> Option<Time> {
+        match &self.end {
+            Some((at, Outcome::Done(_))) => Some(*at),
+            Some((_, Outcome::Refused(_) | Outcome::Unknown(_))) | None => None,
+        }
+    }
+
+    pub(crate) fn is_refused(&self) -> bool {
+        matches!(self.end, Some((_, Outcome::Refused(_))))
+    }
+
+    /// Returns whether the outcome is unknown.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        matches!(self.end, None | Some((_, Outcome::Unknown(_))))
+    }
+
+    /// Returns each node that the operation certainly set, with its state afterwards.
+    pub(crate) fn writes(&self) -> impl Iterator<Item = (&str, NodeRevision)> {
+        let paths: Vec<&str> = match &self.call {
+            Call::Set(sets) => sets.iter().map(|set| set.path.as_str()).collect(),
+            Call::Guarded { path, .. } => vec![path],
+            _ => Vec::new(),
+        };
+        let revisions: &[Option<NodeRevision>] = match self.returned() {
+            Some(Returned::Nodes(revisions)) => revisions,
+            _ => &[],
+        };
+        paths.into_iter().zip(revisions).filter_map(|(path, revision)| Some((path, (*revision)?)))
+    }
+
+    /// Returns the node that it read, with its state.
+    pub(crate) fn read(&self) -> Option<(&str, Option<NodeRevision>)> {
+        match (&self.call, self.returned()) {
+            (Call::Get { path, .. }, Some(Returned::Nodes(revisions))) => {
+                Some((path, revisions.first().copied().flatten()))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Call {
+    /// Returns whether it is a single write in its session, which needs the vote of a majority.
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self, Self::Set(_) | Self::Create { .. } | Self::Delete { .. } | Self::Guarded { .. })
+    }
+}
+
+/// Writes an operation as a line of a history.
+impl fmt::Display for Op {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:10.4} ", seconds(self.start_time))?;
+        match &self.end {
+            Some((at, _)) => write!(f, "to {:10.4}", seconds(*at))?,
+            None => f.write_str("without an end")?,
+        }
+        write!(f, "  client {}, session {:#x}, op {}: {:?}", self.client_id, self.session, self.id, self.call)?;
+        match &self.end {
+            Some((_, Outcome::Done(returned))) => write!(f, " → {returned:?}"),
+            Some((_, Outcome::Refused(why))) => write!(f, " → refused: {why}"),
+            Some((_, Outcome::Unknown(why))) => write!(f, " → in doubt: {why}"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns a time as seconds.
+pub(crate) fn seconds(time: Time) -> f64 {
+    time as f64 / 1e9
+}
+
+/// Returns the time of the monotonic clock.
+pub(crate) fn now() -> Time {
+    let time = clock_gettime(ClockId::Monotonic);
+    let part = |part: i64| Time::try_from(part).expect("the monotonic clock is not negative");
+    part(time.tv_sec) * 1_000_000_000 + part(time.tv_nsec)
+}

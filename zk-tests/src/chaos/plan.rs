@@ -1,0 +1,94 @@
+//! The settings of a run, and the flags that set them.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::client_process::Adapter;
+use crate::between;
+
+/// The text of `--help`.
+pub(crate) const HELP: &str = "\
+Usage: chaos [flags]
+
+  --minutes N         how long there are faults (default 10)
+  --seconds N         the same in seconds
+  --seed N            decides on faults and what clients do (default 1)
+  --servers N         how many servers, 3 to 7 (default 3)
+  --adapter NAMES     all, or some of tokio, async-std, blocking, with commas between (default all)
+  --clients N         how many clients each adapter has, 1 to 90 (default 3)
+  --rate N            reads and writes of registers a second, all together (default 600)
+  --trouble WHERE     where faults happen: servers, clients, or all (default all)
+  --timeout SECONDS   the timeout of sessions, 2 to 60 (default 6)
+  --out DIR           where the history and the servers' logs go after a violation (default target/chaos)
+  --mistake NAME      a mistake to make in the client, if it was built with --cfg zk_broken
+  --help              this text";
+
+/// The settings of a run, as [`HELP`] describes them.
+pub(crate) struct Plan {
+    pub(crate) duration: Duration,
+    pub(crate) seed: u64,
+    pub(crate) servers: usize,
+    pub(crate) adapters: Vec<Adapter>,
+    pub(crate) clients: u32,
+    pub(crate) rate: u32,
+    pub(crate) has_server_faults: bool,
+    pub(crate) has_client_faults: bool,
+    pub(crate) session_timeout: Duration,
+    pub(crate) out: PathBuf,
+    pub(crate) mistake: Option<String>,
+}
+
+impl Plan {
+    /// Parses flags. The error names the wrong one.
+    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
+        let mut plan = Self {
+            duration: Duration::from_secs(600),
+            seed: 1,
+            servers: 3,
+            adapters: Adapter::ALL.to_vec(),
+            clients: 3,
+            rate: 600,
+            has_server_faults: true,
+            has_client_faults: true,
+            session_timeout: Duration::from_secs(6),
+            out: PathBuf::from("target/chaos"),
+            mistake: None,
+        };
+        while let Some(flag) = args.next() {
+            let value = args.next().ok_or_else(|| format!("{flag} needs a value"))?;
+            plan.set(&flag, &value).map_err(|error| format!("{flag}: {error}"))?;
+        }
+        Ok(plan)
+    }
+
+    fn set(&mut self, flag: &str, value: &str) -> Result<(), String> {
+        match flag {
+            "--minutes" => self.duration = Duration::from_secs_f64(between(value, 0.1, 1_440.0)? * 60.0),
+            "--seconds" => self.duration = Duration::from_secs_f64(between(value, 5.0, 86_400.0)?),
+            "--seed" => self.seed = between(value, 0, u64::MAX)?,
+            "--servers" => self.servers = between(value, 3, 7)?,
+            "--adapter" if value == "all" => self.adapters = Adapter::ALL.to_vec(),
+            "--adapter" => self.adapters = value.split(',').map(adapter).collect::<Result<_, _>>()?,
+            "--clients" => self.clients = between(value, 1, 90)?,
+            "--rate" => self.rate = between(value, 3, 100_000)?,
+            "--trouble" if matches!(value, "servers" | "clients" | "all") => {
+                self.has_server_faults = value != "clients";
+                self.has_client_faults = value != "servers";
+            }
+            "--trouble" => return Err("expected servers, clients, or all".to_owned()),
+            "--timeout" => self.session_timeout = Duration::from_secs_f64(between(value, 2.0, 60.0)?),
+            "--out" => self.out = PathBuf::from(value),
+            "--mistake" if cfg!(zk_broken) => self.mistake = Some(value.to_owned()),
+            "--mistake" => return Err("the client has no injected bugs: build it by .ci/with-mistakes".to_owned()),
+            _ => return Err("there is no such flag".to_owned()),
+        }
+        Ok(())
+    }
+}
+
+fn adapter(name: &str) -> Result<Adapter, String> {
+    Adapter::ALL
+        .into_iter()
+        .find(|adapter| adapter.name() == name)
+        .ok_or_else(|| format!("there is no adapter {name:?}"))
+}

@@ -1,0 +1,191 @@
+//! A run from its beginning to its end.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use zk_testing::ensemble::Ensemble;
+
+use super::EPHEMERALS;
+use super::admin::Admin;
+use super::check::{Violation, check};
+use super::client_process::{COMPARE, EXIT, FINISH};
+use super::history::{History, Op};
+use super::plan::Plan;
+use super::schedule::{FaultPeriod, FaultSchedule};
+use super::testbed::Testbed;
+
+/// How long the servers may take to recover after the last fault.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long clients continue to work after that.
+const QUIET_TIME: Duration = Duration::from_secs(3);
+/// How long clients may take to finish their operations after that.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
+/// The most violations of one promise that are printed.
+const SHOWN: usize = 20;
+
+/// Runs a plan, checks the history, and prints the result. Returns whether every promise was kept.
+///
+/// # Errors
+///
+/// When the run says nothing about the client: servers or client processes cannot be started or
+/// repaired, or a checker had nothing to compare.
+pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
+    // Fails before the run if the folder cannot be written.
+    fs::create_dir_all(&plan.out)?;
+    let testbed = Testbed::build(plan)?;
+    let admin = Admin::connect(&testbed.ensemble.connect_string())?;
+    admin.create_initial_nodes(testbed.processes.len(), plan.clients)?;
+    let schedule = FaultSchedule::default();
+    let mut violations = Vec::new();
+    let outcome = run_clients(plan, &testbed, &admin, &schedule, &mut violations);
+
+    // A violation may be the reason why the run has failed, so its history is checked too.
+    let mut history = testbed.collector.history();
+    history.in_doubt = schedule.in_doubt();
+    let (found, checked) = check(&history);
+    violations.extend(found);
+    violations.sort();
+    violations.dedup();
+    for (promise, compared) in &checked {
+        println!("{compared:>9} checks that {promise}");
+    }
+    for of_promise in violations.chunk_by(|one, other| one.promise == other.promise) {
+        of_promise.iter().take(SHOWN).for_each(|violation| println!("VIOLATION {violation}"));
+    }
+    let faults = schedule.periods();
+    println!(
+        "seed {}: {} operations, {} faults, {} violations",
+        plan.seed,
+        history.ops.len(),
+        faults.len(),
+        violations.len()
+    );
+    if !violations.is_empty() {
+        eprintln!("saving the history and the servers' logs in {}", plan.out.display());
+        if let Err(error) = save(&plan.out, &history, &faults, &testbed.ensemble).and(outcome) {
+            eprintln!("chaos: {error}");
+        }
+        return Ok(false);
+    }
+    outcome?;
+    // While one leader replaces another, there may be no time when a sync is certain to be current.
+    match checked.iter().find(|(promise, compared)| *compared == 0 && !promise.contains("sync")) {
+        Some((promise, _)) => Err(io::Error::other(format!("the run was too short to check that {promise}"))),
+        None => Ok(true),
+    }
+}
+
+/// Lets the clients work under faults until the time is up, and then finish.
+fn run_clients(
+    plan: &Plan,
+    testbed: &Testbed,
+    admin: &Admin,
+    schedule: &FaultSchedule,
+    violations: &mut Vec<Violation>,
+) -> io::Result<()> {
+    thread::scope(|scope| {
+        // Client processes die with the thread that has started them, so this one stays until the
+        // end.
+        let (done, is_done) = mpsc::channel::<()>();
+        let (started, is_started) = mpsc::channel();
+        let to_clients = scope.spawn(move || {
+            let outcome = (0..testbed.processes.len()).try_for_each(|process| testbed.start(process));
+            _ = started.send(());
+            let cause_faults = || schedule.cause_client_faults(testbed, plan.session_timeout, plan.seed ^ 1);
+            let outcome = outcome.and_then(|()| if plan.has_client_faults { cause_faults() } else { Ok(()) });
+            let outcome = schedule.note(outcome);
+            _ = started.send(());
+            _ = is_done.recv();
+            outcome
+        });
+        let to_servers = scope.spawn(move || {
+            _ = is_started.recv();
+            let cause_faults = || schedule.cause_server_faults(testbed, plan.seed);
+            let outcome = schedule.note(if plan.has_server_faults { cause_faults() } else { Ok(()) });
+            // Waits until the other thread causes no more faults.
+            _ = is_started.recv();
+            outcome
+        });
+        violations.extend(monitor(plan, testbed, schedule));
+        schedule.end();
+        let outcome = to_servers.join().expect("it does not panic");
+        let ended = outcome.and_then(|()| finish(plan, testbed, admin, violations));
+        drop(done);
+        to_clients.join().expect("it does not panic").and(ended)
+    })
+}
+
+/// Waits until the time is up, a fault cannot be ended, or a client process ends by itself.
+fn monitor(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule) -> Option<Violation> {
+    let end = Instant::now() + plan.duration;
+    while Instant::now() < end && !schedule.has_failed() {
+        thread::sleep(Duration::from_millis(100));
+        if let Some(process) = testbed.processes.iter().find(|process| process.has_ended()) {
+            return Some(Violation::new(
+                "alive",
+                format!("the process on {} has ended by itself", process.adapter.name()),
+                [],
+            ));
+        }
+    }
+    None
+}
+
+/// Lets all clients finish their operations, and checks the final state.
+fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Violation>) -> io::Result<()> {
+    testbed.heal()?;
+    testbed.restore_servers(RECOVERY_TIMEOUT)?;
+    thread::sleep(QUIET_TIME);
+    for (word, times) in [(FINISH, 1), (COMPARE, 2)] {
+        testbed.collector.send_command(word);
+        for process in testbed.collector.wait_phase_done(times, FINISH_TIMEOUT) {
+            let what = format!(
+                "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({word})",
+                testbed.processes[process].adapter.name()
+            );
+            let history = testbed.collector.history();
+            let number = u32::try_from(process + 1).unwrap_or(0);
+            let latest = |op: &&Op| op.client_id / 10_000 == latest_incarnation(&history.ops, number);
+            let unfinished =
+                history.ops.values().filter(|op| op.end.is_none() && op.client_id % 10_000 / 100 == number);
+            violations.push(Violation::new("liveness", what, unfinished.filter(latest).take(20)));
+        }
+    }
+    // Ephemeral nodes of killed processes stay until their sessions expire.
+    let timeout = plan.session_timeout * 2 + Duration::from_secs(20);
+    let mut final_state = admin.read_final_state(timeout)?;
+    testbed.collector.send_command(EXIT);
+    for late in testbed.end() {
+        violations.push(Violation::new("liveness", format!("the process on {late} does not end"), []));
+    }
+    final_state.ephemerals = admin.names_left(EPHEMERALS, Instant::now() + timeout)?;
+    testbed.collector.history().final_state = Some(final_state);
+    Ok(())
+}
+
+/// Returns how often a client process was started again.
+fn latest_incarnation(ops: &BTreeMap<u64, Op>, process: u32) -> u32 {
+    let own = ops.values().filter(|op| op.client_id % 10_000 / 100 == process);
+    own.map(|op| op.client_id / 10_000).max().unwrap_or(0)
+}
+
+/// Writes the faults, the operations and the observations to `history.txt`, and the log of each
+/// server beside it. A run cannot be repeated, so only they can explain a violation.
+fn save(folder: &Path, history: &History, faults: &[FaultPeriod], ensemble: &Ensemble) -> io::Result<()> {
+    let mut ops: Vec<&Op> = history.ops.values().collect();
+    ops.sort_by_key(|op| op.start_time);
+    let mut file = BufWriter::new(File::create(folder.join("history.txt"))?);
+    faults.iter().try_for_each(|fault| writeln!(file, "{fault}"))?;
+    ops.iter().try_for_each(|op| writeln!(file, "{op}"))?;
+    history.observations.iter().try_for_each(|observation| writeln!(file, "{observation:?}"))?;
+    file.flush()?;
+    for (number, server) in (1..).zip(ensemble.servers()) {
+        fs::write(folder.join(format!("server-{number}.log")), server.log()?)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,153 @@
+//! Decides when which fault happens.
+//!
+//! Two threads cause faults, each one after another: one thread faults of servers, the other faults
+//! of clients. Each draws them from a deck of all its faults, which is shuffled by the seed, and
+//! again when it is used up.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fmt, io};
+
+use zk_testing::sim::Rng;
+
+use super::faults::{Fault, cause_client_faults, cause_server_faults};
+use super::history::{Time, now, seconds};
+use super::testbed::Testbed;
+
+/// How long servers may take to elect a leader again, on a busy machine.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A fault from its beginning to its end.
+pub(crate) struct FaultPeriod {
+    fault: Fault,
+    target: &'static str,
+    from: Time,
+    /// When the fault and its consequences ended: for servers, when there was a quorum again.
+    to: Option<Time>,
+}
+
+impl fmt::Display for FaultPeriod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let to = self.to.map_or(f64::INFINITY, seconds);
+        write!(f, "{:10.4} to {to:10.4}  {:?}, {}", seconds(self.from), self.fault, self.target)
+    }
+}
+
+/// The faults so far, and whether more may follow.
+#[derive(Default)]
+pub(crate) struct FaultSchedule {
+    periods: Mutex<Vec<FaultPeriod>>,
+    has_ended: Mutex<bool>,
+    changed: Condvar,
+    has_failed: AtomicBool,
+}
+
+impl FaultSchedule {
+    pub(crate) fn periods(&self) -> MutexGuard<'_, Vec<FaultPeriod>> {
+        self.periods.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends the present faults, and lets no more begin.
+    pub(crate) fn end(&self) {
+        *self.has_ended.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.changed.notify_all();
+    }
+
+    /// Notes whether a thread that causes faults has failed, and returns its outcome.
+    pub(crate) fn note(&self, outcome: io::Result<()>) -> io::Result<()> {
+        self.has_failed.fetch_or(outcome.is_err(), Ordering::Relaxed);
+        outcome
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    /// Waits. Returns whether more faults are to follow.
+    fn wait(&self, span: Duration) -> bool {
+        let has_ended = self.has_ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self.changed.wait_timeout_while(has_ended, span, |has_ended| !*has_ended);
+        !*waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    /// Causes a fault, and records and prints its period.
+    fn record(&self, fault: Fault, target: &'static str, cause: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let from = now();
+        let outcome = cause();
+        let period = FaultPeriod { fault, target, from, to: outcome.is_ok().then(now) };
+        eprintln!("{period}");
+        self.periods().push(period);
+        outcome
+    }
+
+    /// Causes faults of servers until the end.
+    pub(crate) fn cause_server_faults(&self, testbed: &Testbed, seed: u64) -> io::Result<()> {
+        let mut rng = Rng::new(seed);
+        let mut faults = ShuffledFaults::new(&Fault::SERVER_FAULTS);
+        while self.wait(rng.millis(1_000, 5_000)) {
+            let fault = faults.next(&mut rng);
+            self.record(fault, "servers", || {
+                let outcome = cause_server_faults(testbed, fault, &mut rng, |span| _ = self.wait(span));
+                // Also starts servers again that ended by themselves, for instance because they had
+                // no quorum.
+                outcome.or_else(|_| testbed.restore_servers(ELECTION_TIMEOUT))?;
+                testbed.restore_servers(ELECTION_TIMEOUT)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Causes faults of clients until the end.
+    pub(crate) fn cause_client_faults(&self, testbed: &Testbed, timeout: Duration, seed: u64) -> io::Result<()> {
+        let mut rng = Rng::new(seed);
+        let mut faults = ShuffledFaults::new(&Fault::CLIENT_FAULTS);
+        while self.wait(rng.millis(500, 3_000)) {
+            let (fault, process) = (faults.next(&mut rng), rng.below(testbed.processes.len()));
+            let cause = || cause_client_faults(testbed, fault, process, timeout, &mut rng, |span| _ = self.wait(span));
+            self.record(fault, testbed.processes[process].adapter.name(), cause)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the times when an old leader may still have answered.
+    pub(crate) fn in_doubt(&self) -> Vec<(Time, Time)> {
+        let periods = self.periods();
+        let in_doubt = periods.iter().filter(|period| period.fault.may_leave_old_leader());
+        in_doubt.map(|period| (period.from, period.to.unwrap_or(Time::MAX))).collect()
+    }
+}
+
+/// A shuffled deck of faults.
+struct ShuffledFaults {
+    all: &'static [Fault],
+    left: Vec<Fault>,
+}
+
+impl ShuffledFaults {
+    fn new(all: &'static [Fault]) -> Self {
+        Self { all, left: Vec::new() }
+    }
+
+    fn next(&mut self, rng: &mut Rng) -> Fault {
+        if self.left.is_empty() {
+            self.left = self.all.to_vec();
+        }
+        self.left.swap_remove(rng.below(self.left.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_fault_comes_before_one_comes_again() {
+        let (mut faults, mut rng) = (ShuffledFaults::new(&Fault::CLIENT_FAULTS), Rng::new(7));
+        for _ in 0..3 {
+            let mut drawn: Vec<Fault> = Fault::CLIENT_FAULTS.iter().map(|_| faults.next(&mut rng)).collect();
+            drawn.sort();
+            assert_eq!(drawn, Fault::CLIENT_FAULTS);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The servers, the client processes, and the proxies between them.
+
+use std::io;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use zk_testing::ensemble::{Builder, Ensemble, Proxy};
+
+use super::client_process::{Adapter, CONFIG_VARIABLE, ProcessConfig};
+use super::collector::Collector;
+use super::plan::Plan;
+
+/// How long a client process may take to start, and to end.
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Everything that faults affect.
+pub(crate) struct Testbed {
+    pub(crate) ensemble: Ensemble,
+    pub(crate) processes: Vec<ClientProcess>,
+    pub(crate) collector: Arc<Collector>,
+}
+
+/// A process with clients, and its own proxy to each server.
+pub(crate) struct ClientProcess {
+    pub(crate) adapter: Adapter,
+    pub(crate) proxies: Vec<Proxy>,
+    config: ProcessConfig,
+    child: Mutex<Option<Child>>,
+    incarnation: AtomicU32,
+}
+
+impl Testbed {
+    /// Starts the servers and proxies, but not the client processes.
+    pub(crate) fn build(plan: &Plan) -> io::Result<Self> {
+        let builder = Builder::new().tick_time(Duration::from_millis(500));
+        // Other systems have only one loopback address.
+        let builder = if cfg!(target_os = "linux") { builder.proxied_peers() } else { builder };
+        let ensemble = builder.start_ensemble(plan.servers)?;
+        let collector = Collector::start(plan.adapters.len())?;
+        let process = |(index, adapter): (usize, &Adapter)| {
+            let proxies: Vec<_> =
+                ensemble.servers().iter().map(|server| Proxy::start(server.address())).collect::<io::Result<_>>()?;
+            let servers: Vec<_> = proxies.iter().map(Proxy::connect_string).collect();
+            let index = u32::try_from(index).map_err(io::Error::other)?;
+            let config = ProcessConfig {
+                address: collector.address(),
+                process: index,
+                incarnation: 0,
+                adapter: *adapter,
+                servers: servers.join(","),
+                session_timeout: plan.session_timeout,
+                seed: plan.seed,
+                clients: plan.clients,
+                rate: plan.rate / u32::try_from(plan.adapters.len()).map_err(io::Error::other)?,
+                mistake: plan.mistake.clone(),
+            };
+            let (child, incarnation) = (Mutex::new(None), AtomicU32::new(0));
+            Ok(ClientProcess { adapter: *adapter, proxies, config, child, incarnation })
+        };
+        let processes = plan.adapters.iter().enumerate().map(process).collect::<io::Result<_>>()?;
+        Ok(Self { ensemble, processes, collector })
+    }
+
+    /// Starts a client process.
+    ///
+    /// It dies with the thread that calls this, where the system supports that.
+    pub(crate) fn start(&self, index: usize) -> io::Result<()> {
+        let process = &self.processes[index];
+        let incarnation = process.incarnation.fetch_add(1, Ordering::Relaxed);
+        let seed = process.config.seed ^ (u64::from(incarnation) << 32) ^ (index as u64 + 1);
+        let config = ProcessConfig { incarnation, seed, ..process.config.clone() };
+        let child = Command::new(std::env::current_exe()?)
+            .env(CONFIG_VARIABLE, serde_json::to_string(&config)?)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .spawn()?;
+        *process.child() = Some(child);
+        if self.collector.wait_connected(index, PROCESS_TIMEOUT) {
+            Ok(())
+        } else {
+            Err(io::Error::other(format!("the process on {} does not start", process.adapter.name())))
+        }
+    }
+
+    /// Kills a client process, and waits until all of its records were read.
+    pub(crate) fn kill(&self, index: usize) -> io::Result<()> {
+        if let Some(mut child) = self.processes[index].child().take() {
+            child.kill()?;
+            child.wait()?;
+        }
+        let is_read = self.collector.wait_disconnected(index, PROCESS_TIMEOUT);
+        is_read.then_some(()).ok_or_else(|| io::Error::other("the records of a killed process do not end"))
+    }
+
+    /// Repairs the network, and continues halted processes.
+    pub(crate) fn heal(&self) -> io::Result<()> {
+        for process in &self.processes {
+            process.resume();
+            process.proxies.iter().try_for_each(Proxy::allow)?;
+        }
+        if let Some(peers) = self.ensemble.peers() {
+            peers.heal()?;
+        }
+        Ok(())
+    }
+
+    /// Starts stopped servers, and waits until all servers have a leader.
+    pub(crate) fn restore_servers(&self, timeout: Duration) -> io::Result<()> {
+        let deadline = Instant::now() + timeout;
+        loop {
+            for server in self.ensemble.servers() {
+                match server.process_id() {
+                    // Does nothing if the server was not halted, and fails if it has ended by
+                    // itself.
+                    Some(_) if server.resume().is_ok() => {}
+                    Some(_) => {
+                        _ = server.kill();
+                        server.start_again()?;
+                    }
+                    None => server.start_again()?,
+                }
+            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            match self.ensemble.wait_quorum(left.min(Duration::from_secs(10))) {
+                Ok(_) => return Ok(()),
+                Err(error) if left.is_zero() => return Err(error),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Waits until all processes have ended. Kills those that have not, and returns them.
+    pub(crate) fn end(&self) -> Vec<&'static str> {
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
+        let mut late = Vec::new();
+        for process in &self.processes {
+            let Some(mut child) = process.child().take() else { continue };
+            while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            if matches!(child.try_wait(), Ok(None)) {
+                late.push(process.adapter.name());
+            }
+            _ = child.kill();
+            _ = child.wait();
+        }
+        late
+    }
+}
+
+impl Drop for Testbed {
+    fn drop(&mut self) {
+        for process in &self.processes {
+            if let Some(mut child) = process.child().take() {
+                _ = child.kill();
+                _ = child.wait();
+            }
+        }
+    }
+}
+
+impl ClientProcess {
+    /// Halts the process: all its clients, with their clocks and timers.
+    pub(crate) fn pause(&self) {
+        self.signal(Signal::STOP);
+    }
+
+    pub(crate) fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
+    /// Returns whether the process has ended by itself.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.child().as_mut().is_some_and(|child| !matches!(child.try_wait(), Ok(None)))
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(child) = self.child().as_ref() {
+            // If the process has ended, another check reports that. It was not waited for yet, so
+            // no other process has its number.
+            _ = kill_process(Pid::from_child(child), signal);
+        }
+    }
+
+    fn child(&self) -> MutexGuard<'_, Option<Child>> {
+        self.child.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
