@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use zk_proto::tls::{KeyStore, Tls};
 
+use super::stores::FILES;
+
 /// The password of the seeds.
 const PASSWORD: &str = "swordfish-and-chips";
-
-const ROOT: &str = include_str!("../../../zk-proto/tests/data/stores/root.pem");
-const CLIENT: &str = include_str!("../../../zk-proto/tests/data/stores/client.pem");
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
@@ -19,14 +18,14 @@ pub fn check(data: &[u8]) {
     }
     #[allow(deprecated, reason = "nothing here needs post-quantum algorithms")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let trusting = || Tls::builder().provider(provider.clone()).roots(ROOT).accept_common_name();
+    let trusting = || Tls::builder().provider(provider.clone()).roots(&FILES["root.pem"]).accept_common_name();
     // Without a password, the hash of a JKS store does not stop changed bytes.
     let store = KeyStore::bytes(data);
     for builder in [
         trusting().roots_store(store.clone()),
         trusting().identity_store(store.clone()).key_password(PASSWORD),
         trusting().identity_store(store.password(PASSWORD).alias("client")),
-        trusting().identity(CLIENT, data).key_password(PASSWORD),
+        trusting().identity(&FILES["client.pem"], data).key_password(PASSWORD),
     ] {
         let Err(error) = builder.build() else { continue };
         let message = error.to_string();

@@ -12,8 +12,8 @@ use std::{
 };
 
 use zk_proto::record::RECORDS;
+use zk_testing::sim::Rng;
 
-mod changed;
 #[path = "../../../../fuzz/checks/mod.rs"]
 #[expect(unreachable_pub, reason = "a library in its own crate")]
 mod checks;
@@ -22,7 +22,6 @@ mod seeds;
 #[expect(unreachable_pub, reason = "a library in its own crate")]
 mod server_checks;
 
-use changed::Changes;
 use checks::decode::{CLIENT, SERVER};
 use seeds::seeds;
 
@@ -78,14 +77,16 @@ fn every_seed_passes_its_target() {
 
 #[test]
 fn changed_seeds_pass_their_target() {
-    let rotation = changed::rotation();
+    // The nightly run sets it to the day.
+    let rotation =
+        env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().expect("ZK_TEST_ROTATION is a number"));
     println!("the changes are those of ZK_TEST_ROTATION={rotation}");
     for (target, check) in TARGETS {
         let seeds: Vec<_> = corpus(target).into_values().collect();
-        let mut changes = Changes(rotation);
+        let mut rng = Rng::new(rotation);
         for seed in seeds.iter().cycle().take(CHANGED) {
             let mut data = seed.clone();
-            changes.change(&mut data);
+            change(&mut rng, &mut data);
             assert!(panic::catch_unwind(|| check(&data)).is_ok(), "{target} fails on {data:02x?}");
         }
     }
@@ -93,7 +94,7 @@ fn changed_seeds_pass_their_target() {
 
 #[test]
 fn no_watch_is_lost_among_many_on_one_path() {
-    let mut rng = zk_testing::sim::Rng::new(1);
+    let mut rng = Rng::new(1);
     for _ in 0..5_000 {
         let data: Vec<_> = (0..rng.between(30, 120)).map(|_| u8::try_from(rng.between(0, 255)).unwrap()).collect();
         let outcome = panic::catch_unwind(|| server_checks::client_server::check_one_path(&data));
@@ -117,6 +118,23 @@ fn every_record_is_fuzzed() {
         let is_alias = record.name.ends_with("Pre34");
         let is_built = checks::roundtrip::RECORDS.iter().any(|(name, _)| *name == record.name);
         assert!(is_built || is_alias, "{} does not go round", record.name);
+    }
+}
+
+/// Makes up to four changes: to a byte, to a bit, to the end, or by repeating a piece.
+fn change(rng: &mut Rng, data: &mut Vec<u8>) {
+    for _ in 0..=rng.below(4) {
+        if data.is_empty() {
+            return;
+        }
+        let at = rng.below(data.len());
+        match rng.below(5) {
+            0 => data[at] = [0, 1, 0x7f, 0x80, 0xff][rng.below(5)],
+            1 => data[at] = rng.below(256).to_le_bytes()[0],
+            2 => data[at] ^= 1 << rng.below(8),
+            3 => data.truncate(at),
+            _ => data.extend_from_within(at..),
+        }
     }
 }
 

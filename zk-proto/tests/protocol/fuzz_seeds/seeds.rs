@@ -10,6 +10,7 @@ use super::{
         decode::{CLIENT, SERVER},
     },
     corpus_folder,
+    server_checks::stores::FILES,
 };
 use crate::samples::{Sample, frames, samples};
 
@@ -64,9 +65,21 @@ pub(crate) fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
     // `printf '[1,1,1,1,1,1]' | gzip -n`
     add("documents", "gzip", [&[2], &b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\x8b\x36\xd4\x81\xc3\x58\x00\x27\x2d\xe3\x21\x0d\x00\x00\x00"[..]].concat());
     for name in KEY_STORES {
-        let path = format!("{}/tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"));
-        add("key_stores", &name.replace('.', "-"), fs::read(path).expect("the store is committed"));
+        add("key_stores", &name.replace('.', "-"), FILES[name].clone());
     }
+    for (index, (choice, text)) in SETTINGS.iter().enumerate() {
+        add("settings", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
+    }
+    let utf_16 = "\u{feff}zookeeper.client.secure=true\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+    add("settings", "utf-16", [1].into_iter().chain(utf_16).collect());
+    for (index, (name, len)) in STORAGE.into_iter().enumerate() {
+        let path = format!("{}/tests/data/storage/{name}", env!("CARGO_MANIFEST_DIR"));
+        add("storage", &format!("{index:02}"), fs::read(path).expect("the file is committed")[..len].to_vec());
+    }
+    // A header and a checksum or a count, then a length of 64 MiB with three bytes behind it.
+    let (one, claim) = (&1_u64.to_be_bytes()[..], &b"\x03\xff\xff\xffabc"[..]);
+    add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], one, claim].concat());
+    add("storage", "snapshot-claims-many", [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], one, one, claim].concat());
     for recipe in 0..8 {
         add("recipe_values", &format!("{recipe}"), [vec![index_byte(recipe)], noise(recipe + 100, 100)].concat());
     }
@@ -87,6 +100,49 @@ pub(crate) fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
     }
     seeds
 }
+
+/// Files of real servers, and how many of their bytes to take. The third ends within a record.
+const STORAGE: [(&str, usize); 5] = [
+    ("3.4.13/log.1", 1284),
+    ("3.9.3/log.1", 2456),
+    ("3.9.3/log.1", 1000),
+    ("3.4.13/snapshot.14", 648),
+    ("3.9.3/snapshot.20", 775),
+];
+
+/// Settings, behind the byte that chooses their format.
+const SETTINGS: &[(u8, &str)] = &[
+    (
+        2,
+        "/* a */ Client { org.apache.zookeeper.server.auth.DigestLoginModule required // b\n username=a \
+         password=\"b\\101${/}${{c}}\"; };",
+    ),
+    (
+        4,
+        "{\"servers\": \"a\", \"close_timeout\": \"2s\", \"auth\": [\"a:b\"], \"tls\": {\"key_password\": \
+         \"a\", \"ca\": null}, \"kerberos\": {\"service\": \"a\"}}",
+    ),
+    (
+        2,
+        "Client { com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true keyTab=\"file:/a\" \
+         useTicketCache=true ticketCache=\"b\" principal=\"c@D\"; }; Other { };",
+    ),
+    (5, "a \"b\" \\ c\n\tä"),
+    (
+        1,
+        "# a\nzookeeper.client.secure = true\nzookeeper.ssl.client.enable:true\r\n\
+         zookeeper.ssl.keyStore.password a\\\n b\\u00e4\nzookeeper.ssl.truststore.type=JKS\n\
+         zookeeper.connect=a:1/b\njute.maxbuffer=0x100\nzookeeper.request.timeout=5\n\
+         zookeeper.ssl.endpoint.identification.algorithm=HTTPS\nzookeeper.ssl.ocsp=false\n",
+    ),
+    (
+        0,
+        "servers = [\"a:1\", \"b/c\"]\nsession_timeout = \"1m 1.5s\"\ndefault_acl = \"auth::cdrwa\"\nauth \
+         = \"digest:a:b\"\nsasl = \"kerberos:a\"\n[limits]\nsend_frame_bytes = \"4MiB\"\nwatches = 5\n\
+         [tls]\nenabled = true\nversions = \"TLSv1.3\"\nkey_password = { file = \"a\" }\n",
+    ),
+    (3, "ZK_SERVERS=a:1,b/c\nZK_AUTH=digest:a:b\nZK_SASL=digest-md5:a:b\nZK_TLS=true\nZK_TLS_KEY_PASSWORD=a\n"),
+];
 
 /// Connect strings, and other texts that are parsed.
 const TEXTS: &[&str] = &[

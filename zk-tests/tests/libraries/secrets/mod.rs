@@ -258,7 +258,7 @@ fn a_private_key() {
 #[test]
 fn the_password_of_a_key_store() {
     // `SECRET` is the password of these files.
-    let file = |name: &str| format!("{}/../zk-proto/tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"));
+    let file = crate::tls::data::path;
     let trusting = || Tls::builder().roots_file(file("root.pem"));
     let wrong = format!("{SECRET}!");
     let mut printed = Printed::default();
@@ -282,14 +282,14 @@ fn the_password_of_a_key_store() {
 
 #[test]
 fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_password() {
-    let data = format!("{}/../zk-proto/tests/data/stores", env!("CARGO_MANIFEST_DIR"));
+    let file = crate::tls::data::path;
     let password = format!("{}/secrets-password-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     std::fs::write(&password, SECRET).unwrap();
     let authority = Authority::new("an authority");
-    let clients = std::fs::read_to_string(format!("{data}/root.pem")).unwrap();
+    let clients = std::fs::read_to_string(file("root.pem")).unwrap();
     let server =
         TestServer::builder().mutual_tls(&authority.issue(["localhost", "127.0.0.1"]), &clients).start().unwrap();
-    let store = KeyStore::file(format!("{data}/keytool.jks")).password_file(&password);
+    let store = KeyStore::file(file("keytool.jks")).password_file(&password);
     let tls = Tls::builder().roots(authority.pem()).identity_store(store).build().unwrap();
 
     std::fs::write(&password, format!("new-{SECRET}")).unwrap();

@@ -1,19 +1,43 @@
 //! The files that `keytool` and `openssl` have written, by `data/stores/make`.
 
-use std::{fs, path::PathBuf, process};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process,
+    sync::LazyLock,
+};
 
 use zk_proto::tls::{KeyStore, Tls, TlsBuilder};
 
+use self::stores::FILES;
 use crate::tls::world::{ServerProtocol, World, showing_pem};
+
+#[path = "../../../../zk-proto/tests/data/stores/mod.rs"]
+mod stores;
 
 pub(crate) const PASSWORD: &str = "swordfish-and-chips";
 
+/// A folder with all the files.
+static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("stores");
+    fs::create_dir_all(&folder).unwrap();
+    // Other processes may read or write the same files meanwhile, so each appears by a rename.
+    let draft = folder.join(process::id().to_string());
+    for (name, contents) in FILES.iter() {
+        if !fs::read(folder.join(name)).is_ok_and(|found| found == *contents) {
+            fs::write(&draft, contents).unwrap();
+            fs::rename(&draft, folder.join(name)).unwrap();
+        }
+    }
+    folder
+});
+
 pub(crate) fn path(name: &str) -> PathBuf {
-    [env!("CARGO_MANIFEST_DIR"), "../zk-proto/tests/data/stores", name].iter().collect()
+    FOLDER.join(name)
 }
 
 pub(crate) fn read(name: &str) -> Vec<u8> {
-    fs::read(path(name)).unwrap()
+    FILES[name].clone()
 }
 
 pub(crate) fn store(name: &str) -> KeyStore {

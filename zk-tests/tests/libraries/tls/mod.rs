@@ -1,7 +1,7 @@
 //! Tests of the TLS layer, with rustls as the server, and with servers that send something else.
 
 mod common_names;
-mod data;
+pub(crate) mod data;
 mod edited_stores;
 mod forms;
 mod issuers;

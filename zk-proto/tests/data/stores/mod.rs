@@ -1,0 +1,19 @@
+//! The files that `keytool` and `openssl` have written, by the script `make`. Each is a section of
+//! `files.txt`: PEM as it is, key stores in hexadecimal.
+
+use std::{collections::BTreeMap, sync::LazyLock};
+
+/// The contents of each file, by its name.
+pub(crate) static FILES: LazyLock<BTreeMap<&str, Vec<u8>>> =
+    LazyLock::new(|| include_str!("files.txt").split("==> ").skip(1).map(file).collect());
+
+fn file(section: &str) -> (&str, Vec<u8>) {
+    let (name, text) = section.split_once(" <==").expect("a section begins with a name");
+    // Git may have changed the line ends.
+    let lines = text.lines().skip(1);
+    if name.ends_with(".pem") || name.ends_with(".key") {
+        return (name, lines.flat_map(|line| line.bytes().chain([b'\n'])).collect());
+    }
+    let pairs = lines.flat_map(|line| (0..line.len()).step_by(2).map(move |at| &line[at..at + 2]));
+    (name, pairs.map(|pair| u8::from_str_radix(pair, 16).expect("two hexadecimal digits")).collect())
+}
