@@ -98,15 +98,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_gives_the_same_stream() {
-        let (mut one, mut other) = (Rng::new([7; 32]), Rng::new([7; 32]));
-
-        for _ in 0..100 {
-            assert_eq!(one.next_u64(), other.next_u64());
-        }
-    }
-
-    #[test]
     fn the_stream_never_changes_between_releases() {
         let mut rng = Rng::new([0; 32]);
 

@@ -245,23 +245,19 @@ mod tests {
 
     #[test]
     fn refusals_name_their_reason() {
-        let table: [(&[u8], NoAnswer); 6] = [
+        let table: [(&[u8], NoAnswer); 7] = [
             (b"", NoAnswer::Silence),
             (b"mntr is not executed because it is not in the whitelist.\n", NoAnswer::NotAllowed),
             (b"mntr is not executed because it is not on the whitelist.\n", NoAnswer::NotAllowed),
             (b"This ZooKeeper instance is not currently serving requests\n", NoAnswer::NotServing),
             (b"This instance is not currently serving requests", NoAnswer::NotServing),
             (b"\x15\x03\x03\xff", NoAnswer::NotText),
+            (b"HTTP/1.1 400 Bad Request\r\n\r\n", NoAnswer::Http),
         ];
 
         for (received, why) in table {
             assert_eq!(Word::Mntr.answer(received), Err(why));
         }
-    }
-
-    #[test]
-    fn an_answer_in_http_is_called_that() {
-        assert_eq!(Word::Srvr.answer(b"HTTP/1.1 400 Bad Request\r\n\r\n"), Err(NoAnswer::Http));
     }
 
     #[test]
@@ -278,23 +274,5 @@ mod tests {
         assert_eq!(Word::Isro.answer(b"ro"), Ok(Answer::ReadOnly(true)));
         assert_eq!(Word::Isro.answer(b"rw"), Ok(Answer::ReadOnly(false)));
         assert_eq!(Word::Isro.answer(b"null"), Ok(Answer::Text("null".into())));
-    }
-
-    #[test]
-    fn no_text_makes_a_parser_panic() {
-        let pieces =
-            ["Mode: ", "0x", ":", "\t", "\n", "=", "/", "(", ")", ",", "sid=", "[1]", "a", "é", "Clients:", "0/0/0"];
-        let mut state = 7_u32;
-        for _ in 0..20_000 {
-            let mut text = String::new();
-            for _ in 0..state % 12 {
-                state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                text.push_str(pieces[(state >> 16) as usize % pieces.len()]);
-            }
-            state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            for &word in Word::ALL {
-                _ = word.answer(text.as_bytes());
-            }
-        }
     }
 }

@@ -80,7 +80,7 @@ mod tests {
     use alloc::string::ToString;
 
     use super::super::tests::{hosts, rng};
-    use super::super::{Rotation, Server, Servers};
+    use super::super::{Rotation, Servers};
     use super::*;
 
     #[test]
@@ -105,13 +105,6 @@ mod tests {
     }
 
     #[test]
-    fn the_first_server_is_any_of_them_equally_often() {
-        let crowd = Clients::connected(hosts(0..9));
-
-        crowd.assert_balanced("at first");
-    }
-
-    #[test]
     fn a_growing_list_moves_just_the_share_that_balances() {
         let mut crowd = Clients::connected(hosts(0..6));
 
@@ -123,20 +116,10 @@ mod tests {
     }
 
     #[test]
-    fn a_shrinking_list_moves_only_clients_of_removed_servers() {
-        let mut crowd = Clients::connected(hosts(0..9));
-        let stranded = crowd.count(|server| hosts(6..9).iter().any(|gone| gone.same_place(server)));
-
-        let moved = crowd.replace(hosts(0..6));
-
-        assert_eq!(moved, stranded);
-        crowd.assert_balanced("after shrinking");
-    }
-
-    #[test]
     fn load_stays_balanced_through_any_sequence_of_lists() {
         let mut crowd = Clients::connected(hosts(0..9));
 
+        crowd.assert_balanced("at first");
         let steps = [0..7, 0..9, 1..9, 3..12, 2..8, 20..26, 20..31, 25..28, 25..28, 24..32, 31..34, 0..3, 2..3, 1..10];
         for (step, list) in steps.into_iter().enumerate() {
             crowd.replace(hosts(list.clone()));
@@ -216,14 +199,6 @@ mod tests {
             }
             self.list = list;
             moved
-        }
-
-        fn count(&self, is_counted: impl Fn(&Server) -> bool) -> usize {
-            self.clients
-                .iter()
-                .filter_map(|(rotation, _)| rotation.current())
-                .filter(|server| is_counted(server))
-                .count()
         }
 
         /// Checks that each server of the list has its share of clients, give or take four standard

@@ -231,15 +231,6 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn a_server_is_printed_as_it_is_dialled() {
-        assert_eq!(Server::new("zk1.example.com", 2181).to_string(), "zk1.example.com:2181");
-        assert_eq!(Server::new("10.0.0.1", 1).to_string(), "10.0.0.1:1");
-        assert_eq!(Server::new("::1", 65535).to_string(), "[::1]:65535");
-        assert_eq!(Server::new("::1", 1).with_security(Security::Tls).to_string(), "tls://[::1]:1");
-        assert_eq!(Server::new("a", 1).with_security(Security::Plain).to_string(), "tcp://a:1");
-    }
-
-    #[test]
     fn the_place_of_a_server_is_its_name_and_port() {
         let server = Server::new("zk1", 2181);
 

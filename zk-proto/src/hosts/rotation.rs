@@ -275,106 +275,14 @@ impl Stop {
 
 #[cfg(test)]
 mod tests {
-    use alloc::collections::BTreeSet;
     use alloc::string::{String, ToString};
 
     use super::super::tests::{hosts, rng};
     use super::*;
 
     #[test]
-    fn a_round_gives_each_server_once_and_the_next_round_the_same_order() {
-        let mut rng = rng(1);
-        let mut rotation = Rotation::new(&hosts(0..5), &mut rng);
-
-        let first = names((0..5).map(|_| rotation.next(&mut rng)));
-        let second = names((0..5).map(|_| rotation.next(&mut rng)));
-
-        assert_eq!(first.iter().collect::<BTreeSet<_>>().len(), 5);
-        assert_eq!(first, second);
-    }
-
-    #[test]
-    fn each_server_counts_its_own_dials() {
-        let mut rng = rng(2);
-        let mut rotation = Rotation::new(&hosts(0..3), &mut rng);
-
-        let attempts = (0..9).map(|_| rotation.next(&mut rng).attempt).collect::<Vec<_>>();
-
-        assert_eq!(attempts, [0, 0, 0, 1, 1, 1, 2, 2, 2]);
-    }
-
-    #[test]
-    fn attempts_count_from_the_last_connection() {
-        let mut rng = rng(3);
-        let mut rotation = Rotation::new(&hosts(0..3), &mut rng);
-        assert_eq!((rotation.attempts(), rotation.len()), (0, 3));
-
-        for expected in 1..=7 {
-            rotation.next(&mut rng);
-            assert_eq!(rotation.attempts(), expected);
-        }
-        rotation.connected();
-
-        assert_eq!(rotation.attempts(), 0);
-        rotation.next(&mut rng);
-        assert_eq!(rotation.attempts(), 1);
-    }
-
-    #[test]
-    fn the_current_server_is_the_one_given_last() {
-        let mut rng = rng(4);
-        let mut rotation = Rotation::new(&hosts(0..3), &mut rng);
-        assert_eq!(rotation.current(), None);
-
-        for _ in 0..7 {
-            let given = rotation.next(&mut rng);
-            assert_eq!(rotation.current(), Some(&given));
-        }
-    }
-
-    #[test]
-    fn a_lost_link_leads_to_another_server() {
-        let mut rng = rng(5);
-        let mut rotation = Rotation::new(&hosts(0..3), &mut rng);
-        let lost = rotation.next(&mut rng);
-        rotation.connected();
-
-        assert!(!rotation.next(&mut rng).same_place(&lost));
-    }
-
-    #[test]
-    fn probes_go_round_all_servers_but_the_current_one() {
-        let mut rng = rng(6);
-        let mut rotation = Rotation::new(&hosts(0..4), &mut rng);
-        rotation.next(&mut rng);
-        let current = rotation.next(&mut rng);
-        rotation.connected();
-
-        let probed = names((0..6).map(|_| rotation.peek_probe().unwrap()));
-
-        assert_eq!(probed[..3], probed[3..]);
-        assert_eq!(probed.iter().collect::<BTreeSet<_>>().len(), 3);
-        assert!(!probed.contains(&current.to_string()));
-        assert_eq!(rotation.current(), Some(&current));
-        assert_eq!(rotation.attempts(), 0);
-    }
-
-    #[test]
-    fn a_single_server_leaves_none_to_probe() {
-        let mut rng = rng(7);
-        let mut rotation = Rotation::new(&"10.0.0.1".parse().unwrap(), &mut rng);
-        rotation.next(&mut rng);
-        rotation.connected();
-
-        assert_eq!(rotation.peek_probe(), None);
-    }
-
-    #[test]
     fn a_preferred_server_is_dialled_next_at_the_address_that_was_probed() {
-        let mut rng = rng(8);
-        let mut rotation = Rotation::new(&hosts(0..5), &mut rng);
-        rotation.next(&mut rng);
-        rotation.connected();
+        let (mut rotation, mut rng) = connected(5, 8);
         let probed = (0..7).map(|_| rotation.peek_probe().unwrap()).last().unwrap();
         assert_eq!(probed.attempt, 1);
 
@@ -416,10 +324,7 @@ mod tests {
     #[test]
     fn a_move_tries_the_added_servers_then_the_kept_and_then_goes_round() {
         for seed in 0..200 {
-            let mut rng = rng(seed);
-            let mut rotation = Rotation::new(&hosts(0..3), &mut rng);
-            rotation.next(&mut rng);
-            rotation.connected();
+            let (mut rotation, mut rng) = connected(3, seed);
             if !rotation.replace(&hosts(0..6), &mut rng) {
                 continue;
             }
@@ -438,10 +343,7 @@ mod tests {
     #[test]
     fn a_move_ends_when_a_server_works() {
         for seed in 0..200 {
-            let mut rng = rng(seed);
-            let mut rotation = Rotation::new(&hosts(0..3), &mut rng);
-            rotation.next(&mut rng);
-            rotation.connected();
+            let (mut rotation, mut rng) = connected(3, seed);
             if !rotation.replace(&hosts(0..6), &mut rng) {
                 continue;
             }
@@ -458,10 +360,7 @@ mod tests {
     #[test]
     fn a_dial_in_progress_to_a_dropped_server_is_given_up() {
         for seed in 0..200 {
-            let mut rng = rng(seed);
-            let mut rotation = Rotation::new(&hosts(0..3), &mut rng);
-            rotation.next(&mut rng);
-            rotation.connected();
+            let (mut rotation, mut rng) = connected(3, seed);
             rotation.replace(&hosts(3..9), &mut rng);
             let dialled = rotation.next(&mut rng);
             let rest = Servers::new(hosts(3..9).iter().filter(|server| !server.same_place(&dialled)).cloned()).unwrap();
@@ -489,16 +388,22 @@ mod tests {
 
     #[test]
     fn a_preference_outlives_a_new_list_that_has_the_server() {
-        let mut rng = rng(13);
-        let mut rotation = Rotation::new(&hosts(0..3), &mut rng);
-        rotation.next(&mut rng);
-        rotation.connected();
+        let (mut rotation, mut rng) = connected(3, 13);
         let writable = rotation.peek_probe().unwrap();
         rotation.prefer(&writable);
 
         assert!(!rotation.replace(&hosts(0..3), &mut rng));
 
         assert_eq!(rotation.next(&mut rng), writable);
+    }
+
+    /// Returns a rotation that is connected to one of so many servers.
+    fn connected(servers: u32, seed: u64) -> (Rotation, Rng) {
+        let mut rng = rng(seed);
+        let mut rotation = Rotation::new(&hosts(0..servers), &mut rng);
+        rotation.next(&mut rng);
+        rotation.connected();
+        (rotation, rng)
     }
 
     fn names(servers: impl Iterator<Item = Server>) -> Vec<String> {

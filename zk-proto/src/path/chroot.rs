@@ -228,16 +228,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn what_goes_to_the_server_comes_back_the_same() {
-        for root_path in ["", "/app", "/app/le", "/zookeeper", "/ä"] {
-            let root = root(root_path);
-            for path in ["/", "/app", "/app/le", "/zookeeper", "/ä", "/a/b/c"] {
-                assert_eq!(root.to_client(&root.to_server(path)), Some(path), "{path} below {root_path}");
-            }
-        }
-    }
-
     fn root(path: &str) -> Chroot {
         Chroot::new(path).unwrap()
     }

@@ -89,19 +89,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_come_apart() {
+    fn valid_and_invalid_paths_come_apart() {
         let table = [("/", None, ""), ("/a", Some("/"), "a"), ("/a/b", Some("/a"), "b"), ("/a/b/c", Some("/a/b"), "c")];
-
-        for (path, above, last) in table {
+        let invalid = [("", None, ""), ("a", None, "a"), ("a/b", Some("a"), "b"), ("/a/", Some("/a"), "")];
+        for (path, above, last) in table.into_iter().chain(invalid) {
             assert_eq!((parent(path), name(path)), (above, last), "{path}");
-        }
-    }
-
-    #[test]
-    fn parts_of_invalid_paths_are_found_without_a_panic() {
-        for (path, above, last) in [("", None, ""), ("a", None, "a"), ("a/b", Some("a"), "b"), ("/a/", Some("/a"), "")]
-        {
-            assert_eq!((parent(path), name(path)), (above, last), "{path:?}");
         }
     }
 

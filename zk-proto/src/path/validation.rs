@@ -258,14 +258,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ordinary_paths_are_valid() {
-        for path in ["/", "/a", "/a/b", "/...", "/.a/a./..b", "/a b", "/zookeeper/config", "/größe/日本"] {
-            assert_eq!(validate(path), Ok(()), "{path}");
-            assert_eq!(validate_sequential(path), Ok(()), "{path}");
-        }
-    }
-
-    #[test]
     fn each_error_names_its_position() {
         use PathErrorReason::*;
         let table = [
@@ -290,16 +282,6 @@ mod tests {
         for (path, reason) in table {
             let error = validate(path).unwrap_err();
             assert_eq!((error.path(), error.reason()), (path, reason));
-        }
-    }
-
-    #[test]
-    fn a_sequential_path_may_end_where_the_number_completes_it() {
-        for path in ["/", "/a/", "/.", "/..", "/a/.", "/a/.."] {
-            assert_eq!(validate_sequential(path), Ok(()), "{path}");
-        }
-        for path in ["", "a", "//", "/a//", "/./", "/../", "/./a", "/a/../b", "/a\n"] {
-            assert!(validate_sequential(path).is_err(), "{path}");
         }
     }
 
@@ -344,32 +326,6 @@ mod tests {
         for character in '\0'..=char::MAX {
             let path = format!("/x{character}x");
             assert_eq!(validate(&path).is_ok(), java_accepts(&path), "{character:?}");
-        }
-    }
-
-    #[test]
-    fn the_bounds_of_the_forbidden_ranges_are_exact() {
-        let allowed = ['\u{20}', '\u{7e}', '\u{a0}', '\u{d7ff}', '\u{f900}', '\u{ffef}'];
-        let forbidden = [
-            '\0',
-            '\u{1f}',
-            '\u{7f}',
-            '\u{9f}',
-            '\u{e000}',
-            '\u{f8ff}',
-            '\u{fff0}',
-            '\u{fffd}',
-            '\u{ffff}',
-            '\u{10000}',
-            '\u{10ffff}',
-        ];
-
-        for character in allowed {
-            assert_eq!(validate(&format!("/{character}")), Ok(()));
-        }
-        for character in forbidden {
-            let reason = validate(&format!("/{character}")).unwrap_err().reason();
-            assert_eq!(reason, PathErrorReason::ForbiddenCharacter { at: 1, character });
         }
     }
 

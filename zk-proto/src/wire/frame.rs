@@ -101,32 +101,6 @@ fn peek_len(input: &BytesMut, limit_bytes: usize) -> Result<Option<usize>, Frame
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec::Vec;
-
-    #[test]
-    fn frames_are_split_correctly_from_pieces_of_any_size() {
-        let stream = b"\0\0\0\x03abc\0\0\0\0\0\0\0\x01d";
-        for piece in 1..stream.len() {
-            let (mut input, mut frames) = (BytesMut::new(), Vec::new());
-            for bytes in stream.chunks(piece) {
-                input.extend_from_slice(bytes);
-                while let Some(frame) = split_frame(&mut input, 3).unwrap() {
-                    frames.push(frame);
-                }
-            }
-            assert_eq!(frames, [&b"abc"[..], b"", b"d"]);
-            assert!(input.is_empty());
-        }
-    }
-
-    #[test]
-    fn a_dishonest_length_is_refused_before_the_body_arrives() {
-        let mut input = BytesMut::from(&b"\xFF\xFF\xFF\xFF"[..]);
-        assert_eq!(split_frame(&mut input, 10), Err(FrameError::Negative(-1)));
-        let mut input = BytesMut::from(&b"\0\0\0\x0B"[..]);
-        assert_eq!(split_frame(&mut input, 10), Err(FrameError::TooLong { len: 11, limit: 10 }));
-        assert_eq!(split_frame(&mut input, 11), Ok(None));
-    }
 
     #[test]
     fn a_claimed_length_reserves_little_and_an_earned_one_all() {

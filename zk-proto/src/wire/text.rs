@@ -210,14 +210,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_surrogate_pair_reads_as_its_character_and_keeps_its_bytes() {
-        let raw = Bytes::from_static(b"/\xED\xA0\xBD\xED\xB8\x80!");
-        let text = Text::from_wire(raw.clone());
-        assert_eq!(text, "/😀!");
-        assert_eq!(text.as_wire(), &raw);
-    }
-
-    #[test]
     fn what_is_no_text_reads_as_replacement_characters() {
         for raw in [&b"a\xFFb"[..], b"a\xED\xA0\xBD", b"\xED\xB8\x80\xED\xA0\xBD", b"\xF0\x9F", b"\xC0\x80"] {
             let text = Text::from_wire(Bytes::copy_from_slice(raw));

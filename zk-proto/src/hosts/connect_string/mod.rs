@@ -299,16 +299,9 @@ mod tests {
     }
 
     #[test]
-    fn messages_say_where_and_what_was_expected() {
-        let error = "a:1,b:99999".parse::<ConnectString>().unwrap_err();
-
-        let expected = r#"bad connect string at "b:99999": the port must be a number from 1 to 65535"#;
-        assert_eq!(error.to_string(), expected);
-    }
-
-    #[test]
-    fn messages_say_how_to_write_what_was_typed_otherwise() {
+    fn messages_say_where_the_mistake_is_and_what_to_write() {
         for (text, advice) in [
+            ("a:1,b:99999", r#"bad connect string at "b:99999": the port must be a number from 1 to 65535"#),
             ("a:2181 b:2181", "separate servers by commas"),
             ("a:2181;b:2181", "separate servers by commas"),
             ("a，b", "separate servers by commas"),

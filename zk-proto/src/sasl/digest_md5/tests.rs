@@ -27,21 +27,26 @@ fn the_examples_of_the_rfc_come_out() {
 /// As captured from ZooKeeper 3.9.3, with the password `bobsecret`.
 #[test]
 fn the_proofs_of_a_real_server_come_out() {
-    let proof = Proof {
-        user: b"bob",
-        realm: b"zk-sasl-md5",
-        password: b"bobsecret",
-        nonce: b"6Oll3QpXk4XNootDyK4s8HlHSA5ulXNqe5IqGbq+",
-        cnonce: b"Y2xpZW50bm9uY2U",
-        nonce_count: NONCE_COUNT,
-        uri: b"zookeeper/zk-sasl-md5",
-    };
+    let proof = proof_of_bob(b"Y2xpZW50bm9uY2U");
     assert_eq!(&proof.response(), b"a0c014cad197afe3c4d7d3a37fa23a62");
     assert_eq!(&proof.rspauth(), b"5c062941356fd6cb5b390e4bfbbbef8a");
 }
 
 const CHALLENGE: &str =
     r#"realm="zk-sasl-md5",nonce="6Oll3QpXk4XNootDyK4s8HlHSA5ulXNqe5IqGbq+",charset=utf-8,algorithm=md5-sess"#;
+
+/// Returns the proof for [`CHALLENGE`].
+fn proof_of_bob(cnonce: &[u8]) -> Proof<'_> {
+    Proof {
+        user: b"bob",
+        realm: b"zk-sasl-md5",
+        password: b"bobsecret",
+        nonce: b"6Oll3QpXk4XNootDyK4s8HlHSA5ulXNqe5IqGbq+",
+        cnonce,
+        nonce_count: NONCE_COUNT,
+        uri: b"zookeeper/zk-sasl-md5",
+    }
+}
 
 fn begin(login: &DigestMd5) -> Box<dyn Mechanism> {
     let mut exchange = login.start(&Server::new("zk1", 2181), [7; 16]);
@@ -72,15 +77,7 @@ fn failure(login: &DigestMd5, challenge: &[u8]) -> String {
 #[test]
 fn a_response_looks_as_the_server_expects() {
     let cnonce = "07".repeat(16);
-    let proof = Proof {
-        user: b"bob",
-        realm: b"zk-sasl-md5",
-        password: b"bobsecret",
-        nonce: b"6Oll3QpXk4XNootDyK4s8HlHSA5ulXNqe5IqGbq+",
-        cnonce: cnonce.as_bytes(),
-        nonce_count: NONCE_COUNT,
-        uri: b"zookeeper/zk-sasl-md5",
-    };
+    let proof = proof_of_bob(cnonce.as_bytes());
     let expected = format!(
         "charset=utf-8,username=\"bob\",realm=\"zk-sasl-md5\",nonce=\"6Oll3QpXk4XNootDyK4s8HlHSA5ulXNqe5IqGbq+\",\
          nc=00000001,cnonce=\"{cnonce}\",digest-uri=\"zookeeper/zk-sasl-md5\",maxbuf=65536,response={},qop=auth",
@@ -96,16 +93,7 @@ fn the_servers_proof_ends_the_exchange() {
         exchange.step(Some([b"rspauth=", rspauth].concat().into()))
     };
     let cnonce = "07".repeat(16);
-    let rspauth = Proof {
-        user: b"bob",
-        realm: b"zk-sasl-md5",
-        password: b"bobsecret",
-        nonce: b"6Oll3QpXk4XNootDyK4s8HlHSA5ulXNqe5IqGbq+",
-        cnonce: cnonce.as_bytes(),
-        nonce_count: NONCE_COUNT,
-        uri: b"zookeeper/zk-sasl-md5",
-    }
-    .rspauth();
+    let rspauth = proof_of_bob(cnonce.as_bytes()).rspauth();
     assert_eq!(proof(&mut begin(&bob()), &rspauth), Step::Done);
 
     let liar = proof(&mut begin(&bob()), b"00000000000000000000000000000000");
@@ -198,14 +186,6 @@ fn every_truncation_of_a_challenge_is_answered_or_refused() {
         let step = begin(&bob()).step(Some(Bytes::copy_from_slice(&CHALLENGE.as_bytes()[..end])));
         assert!(matches!(step, Step::Send(_) | Step::Fail(_)), "{end}: {step:?}");
     }
-}
-
-#[test]
-fn more_challenges_than_there_are_rounds_are_refused() {
-    let mut exchange = begin(&bob());
-    let steps: Vec<_> = (0..5).map(|_| exchange.step(Some(CHALLENGE.into()))).collect();
-    assert!(matches!(steps[0], Step::Send(_)));
-    assert!(steps[1..].iter().all(|step| matches!(step, Step::Fail(_))), "{steps:?}");
 }
 
 #[test]

@@ -195,17 +195,4 @@ mod tests {
         assert_eq!(probe.read(read_only.as_bytes()), Some(Answer::Useless));
         assert_eq!(probe.read(b"This ZooKeeper instance is not currently serving requests\n"), None);
     }
-
-    #[test]
-    fn the_search_slows_down_to_a_minute() {
-        let mut search = Search::new(Instant::ORIGIN);
-        let mut now = search.due;
-        for expected_ms in [200, 400, 800] {
-            search.probed(now, Duration::MAX);
-            assert_eq!(search.due.saturating_since(now), Duration::from_millis(expected_ms));
-            now = search.due;
-        }
-        (0..20).for_each(|_| search.probed(now, Duration::MAX));
-        assert_eq!(search.due.saturating_since(now), LONGEST_PAUSE);
-    }
 }

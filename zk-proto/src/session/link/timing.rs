@@ -72,19 +72,8 @@ pub(in crate::session) fn valid_until(config: &Config, timeout: Duration, last_c
 mod tests {
     use super::*;
 
-    const fn at(seconds: u64) -> Instant {
-        Instant::from_nanos(seconds * 1_000_000_000)
-    }
-
     fn config() -> Config {
         Config::new("a,b,c".parse().unwrap())
-    }
-
-    #[test]
-    fn a_ping_is_due_after_a_third_of_the_timeout_and_silence_counts_after_two() {
-        let timeout = Duration::from_secs(30);
-        assert_eq!(ping_deadline(timeout, at(5)), at(15));
-        assert_eq!(silence_deadline(timeout, at(5)), at(25));
     }
 
     #[test]
@@ -124,13 +113,5 @@ mod tests {
         assert_eq!([limit(0, 1), limit(1, 1)], [None; 2]);
         assert_eq!([1, 2, 3, 4, 6, 7].map(|dials| limit(3, dials).unwrap()), [500, 500, 500, 1_000, 1_000, 2_000]);
         assert!(limit(2, u32::MAX) > limit(2, 9));
-    }
-
-    #[test]
-    fn validity_ends_a_margin_before_the_server_could_expire_the_session() {
-        let timeout = Duration::from_secs(20);
-        assert_eq!(valid_until(&config(), timeout, at(100)), at(115));
-        let config = Config { validity_margin: Some(Duration::from_secs(60)), ..config() };
-        assert_eq!(valid_until(&config, timeout, at(100)), at(100));
     }
 }

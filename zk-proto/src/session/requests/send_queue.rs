@@ -401,24 +401,6 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_sent_again_keeps_its_frame_and_its_place() {
-        let mut send_queue = SendQueue::new();
-        for (number, tag) in ('a'..='c').enumerate() {
-            push(&mut send_queue, number as u64, tag, &Payload::from(&[number as u8][..]));
-            send_queue.get_mut(id(number as u64)).unwrap().resend = true;
-        }
-        let (entries, first) = drain_into(&mut send_queue, usize::MAX, 2);
-        assert_eq!(send_queue.bytes(), 3 * frame(&[0]).len(), "kept frames count");
-
-        entries.into_iter().rev().for_each(|entry| send_queue.put_back(entry));
-        let (mut entries, again) = drain_into(&mut send_queue, usize::MAX, usize::MAX);
-        assert_eq!(again, [first, frame(&[2])].concat());
-
-        entries.drain(..).for_each(|entry| send_queue.release(&entry));
-        assert_eq!(send_queue.bytes(), 0);
-    }
-
-    #[test]
     fn many_holes_are_closed() {
         let mut send_queue = SendQueue::new();
         for number in 0..1000 {

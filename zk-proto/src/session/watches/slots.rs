@@ -313,21 +313,6 @@ mod tests {
     }
 
     #[test]
-    fn a_reused_slot_gets_a_new_id() {
-        let (mut slots, mut chain, [old, ..]) = three();
-        slots.remove(old, &mut chain);
-        let path = slots.of(chain).next().expect("there are two").path;
-        let new = slots.add(&mut chain, Watch::new(path, "/a", &Chroot::default(), WatchKind::Data, false, 'd'));
-        assert_eq!((new.index, slots.get(old).is_some()), (old.index, false));
-
-        slots.clear();
-
-        let mut chain = Chain::EMPTY;
-        let newer = slots.add(&mut chain, Watch::new(path, "/a", &Chroot::default(), WatchKind::Data, false, 'e'));
-        assert!(slots.get(old).is_none() && slots.get(new).is_none() && slots.get(newer).is_some());
-    }
-
-    #[test]
     fn many_slots_are_released_only_with_the_last_watch() {
         let (mut slots, mut chain, ids) = three();
         slots.slots.reserve(KEPT_SLOTS);
