@@ -13,7 +13,7 @@ use libgssapi::{
 };
 use zk_proto::sasl::{Mechanism, SaslFailure, Step, Work};
 
-use crate::{failure::Failure, helper::Helper, layer, tickets::Tickets};
+use crate::{failure::Failure, helper::Helper, tickets::Tickets};
 
 /// The maximum number of rounds. No mechanism needs so many, and a server must not continue for
 /// ever.
@@ -154,7 +154,7 @@ fn advance(mut context: ClientCtx, token: Option<&[u8]>) -> Result<(Step, Stage)
 
 fn finish(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
     let offer = context.unwrap(token).map_err(|error| Failure::Library("the offer of security layers", error))?;
-    let choice = layer::choose(&offer).map_err(Failure::Ours)?;
+    let choice = choose_layer(&offer).map_err(Failure::Ours)?;
     let wrapped = context.wrap(false, &choice).map_err(|error| Failure::Library("the choice of a layer", error))?;
     // The server ends with a null token.
     Ok((Step::SendLast(Bytes::copy_from_slice(&wrapped)), Stage::Over))
@@ -184,5 +184,44 @@ impl fmt::Display for Context<'_> {
             write!(f, " from {cache}")?;
         }
         write!(f, ", with {})", service_principal.as_deref().unwrap_or(service))
+    }
+}
+
+/// The bit of "no security layer".
+const NO_LAYER: u8 = 1;
+
+/// Returns the answer to the server's offer. It contains no authorization id, so the client acts as
+/// the principal of its ticket.
+///
+/// The server offers a set of security layers and its maximum message size (RFC 4752, 3.1).
+/// ZooKeeper never signs or encrypts later messages, so the client always chooses no layer.
+fn choose_layer(offer: &[u8]) -> Result<[u8; 4], &'static str> {
+    let [layers, ..] =
+        *<&[u8; 4]>::try_from(offer).map_err(|_| "the server's offer of security layers is malformed")?;
+    if layers & NO_LAYER == 0 {
+        return Err("the server requires signing or encryption, which ZooKeeper's protocol does not support");
+    }
+    // Without a layer, the maximum message size must be zero.
+    Ok([NO_LAYER, 0, 0, 0])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offer_without_a_layer_is_accepted() {
+        let table: [(&[u8], bool); 7] = [
+            (&[1, 0, 0, 0], true),
+            (&[7, 0, 255, 255], true),
+            (&[1, 1, 0, 0], true),
+            (&[6, 0, 255, 255], false),
+            (&[0, 0, 0, 0], false),
+            (&[1, 0, 0], false),
+            (&[1, 0, 0, 0, 0], false),
+        ];
+        for (offer, is_taken) in table {
+            assert_eq!(choose_layer(offer).ok(), is_taken.then_some([1, 0, 0, 0]), "{offer:?}");
+        }
     }
 }

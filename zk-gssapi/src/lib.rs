@@ -93,7 +93,6 @@ mod exchange;
 mod failure;
 mod ffi;
 mod helper;
-mod layer;
 mod tickets;
 
 use std::{ffi::OsStr, sync::Arc};

@@ -16,25 +16,23 @@
 //! The usual lists are [`Acl::open`], [`Acl::read_only`], [`Acl::creator_all`] and
 //! [`Acl::creator_all_others_read`].
 
-mod default;
 mod text;
-
-use core::{
-    fmt,
-    ops::{BitAnd, BitOr},
-    str::FromStr,
-};
 
 #[cfg(feature = "digest-id")]
 use alloc::string::String;
-use alloc::{vec, vec::Vec};
+use alloc::{borrow::Cow, sync::Arc, vec, vec::Vec};
+use core::{
+    fmt,
+    ops::{BitAnd, BitOr},
+    panic::RefUnwindSafe,
+    str::FromStr,
+};
 
 use crate::{
     record::{Acl, Id},
     wire::{DecodeError, Decoder, Encoder, Jute},
 };
 
-pub(crate) use default::DefaultAcl;
 pub use text::AclError;
 
 /// A set of permissions.
@@ -241,6 +239,38 @@ pub fn digest_id(user: &str, password: &str) -> String {
     // If the user contains a colon, the server takes the part before it.
     let user = user.split(':').next().unwrap_or_default();
     alloc::format!("{user}:{}", BASE64_STANDARD.encode(hash))
+}
+
+type Choose = dyn Fn(&str) -> Option<Vec<Acl>> + Send + Sync;
+
+/// A client's default list, and its exceptions. All paths are the server's.
+#[derive(Clone, Default)]
+pub(crate) struct DefaultAcl {
+    pub(crate) list: Option<Arc<[Acl]>>,
+    pub(crate) by_path: Option<Arc<Choose>>,
+}
+
+impl DefaultAcl {
+    /// Returns the list that was chosen for this very path.
+    pub(crate) fn chosen_for(&self, path: &str) -> Option<Vec<Acl>> {
+        self.by_path.as_ref()?(path)
+    }
+
+    /// Returns the list for a node. `None` if there is no default for it.
+    pub(crate) fn for_node(&self, path: &str) -> Option<Cow<'_, [Acl]>> {
+        self.chosen_for(path).map(Cow::Owned).or(self.list.as_deref().map(Cow::Borrowed))
+    }
+}
+
+// An `Encoder` refers to it, and is unwind safe. A panic of the function leaves nothing half
+// changed here.
+impl RefUnwindSafe for DefaultAcl {}
+
+impl fmt::Debug for DefaultAcl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The id of a digest is the hash of a password.
+        f.debug_struct("DefaultAcl").finish_non_exhaustive()
+    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,17 @@
-//! The client as recipes see it: how the builder's defaults apply to them, and their counters.
+//! The client as recipes see it: how the builder's defaults apply to them, their counters, the
+//! limits of their batches, and how they learn of its end.
 
-use core::{future::Future, time::Duration};
+use core::{future::Future, task::Waker, time::Duration};
 use std::sync::Arc;
 
-use super::{Client, Error, handle::Caller, state::shared::RefKind};
+use super::{
+    Client, Error,
+    handle::Caller,
+    state::{
+        shared::{RefKind, Shared},
+        slots::Key,
+    },
+};
 use crate::{
     acl::DefaultAcl,
     code::CreateMode,
@@ -71,5 +79,57 @@ impl Client {
     /// Returns whether the program has closed the client. What ends then is no failure.
     pub(crate) fn was_closed(&self) -> bool {
         matches!(self.session_ref.shared.lock().admit(RefKind::User), Err(SubmitErrorKind::Ended(End::Closed)))
+    }
+}
+
+/// The maximum size in a server's log of a batch: a transaction that combines independent writes.
+/// Half of what the followers of 3.4 accept.
+const BATCH_BYTES: usize = 512 << 10;
+
+/// How long the client makes none after one was lost with its connection, because its size may
+/// have been the reason.
+const AFTER_LOST_BATCH: Duration = Duration::from_secs(60);
+
+impl Client {
+    /// Returns how many bytes the next batch may take in a server's log, and about how long the ids
+    /// are for which the client's credentials stand, all together.
+    pub(crate) fn batch_sizes(&self) -> (usize, usize) {
+        let (frame_bytes, id_bytes) = self.session_ref.shared.lock().session.write_sizes();
+        (BATCH_BYTES.min(frame_bytes / 2), id_bytes)
+    }
+
+    /// Returns whether a batch may be sent as one transaction.
+    pub(crate) fn may_combine_writes(&self) -> bool {
+        let state = self.session_ref.shared.lock();
+        state.batch_lost.is_none_or(|lost| lost + AFTER_LOST_BATCH <= state.now())
+    }
+
+    /// Notes that a batch was lost with its connection.
+    pub(crate) fn note_lost_batch(&self) {
+        let mut state = self.session_ref.shared.lock();
+        state.batch_lost = Some(state.now());
+    }
+}
+
+/// A waker that is woken when the client ends, whether or not the driver runs again, unless this is
+/// dropped first. Does not keep the session open.
+#[derive(Debug)]
+pub(crate) struct EndHook {
+    shared: Arc<Shared>,
+    key: Key,
+}
+
+impl EndHook {
+    pub(crate) fn new(client: &Client, waker: Waker) -> Self {
+        let shared = client.session_ref.shared.clone();
+        let key = shared.lock().end_hooks.get_or_insert_default().insert(Some(waker));
+        Self { shared, key }
+    }
+}
+
+impl Drop for EndHook {
+    fn drop(&mut self) {
+        // The waker is dropped after the lock is released.
+        let _waker = self.shared.lock().end_hooks.as_mut().and_then(|hooks| hooks.remove(self.key));
     }
 }

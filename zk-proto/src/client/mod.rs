@@ -65,12 +65,8 @@ mod calls;
 
 mod adapter;
 mod background;
-#[cfg(feature = "recipes")]
-mod batch_limit;
 mod connect;
 mod driver;
-#[cfg(feature = "recipes")]
-mod end_hook;
 mod error;
 mod exports;
 #[cfg(feature = "recipes")]
@@ -80,8 +76,6 @@ mod idle;
 mod inspect;
 #[cfg(all(test, zk_shuttle))]
 mod interleavings;
-#[cfg(feature = "recipes")]
-mod node_claim;
 #[cfg(feature = "recipes")]
 mod node_ledger;
 #[cfg(feature = "recipes")]
@@ -106,18 +100,16 @@ pub use connect::Builder;
 #[doc(hidden)]
 pub use driver::{ConnectorIo, StreamIo};
 pub use driver::{DedicatedThread, DialError, Driver, OffersThread, OwnThread, ask_inet_diag, dial, drive};
-#[cfg(feature = "recipes")]
-pub(crate) use end_hook::EndHook;
 pub use error::{ConnectFailure, Error};
+#[cfg(feature = "recipes")]
+pub(crate) use for_recipes::EndHook;
 pub use handle::Client;
 #[doc(hidden)]
 pub use idle::Idling;
 #[doc(hidden)]
 pub use inspect::Inspection;
 #[cfg(feature = "recipes")]
-pub(crate) use node_claim::NodeClaim;
-#[cfg(feature = "recipes")]
-pub(crate) use node_ledger::{NodeLedger, Ownership, Place};
+pub(crate) use node_ledger::{NodeClaim, NodeLedger, Ownership, Place};
 #[cfg(feature = "recipes")]
 pub(crate) use refusals::UndeletedNode;
 pub use sleep::Sleep;

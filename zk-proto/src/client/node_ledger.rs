@@ -12,7 +12,7 @@ use super::{
     Background, Client,
     state::{shared::Shared, task_queue::BoxedTask},
 };
-use crate::{Zxid, hash::HashKey};
+use crate::{SessionId, Zxid, hash::HashKey};
 
 /// How many places the ledger remembers. It forgets the one that was used longest ago.
 const MAX_PLACES: usize = 1024;
@@ -100,5 +100,35 @@ impl Client {
     /// Passes the ledger to `work`, which must not call the client.
     pub(crate) fn with_ledger<T>(&self, work: impl FnOnce(&mut NodeLedger) -> T) -> T {
         work(self.session_ref.shared.lock().ledger.get_or_insert_default())
+    }
+}
+
+/// A caller's claim to a node, where the names of nodes do not tell the callers of one client
+/// apart. It ends when it is dropped, and does not keep the session open.
+#[derive(Debug)]
+pub(crate) struct NodeClaim {
+    shared: Arc<Shared>,
+    /// Servers that were emptied use their zxids again, in other sessions.
+    session: SessionId,
+    created: Zxid,
+}
+
+impl NodeClaim {
+    /// Claims the session's node that the transaction `created`. `None` if another caller has.
+    pub(crate) fn new(client: &Client, session: SessionId, created: Zxid) -> Option<Self> {
+        let shared = &client.session_ref.shared;
+        let is_free = shared.with(|state, _| state.claimed_nodes.insert((session, created)));
+        is_free.then(|| Self { shared: shared.clone(), session, created })
+    }
+
+    /// Returns the transaction that created the node.
+    pub(crate) fn created(&self) -> Zxid {
+        self.created
+    }
+}
+
+impl Drop for NodeClaim {
+    fn drop(&mut self) {
+        self.shared.with(|state, _| state.claimed_nodes.remove(&(self.session, self.created)));
     }
 }

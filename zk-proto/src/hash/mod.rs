@@ -1,8 +1,96 @@
 //! Finds paths by their hashes, without the standard library and with a key from the session's
 //! seed.
 
-mod key;
 mod table;
 
-pub(crate) use key::HashKey;
 pub(crate) use table::Table;
+
+/// The key of a table, for SipHash-1-3: the keyed hash of the standard library's tables. Its
+/// results cannot be predicted without the key.
+///
+/// Any client that may create nodes can choose the paths that are watched or cached. With a known
+/// hash function, it could choose paths with equal hashes, and every lookup would search through
+/// all of them.
+#[derive(Clone, Copy)]
+pub(crate) struct HashKey(u64, u64);
+
+impl HashKey {
+    pub(crate) const fn new(words: [u64; 2]) -> Self {
+        Self(words[0], words[1])
+    }
+
+    pub(crate) fn hash(self, bytes: &[u8]) -> u64 {
+        let mut state = Sip([
+            self.0 ^ 0x736f_6d65_7073_6575,
+            self.1 ^ 0x646f_7261_6e64_6f6d,
+            self.0 ^ 0x6c79_6765_6e65_7261,
+            self.1 ^ 0x7465_6462_7974_6573,
+        ]);
+        let mut words = bytes.chunks_exact(8);
+        for word in &mut words {
+            state.write_word(u64::from_le_bytes(word.try_into().expect("chunks of 8 bytes are 8 bytes long")));
+        }
+        // The remaining bytes, and the length modulo 256 in the highest byte.
+        let rest = words.remainder().iter().rev().fold(0, |rest, byte| rest << 8 | u64::from(*byte));
+        state.write_word((bytes.len() as u64) << 56 | rest);
+        state.finish()
+    }
+}
+
+/// The internal state.
+struct Sip([u64; 4]);
+
+impl Sip {
+    fn write_word(&mut self, word: u64) {
+        self.0[3] ^= word;
+        self.round();
+        self.0[0] ^= word;
+    }
+
+    fn finish(mut self) -> u64 {
+        self.0[2] ^= 0xFF;
+        (0..3).for_each(|_| self.round());
+        self.0.into_iter().fold(0, |hash, word| hash ^ word)
+    }
+
+    fn round(&mut self) {
+        let [a, b, c, d] = &mut self.0;
+        *a = a.wrapping_add(*b);
+        *b = b.rotate_left(13) ^ *a;
+        *a = a.rotate_left(32);
+        *c = c.wrapping_add(*d);
+        *d = d.rotate_left(16) ^ *c;
+        *a = a.wrapping_add(*d);
+        *d = d.rotate_left(21) ^ *a;
+        *c = c.wrapping_add(*b);
+        *b = b.rotate_left(17) ^ *c;
+        *c = c.rotate_left(32);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    extern crate std;
+
+    use core::hash::Hasher;
+    use std::{collections::BTreeSet, hash::DefaultHasher};
+
+    use super::*;
+
+    #[test]
+    fn it_is_the_hash_of_the_standard_library() {
+        let bytes: [u8; 100] = core::array::from_fn(|place| (place * 37) as u8);
+        for length in 0..=bytes.len() {
+            let mut theirs = DefaultHasher::new();
+            theirs.write(&bytes[..length]);
+            assert_eq!(HashKey::new([0, 0]).hash(&bytes[..length]), theirs.finish(), "of {length} bytes");
+        }
+    }
+
+    #[test]
+    fn every_bit_of_the_key_counts() {
+        let keys = (0..64).flat_map(|bit| [[1 << bit, 0], [0, 1 << bit]]).chain([[0, 0]]);
+        let hashes: BTreeSet<u64> = keys.map(|words| HashKey::new(words).hash(b"/a")).collect();
+        assert_eq!(hashes.len(), 129);
+    }
+}

@@ -7,22 +7,20 @@
 //! server, `migration` decides whether to move when the list changes, and `backoff` computes the
 //! delays.
 
-use alloc::string::ToString;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::fmt;
-use core::hash::{Hash, Hasher};
+use alloc::{string::ToString, sync::Arc, vec::Vec};
+use core::{
+    fmt,
+    hash::{Hash, Hasher},
+};
 
 mod backoff;
 mod connect_string;
 mod migration;
-mod preference;
 mod rotation;
 
 pub use backoff::Backoff;
 pub(crate) use backoff::between;
 pub use connect_string::{ConnectString, ConnectStringError, ConnectStringErrorReason};
-pub use preference::Preference;
 pub(crate) use rotation::Rotation;
 
 /// A server to dial.
@@ -219,6 +217,28 @@ impl fmt::Display for Servers {
             write!(f, "{separator}{server}")?;
         }
         Ok(())
+    }
+}
+
+/// The servers that a client prefers, as a function of the server.
+#[derive(Clone)]
+pub struct Preference(Arc<dyn Fn(&Server) -> bool + Send + Sync>);
+
+impl Preference {
+    /// Prefers the servers for which the function returns true. It must not use the client.
+    pub fn new(is_preferred: impl Fn(&Server) -> bool + Send + Sync + 'static) -> Self {
+        Self(Arc::new(is_preferred))
+    }
+
+    /// Returns whether the server is preferred.
+    pub fn includes(&self, server: &Server) -> bool {
+        (self.0)(server)
+    }
+}
+
+impl fmt::Debug for Preference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Preference")
     }
 }
 

@@ -41,7 +41,6 @@
 #[macro_use]
 mod macros;
 
-mod connect;
 mod multi;
 mod operations;
 mod replies;
@@ -50,7 +49,6 @@ mod stat;
 mod table;
 pub(crate) mod value;
 
-pub use connect::{ConnectRequest, ConnectResponse};
 pub use multi::{MultiEntry, MultiHeader, MultiOp, MultiRequest, MultiResponse, MultiResult};
 pub use replies::*;
 pub use requests::*;

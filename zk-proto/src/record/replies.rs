@@ -7,11 +7,27 @@ use bytes::Bytes;
 use super::stat::{AclList, ClientInfo, Stat};
 use crate::{
     code::{ErrorCode, EventType, KeeperState},
-    ids::Zxid,
+    ids::{SessionId, Zxid},
     wire::{Secret, Text},
 };
 
 records! {
+    /// What a server sends first. 36 or 37 bytes with a password of 16.
+    pub struct ConnectResponse = "ConnectResponse" {
+        /// 0.
+        protocol_version = "protocolVersion": i32,
+        /// The session timeout that is in force: milliseconds; zero or less where the session is
+        /// refused.
+        timeout_ms = "timeOut": i32,
+        /// The session; zero where it is refused.
+        session_id = "sessionId": SessionId,
+        /// Its password.
+        passwd = "passwd": Secret,
+        /// Whether the server is read-only. Present when the request had it, and the server is not
+        /// older than 3.4.
+        read_only = "readOnly": Option<bool>,
+    }
+
     /// Precedes every reply and every watch event, except for the first message.
     ///
     /// If `err` is not 0, ignore what follows: some errors are followed by half a record.

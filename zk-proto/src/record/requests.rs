@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::stat::AclList;
 use crate::{
     code::{AddWatchMode, CreateMode, OpCode, WatcherType},
-    ids::Zxid,
+    ids::{SessionId, Zxid},
     wire::{Secret, Text},
 };
 
@@ -15,6 +15,23 @@ use crate::{
 type Paths = Option<Vec<Option<Text>>>;
 
 records! {
+    /// What a client sends first. 44 or 45 bytes with a password of 16.
+    pub struct ConnectRequest = "ConnectRequest" {
+        /// 0.
+        protocol_version = "protocolVersion": i32,
+        /// The last transaction that the client has seen. A server that has not reached it closes
+        /// the connection.
+        last_zxid_seen = "lastZxidSeen": Zxid,
+        /// The session timeout that the client wants: milliseconds.
+        timeout_ms = "timeOut": i32,
+        /// The session to take up again; zero for a new one.
+        session_id = "sessionId": SessionId,
+        /// Its password; 16 zero bytes for a new one.
+        passwd = "passwd": Secret,
+        /// Whether a read-only server will do. Absent in clients before 3.4.
+        read_only = "readOnly": Option<bool>,
+    }
+
     /// Stands before every request but the first.
     pub struct RequestHeader = "RequestHeader" {
         /// Comes back in the reply. Negative ones are the protocol's own.

@@ -159,7 +159,7 @@ impl<T, W: Clone> Session<T, W> {
     /// its credentials stand, all together.
     #[cfg(feature = "recipes")]
     pub(crate) fn write_sizes(&self) -> (usize, usize) {
-        let id_bytes = self.auths.iter().map(super::link::credentials::Auth::id_bytes).sum();
+        let id_bytes = self.auths.iter().map(super::link::auth::Auth::id_bytes).sum();
         (self.config.limits.send_frame_bytes, id_bytes)
     }
 

@@ -91,7 +91,7 @@ use core::time::Duration;
 use crate::{Config, Instant, Server, Servers, SessionTicket, Stage, Zxid, hosts::Rotation, rng::Rng};
 use ephemerals::Ephemerals;
 use link::{
-    credentials::Auth,
+    auth::Auth,
     handshake::Identity,
     home::Home,
     phase::Phase,

@@ -2,12 +2,7 @@
 
 use bytes::{Buf, BytesMut};
 
-use super::{
-    LIMIT_BYTES,
-    error::{StorageError, StorageErrorKind},
-    records::FileHeader,
-    txn::LogRecord,
-};
+use super::{LIMIT_BYTES, StorageError, StorageErrorKind, records::FileHeader, txn::LogRecord};
 use crate::wire::{Decoder, Jute};
 
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKLG");

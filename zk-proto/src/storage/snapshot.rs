@@ -6,8 +6,7 @@ use adler2::Adler32;
 use bytes::{Bytes, BytesMut};
 
 use super::{
-    LIMIT_BYTES,
-    error::{StorageError, StorageErrorKind},
+    LIMIT_BYTES, StorageError, StorageErrorKind,
     log::take_header,
     records::{FileHeader, StatPersisted},
 };

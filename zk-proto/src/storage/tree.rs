@@ -11,7 +11,7 @@ use alloc::{
 use bytes::Bytes;
 
 use super::{
-    error::StorageErrorKind,
+    StorageErrorKind,
     records::{SetDataTxn, StatPersisted},
     snapshot::{AclList, SnapshotItem, detached},
     txn::{LogRecord, Txn},

@@ -9,7 +9,7 @@ use rustls::{
     unbuffered::{ConnectionState, EncodeError, EncodeTlsData, EncryptError, InsufficientSizeError},
 };
 
-use super::{Tls, TlsError, explain::Explained};
+use super::{Tls, TlsError, error::Explained};
 use crate::{Server, Transmit};
 
 /// The size of a record's header.

@@ -2,13 +2,18 @@
 
 use core::iter;
 
+use der::{Encode, Tag, TagNumber, asn1::AnyRef};
 use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer},
     sign::CertifiedKey,
 };
 
-use super::{certificate::Certificate, ec_key::BareEcKey, pem};
+use super::{
+    asn1::{Der, EXPLICIT_0, INTEGER, OCTET_STRING, SEQUENCE},
+    certificate::Certificate,
+    pem,
+};
 
 /// Why there is no such pair.
 pub(super) enum Mismatch {
@@ -63,4 +68,44 @@ fn unsupported(key: &PrivateKeyDer<'_>) -> String {
         None => "the private key is damaged, or its type is not supported".to_owned(),
     };
     format!("{what}: use RSA of 2048 to 4096 bits, ECDSA on the curve P-256 or P-384, or Ed25519")
+}
+
+const EC_PUBLIC_KEY: &str = "1.2.840.10045.2.1";
+
+/// The fields of an `ECPrivateKey` without a public key. That is optional (RFC 5915): Java leaves
+/// it out, and `ring` requires it.
+struct BareEcKey<'a>(&'a [u8]);
+
+impl<'a> BareEcKey<'a> {
+    /// Returns `None` for any other key.
+    fn new(key: &'a PrivateKeyDer<'_>) -> Option<Self> {
+        let mut sec1 = match key {
+            PrivateKeyDer::Sec1(key) => Der(key.secret_sec1_der()),
+            PrivateKeyDer::Pkcs8(key) => {
+                let mut fields = Der(key.secret_pkcs8_der()).nested(SEQUENCE).ok()?;
+                let _version = fields.value(INTEGER).ok()?;
+                fields.identified().ok().filter(|(algorithm, _)| algorithm == EC_PUBLIC_KEY)?;
+                fields.nested(OCTET_STRING).ok()?
+            }
+            _ => return None,
+        };
+        let fields = sec1.value(SEQUENCE).ok()?;
+        let mut rest = Der(fields);
+        let _version = rest.value(INTEGER).ok()?;
+        let _secret = rest.value(OCTET_STRING).ok()?;
+        let _curve = rest.optional(EXPLICIT_0).ok()?;
+        rest.is_empty().then_some(Self(fields))
+    }
+
+    /// Adds the public key of a certificate. The provider checks that the two belong together when
+    /// it loads the result.
+    fn complete(&self, certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
+        let bits = encode(Tag::BitString, Certificate::parse(certificate).ok()?.public_key)?;
+        let public_key = encode(Tag::ContextSpecific { constructed: true, number: TagNumber::N1 }, &bits)?;
+        Some(PrivateKeyDer::Sec1(encode(Tag::Sequence, &[self.0, &public_key].concat())?.into()))
+    }
+}
+
+fn encode(tag: Tag, contents: &[u8]) -> Option<Vec<u8>> {
+    AnyRef::new(tag, contents).and_then(|value| value.to_der()).ok()
 }

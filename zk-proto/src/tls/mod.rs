@@ -63,14 +63,11 @@ mod asn1;
 mod certificate;
 mod channel;
 mod common_name;
-mod ec_key;
 mod error;
-mod explain;
 mod identity;
 mod input;
 mod options;
 mod pem;
-mod provider;
 mod reload;
 mod revocation;
 mod secured;
@@ -84,19 +81,18 @@ use core::{
 };
 use std::sync::Arc;
 
+use rustls::{ClientConfig, ClientConnection, crypto::CryptoProvider, pki_types::ServerName};
+
+use crate::Server;
+
 pub use error::TlsError;
 pub use options::TlsBuilder;
-pub use provider::default_provider;
 pub use rustls;
 #[cfg(feature = "client")]
 pub(crate) use secured::NOT_CONFIGURED;
 pub use secured::Secured;
 #[cfg(feature = "tls-stores")]
 pub use store::KeyStore;
-
-use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
-
-use crate::Server;
 
 /// A TLS configuration. Cheap to clone.
 ///
@@ -199,5 +195,43 @@ impl From<ClientConfig> for Tls {
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls").field("server_name", &self.server_name).finish_non_exhaustive()
+    }
+}
+
+/// Returns the provider of the process, or else the one that the features of rustls select. If they
+/// select both, `tls-ring` decides. `zk-settings` narrows its cipher suites.
+///
+/// # Errors
+///
+/// [`TlsError::NoProvider`] when there is none, or no choice between the two.
+#[doc(hidden)]
+pub fn default_provider() -> Result<Arc<CryptoProvider>, TlsError> {
+    if let Some(provider) = CryptoProvider::get_default() {
+        return Ok(provider.clone());
+    }
+    match compiled_in() {
+        [Some(provider), None] | [None, Some(provider)] => Ok(Arc::new(provider)),
+        [Some(ring), Some(_)] if cfg!(feature = "tls-ring") => Ok(Arc::new(ring)),
+        _ => Err(TlsError::NoProvider),
+    }
+}
+
+/// Returns `ring` and `aws-lc-rs`, if rustls was built with them.
+///
+/// rustls shows its own choice only by functions that panic when there is none, and a crate cannot
+/// ask for the features of another. But rustls has a module for each provider that it was built
+/// with, and an import in an inner scope hides the stand-in of the same name.
+#[allow(deprecated, reason = "`ring` lacks post-quantum algorithms, which its users accept")]
+#[allow(dead_code, unused_imports, clippy::useless_conversion, reason = "it depends on the features of rustls")]
+fn compiled_in() -> [Option<CryptoProvider>; 2] {
+    mod missing {
+        pub(super) fn default_provider() -> Option<super::CryptoProvider> {
+            None
+        }
+    }
+    use {missing as aws_lc_rs, missing as ring};
+    {
+        use rustls::crypto::*;
+        [ring::default_provider().into(), aws_lc_rs::default_provider().into()]
     }
 }

@@ -14,7 +14,7 @@ use rustls::{
     server::ParsedCertificate,
 };
 
-use super::{common_name::CommonNames, explain::is_authority_as_server, revocation::Revocations};
+use super::{common_name::CommonNames, error::is_authority_as_server, revocation::Revocations};
 
 /// Verifies as webpki does, except as the fields say.
 #[derive(Debug)]

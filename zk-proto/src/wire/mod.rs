@@ -12,7 +12,6 @@ mod decoder;
 mod encoder;
 mod frame;
 mod jute;
-mod secret;
 mod text;
 
 pub(crate) use buffer_pool::BufferPool;
@@ -21,6 +20,5 @@ pub(crate) use buffer_pool::LARGE_BYTES;
 pub use decoder::{DecodeError, DecodeErrorKind, Decoder};
 pub use encoder::{Encoder, Payload, Splice};
 pub use frame::{FrameError, reserve_frame, split_frame};
-pub use jute::Jute;
-pub use secret::Secret;
+pub use jute::{Jute, Secret};
 pub use text::Text;

@@ -1,13 +1,16 @@
 //! Makes a TLS configuration from settings.
 
-use std::{fmt::Display, time::Duration};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
-use zk_proto::tls::{Tls, TlsBuilder};
+use zk_proto::tls::{
+    Tls, TlsBuilder, default_provider,
+    rustls::{SupportedCipherSuite, crypto::CryptoProvider},
+};
 
-use super::{TlsSettings, suites};
+use super::TlsSettings;
 use crate::error::SettingsError;
 
-pub(super) fn unusable(reason: impl Display) -> SettingsError {
+fn unusable(reason: impl Display) -> SettingsError {
     SettingsError::new("TLS", reason)
 }
 
@@ -59,7 +62,7 @@ impl TlsSettings {
             builder = builder.dangerous_without_name_check();
         }
         if self.versions.is_some() || self.cipher_suites.is_some() {
-            builder = builder.provider(suites::provider(self.versions.as_deref(), self.cipher_suites.as_deref())?);
+            builder = builder.provider(provider(self.versions.as_deref(), self.cipher_suites.as_deref())?);
         }
         let tls = builder.build().map_err(unusable)?;
         match &self.name {
@@ -103,4 +106,54 @@ impl TlsSettings {
             _ => Ok(builder),
         }
     }
+}
+
+/// Returns the default provider with only the allowed suites. That limits the versions too, because
+/// rustls offers no version for which it has no suite.
+fn provider(versions: Option<&[String]>, suites: Option<&[String]>) -> Result<Arc<CryptoProvider>, SettingsError> {
+    let mut provider = Arc::unwrap_or_clone(default_provider().map_err(unusable)?);
+    if let Some(allowed) = versions {
+        keep(
+            &mut provider.cipher_suites,
+            allowed,
+            version_of,
+            "versions (tls.versions, zookeeper.ssl.protocol or enabledProtocols)",
+        )?;
+    }
+    if let Some(allowed) = suites {
+        keep(
+            &mut provider.cipher_suites,
+            allowed,
+            name_of,
+            "cipher suites (tls.cipher_suites or zookeeper.ssl.ciphersuites)",
+        )?;
+    }
+    Ok(Arc::new(provider))
+}
+
+fn keep(
+    suites: &mut Vec<SupportedCipherSuite>,
+    allowed: &[String],
+    name: fn(&SupportedCipherSuite) -> String,
+    setting: &str,
+) -> Result<(), SettingsError> {
+    let mut supported: Vec<_> = suites.iter().map(name).collect();
+    supported.dedup();
+    suites.retain(|suite| allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(&name(suite))));
+    if suites.is_empty() {
+        return Err(unusable(format_args!(
+            "none of the {setting} is supported: allow one of {}",
+            supported.join(", ")
+        )));
+    }
+    Ok(())
+}
+
+fn version_of(suite: &SupportedCipherSuite) -> String {
+    if suite.tls13().is_some() { "TLSv1.3" } else { "TLSv1.2" }.into()
+}
+
+/// Returns IANA's name, from which rustls differs for TLS 1.3.
+fn name_of(suite: &SupportedCipherSuite) -> String {
+    format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
 }

@@ -2,8 +2,6 @@
 
 #[cfg(feature = "tls")]
 mod build;
-#[cfg(feature = "tls")]
-mod suites;
 
 use std::{fmt, mem, path::PathBuf};
 

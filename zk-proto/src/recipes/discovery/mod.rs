@@ -11,7 +11,6 @@ mod down;
 mod instance;
 mod provider;
 mod registration;
-mod roster;
 mod strategy;
 mod uri;
 

@@ -11,7 +11,6 @@ mod candidate;
 mod epoch;
 mod layout;
 mod observer;
-mod participants;
 mod status;
 
 use super::contention::ContenderQueue;

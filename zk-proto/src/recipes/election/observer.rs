@@ -4,18 +4,20 @@ use std::pin::pin;
 
 use super::{
     super::{
-        contention::{ContenderQueue, Names, Participant, sequential},
+        cleanup::child,
+        contention::{ContenderQueue, Names, Participant, head, sequential},
         futures::select,
         observable::{Publisher, Status, Subscription, publish},
         pause::{Backoff, after_throttling},
         recheck::CheckedWatcher,
         session::{ErrorClass, reconnected, session, wait_for_close},
     },
-    ElectionLayout, participants,
+    ElectionLayout,
 };
 use crate::{
     client::{Background, Client, Error},
     code::ErrorCode,
+    request::Children,
 };
 
 /// Shows the leader of an election to processes that are not candidates.
@@ -230,7 +232,7 @@ async fn read_state(contenders: &ContenderQueue) -> Result<(Option<Observed>, Op
     let client = &contenders.client;
     match client.get_children(&contenders.path).resend().await {
         Ok((names, _)) => {
-            if let Some((leader, watcher)) = participants::watch_first(contenders, &names).await? {
+            if let Some((leader, watcher)) = watch_first(contenders, &names).await? {
                 return Ok((Some(Observed::Leader(leader)), Some(watcher)));
             }
         }
@@ -254,4 +256,38 @@ async fn read_state(contenders: &ContenderQueue) -> Result<(Option<Observed>, Op
     let watcher = CheckedWatcher::of_children(client, &contenders.path, stat, watcher);
     let has_participants = names.iter().any(|name| (contenders.names.contender)(name).is_some());
     if has_participants { Ok((None, None)) } else { Ok((Some(Observed::Nobody), Some(watcher))) }
+}
+
+/// Reads the first participant, and watches its node. `None` when it has just left.
+async fn watch_first(
+    contenders: &ContenderQueue,
+    names: &Children,
+) -> Result<Option<(Participant, CheckedWatcher)>, Error> {
+    let client = &contenders.client;
+    let Some(path) = first(client, contenders, names).await? else { return Ok(None) };
+    match client.get_data(&path).watch().resend().await {
+        Ok((data, stat, watcher)) => {
+            let watcher = CheckedWatcher::of_data(client, &path, Some(stat), watcher);
+            Ok(Some((Participant::new(path, data, &stat), watcher)))
+        }
+        Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the path of the first participant among these nodes.
+async fn first(client: &Client, contenders: &ContenderQueue, names: &Children) -> Result<Option<String>, Error> {
+    let head = head(names.iter().filter_map(contenders.names.contender));
+    let mut paths: Vec<String> = head.into_iter().map(|name| child(&contenders.path, name)).collect();
+    if paths.len() <= 1 {
+        return Ok(paths.pop());
+    }
+    // Several nodes have the same number because the parent's counter is at its end.
+    let mut created = Vec::with_capacity(paths.len());
+    for path in paths {
+        if let Some(stat) = client.exists(&path).resend().await? {
+            created.push((stat.czxid, path));
+        }
+    }
+    Ok(created.into_iter().min().map(|(_, path)| path))
 }

@@ -5,7 +5,6 @@
 //! differences between two views into [`events`]. Begin reading at [`Group`].
 
 mod events;
-mod ids;
 mod layout;
 mod member;
 mod membership;

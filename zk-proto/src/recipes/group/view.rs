@@ -8,8 +8,7 @@ use super::{
         kept::KeptState,
     },
     GroupLayout, OwnMembers,
-    ids::MembersById,
-    member::Member,
+    member::{Member, MembersById},
 };
 use crate::{Zxid, client::Error};
 

@@ -4,7 +4,6 @@
 //! what callers see. Writes are [updates](super::Update) of one entry. Begin reading at
 //! [`SharedMap`].
 
-mod follow;
 mod view;
 
 use std::sync::Arc;
@@ -25,7 +24,7 @@ use crate::{
     record::{Acl, Stat},
 };
 
-use follow::Published;
+use view::Published;
 pub use view::{MapEntry, SharedMapView};
 
 /// Values by their keys, such as a directory of settings. Any number of clients follow the map, and
@@ -140,7 +139,7 @@ impl<C: ValueCodec> SharedMap<C> {
         let cache = TreeCache::new(client, root)?;
         let codec = Arc::new(codec);
         let (publisher, handle) = publish(client, Published::default());
-        let follower = follow::follow(cache, codec.clone(), publisher);
+        let follower = view::follow(cache, codec.clone(), publisher);
         client.spawn(|_| follower);
         Ok(Self {
             client: client.for_recipe(),

@@ -7,8 +7,7 @@
 use core::time::Duration;
 
 use super::entries::{
-    frame,
-    item::{Put, WhenFull},
+    item::{Put, WhenFull, encode_frames},
     name_format::Label,
     number::{self, pass_over},
     receipt::{OnDrop, Receipt},
@@ -45,7 +44,7 @@ impl Store {
         if !self.make_room().await? {
             return Ok(Put::Full);
         }
-        let framed = self.form.is_framed().then(|| frame::encode(parts));
+        let framed = self.form.is_framed().then(|| encode_frames(parts));
         let data = match &framed {
             Some(framed) => vec![framed.as_slice()],
             None => parts.to_vec(),

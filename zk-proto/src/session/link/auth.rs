@@ -8,14 +8,11 @@ use alloc::{boxed::Box, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{
-    credentials::Auth,
-    phase::{Accepted, Attempt, Exchange, Phase},
-};
+use super::phase::{Accepted, Attempt, Exchange, Phase};
 use crate::{
     AuthInfo, LinkId, Zxid,
     code::{ErrorCode, OpCode},
-    record::{ReplyHeader, SetSaslResponse},
+    record::{AuthPacket, ReplyHeader, SetSaslResponse},
     sasl::{Step, Work},
     session::{
         Session,
@@ -36,6 +33,31 @@ const CREDENTIALS: usize = 256;
 /// If a server closes this many connections in a row instead of answering a SASL token, the session
 /// treats that as a refusal.
 const SASL_HANGUPS: u32 = 3;
+
+/// Credentials, and the request that waits to learn whether they were accepted.
+pub(in crate::session) struct Auth<T> {
+    pub(in crate::session) info: AuthInfo,
+    pub(in crate::session) tag: Option<T>,
+    /// Whether they were ever sent.
+    pub(in crate::session) sent: bool,
+    /// The last link on which it was accepted.
+    pub(in crate::session) accepted: Option<LinkId>,
+}
+
+impl<T> Auth<T> {
+    /// Returns the most that the id of these credentials adds to an access control list. An id of
+    /// the scheme `digest` is the user and a hash of at most 88 characters.
+    #[cfg(feature = "recipes")]
+    pub(in crate::session) fn id_bytes(&self) -> usize {
+        const HASH_AND_LENGTHS_BYTES: usize = 100;
+        self.info.scheme.len() + self.info.secret.0.as_ref().map_or(0, Bytes::len) + HASH_AND_LENGTHS_BYTES
+    }
+
+    pub(in crate::session) fn packet(&self) -> AuthPacket {
+        let Secret(secret) = &self.info.secret;
+        AuthPacket { auth_type: 0, scheme: Some(self.info.scheme.as_str().into()), auth: Secret(secret.clone()) }
+    }
+}
 
 impl<T, W: Clone> Session<T, W> {
     /// Returns the future of a SASL step that the mechanism deferred ([`Event::Challenge`]). Await

@@ -9,9 +9,6 @@
 //! [`timing`] and [`remainder`] compute deadlines and pauses, and know nothing of sessions.
 
 pub(super) mod auth;
-pub(super) mod credentials;
-#[cfg(test)]
-mod diagram_test;
 mod dial;
 pub(super) mod handshake;
 pub(super) mod home;

@@ -12,7 +12,7 @@ use core::time::Duration;
 #[cfg(feature = "client")]
 use super::report::LossCause;
 use super::{
-    facts::{Fact, FactKind, Lost, ServerStatus},
+    Fact, FactKind, Lost, ServerStatus,
     judge::{error_behind, is_out_of_reach, judge, keeps_closing, last_answer},
     obstacle,
     report::{Observation, SessionReport, Span},

@@ -4,12 +4,78 @@
 //! clock jumped, and how each connection and each attempt ended. `obstacle.rs` says what one such
 //! end shows, `judge.rs` finds the cause in all of them, and `report.rs` contains the texts.
 
-mod facts;
 mod history;
 mod judge;
 mod obstacle;
 mod report;
 
-pub(super) use facts::{Lost, ServerStatus};
+use core::time::Duration;
+
+use super::DisconnectReason;
+use crate::{Delivery, Instant, LinkId, Server, Stage};
+
 pub(super) use history::{History, LATE};
 pub use report::{LossCause, Observation, SessionReport};
+
+/// What a session records for its reports on losses.
+#[derive(Clone, Debug)]
+struct Fact {
+    at: Instant,
+    what: FactKind,
+}
+
+#[derive(Clone, Debug)]
+enum FactKind {
+    /// The driver ran later than the requested time by this duration.
+    DriverLate(Duration),
+    /// The wall clock advanced more than the driver's clock, by this duration.
+    ClockJumped(Duration),
+    /// A connection was lost that had served the session.
+    Lost { server: Server, reason: DisconnectReason, silent: Duration },
+    /// Several attempts to connect failed in the same way. The last one took `took`, and all of
+    /// them together `spent`.
+    Failed {
+        server: Server,
+        stage: Option<Stage>,
+        reason: DisconnectReason,
+        took: Duration,
+        spent: Duration,
+        times: u32,
+    },
+    /// A server that closes connections was asked whether it serves clients.
+    Asked { server: Server, standing: ServerStatus },
+}
+
+/// What came of asking a server whether it serves clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ServerStatus {
+    NoLeader,
+    Serving,
+    /// It serves clients, and is behind what the session has seen.
+    Behind,
+    /// This connection was closed without an answer too. A server without a leader does answer.
+    Closed,
+}
+
+/// A connection that was lost.
+#[derive(Clone, Debug)]
+pub(super) struct Lost {
+    pub(super) link: LinkId,
+    pub(super) server: Server,
+    pub(super) reason: DisconnectReason,
+    pub(super) at: Instant,
+    /// When the server last sent something.
+    pub(super) heard: Instant,
+    /// When the client last sent something that a server is known to have received.
+    pub(super) last_confirmed: Instant,
+    pub(super) timeout: Duration,
+    /// The number of servers.
+    pub(super) servers: usize,
+    /// Whether the server's system had acknowledged what was sent, if this is known.
+    pub(super) delivery: Option<Delivery>,
+    /// Whether a server's system acknowledged everything and the server answered nothing, before an
+    /// attempt to connect got no answer at all.
+    pub(super) is_server_silent: bool,
+    /// Whether there is another connection.
+    pub(super) is_over: bool,
+}

@@ -20,11 +20,9 @@ mod fire;
 mod follow;
 mod lists;
 mod paths;
-mod queued;
-pub(super) mod refused;
 pub(super) mod replay;
 mod slots;
-mod upkeep;
+pub(super) mod upkeep;
 
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
 use core::ops::Deref;

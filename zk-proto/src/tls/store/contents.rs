@@ -5,7 +5,7 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer},
 };
 
-use super::{failure::Failure, kdf::Budget, scheme};
+use super::{cipher::Budget, failure::Failure, scheme};
 use crate::tls::certificate::Certificate;
 
 /// The length at which the search for further issuers ends. Certificates may sign each other.

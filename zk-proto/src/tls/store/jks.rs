@@ -10,9 +10,9 @@ use bytes::Buf;
 use sha1::{Digest, Sha1};
 
 use super::{
+    cipher::utf_16,
     contents::{Contents, StoredCertificate, StoredKey},
     failure::Failure,
-    kdf::utf_16,
 };
 
 pub(super) const MAGIC: &[u8] = &[0xFE, 0xED, 0xFE, 0xED];

@@ -10,8 +10,6 @@ mod contents;
 mod decode;
 mod failure;
 mod jks;
-mod kdf;
-mod password;
 mod pem_key;
 mod pkcs12;
 mod scheme;
@@ -25,8 +23,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-pub(super) use self::password::Password;
-use self::{contents::Contents, failure::Failure, kdf::Budget};
+use self::{cipher::Budget, contents::Contents, failure::Failure};
 use super::{
     TlsError,
     identity::{self, Mismatch},
@@ -221,5 +218,53 @@ fn other_format(bytes: &[u8]) -> &'static str {
             "it is Base64, as in a secret of Kubernetes: decode it by `base64 -d`"
         }
         _ => "it is neither PKCS #12 nor JKS nor PEM",
+    }
+}
+
+/// The size of the largest password file.
+const MAX_PASSWORD_BYTES: usize = 4096;
+
+/// A password or its file. Not even the name of the file is shown: it may be the password, given in
+/// the wrong place.
+#[derive(Clone)]
+pub(super) enum Password {
+    Given(String),
+    File(Input),
+}
+
+impl Password {
+    /// Reads the file, if there is one. An error is in words that follow the name of the store or
+    /// key.
+    pub(super) fn add_to(&self, files: &mut Snapshot) -> Result<(), String> {
+        let Self::File(file) = self else { return Ok(()) };
+        if let Err(TlsError::Unreadable { error, .. }) = files.add(file, MAX_PASSWORD_BYTES) {
+            return Err(format!("cannot read its password file: {error}"));
+        }
+        self.text(files).map(drop).ok_or_else(|| "its password file is neither UTF-8 nor UTF-16".into())
+    }
+
+    /// Returns the password. That is never `None` after [`add_to`](Self::add_to) has succeeded.
+    pub(super) fn text(&self, files: &Snapshot) -> Option<String> {
+        let bytes = match self {
+            Self::Given(password) => return Some(password.clone()),
+            Self::File(file) => file.contents(files),
+        };
+        let utf_16 = |unit: fn([u8; 2]) -> u16| {
+            let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect::<Option<Vec<_>>>()?;
+            String::from_utf16(&units).ok()
+        };
+        let text = match bytes {
+            [0xFF, 0xFE, ..] | [_, 0, ..] => utf_16(u16::from_le_bytes),
+            [0xFE, 0xFF, ..] | [0, _, ..] => utf_16(u16::from_be_bytes),
+            _ => String::from_utf8(bytes.into()).ok(),
+        };
+        let text = text.filter(|text| !text.contains('\0'))?;
+        Some(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).into())
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("<hidden>")
     }
 }

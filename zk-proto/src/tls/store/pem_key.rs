@@ -5,9 +5,8 @@ use core::str;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::{
-    cipher::Cipher,
+    cipher::{self, Budget, Cipher},
     failure::Failure,
-    kdf::{self, Budget},
     scheme,
 };
 use crate::tls::pem;
@@ -43,7 +42,7 @@ fn traditional(body: &[u8], password: &str) -> Result<Vec<u8>, Failure> {
     let iv = u128::from_str_radix(iv, 16).map_err(|_| Failure::Damaged)?.to_be_bytes();
     let iv = &iv[iv.len() - cipher.block_bytes()..];
     // The first eight bytes of the IV are also the salt.
-    let key = kdf::openssl_md5(password, &iv[..8], cipher.key_bytes());
+    let key = cipher::openssl_md5(password, &iv[..8], cipher.key_bytes());
     cipher.decrypt(&key, iv, &base64(data.as_bytes())?)
 }
 

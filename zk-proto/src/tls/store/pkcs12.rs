@@ -19,10 +19,10 @@ use pkcs12::{
 };
 
 use super::{
+    cipher::{self, Budget},
     contents::{Contents, StoredCertificate, StoredKey},
     decode::decode,
     failure::Failure,
-    kdf::{self, Budget},
     scheme,
 };
 use crate::tls::asn1::{INTEGER, SEQUENCE};
@@ -82,7 +82,7 @@ fn verify_mac(mac: &MacData, data: &[u8], password: &str, budget: &mut Budget) -
         _ => return Err(Failure::algorithm(mac.mac.algorithm.oid)),
     };
     budget.spend(mac.iterations)?;
-    if is_valid(mac, data, &kdf::terminated_utf_16(password)) { Ok(()) } else { Err(Failure::WrongPassword) }
+    if is_valid(mac, data, &cipher::terminated_utf_16(password)) { Ok(()) } else { Err(Failure::WrongPassword) }
 }
 
 fn is_mac<D: Digest + FixedOutputReset + BlockSizeUser>(mac: &MacData, data: &[u8], password: &[u8]) -> bool {

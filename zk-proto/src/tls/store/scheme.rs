@@ -12,11 +12,10 @@ use pkcs12::{
 use rustls::pki_types::PrivateKeyDer;
 
 use super::{
-    cipher::{self, Cipher},
+    cipher::{self, Budget, Cipher},
     decode::decode,
     failure::Failure,
     jks,
-    kdf::{self, Budget},
 };
 
 /// The default of `openssl pkcs8` before 1.1.0.
@@ -49,11 +48,11 @@ pub(super) fn decrypt(
     let Pkcs12PbeParams { salt, iterations } = parameters.decode_as()?;
     budget.spend(iterations)?;
     if scheme.oid == PBES1_MD5_DES {
-        let derived = kdf::pbkdf1_md5(password, salt.as_bytes(), iterations);
+        let derived = cipher::pbkdf1_md5(password, salt.as_bytes(), iterations);
         let (key, iv) = derived.split_at(cipher.key_bytes());
         return cipher.decrypt(key, iv, data);
     }
-    let password = kdf::terminated_utf_16(password);
+    let password = cipher::terminated_utf_16(password);
     let derive = |purpose, len| derive_key::<sha1::Sha1>(&password, salt.as_bytes(), purpose, iterations, len);
     let key = derive(Pkcs12KeyType::EncryptionKey, cipher.key_bytes());
     cipher.decrypt(&key, &derive(Pkcs12KeyType::Iv, cipher.block_bytes()), data)

@@ -1,14 +1,13 @@
 //! What all queues share: the nodes of a queue's items, called entries.
 //!
 //! [`store`] is the node above the entries, with the operations on it. [`name_format`] knows the
-//! names that each library gives entries, and [`frame`] the format of Curator's data. An [`item`]
-//! is an entry that was read. [`backlog`] keeps the list of a long queue from one take to the next.
+//! names that each library gives entries. An [`item`] is an entry that was read. [`backlog`] keeps
+//! the list of a long queue from one take to the next.
 //!
 //! Two modules help to write: a [`receipt`] proves that a transaction was applied, and [`number`]
 //! skips sequence numbers that are in use.
 
 pub(super) mod backlog;
-pub(super) mod frame;
 pub(super) mod item;
 pub(super) mod name_format;
 pub(super) mod number;
