@@ -1,9 +1,8 @@
 //! Runs a command while a lock or a leadership is held.
 //!
-//! `zk` forwards the signals that end it to the command. If standard input is not a terminal, the
-//! command gets its own process group, so that its children get the signals too. At a terminal, it
-//! stays in the group of `zk`, because it could not read from the terminal otherwise. The terminal
-//! then sends Ctrl-C to both.
+//! `zk` forwards the signals that end it to the command and its children. At a terminal, the
+//! command stays in the process group of `zk`, so that it can read from the terminal, and Ctrl-C
+//! and Ctrl-Z reach both. Otherwise it gets its own group.
 //!
 //! When `zk` ends the command, it also ends the command's [`Descendants`], before it lets the next
 //! client in.
@@ -15,13 +14,9 @@ use std::{
     ffi::OsString,
     future::{Future, poll_fn},
     io,
-    pin::pin,
+    pin::{Pin, pin},
     process::{Child, Command, ExitStatus},
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-        mpsc,
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
     task::{Poll, Waker},
     thread,
     time::{Duration, Instant},
@@ -32,7 +27,7 @@ use zk_proto::{client::Client, recipes::FencingToken, session::State};
 
 use crate::{
     failure::{About, Exit, Failure},
-    note::note,
+    note::{self, note},
     options::Options,
     platform::{self, Descendants, Interrupt, StopSignal, Target},
     runtime::Wait,
@@ -44,6 +39,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long killed processes may take to end. Those of another user never do.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the client may take to report a loss after this process was stopped.
+const LOSS_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The command to run, and what to do with it when the lock or leadership is lost.
 #[derive(Args, Debug)]
@@ -83,15 +81,33 @@ pub(crate) struct HeldNode<'a> {
     pub(crate) token: FencingToken,
 }
 
+/// How a command under a lock or leadership has ended.
+pub(crate) enum Ending {
+    /// With this exit code.
+    Exited(u8),
+    /// The lock or leadership was lost, for this reason.
+    Lost(String),
+}
+
+impl Ending {
+    /// Returns how `zk` ends: with the command's exit code, or with the one for a loss.
+    pub(crate) fn into_failure(self, path: &str) -> Failure {
+        match self {
+            Self::Exited(code) => Failure::Silent(code),
+            Self::Lost(reason) => Failure::new(Exit::Lost, reason).about(path),
+        }
+    }
+}
+
 impl Run {
-    /// Runs the command until it ends, or until the lock or leadership is lost. Returns the exit
-    /// status, and the reason for the loss, if there was one.
+    /// Runs the command until it ends, or until `lost` returns the reason for a loss.
     pub(crate) fn run(
         &self,
         options: &Options,
+        client: &Client,
         held_node: &HeldNode<'_>,
         lost: impl Future<Output = String>,
-    ) -> Result<(ExitStatus, Option<String>), Failure> {
+    ) -> Result<Ending, Failure> {
         let Some((program, arguments)) = self.command.split_first() else {
             return Err(Failure::usage("no command to run"));
         };
@@ -99,31 +115,41 @@ impl Run {
         command.args(arguments);
         command.env("ZK_PATH", held_node.path).env("ZK_NODE", held_node.node);
         command.env("ZK_FENCING_TOKEN", held_node.token.to_string()).env("ZK_SERVERS", options.servers());
+        // A full pipe on standard error must not delay the signals to the command.
+        let _notes = note::in_background()?;
         let mut descendants = Descendants::track();
         let running = start(command)?;
         let path = held_node.path;
 
-        let loss = running.exited_or(lost).wait();
-        match &loss {
+        let mut lost = pin!(lost);
+        match running.exited_or(lost.as_mut()).wait().or_else(|| late_loss(client, lost)) {
             Some(reason) if self.is_ended_by_loss() => {
                 note(format_args!("zk: {path}: {reason}; telling the command to end"));
                 // First, because the command's end would hide which processes are its children.
                 descendants.send_to_others(running.target, self.signal);
-                signal_running(self.signal);
+                if !signal_running(self.signal) {
+                    descendants.send_to_group(running.target, self.signal);
+                }
                 self.kill_after_grace(&running, &mut descendants, path);
-                return Ok((running.exit_status()?, loss));
+                running.exited().wait();
+                return Ok(Ending::Lost(reason));
             }
             Some(reason) => note(format_args!("zk: {path}: {reason}; the command continues")),
             None => {}
         }
-        running.exited().wait();
-        if WAS_INTERRUPTED.load(Ordering::Relaxed) {
+        let status = running.exit_status()?;
+        let is_interrupted = forwarded().is_some();
+        // A command has no exit code if a signal has ended it.
+        if is_interrupted || status.code().is_none() {
             descendants.send_to_others(running.target, self.signal);
+            if !is_interrupted {
+                descendants.send_to_group(running.target, self.signal);
+            }
             self.kill_after_grace(&running, &mut descendants, path);
         } else if descendants.are_running(running.target) {
             note(format_args!("zk: {path}: the command has ended, but processes that it started run on, unprotected"));
         }
-        Ok((running.exit_status()?, loss))
+        Ok(Ending::Exited(platform::exit_code(status)))
     }
 
     /// Waits until the command and its descendants have ended, and kills them after `--grace`.
@@ -166,9 +192,17 @@ impl Run {
     }
 
     /// Returns whether a loss ends the command.
-    pub(crate) fn is_ended_by_loss(&self) -> bool {
+    fn is_ended_by_loss(&self) -> bool {
         self.on_loss == OnLoss::Kill
     }
+}
+
+/// Returns a loss that came before the end of the command. When this process continues after a
+/// stop, it may see that end before the client has looked at its clock.
+fn late_loss(client: &Client, lost: Pin<&mut impl Future<Output = String>>) -> Option<String> {
+    let valid_until = client.valid_until().and_then(|time| client.to_clock::<Instant>(time));
+    let is_valid = valid_until.is_some_and(|time| time > Instant::now());
+    lost.wait_timeout(if is_valid { Duration::ZERO } else { LOSS_REPORT_TIMEOUT }).ok()
 }
 
 /// Runs a command until it ends. Forwards signals such as Ctrl-C to it.
@@ -188,13 +222,16 @@ fn start(command: Command) -> Result<Running, Failure> {
 /// The command that runs at present. There is at most one.
 static CURRENT_COMMAND: Mutex<CommandSlot> = Mutex::new(CommandSlot::Free);
 
-/// Whether a signal was forwarded to that command.
-static WAS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+/// The last signal that was forwarded to a command.
+static FORWARDED: Mutex<Option<Interrupt>> = Mutex::new(None);
 
 #[derive(Clone, Copy, Debug)]
 enum CommandSlot {
     Free,
     Running(Target),
+    /// The command has ended, but its descendants may still run. A signal must not release the lock
+    /// yet.
+    Exited,
     /// A signal is about to end this process, so no command may be started.
     Interrupted,
 }
@@ -203,10 +240,23 @@ fn slot() -> MutexGuard<'static, CommandSlot> {
     CURRENT_COMMAND.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn signal_running(signal: StopSignal) {
-    if let CommandSlot::Running(target) = *slot() {
-        target.send(signal);
-    }
+/// Sends a signal to the command. Returns false if the command has ended.
+fn signal_running(signal: StopSignal) -> bool {
+    let slot = slot();
+    let CommandSlot::Running(target) = *slot else { return false };
+    target.send(signal);
+    true
+}
+
+/// Returns the signal that a command got in the place of this process. However the command has
+/// ended, the caller must not start more work then.
+pub(crate) fn forwarded() -> Option<Interrupt> {
+    *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Sets what [`forwarded`] returns.
+pub(crate) fn set_forwarded(interrupt: Option<Interrupt>) {
+    *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner) = interrupt;
 }
 
 /// Forwards a signal of this process to the command. Returns false if no command runs. If the
@@ -215,8 +265,12 @@ pub(crate) fn forward(interrupt: Interrupt, ends_process: bool) -> bool {
     let mut slot = slot();
     match *slot {
         CommandSlot::Running(target) => {
-            WAS_INTERRUPTED.store(true, Ordering::Relaxed);
+            set_forwarded(Some(interrupt));
             target.forward(interrupt);
+            true
+        }
+        CommandSlot::Exited => {
+            set_forwarded(Some(interrupt));
             true
         }
         CommandSlot::Free | CommandSlot::Interrupted => {
@@ -261,7 +315,6 @@ impl Running {
         }
         let child = command.spawn()?;
         let target = Target::new(&child, has_own_group);
-        WAS_INTERRUPTED.store(false, Ordering::Relaxed);
         *slot = CommandSlot::Running(target);
         drop(slot);
         sender.send(child).map_err(|_| io::Error::other("the thread that waits for the command has ended"))?;
@@ -286,21 +339,27 @@ impl Running {
     }
 
     /// Waits until the command has ended, or `other` has completed. Returns the output of `other`
-    /// in the second case.
+    /// in the second case, also if both have happened.
     async fn exited_or<T>(&self, other: impl Future<Output = T>) -> Option<T> {
         let (mut exited, mut other) = (pin!(self.exited()), pin!(other));
-        poll_fn(|cx| match exited.as_mut().poll(cx) {
-            Poll::Ready(()) => Poll::Ready(None),
-            Poll::Pending => other.as_mut().poll(cx).map(Some),
+        poll_fn(|cx| match other.as_mut().poll(cx) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending => exited.as_mut().poll(cx).map(|()| None),
         })
         .await
     }
 
     /// Waits until the command has ended, and returns its exit status.
-    fn exit_status(self) -> Result<ExitStatus, Failure> {
+    fn exit_status(&self) -> Result<ExitStatus, Failure> {
         self.exited().wait();
         let status = self.exit_state().exited.unwrap_or(Err(io::ErrorKind::Other));
         status.map_err(io::Error::from).about("the command")
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        *slot() = CommandSlot::Free;
     }
 }
 
@@ -310,7 +369,7 @@ fn wait_until_exited(mut child: Child, exit_state: &Mutex<ExitState>) {
     // After this, another process may get its id.
     let mut slot = slot();
     let status = child.wait();
-    *slot = CommandSlot::Free;
+    *slot = CommandSlot::Exited;
     drop(slot);
     let waker = {
         let mut exit_state = exit_state.lock().unwrap_or_else(PoisonError::into_inner);

@@ -166,6 +166,11 @@ impl Failure {
         matches!(self, Self::ClosedPipe) || self.code() == Exit::Connection as u8
     }
 
+    /// Ignores a closed output, for a command that has more to do than to print.
+    pub(crate) fn unless_closed_pipe(self) -> Result<(), Self> {
+        if matches!(self, Self::ClosedPipe) { Ok(()) } else { Err(self) }
+    }
+
     /// Replaces the exit code by one that cannot be confused with that of the command to run.
     pub(crate) fn of_zk_itself(mut self) -> Self {
         if let Self::Details(details) = &mut self {

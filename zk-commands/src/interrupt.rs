@@ -104,6 +104,7 @@ pub(crate) fn end_if_interrupted() {
 
 /// Forgets an earlier Ctrl-C, before the shell runs a command.
 pub(crate) fn begin_shell_command() {
+    child::set_forwarded(None);
     let mut state = state();
     state.is_shell = true;
     state.is_command_interrupted = false;
@@ -117,6 +118,11 @@ pub(crate) fn between_commands<T>(wait: impl FnOnce() -> T) -> T {
     end_if_interrupted();
     state().is_shell = true;
     waited
+}
+
+/// Fails if a signal was forwarded to a program, which may have handled it and succeeded.
+pub(crate) fn check_forwarded() -> Result<(), Failure> {
+    child::forwarded().map_or(Ok(()), |interrupt| Err(Failure::Silent(interrupt.exit_code())))
 }
 
 /// Fails if the user has pressed Ctrl-C in the shell. Long operations call this repeatedly.

@@ -1,18 +1,55 @@
 //! Prints what is not a result: notes on standard error, help, and errors of the command line.
 
 use std::{
+    cell::RefCell,
     fmt,
     io::{self, IsTerminal, Write},
     process::ExitCode,
+    sync::mpsc::{self, SyncSender},
+    thread::{self, JoinHandle},
 };
 
 use serde_json::Value;
 
 use crate::text::escape;
 
+/// How many notes may wait for standard error. Further ones are dropped.
+const QUEUE_LEN: usize = 1024;
+
+thread_local! {
+    /// Takes this thread's notes while a [`BackgroundNotes`] exists.
+    static QUEUE: RefCell<Option<SyncSender<String>>> = const { RefCell::new(None) };
+}
+
 /// Prints a note on standard error, escaped. Ignores a closed standard error.
 pub(crate) fn note(text: impl fmt::Display) {
-    _ = writeln!(io::stderr(), "{}", escape::line(&text.to_string()));
+    let line = format!("{}\n", escape::line(&text.to_string()));
+    QUEUE.with_borrow(|queue| match queue {
+        Some(queue) => _ = queue.try_send(line),
+        None => print(line),
+    });
+}
+
+fn print(line: String) {
+    _ = io::stderr().write_all(line.as_bytes());
+}
+
+/// Lets another thread print this thread's notes, so that [`note`] never blocks.
+pub(crate) fn in_background() -> io::Result<BackgroundNotes> {
+    let (queue, lines) = mpsc::sync_channel(QUEUE_LEN);
+    let printer = thread::Builder::new().name("notes".into()).spawn(move || lines.into_iter().for_each(print))?;
+    QUEUE.set(Some(queue));
+    Ok(BackgroundNotes(Some(printer)))
+}
+
+/// The guard of [`in_background`]. Dropping it waits until all notes are printed.
+pub(crate) struct BackgroundNotes(Option<JoinHandle<()>>);
+
+impl Drop for BackgroundNotes {
+    fn drop(&mut self) {
+        QUEUE.set(None);
+        _ = self.0.take().map(JoinHandle::join);
+    }
 }
 
 /// Prints JSON on standard error.

@@ -162,7 +162,7 @@ impl NonFatalFailures {
     pub(crate) fn command_result(&self, result: Result<(), Failure>) -> Result<(), Failure> {
         match (result, self.code.get()) {
             (Ok(()), 0) => Ok(()),
-            (Ok(()), code) => Err(Failure::Silent(code)),
+            (Ok(()) | Err(Failure::ClosedPipe), code @ 1..) => Err(Failure::Silent(code)),
             (Err(failure), _) => Err(failure),
         }
     }

@@ -11,11 +11,12 @@ use std::{
 use clap::{ArgMatches, Args, Command};
 use rustyline::{CompletionType, Config, Editor, error::ReadlineError, history::FileHistory};
 
-use super::{shell_completer::ShellCompleter, zkcli};
+use super::{nodes::hold, shell_completer::ShellCompleter, zkcli};
 use crate::{
+    child,
     failure::{About, Exit, Failure, set_script_line},
     input::{
-        Source,
+        self, Source,
         node_path::{self, NodePath},
         words::shell_words,
     },
@@ -23,7 +24,6 @@ use crate::{
     note::{note, print_parse_error},
     options::Options,
     output::Output,
-    platform,
     session::{self, Session},
     text::escape,
 };
@@ -101,14 +101,16 @@ impl Shell {
     fn run_script(&self, shell: &mut Interpreter<'_>) -> Result<(), Failure> {
         let source = Source::new(None);
         // Otherwise a command that reads standard input would take the next lines.
-        let text = interrupt::between_commands(|| source.decode(platform::take_standard_input().about(&source)?))?;
+        let text = interrupt::between_commands(|| source.decode(input::take_script().about(&source)?))?;
         let mut lines = source.arriving_lines(text);
         while let Some(line) = interrupt::between_commands(|| lines.next()) {
             let (number, line) = line?;
             set_script_line(&source, number);
-            match interrupt::check().and_then(|()| shell.run_line(&line)) {
-                // `lock` and `elect` return the exit code of their command in this form.
-                Ok(Next::Continue) | Err(Failure::Silent(0)) => {}
+            match hold::check_shell_session(shell.session)
+                .and_then(|()| interrupt::check())
+                .and_then(|()| shell.run_line(&line))
+            {
+                Ok(Next::Continue) => {}
                 Ok(Next::End) => break,
                 Err(Failure::ClosedPipe)
                     if interrupt::between_commands(|| {
@@ -122,14 +124,15 @@ impl Shell {
                     if let (Failure::Silent(code), false) = (&failure, shell.options.json) {
                         note(format_args!("zk: {}: the command ended with exit code {code}", source.line(number)));
                     }
-                    if !self.keep_going || failure.prevents_further_work() || interrupt::check().is_err() {
+                    let is_interrupted = interrupt::check().is_err() || child::forwarded().is_some();
+                    if !self.keep_going || failure.prevents_further_work() || is_interrupted {
                         return Err(failure);
                     }
                     shell.session.failures.report(failure);
                 }
             }
         }
-        Ok(())
+        hold::check_shell_session(shell.session)
     }
 }
 
@@ -171,8 +174,9 @@ fn run_interactive(shell: &mut Interpreter<'_>) -> Result<(), Failure> {
         // Pasted text may contain several lines.
         for line in line.split(['\r', '\n']) {
             match shell.run_line(line) {
-                Ok(Next::Continue) | Err(Failure::Silent(0)) => {}
+                Ok(Next::Continue) => {}
                 Ok(Next::End) => return Ok(()),
+                Err(failure) if child::forwarded().is_some_and(|signal| !signal.is_ctrl_c()) => return Err(failure),
                 Err(failure) => {
                     _ = failure.print(options.json);
                     break;
@@ -185,7 +189,12 @@ fn run_interactive(shell: &mut Interpreter<'_>) -> Result<(), Failure> {
 impl Interpreter<'_> {
     /// Runs a line, and then prints the events of watches.
     fn run_line(&mut self, line: &str) -> Result<Next, Failure> {
-        let next = self.run_words(split(line)?)?;
+        let next = match self.run_words(split(line)?) {
+            // `lock` and `elect` return the exit code of their command in this form.
+            Err(Failure::Silent(0)) => Next::Continue,
+            next => next?,
+        };
+        interrupt::check_forwarded()?;
         self.watches.print_events(self.options)?;
         Ok(next)
     }

@@ -1,6 +1,6 @@
 //! The data of a node, from the command line, a file or standard input.
 
-use std::{ffi::OsString, io, path::PathBuf};
+use std::{ffi::OsString, path::PathBuf};
 
 use clap::Args;
 
@@ -26,7 +26,7 @@ pub(crate) struct Data {
 impl Data {
     /// Returns the data, or `None` when there is none.
     pub(crate) fn read(self, limit: Limit) -> Result<Option<Vec<u8>>, Failure> {
-        let standard_input = || limit.read(io::stdin()).about("standard input");
+        let standard_input = || limit.read(super::standard_input()?).about("standard input");
         match (self.argument, self.file) {
             (None, None) => Ok(None),
             (Some(argument), _) if argument == "-" => standard_input().map(Some),
@@ -36,6 +36,15 @@ impl Data {
                 file::open(&file).and_then(|opened| limit.read(opened)).map(Some).about(file.display())
             }
         }
+    }
+
+    /// Returns the name of the source if another program may write it, as with `-f <(COMMAND)`.
+    pub(crate) fn pipe(&self) -> Option<String> {
+        if self.is_standard_input() {
+            return Some("standard input".into());
+        }
+        let is_pipe = |file: &&PathBuf| !file.is_file() && file.as_os_str() != "/dev/null";
+        self.file.as_ref().filter(is_pipe).map(|file| file.display().to_string())
     }
 
     /// Returns whether the data comes from standard input.

@@ -17,6 +17,7 @@ use std::{
     io::{self, BufRead, BufReader, Cursor, IsTerminal, Read},
     iter,
     path::PathBuf,
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use flate2::read::MultiGzDecoder;
@@ -26,6 +27,7 @@ use self::file::Limit;
 use crate::{
     failure::{About, Exit, Failure},
     options::Options,
+    platform,
 };
 
 /// The limit of a text that a command needs as a whole, and of a line of any other.
@@ -34,6 +36,23 @@ pub(crate) const TEXT: Limit = Limit(256 << 20, "for a text that is read as a wh
 /// Returns the size of the largest request, which no data of a node can pass.
 pub(crate) fn node_limit(options: &Options) -> Limit {
     Limit(options.max_size().unwrap_or(Limits::default().send_frame_bytes), "for a request (--max-size)")
+}
+
+/// Whether the shell reads its lines from standard input.
+static IS_SCRIPT: AtomicBool = AtomicBool::new(false);
+
+/// Takes standard input for the lines of the shell. Programs that the shell runs find it empty.
+pub(crate) fn take_script() -> io::Result<impl Read> {
+    IS_SCRIPT.store(true, Ordering::Relaxed);
+    platform::take_standard_input()
+}
+
+/// Returns standard input. Fails in a script, whose next lines would otherwise look like the input.
+fn standard_input() -> Result<io::Stdin, Failure> {
+    if IS_SCRIPT.load(Ordering::Relaxed) {
+        return Err(Failure::usage("a line of a script cannot read standard input: name a file"));
+    }
+    Ok(io::stdin())
 }
 
 /// A file, or standard input.
@@ -50,7 +69,7 @@ impl Source {
     pub(crate) fn open(&self) -> Result<Input<Box<dyn Read>>, Failure> {
         match &self.0 {
             Some(path) => self.decode(file::open(path).about(self)?),
-            None => self.decode(io::stdin()),
+            None => self.decode(standard_input()?),
         }
     }
 

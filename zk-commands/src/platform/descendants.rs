@@ -63,6 +63,14 @@ impl Descendants {
         }
     }
 
+    /// Sends a signal to those in the command's own group, after the command has ended.
+    pub(crate) fn send_to_group(&mut self, command: Target, signal: StopSignal) {
+        // The id of an empty group may be reused.
+        if let Some(group) = command.own_group().filter(|_| self.are_running(command)) {
+            _ = kill_process_group(group, signal.signal());
+        }
+    }
+
     /// Kills all of them. Call this only after [`are_running`](Self::are_running) has returned
     /// true: the id of an empty group may be reused.
     pub(crate) fn kill(&mut self, command: Target) {
@@ -81,16 +89,7 @@ impl Descendants {
             let is_new_child = process.parent == own.id && !self.earlier.contains(&process.identity());
             (is_new_child && process.session == own.session) || self.known.contains(&process.identity())
         };
-        let (mut found, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_root);
-        loop {
-            let parents: BTreeSet<_> = found.iter().map(|process| process.id).collect();
-            let children: Vec<_>;
-            (children, others) = others.into_iter().partition(|process| parents.contains(&process.parent));
-            if children.is_empty() {
-                break;
-            }
-            found.extend(children);
-        }
+        let mut found = with_descendants(all, is_root);
         found.retain(|process| !process.has_ended);
         self.known = found.iter().map(Process::identity).collect();
         Some(found)
@@ -100,6 +99,27 @@ impl Descendants {
 impl Drop for Descendants {
     fn drop(&mut self) {
         adopt_orphans(false);
+    }
+}
+
+/// Returns the descendants of a process that share its process group.
+pub(super) fn in_same_group(root: Pid) -> Vec<Pid> {
+    let tree = with_descendants(processes(), |process| process.id == root.as_raw_pid());
+    let Some((root, below)) = tree.split_first() else { return Vec::new() };
+    below.iter().filter(|process| process.group == root.group).filter_map(|process| Pid::from_raw(process.id)).collect()
+}
+
+/// Returns the roots, and then their descendants.
+fn with_descendants(all: Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
+    let (mut found, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_root);
+    loop {
+        let parents: BTreeSet<_> = found.iter().map(|process| process.id).collect();
+        let children: Vec<_>;
+        (children, others) = others.into_iter().partition(|process| parents.contains(&process.parent));
+        if children.is_empty() {
+            return found;
+        }
+        found.extend(children);
     }
 }
 

@@ -21,32 +21,56 @@ use rustix::{
     process::{Pid, Signal, kill_process, kill_process_group},
 };
 use signal_hook::{
-    consts::{SIGINT, SIGTERM},
-    iterator::Signals,
+    consts::{SIGCHLD, SIGINT, SIGTERM},
+    iterator::{SignalsInfo, exfiltrator::WithRawSiginfo},
     low_level::emulate_default_handler,
 };
 
+use super::descendants;
+
+/// Whether the system lists the descendants of a process, and tells who has sent a signal.
+const IS_LINUX: bool = cfg!(target_os = "linux");
+
+/// Linux's `si_code` of a signal that no process has sent.
+const SI_KERNEL: i32 = 0x80;
+
 /// A signal that this process was sent.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Interrupt(i32);
+pub(crate) struct Interrupt {
+    signal: i32,
+    /// Whether the terminal has sent it, to the whole process group.
+    is_from_terminal: bool,
+}
 
 impl Interrupt {
     /// Returns whether the signal is that of Ctrl-C.
     pub(crate) fn is_ctrl_c(self) -> bool {
-        self.0 == SIGINT
+        self.signal == SIGINT
+    }
+
+    /// Returns the exit code that shells show for a process that the signal has ended.
+    pub(crate) fn exit_code(self) -> u8 {
+        exit_code(ExitStatus::from_raw(self.signal))
     }
 
     /// Applies the default effect of the signal, which ends the process.
     pub(crate) fn end_process(self) {
         // This only fails for invalid signals.
-        _ = emulate_default_handler(self.0);
+        _ = emulate_default_handler(self.signal);
     }
 }
 
 /// Calls `handle` for each signal to end this process, in a separate thread.
 pub(crate) fn on_interrupt(mut handle: impl FnMut(Interrupt) + Send + 'static) -> io::Result<()> {
-    let mut signals = Signals::new([SIGINT, SIGTERM])?;
-    let forward = move || signals.forever().for_each(|signal| handle(Interrupt(signal)));
+    // The parent may have left SIGCHLD ignored. Without a handler, the system would then discard
+    // the exit status of commands.
+    let mut signals = SignalsInfo::<WithRawSiginfo>::new([SIGINT, SIGTERM, SIGCHLD])?;
+    let forward = move || {
+        for info in signals.forever().filter(|info| info.si_signo != SIGCHLD) {
+            let is_from_terminal = info.si_signo == SIGINT && (!IS_LINUX || info.si_code == SI_KERNEL);
+            handle(Interrupt { signal: info.si_signo, is_from_terminal });
+        }
+    };
     thread::Builder::new().name("signals".into()).spawn(forward).map(drop)
 }
 
@@ -76,10 +100,14 @@ impl StopSignal {
     }
 }
 
-/// Gives a command its own process group, unless standard input is a terminal. Returns whether it
+/// Gives a command its own process group, unless this process has a terminal. Returns whether it
 /// has one.
+///
+/// Other systems than Linux need the group to find the command's children, so only standard input
+/// counts as a terminal there.
 pub(crate) fn set_process_group(command: &mut Command) -> bool {
-    let has_own_group = !io::stdin().is_terminal();
+    let has_terminal = io::stdin().is_terminal() || (IS_LINUX && File::open("/dev/tty").is_ok());
+    let has_own_group = !has_terminal;
     if has_own_group {
         command.process_group(0);
     }
@@ -111,13 +139,15 @@ impl Target {
         self.signal(signal.signal());
     }
 
-    /// Passes on a signal that this process was sent.
+    /// Passes on a signal that this process was sent, to the process and its children.
     pub(crate) fn forward(self, interrupt: Interrupt) {
-        let signal = Signal::from_named_raw(interrupt.0);
-        // The terminal sends this signal to the whole group.
-        let has_received_it = !self.has_own_group && signal == Some(Signal::INT);
-        if let Some(signal) = signal.filter(|_| !has_received_it) {
+        let has_received_it = interrupt.is_from_terminal && !self.has_own_group;
+        let Some(signal) = Signal::from_named_raw(interrupt.signal).filter(|_| !has_received_it) else { return };
+        let children = if self.has_own_group { Vec::new() } else { descendants::in_same_group(self.process) };
+        // A stopped process handles no signal until it continues.
+        for signal in [signal, Signal::CONT] {
             self.signal(signal);
+            children.iter().for_each(|child| _ = kill_process(*child, signal));
         }
     }
 

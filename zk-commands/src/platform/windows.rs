@@ -20,8 +20,12 @@ impl Interrupt {
         true
     }
 
+    pub(crate) fn exit_code(self) -> u8 {
+        130
+    }
+
     pub(crate) fn end_process(self) {
-        process::exit(130);
+        process::exit(self.exit_code().into());
     }
 }
 
@@ -86,6 +90,8 @@ impl Descendants {
     }
 
     pub(crate) fn send_to_others(&mut self, _: Target, _: StopSignal) {}
+
+    pub(crate) fn send_to_group(&mut self, _: Target, _: StopSignal) {}
 
     pub(crate) fn kill(&mut self, _: Target) {}
 }

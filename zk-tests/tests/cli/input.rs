@@ -1,6 +1,6 @@
 //! Text from people and other programs, in the encodings in which they save it.
 
-use crate::support::{Outcome, file, in_memory};
+use crate::support::{file, in_memory};
 
 /// Returns a text in the forms in which editors save it.
 fn forms(text: &str) -> Vec<(&'static str, Vec<u8>)> {
@@ -93,13 +93,12 @@ fn quotes_and_comments_in_a_multi_are_those_of_a_shell() {
 
 #[test]
 fn a_node_is_not_emptied_by_a_command_that_has_failed() {
-    let (server, zk) = in_memory();
+    let (_server, zk) = in_memory();
     zk.ok("create /a keep");
-    let pipe = format!("'{0}' get /none | '{0}' set /a -", crate::program());
-    let mut shell = std::process::Command::new("sh");
-    let outcome = Outcome::of(shell.args(["-c", &pipe]).env("ZK_SERVERS", server.connect_string()).output().unwrap());
 
-    outcome.fails(1, &["standard input: it was empty, so the node was not changed"]);
+    for line in ["false | zk set /a -", "false | zk set /a -f /dev/stdin", "zk set /a -f <(false)"] {
+        zk.in_shell(line).fails(1, &[": it was empty, so the node was not changed"]);
+    }
 
     assert_eq!(zk.ok("get /a"), "keep");
     zk.run_with("set --allow-empty /a -", "").ok();

@@ -69,6 +69,20 @@ impl Zk {
         outcome
     }
 
+    /// Runs a script of bash, in which `zk` is the program.
+    pub(crate) fn in_shell(&self, script: &str) -> Outcome {
+        Outcome::of(self.shell("bash").args(["-c", script]).output().unwrap())
+    }
+
+    /// Returns another program, which finds `zk` and its servers.
+    pub(crate) fn shell(&self, program: &str) -> Command {
+        let folder = std::path::Path::new(crate::program()).parent().unwrap();
+        let mut command = Command::new(program);
+        command.env("PATH", format!("{}:{}", folder.display(), std::env::var("PATH").unwrap()));
+        command.env("ZK_SERVERS", &self.servers).env_remove("ZK_AUTH").env_remove("ZK_SASL").stdin(Stdio::null());
+        command
+    }
+
     /// Runs a command line on a terminal, without any input. The terminal shows standard error too.
     pub(crate) fn on_terminal(&self, line: &str) -> Outcome {
         let line = format!("{} -s {} {line}", crate::program(), self.servers);
@@ -194,8 +208,7 @@ impl Running {
     }
 
     pub(crate) fn signal(&self, name: &str) {
-        let status = Command::new("sh").args(["-c", &format!("kill -{name} {}", self.child.id())]).status().unwrap();
-        assert!(status.success());
+        send_signal(self.child.id(), name);
     }
 
     /// Waits for the end. Returns the exit status, and the rest of standard error.
@@ -213,6 +226,10 @@ impl Drop for Running {
         _ = self.child.kill();
         _ = self.child.wait();
     }
+}
+
+pub(crate) fn send_signal(process: impl fmt::Display, name: &str) {
+    assert!(Command::new("sh").args(["-c", &format!("kill -{name} {process}")]).status().unwrap().success());
 }
 
 fn next_line(from: &mut impl BufRead) -> String {
@@ -269,7 +286,7 @@ pub(crate) fn wait_until(is_so: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !is_so() {
         assert!(Instant::now() < deadline, "the condition does not hold in time");
-        thread::yield_now();
+        thread::sleep(Duration::from_millis(2));
     }
 }
 

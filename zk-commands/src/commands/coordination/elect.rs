@@ -8,15 +8,14 @@ use zk_proto::{
     recipes::{Candidate, ElectionLayout, LeaderLatch, LeadershipLoss, OnSuspend, Term},
 };
 
-use super::lock::RUN_HELP;
+use super::lock::{RUN_HELP, in_session};
 use crate::{
-    child::{HeldNode, Run},
+    child::{self, Ending, HeldNode, Run},
     failure::{About, Exit, Failure},
     input::node_path::NodePath,
     interrupt,
     note::note,
     options::Options,
-    platform,
     runtime::Wait,
     session, text,
 };
@@ -74,10 +73,6 @@ enum Suspend {
 
 impl Elect {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        self.run_in_session(options).map_err(Failure::of_zk_itself)
-    }
-
-    fn run_in_session(self, options: &Options) -> Result<(), Failure> {
         let layout = match self.layout {
             Layout::CuratorLatch => ElectionLayout::Curator,
             Layout::CuratorSelector => ElectionLayout::CuratorSelector,
@@ -88,25 +83,20 @@ impl Elect {
             Suspend::PresumedLost => OnSuspend::UntilPresumedLost,
             Suspend::Expired => OnSuspend::UntilExpired,
         };
-        session::run(options, |session| {
+        in_session(options, |session| {
             self.run.warn_of_long_grace(&session.client, &self.path);
             let latch = LeaderLatch::new(&session.client, &self.path).about(&self.path)?;
             let id = self.id.as_deref().unwrap_or_default();
             let candidacy = latch.layout(layout).on_suspend(on_suspend).data(id.as_bytes()).campaign();
             loop {
                 let term = self.wait_for_term(&candidacy)?;
-                let (status, loss) = self.run.run(
-                    options,
-                    &held_node(&self.path, &term),
-                    lost(&session.client, &self.path, &candidacy, &term),
-                )?;
+                let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
+                let lost = lost(&session.client, &self.path, &candidacy, &term);
+                let ending = self.run.run(options, &session.client, &held_node, lost)?;
                 candidacy.relinquish(&term);
-                let code = platform::exit_code(status);
-                let loss = loss.filter(|_| self.run.is_ended_by_loss());
-                match loss {
-                    Some(_) | None if self.again && (loss.is_some() || code == 0) => {}
-                    Some(why) => return Err(Failure::new(Exit::Lost, why).about(&self.path)),
-                    None => return Err(Failure::Silent(code)),
+                let may_repeat = matches!(ending, Ending::Exited(0) | Ending::Lost(_));
+                if !self.again || !may_repeat || child::forwarded().is_some() {
+                    return Err(ending.into_failure(&self.path));
                 }
             }
         })
@@ -124,13 +114,10 @@ impl Elect {
     }
 }
 
-fn held_node<'a>(path: &'a str, term: &'a Term) -> HeldNode<'a> {
-    note(format_args!("zk: {path}: elected"));
-    HeldNode { path, node: term.path(), token: term.fencing_token() }
-}
-
-/// Waits until the term has ended, and returns the reason.
+/// Waits until the term has ended, and returns the reason. Prints that it has begun.
 async fn lost(client: &Client, path: &str, candidacy: &Candidate, term: &Term) -> String {
+    // Not before the command starts: the term could end while this note waits for standard error.
+    note(format_args!("zk: {path}: elected"));
     let loss = candidacy.lost(term).await;
     if matches!(loss, LeadershipLoss::Suspended | LeadershipLoss::Presumed | LeadershipLoss::SessionOver) {
         session::print_why_lost(client, path);

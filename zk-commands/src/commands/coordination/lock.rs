@@ -31,10 +31,9 @@ The command's environment:
                     to other systems, which can then refuse lower numbers
   ZK_SERVERS        as --servers, so that \"zk\" in the command uses them too
 
-Signals: SIGINT and SIGTERM are forwarded to the command. Unless standard input is a terminal, its \
-children get them too. After such a signal, and when the lock is lost, zk kills the processes that \
-the command has started and that outlast --grace. If zk itself is killed by SIGKILL, the command \
-continues.
+Signals: SIGINT and SIGTERM are forwarded to the command and its children. After such a signal, after \
+any that ends the command, and when the lock is lost, zk kills the processes that the command has \
+started and that outlast --grace. If zk itself is killed by SIGKILL, the command continues.
 
 When the connection is lost, the command continues until the session may have expired. That is a \
 quarter of the session timeout before the server can give the lock to another client. So with a \
@@ -89,11 +88,7 @@ enum Layout {
 
 impl Lock {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        self.run_in_session(options).map_err(Failure::of_zk_itself)
-    }
-
-    fn run_in_session(self, options: &Options) -> Result<(), Failure> {
-        session::run(options, |session| {
+        in_session(options, |session| {
             if self.show {
                 return show(session, &self.path);
             }
@@ -117,17 +112,21 @@ impl Lock {
             };
             let (node, token) = (held.path().to_owned(), held.fencing_token());
             let held_node = HeldNode { path: &self.path, node: &node, token };
-            let outcome = self.run.run(options, &held_node, lost(&session.client, &held, &self.path));
+            let ending = self.run.run(options, &session.client, &held_node, lost(&session.client, &held, &self.path));
             if !matches!(held.release().wait_timeout(session.request_timeout), Ok(Ok(()))) {
                 note(format_args!("zk: {}: the lock will be released when the session ends, at the latest", self.path));
             }
-            let (status, loss) = outcome?;
-            match loss.filter(|_| self.run.is_ended_by_loss()) {
-                Some(why) => Err(Failure::new(Exit::Lost, why).about(&self.path)),
-                None => Err(Failure::Silent(platform::exit_code(status))),
-            }
+            Err(ending?.into_failure(&self.path))
         })
     }
+}
+
+/// Runs `lock` or `elect`. Their own failures get an exit code that is not one of the command's.
+pub(super) fn in_session(
+    options: &Options,
+    work: impl FnOnce(&mut Session) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    session::run(options, work).map_err(Failure::of_zk_itself)
 }
 
 /// Prints the holder of a lock, and then the waiting clients.

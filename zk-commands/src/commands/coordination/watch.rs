@@ -99,6 +99,7 @@ impl Watch {
         command.env("ZK_EVENT", &*event.name).env("ZK_PATH", &event.path);
         command.env("ZK_ZXID", event.zxid.as_deref().unwrap_or_default());
         let code = platform::exit_code(child::run(command)?);
+        interrupt::check_forwarded()?;
         match code {
             0 => {}
             // The command has received the signal that ends both.

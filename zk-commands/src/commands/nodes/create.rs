@@ -37,8 +37,8 @@ pub(crate) struct Set {
     #[arg(long, value_name = "N")]
     version: Option<i32>,
 
-    /// Accept empty standard input. Without this option, empty input is an error, because the
-    /// command before the pipe may have failed
+    /// Accept empty input from standard input or a pipe. Without this option, that is an error,
+    /// because the command before the pipe may have failed
     #[arg(long)]
     allow_empty: bool,
 
@@ -48,13 +48,13 @@ pub(crate) struct Set {
 
 impl Set {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        let is_input = self.data.is_standard_input();
+        let pipe = self.data.pipe();
         let Some(data) = self.data.read(self.gzip.limit(options))? else {
             return Err(Failure::usage("no data: give it as an argument, with -f FILE, or \"-\" for standard input"));
         };
-        if is_input && data.is_empty() && !self.allow_empty {
+        if let Some(pipe) = pipe.filter(|_| data.is_empty() && !self.allow_empty) {
             let message = "it was empty, so the node was not changed (--allow-empty empties it)";
-            return Err(Failure::new(Exit::Other, message).about("standard input"));
+            return Err(Failure::new(Exit::Other, message).about(pipe));
         }
         let data = self.gzip.pack(data)?;
         session::run(options, |session| {
@@ -140,6 +140,12 @@ impl Kind {
 impl Create {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         check_hashes(&self.acl)?;
+        if self.ephemeral && session::is_shared() && options.needs_own_session() {
+            return Err(Failure::usage(
+                "the options of this line need another session, which would end with the line and take the node \
+                 away: give them to \"zk shell\", or use addauth",
+            ));
+        }
         // Checked first, because the parent process may close the pipe soon.
         let ends_with_input = !self.data.is_standard_input() && platform::is_input_pipe_open();
         let data = self.data.read(node_limit(options))?.unwrap_or_default();
@@ -164,8 +170,12 @@ impl Create {
                 }
                 created => created.about(create.path)?,
             };
-            session.output.result(|| json!({ "path": path, "stat": json::stat(&stat) }), || path.clone())?;
-            if self.ephemeral { hold::hold(session, &path, ends_with_input) } else { Ok(()) }
+            let printed = session.output.result(|| json!({ "path": path, "stat": json::stat(&stat) }), || path.clone());
+            if !self.ephemeral {
+                return printed;
+            }
+            printed.or_else(Failure::unless_closed_pipe)?;
+            hold::hold(session, &path, stat.ephemeral_owner, ends_with_input)
         })
     }
 }

@@ -1,20 +1,49 @@
 //! Keeps a session open for an ephemeral node, for `create -e`.
 
-use std::{io, thread};
+use std::{cell::RefCell, io, thread};
 
-use zk_proto::session::{End, State};
+use zk_proto::{
+    SessionId,
+    client::Error,
+    session::{End, State},
+};
 
 use crate::{
-    failure::{Exit, Failure},
+    failure::{About, Exit, Failure, ReadError},
     note::note,
     runtime::Wait,
     session::{self, Session},
 };
 
+thread_local! {
+    /// The first ephemeral node of the shell, with its session.
+    static SHELL_NODE: RefCell<Option<(String, SessionId)>> = const { RefCell::new(None) };
+}
+
+/// Fails if the shell has created an ephemeral node in a session that has expired since. The client
+/// then starts another session, in which a script would go on without its node.
+pub(crate) fn check_shell_session(session: &Session) -> Result<(), Failure> {
+    let Some((path, owner)) = SHELL_NODE.with_borrow(Clone::clone) else { return Ok(()) };
+    // Asks the server, because this process may have been stopped for longer than the session lasts.
+    match session.read(session.without_chroot.sync("/").in_session(owner)) {
+        Ok(_) | Err(ReadError(Error::Ended { end: End::Closed, .. })) => Ok(()),
+        Err(ReadError(Error::SessionChanged | Error::Ended { end: End::Expired, .. })) => {
+            Err(gone(session, &path, End::Expired))
+        }
+        Err(error) => Err(error).about(path),
+    }
+}
+
+fn gone(session: &Session, path: &str, end: End) -> Failure {
+    let why = session::why_lost(&session.client);
+    Failure::new(Exit::Connection, format_args!("the session has ended ({end}), and the node is gone{why}")).about(path)
+}
+
 /// Waits until the session should end, and prints changes of its state.
-pub(crate) fn hold(session: &mut Session, path: &str, ends_with_input: bool) -> Result<(), Failure> {
-    session.output.flush()?;
+pub(crate) fn hold(session: &mut Session, path: &str, owner: SessionId, ends_with_input: bool) -> Result<(), Failure> {
+    session.output.flush().or_else(Failure::unless_closed_pipe)?;
     if session::is_shared() {
+        SHELL_NODE.with_borrow_mut(|node| _ = node.get_or_insert((path.into(), owner)));
         note(format_args!("zk: {path} is there until this shell ends"));
         return Ok(());
     }
@@ -46,11 +75,7 @@ pub(crate) fn hold(session: &mut Session, path: &str, ends_with_input: bool) -> 
             }
             State::PresumedLost => note(format_args!("zk: still cut off, {path} may be gone")),
             State::Ended(End::Closed) => {}
-            State::Ended(end) => {
-                let why = session::why_lost(&session.client);
-                let message = format_args!("the session has ended ({end}), and the node is gone{why}");
-                return Err(Failure::new(Exit::Connection, message).about(path));
-            }
+            State::Ended(end) => return Err(gone(session, path, end)),
         }
     }
     Ok(())

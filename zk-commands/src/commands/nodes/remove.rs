@@ -170,5 +170,5 @@ fn delete_all(session: &mut Session, path: &str) -> Result<(), Failure> {
     let mut progress = Progress::of_walk("deleting", session, path);
     let deleted = Deletion::new(session, &mut progress).run(path)?;
     drop(progress);
-    session.output.result_in_json(|| json!({ "path": path, "deleted": deleted }))
+    session.output.result_in_json(|| json!({ "path": path, "deleted": deleted })).or_else(Failure::unless_closed_pipe)
 }

@@ -100,3 +100,38 @@ fn a_grace_period_that_outlasts_the_session_gets_a_warning() {
     zk.ok("--session-timeout 8s lock /a --grace 1s -- true");
     zk.ok("--session-timeout 8s lock /a --grace 3s --on-loss warn -- true");
 }
+
+#[test]
+fn workers_have_ended_after_a_kill_of_the_command_and_after_a_second_signal() {
+    let (_server, zk) = in_memory();
+    let line = format!("lock /a --grace 500ms -- sh {}", job("job-killed", "echo $$; WORKER &"));
+    for is_killed in [true, false] {
+        let mut running = zk.start(&line);
+        let (command, (worker, _)) = (running.line(), worker_and_node(&mut running));
+
+        if is_killed {
+            crate::support::send_signal(&command, "KILL");
+        } else {
+            running.signal("TERM");
+            wait_until(|| fs::metadata(format!("/proc/{command}")).is_err());
+            running.signal("TERM");
+        }
+
+        assert!(!running.child.wait().unwrap().success());
+        assert!(!is_running(&worker), "killed: {is_killed}");
+    }
+}
+
+// The terminal sends Ctrl-Z to one process group, and lets only that group read.
+#[test]
+fn at_a_terminal_a_command_with_other_input_stays_in_the_foreground() {
+    let (_server, zk) = in_memory();
+    let groups = "cut -d' ' -f5 /proc/$$/stat /proc/$PPID/stat | uniq | wc -l";
+    let script = file("prompt", format!("read answer </dev/tty; echo $answer in $({groups}) group").as_bytes());
+    let mut running = on_terminal(&zk, &format!("lock /a -- sh {script} </dev/null"));
+
+    running.stdin.as_mut().unwrap().write_all(b"yes\n").unwrap();
+
+    let shown = std::io::read_to_string(running.stdout.take().unwrap()).unwrap();
+    assert!(shown.contains("yes in 1 group"), "{shown}");
+}

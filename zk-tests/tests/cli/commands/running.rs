@@ -309,3 +309,58 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
         assert!(holder.end().0.success() || waiter.end().0.success());
     });
 }
+
+#[test]
+fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
+    let (server, zk) = in_memory();
+    let mut running = start(&zk, "lock /a", &format!("timeout 0.2 cat /dev/zero >&2; {OBEDIENT}"));
+    running.line();
+
+    server.expire_sessions();
+
+    assert_eq!(running.line(), "asked");
+}
+
+#[test]
+fn a_lock_that_was_lost_while_zk_was_stopped_is_reported_although_the_command_has_ended() {
+    let (server, zk) = in_memory();
+    let mut running = start(&zk, "--session-timeout 2s lock /a --grace 100ms", PATIENT);
+    running.line();
+
+    running.signal("STOP");
+    drop(running.stdin.take());
+    wait_until(|| server.sessions().is_empty());
+    running.signal("CONT");
+
+    assert_eq!(end(running).0, Some(121));
+}
+
+#[test]
+fn nothing_more_runs_after_a_signal_that_the_command_has_handled() {
+    let script = file("graceful", b"trap 'exit 0' TERM; echo begun; sleep 60 & wait");
+    for (line, input, code) in [
+        (format!("elect /a --again -- sh {script}"), String::new(), 0),
+        (format!("watch /w -- sh {script}"), String::new(), 143),
+        ("shell --keep-going".into(), format!("lock /a -- sh {script}\ncreate /after\n"), 143),
+    ] {
+        let (server, zk) = in_memory();
+        let mut running = zk.start(&line);
+        std::io::Write::write_all(running.stdin.as_mut().unwrap(), input.as_bytes()).unwrap();
+        if line.starts_with("watch") {
+            wait_until(|| !server.watches().is_empty());
+            zk.ok("create /w");
+        }
+        assert_eq!(running.line(), "begun");
+
+        running.signal("TERM");
+
+        assert_eq!((running.line().as_str(), running.end().0.code()), ("", Some(code)), "{line}");
+    }
+}
+
+#[test]
+fn the_exit_code_is_known_although_the_parent_ignores_sigchld() {
+    let (_server, zk) = in_memory();
+
+    zk.in_shell("trap '' CHLD; exec zk lock /a -- false").fails(1, &[]);
+}

@@ -48,7 +48,9 @@ fn each_line_of_a_pipe_runs_as_it_arrives_and_no_command_takes_the_next() {
     let mut shell = zk.start("shell");
     let mut input = shell.stdin.take().unwrap();
 
-    for (line, printed) in [("ls\r", "zookeeper"), ("\ncreate /a -\n", "/a"), ("create /b\n", "/b")] {
+    for (line, printed) in
+        [("ls\r", "zookeeper"), ("\nlock /a -- sh -c 'cat; echo ended'\n", "ended"), ("create /b\n", "/b")]
+    {
         input.write_all(line.as_bytes()).unwrap();
         assert_eq!(shell.line(), printed);
     }
@@ -95,6 +97,9 @@ fn each_kind_of_failure_names_its_line() {
         ("get /a --colour", 2, "unexpected argument '--colour'"),
         ("set /a 'open", 2, "a quote is not closed"),
         ("connect other:2181", 2, "a shell has one session"),
+        ("multi -", 2, "a line of a script cannot read standard input"),
+        ("create /c -", 2, "a line of a script cannot read standard input"),
+        ("create -e --auth digest:a:b /c", 2, "the options of this line need another session"),
         ("diff /a /b", 4, "the command ended with exit code 4"),
         ("lock /lock -- false", 1, "the command ended with exit code 1"),
     ] {
@@ -181,4 +186,21 @@ fn a_short_s_with_servers_keeps_its_meaning_and_no_message_has_a_secret() {
         let outcome = zk.run_with("shell", line);
         assert!(outcome.code != Some(0) && !outcome.stderr.contains("swordfish"), "{outcome}");
     }
+}
+
+#[test]
+fn a_script_ends_when_the_session_of_its_ephemeral_node_has_expired() {
+    let (server, zk) = in_memory();
+    let mut shell = zk.start("shell --keep-going");
+    let mut input = shell.stdin.take().unwrap();
+    input.write_all(b"create -e /me\npwd\n").unwrap();
+    assert_eq!([shell.line(), shell.line()], ["/me", "/"]);
+
+    server.expire_sessions();
+    crate::support::wait_until(|| !server.sessions().is_empty());
+    input.write_all(b"create /after\n").unwrap();
+
+    let (status, said) = shell.end();
+    assert!(status.code() == Some(6) && said.contains("line 3: /me: the session has ended"), "{said}");
+    assert!(server.get("/after").is_none());
 }

@@ -107,3 +107,26 @@ fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
     assert_eq!((piped.code, piped.stderr.as_str()), (Some(0), ""));
     assert!(server.get("/t").is_none() && server.get("/u").is_none());
 }
+
+#[test]
+fn a_closed_output_hides_no_error_and_ends_no_work() {
+    let (server, zk) = in_memory();
+    // Their results do not fit into the buffer of the output.
+    let trees: Vec<_> = (0..20).map(|number| format!("/{number:01000}")).collect();
+    zk.run_with("multi", trees.iter().map(|tree| format!("create {tree}\n")).collect::<Vec<_>>().concat()).ok();
+    let without_reader = |line: &str| {
+        let (output, _) = std::os::unix::net::UnixStream::pair().unwrap();
+        let mut command = zk.command(&line.split(' ').collect::<Vec<_>>());
+        command.stdout(std::os::fd::OwnedFd::from(output)).stderr(Stdio::piped()).spawn().unwrap()
+    };
+
+    let removed = without_reader(&format!("--json rm -r /none {}", trees.join(" "))).wait().unwrap();
+    assert_eq!((removed.code(), server.children("/").unwrap().len()), (Some(3), 1));
+
+    let mut holder = without_reader("create -e /me");
+    let said = std::io::BufRead::lines(std::io::BufReader::new(holder.stderr.take().unwrap()));
+    let holds = said.map_while(Result::ok).any(|line| line == "zk: /me is there until Ctrl-C");
+    holder.kill().unwrap();
+    holder.wait().unwrap();
+    assert!(holds);
+}
