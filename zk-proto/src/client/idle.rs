@@ -58,7 +58,6 @@ impl Idling {
 
 impl ClientState {
     /// Accounts for the heartbeats that were skipped until now, if any are.
-    #[cold]
     pub(super) fn note_skipped_heartbeats(&mut self) {
         let Some(skipping) = &mut self.skipping else { return };
         let (count, last) = self.session.skip_heartbeats((skipping.clock)());

@@ -76,6 +76,7 @@ mod exports;
 #[cfg(feature = "recipes")]
 mod for_recipes;
 mod handle;
+#[cfg(feature = "test-hooks")]
 mod idle;
 mod inspect;
 #[cfg(all(test, zk_shuttle))]
@@ -110,6 +111,7 @@ pub use driver::{DedicatedThread, DialError, Driver, OffersThread, OwnThread, as
 pub(crate) use end_hook::EndHook;
 pub use error::{ConnectFailure, Error};
 pub use handle::Client;
+#[cfg(feature = "test-hooks")]
 #[doc(hidden)]
 pub use idle::Idling;
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! Decides when recipes check for withheld events, and limits how often all of a client's do.
+//! The timers of recipes: when they check for withheld events, and when holders give up.
 
 use core::time::Duration;
 
@@ -19,6 +19,16 @@ struct Rate {
 }
 
 impl Client {
+    /// Waits until the session [lapses](crate::Session::lapses_at).
+    pub(crate) fn lapse(&self) -> Sleep {
+        Sleep::new(&self.session_ref.shared, When::Lapse)
+    }
+
+    pub(crate) fn has_lapsed(&self) -> bool {
+        let state = self.session_ref.shared.lock();
+        state.session.lapses_at().is_some_and(|at| at <= state.now())
+    }
+
     /// Returns the pause before a recipe's next check, or `None` if checks are turned off. It is
     /// random, so that clients which one event has woken do not check together. A test cluster
     /// holds it back if `may_be_held`, until its server can withhold an event.

@@ -40,6 +40,14 @@ impl<T, W: Clone> Session<T, W> {
         self.last_confirmed.map(|last_confirmed| timing::valid_until(&self.config, timeout, last_confirmed))
     }
 
+    /// Returns when holders stop relying on a session that is connected, unless the server answers
+    /// a later message first: bytes that keep arriving do not show that the server hears the
+    /// client. It is [`valid_until`](Self::valid_until), but leaves time for a heartbeat's reply.
+    #[cfg(feature = "client")]
+    pub(crate) fn lapses_at(&self) -> Option<Instant> {
+        Some(self.valid_until()?.max(self.last_confirmed? + self.timeout() / 2))
+    }
+
     /// Returns a ticket to resume the session elsewhere, or `None` if there is no session yet.
     pub fn session_ticket(&self) -> Option<SessionTicket> {
         Identity::resumable(self.identity.as_ref()).map(|identity| SessionTicket {

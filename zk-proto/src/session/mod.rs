@@ -72,7 +72,7 @@ mod ephemerals;
 mod error;
 mod event;
 mod frames;
-#[cfg(feature = "client")]
+#[cfg(feature = "test-hooks")]
 mod idle;
 mod input;
 mod inspect;

@@ -74,6 +74,7 @@ impl DriverCore {
         move |error| shared.lock().start_failure = Some(format!("the client cannot start: {error}").into())
     }
 
+    #[cfg(feature = "test-hooks")]
     pub(crate) fn idling(&self) -> crate::client::Idling {
         crate::client::Idling(Arc::downgrade(&self.shared))
     }

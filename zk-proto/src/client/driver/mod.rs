@@ -96,6 +96,7 @@ impl Driver {
         self.core().failure_reporter()
     }
 
+    #[cfg(feature = "test-hooks")]
     #[doc(hidden)]
     pub fn idling(&self) -> super::Idling {
         self.core().idling()

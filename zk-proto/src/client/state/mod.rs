@@ -93,6 +93,8 @@ pub(crate) struct ClientState {
     pub(super) recipe_failures: super::for_recipes::FailureCounts,
     #[cfg(feature = "recipes")]
     pub(super) shared_values: super::shared_values::SharedValues,
+    /// How often the list of servers was replaced.
+    pub(crate) lists_set: u64,
     /// Why the last attempt with each server failed.
     pub(crate) failures: Vec<(Server, String)>,
     /// Why the system could not start the driver.
@@ -100,8 +102,10 @@ pub(crate) struct ClientState {
     /// The waker of a `connect` that is to fail after the first round over the servers.
     pub(crate) round_waker: Option<Waker>,
     pub(crate) phase: Phase,
-    /// Set by tests in virtual time only: see [`Idling`](super::Idling).
+    /// Set by tests in virtual time only: see `Idling`.
+    #[cfg(feature = "recipes")]
     pub(super) holds_rechecks: bool,
+    #[cfg(feature = "test-hooks")]
     pub(super) skipping: Option<Box<super::idle::Skipping>>,
     pub(crate) on_expiry: OnExpiry,
     /// The driver's waker, while the driver sleeps.
@@ -151,11 +155,14 @@ impl ClientState {
             tls: None,
             #[cfg(feature = "recipes")]
             recipe_failures: Default::default(),
+            lists_set: 0,
             failures: Vec::new(),
             start_failure: None,
             round_waker: None,
             phase: Phase::Open,
+            #[cfg(feature = "recipes")]
             holds_rechecks: false,
+            #[cfg(feature = "test-hooks")]
             skipping: None,
             on_expiry,
             driver: None,
@@ -311,6 +318,9 @@ impl ClientState {
 
     /// Fires the timers and session deadlines that are due.
     pub(crate) fn handle_timeout(&mut self, wakes: &mut DeferredWakes) {
+        if self.awaited_lapse().is_some_and(|at| at <= self.now) {
+            self.timers.lapse(self.now);
+        }
         self.timers.handle(self.now, wakes);
         self.handle_drain_timeout();
         self.session.handle_timeout(self.now);
@@ -318,9 +328,15 @@ impl ClientState {
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        session::earliest([self.session.poll_timeout(), self.timers.deadline(self.now), self.drain_deadline()])
+        let timers = self.timers.deadline(self.now);
+        session::earliest([self.session.poll_timeout(), timers, self.awaited_lapse(), self.drain_deadline()])
     }
 
+    fn awaited_lapse(&self) -> Option<Instant> {
+        if self.timers.awaits_lapse() { self.session.lapses_at() } else { None }
+    }
+
+    #[cfg(feature = "test-hooks")]
     pub(super) fn deadline_without_heartbeats(&self) -> Option<Instant> {
         session::earliest([self.session.deadline::<false>(), self.timers.deadline(self.now), self.drain_deadline()])
     }

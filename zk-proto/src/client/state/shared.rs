@@ -36,10 +36,13 @@ impl Shared {
     pub(crate) fn lock(&self) -> MutexGuard<'_, ClientState> {
         // Only a caller's own code can panic here. A `Request` that panics loses that request
         // alone.
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        if inner.skipping.is_some() {
+        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        #[cfg(feature = "test-hooks")]
+        let inner = {
+            let mut inner = inner;
             inner.note_skipped_heartbeats();
-        }
+            inner
+        };
         inner
     }
 

@@ -26,6 +26,8 @@ struct Table {
     turns: BTreeMap<u64, Key>,
     /// The timers that share one place in `turns`, in their order. Only the first one is there.
     sharing: BTreeMap<u64, Key>,
+    /// The timers that wait for the session to lapse.
+    lapsing: BTreeSet<Key>,
 }
 
 #[derive(Debug)]
@@ -52,6 +54,9 @@ pub(crate) enum When {
     /// This long after [`release`](Timers::release).
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only rechecks of recipes are held"))]
     Held(Duration),
+    /// When the session [lapses](crate::Session::lapses_at), which each reply postpones.
+    #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only guards of recipes wait for it"))]
+    Lapse,
     /// At this time.
     At(Instant),
     /// It has fired.
@@ -75,12 +80,25 @@ impl Timers {
             When::InTurn(_) => table.line_up(key),
             When::InSharedTurn(_) => table.pass_shared_place(),
             When::At(at) => _ = table.running.insert((at, key)),
+            When::Lapse => _ = table.lapsing.insert(key),
             When::Held(_) | When::Fired => {}
         }
         key
     }
 
+    /// Returns whether a timer waits for the session to lapse.
+    pub(crate) fn awaits_lapse(&self) -> bool {
+        self.0.as_ref().is_some_and(|table| !table.lapsing.is_empty())
+    }
+
+    /// Makes the timers due that wait for the session to lapse.
+    pub(crate) fn lapse(&mut self, now: Instant) {
+        let Some(table) = &mut self.0 else { return };
+        table.running.extend(core::mem::take(&mut table.lapsing).into_iter().map(|key| (now, key)));
+    }
+
     /// Starts the timers that are held.
+    #[cfg(feature = "test-hooks")]
     pub(crate) fn release(&mut self) {
         let Some(table) = &mut self.0 else { return };
         for (key, timer) in table.slots.iter_mut() {
@@ -98,7 +116,7 @@ impl Timers {
                 duration
             }
             Some(When::At(at)) => at.saturating_since(now),
-            Some(When::Fired) | None => Duration::ZERO,
+            Some(When::Lapse | When::Fired) | None => Duration::ZERO,
         }
     }
 
@@ -116,6 +134,7 @@ impl Timers {
         if let When::At(at) = timer.when {
             table.running.remove(&(at, key));
         }
+        table.lapsing.remove(&key);
         table.end_turn(timer.turn, timer.share);
         wakes.discard(timer.waker);
         if table.slots.len() == 0 {

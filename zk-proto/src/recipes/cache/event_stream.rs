@@ -9,6 +9,7 @@ use std::future::poll_fn;
 use futures_core::Stream;
 
 use super::shared::{CacheState, Shared, events::CacheEvent};
+use crate::recipes::support::wakers::Wait;
 
 /// The events of a cache, as a stream: first all current nodes, as [`Added`](CacheEvent::Added),
 /// then all changes.
@@ -21,12 +22,13 @@ use super::shared::{CacheState, Shared, events::CacheEvent};
 pub struct CacheEvents {
     shared: Shared,
     reader: u64,
+    wait: Wait,
 }
 
 impl CacheEvents {
     pub(super) fn new(shared: &Shared) -> Self {
         let reader = shared.with(CacheState::add_reader);
-        Self { shared: shared.clone(), reader }
+        Self { shared: shared.clone(), reader, wait: shared.wait() }
     }
 
     /// Waits for the next event. `None` when no more follow. The future may be dropped at any
@@ -40,7 +42,8 @@ impl Stream for CacheEvents {
     type Item = CacheEvent;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<CacheEvent>> {
-        self.shared.poll_find_or_end(cx, |known| known.next_event(self.reader))
+        let Self { shared, reader, wait } = self.get_mut();
+        shared.poll_find_or_end(wait, cx, |known| known.next_event(*reader))
     }
 }
 

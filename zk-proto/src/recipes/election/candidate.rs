@@ -18,6 +18,7 @@ use super::{
 use crate::{
     Instant,
     client::{Call, Client, Error},
+    code::ErrorCode,
     request::{Multi, OpResult},
     session::{End, Sent},
 };
@@ -148,7 +149,7 @@ impl Candidate {
     /// a [multi](crate::client::Client::multi) with a [check](Term::check) of the leader's node, in
     /// its session.
     ///
-    /// When the term is over, the call fails with [`NoNode`](crate::code::ErrorCode::NoNode) for
+    /// When the term is over, the call fails with [`NoNode`](ErrorCode::NoNode) for
     /// the first operation, or with [`Error::SessionChanged`].
     pub fn transaction<'a>(&'a self, term: &'a Term) -> Call<'a, Multi<'a>, Vec<OpResult>> {
         self.fenced(term).for_caller()
@@ -170,9 +171,13 @@ impl Candidate {
     ///
     /// # Errors
     ///
-    /// Those of the server; [`NoNode`](crate::code::ErrorCode::NoNode) or [`Error::SessionChanged`]
+    /// Those of the server; [`NoNode`](ErrorCode::NoNode) or [`Error::SessionChanged`]
     /// when the term is over.
     pub async fn proclaim(&self, term: &Term, data: &[u8]) -> Result<(), Error> {
+        // A later leader's node may have the same name.
+        if !self.status.may_have_node(term) {
+            return Err(Error::Server(ErrorCode::NoNode));
+        }
         // No other client writes to this node, so a repeated write does no harm.
         let write = || self.client().set_data(term.path(), data).in_session(term.session());
         self.client().limit_call(repeat_in_session(self.client(), write)).await.map(|_| ())

@@ -72,7 +72,7 @@ impl LockGuard {
         // The caller may have polled its future long after the reply.
         let lock_status = match own.client().state() {
             _ if own.client().session() != Some(own.session()) => LockStatus::Lost(Loss::SessionOver),
-            State::Connected { read_only: false, .. } => lock_status,
+            State::Connected { read_only: false, .. } if !own.client().has_lapsed() => lock_status,
             State::Suspended { valid_until, .. } => LockStatus::InDoubt { valid_until },
             _ => LockStatus::InDoubt { valid_until: own.client().driver_time() },
         };
@@ -169,7 +169,7 @@ impl LockGuard {
     pub fn check(&self) -> Op<'_> {
         match self.status() {
             LockStatus::Lost(Loss::Removed) => failing_check(),
-            LockStatus::Lost(Loss::SessionOver) if self.own().has_shared_name() => failing_check(),
+            LockStatus::Lost(_) if self.own().has_shared_name() => failing_check(),
             _ => Op::Check { path: self.path(), version: Version::Any },
         }
     }

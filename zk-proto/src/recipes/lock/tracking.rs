@@ -54,8 +54,8 @@ pub enum LockStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Loss {
-    /// The client reached no server before the session could expire. The server may still count the
-    /// lock as held.
+    /// No server answered before the session could expire. The server may still count the lock as
+    /// held.
     Presumed,
     /// The session is over, or the client has ended: it was closed or detached, its authentication
     /// has failed, or its driver was dropped. The server deletes the node with the session.
@@ -208,6 +208,8 @@ enum Event {
     /// The node has changed, or the next read is due.
     Outdated,
     Late,
+    /// The connection is open, but the server has answered nothing recent.
+    Lapsed,
     SessionOver,
 }
 
@@ -293,10 +295,16 @@ impl Tracker {
         let dropped = pin!(self.published.unwanted());
         // Returns when the client is about to close, so that closing does not wait for this task.
         let state = pin!(states.next_while_open());
-        match select(pin!(select(dropped, state)), pin!(awaited.event())).await {
+        let lapse = pin!(async {
+            if matches!(self.published.get().lock_status, LockStatus::Lost(_)) {
+                return pending().await;
+            }
+            self.client.lapse().await.map_or(Event::SessionOver, |()| Event::Lapsed)
+        });
+        match select(pin!(select(dropped, state)), pin!(select(pin!(awaited.event()), lapse))).await {
             Either::First(Either::First(())) => Event::Dropped,
             Either::First(Either::Second(state)) => state.map_or(Event::SessionOver, Event::State),
-            Either::Second(event) => event,
+            Either::Second(Either::First(event) | Either::Second(event)) => event,
         }
     }
 
@@ -314,6 +322,8 @@ impl Tracker {
                 self.publish(LockStatus::Lost(Loss::Presumed));
                 (self.after_presumed_loss == AfterPresumedLoss::Continue).then_some(Awaited::Nothing)
             }
+            Event::Lapsed => self.lapse(),
+            Event::Read(Ok(NodeState::Watched { .. } | NodeState::Listed)) if self.client.has_lapsed() => self.lapse(),
             Event::State(State::Connected { session, read_only: true, .. }) if session == self.node.session => {
                 // A read-only server has no quorum: the others may expire the session without its
                 // knowledge.
@@ -347,6 +357,11 @@ impl Tracker {
                 }
             },
         }
+    }
+
+    fn lapse(&mut self) -> Option<Awaited> {
+        self.publish(LockStatus::Lost(Loss::Presumed));
+        (self.after_presumed_loss == AfterPresumedLoss::Continue).then(|| self.retry())
     }
 
     /// Puts the lock in doubt from the second refusal in a row on. A retry follows the first within

@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc};
 use super::{
     super::{
         futures::{Either, select},
-        lock::{LockGuard, Loss},
+        lock::{LockGuard, LockStatus, Loss},
     },
     status::{Acquired, EndReason, SharedStatus},
 };
@@ -76,7 +76,13 @@ impl Partition {
     /// As [`LockGuard::release`].
     pub async fn release(self) -> Result<(), Error> {
         let Self { acquired: Acquired { held, return_signal }, client, .. } = self;
-        let released = client.limit_call(held.release()).await;
+        let released = match held.status() {
+            LockStatus::Held | LockStatus::InDoubt { .. } => client.limit_call(held.release()).await,
+            LockStatus::Lost(_) => {
+                drop(held);
+                Ok(())
+            }
+        };
         drop((return_signal, client));
         released
     }

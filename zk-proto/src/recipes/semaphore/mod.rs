@@ -181,7 +181,9 @@ impl Semaphore {
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire), and when the semaphore has fewer than `count` leases in all.
+    /// As [`acquire`](Self::acquire), and when `count` is above a [fixed](Maximum::Fixed) maximum.
+    /// Above a [`Maximum::Node`], the call waits until that number is raised, and all later calls
+    /// wait behind it.
     pub async fn acquire_many(&self, count: u32) -> Result<Vec<Lease>, SemaphoreError> {
         match self.take_some(count, WhenBusy::Wait).await? {
             Some(leases) => Ok(leases),
@@ -189,7 +191,8 @@ impl Semaphore {
         }
     }
 
-    /// Takes a lease if one is free and no other client waits for one. `None` otherwise.
+    /// Takes a lease if one is free, and no other call waits for one or is taking one at this
+    /// moment. `None` otherwise.
     ///
     /// # Errors
     ///
@@ -198,7 +201,7 @@ impl Semaphore {
         Ok(self.try_acquire_many(1).await?.and_then(|mut leases| leases.pop()))
     }
 
-    /// Takes `count` leases if they are free and no other client waits for one. `None` otherwise.
+    /// Takes `count` leases or none, as [`try_acquire`](Self::try_acquire) does.
     ///
     /// # Errors
     ///

@@ -120,6 +120,10 @@ impl Semaphore {
         let taken = self.take_turn(session, &turn.own, count, when_busy).await?;
         // The deletion fires the watch of the turn. Dropping it earlier would cost a request.
         turn.own.delete().await?;
+        // The deletion also succeeds when the session is over.
+        if self.contenders.client.session() != Some(session) {
+            return Err(Error::SessionChanged.into());
+        }
         Ok(taken)
     }
 

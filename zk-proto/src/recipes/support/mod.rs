@@ -65,3 +65,4 @@ pub(super) mod retry;
 pub(super) mod revision;
 pub(super) mod search;
 pub(super) mod session;
+pub(super) mod wakers;

@@ -11,6 +11,7 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
+use super::wakers::{Wait, Wakers};
 use crate::client::{Client, EndHook};
 
 /// What a background task knows about the server.
@@ -33,8 +34,8 @@ pub(crate) fn publish<T: Status + Send + 'static>(client: &Client, value: T) -> 
 
 /// As [`publish`], for a status that only the end of its publisher ends.
 pub(crate) fn promise<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
-    let slot = Slot { value, end: T::end, is_over: false, is_wanted: true, readers: Vec::new(), publisher: None };
-    let observable = Observable(Arc::new(Shared(Mutex::new(slot))));
+    let slot = Slot { value, end: T::end, is_over: false, is_wanted: true, publisher: None };
+    let observable = Observable(Arc::new(Shared { slot: Mutex::new(slot), readers: Arc::default() }));
     (Publisher(observable.clone(), None), Subscription(observable))
 }
 
@@ -44,7 +45,10 @@ pub(crate) fn promise<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
 pub(crate) struct Observable<T>(Arc<Shared<T>>);
 
 #[derive(Debug)]
-struct Shared<T>(Mutex<Slot<T>>);
+struct Shared<T> {
+    slot: Mutex<Slot<T>>,
+    readers: Arc<Wakers>,
+}
 
 /// The client wakes it when it ends.
 impl<T> Wake for Shared<T> {
@@ -70,7 +74,6 @@ struct Slot<T> {
     is_over: bool,
     /// Whether the subscription exists.
     is_wanted: bool,
-    readers: Vec<Waker>,
     publisher: Option<Waker>,
 }
 
@@ -82,7 +85,7 @@ impl<T> Clone for Observable<T> {
 
 impl<T> Observable<T> {
     fn slot(&self) -> MutexGuard<'_, Slot<T>> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn get(&self) -> T
@@ -117,34 +120,38 @@ impl<T> Observable<T> {
     }
 
     fn update_slot(&self, change: impl FnOnce(&mut Slot<T>) -> bool) {
-        let readers = {
-            let mut slot = self.slot();
-            if !change(&mut slot) {
-                return;
-            }
-            std::mem::take(&mut slot.readers)
-        };
-        readers.into_iter().for_each(Waker::wake);
+        let has_changed = change(&mut self.slot());
+        if has_changed {
+            self.0.readers.wake_by_ref();
+        }
     }
 
     /// Waits until `look` returns something for the value. Use it only where the value after
     /// [`Status::end`] gives `look` an answer, or the wait is meant to last.
     pub(crate) async fn find<U>(&self, mut look: impl FnMut(&T) -> Option<U>) -> U {
-        poll_fn(|cx| self.poll_slot(cx, |slot| look(&slot.value))).await
+        let mut wait = self.wait();
+        poll_fn(|cx| self.poll_slot(&mut wait, cx, |slot| look(&slot.value))).await
     }
 
     /// As [`find`](Self::find), but returns `None` when the status has ended.
     pub(crate) async fn find_or_end<U>(&self, mut look: impl FnMut(&mut T) -> Option<U>) -> Option<U> {
-        poll_fn(|cx| self.poll_find_or_end(cx, &mut look)).await
+        let mut wait = self.wait();
+        poll_fn(|cx| self.poll_find_or_end(&mut wait, cx, &mut look)).await
+    }
+
+    /// Returns the place of a reader that polls.
+    pub(crate) fn wait(&self) -> Wait {
+        self.0.readers.wait()
     }
 
     /// One poll of [`find_or_end`](Self::find_or_end).
     pub(crate) fn poll_find_or_end<U>(
         &self,
+        wait: &mut Wait,
         cx: &Context<'_>,
         look: impl FnOnce(&mut T) -> Option<U>,
     ) -> Poll<Option<U>> {
-        self.poll_slot(cx, |slot| Some(look(&mut slot.value)).filter(|found| found.is_some() || slot.is_over))
+        self.poll_slot(wait, cx, |slot| Some(look(&mut slot.value)).filter(|found| found.is_some() || slot.is_over))
     }
 
     /// Waits until the status has ended.
@@ -152,14 +159,13 @@ impl<T> Observable<T> {
         self.find_or_end(|_| None::<()>).await;
     }
 
-    fn poll_slot<U>(&self, cx: &Context<'_>, look: impl FnOnce(&mut Slot<T>) -> Option<U>) -> Poll<U> {
+    fn poll_slot<U>(&self, wait: &mut Wait, cx: &Context<'_>, look: impl FnOnce(&mut Slot<T>) -> Option<U>) -> Poll<U> {
         let mut slot = self.slot();
         if let Some(found) = look(&mut slot) {
             return Poll::Ready(found);
         }
-        if !slot.readers.iter().any(|waker| waker.will_wake(cx.waker())) {
-            slot.readers.push(cx.waker().clone());
-        }
+        let replaced = wait.register(cx);
+        drop((slot, replaced));
         Poll::Pending
     }
 }

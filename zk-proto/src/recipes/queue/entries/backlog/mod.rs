@@ -29,7 +29,7 @@ use crate::{
     SessionId,
     client::{WatchEnd, Watcher},
     path,
-    recipes::contention::Number,
+    recipes::{contention::Number, support::wakers::Wakers},
     record::Stat,
     session::{WatchedEvent, WatchedEventKind},
 };
@@ -45,7 +45,8 @@ const KEEP: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     state: Mutex<State>,
-    waiters: Arc<Waiters>,
+    /// The tasks that wait for a new entry: a watcher has only one waker.
+    waiters: Arc<Wakers>,
 }
 
 #[derive(Debug, Default)]
@@ -89,35 +90,6 @@ struct Place {
     rank: i64,
     behind: i32,
     name: Arc<str>,
-}
-
-/// Wakes all tasks that wait for a new entry: a watcher has only one waker.
-#[derive(Debug, Default)]
-struct Waiters(Mutex<Vec<Waker>>);
-
-impl Waiters {
-    fn lock(&self) -> MutexGuard<'_, Vec<Waker>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Registers the task's waker, unless it is registered already.
-    fn register(&self, cx: &Context<'_>) {
-        let mut waiting = self.lock();
-        if !waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
-            waiting.push(cx.waker().clone());
-        }
-    }
-}
-
-impl Wake for Waiters {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        let waiting = std::mem::take(&mut *self.lock());
-        waiting.into_iter().for_each(Waker::wake);
-    }
 }
 
 /// What the kept list offers.
@@ -321,8 +293,9 @@ impl Backlog {
 
     /// Waits until an entry is added after the first `arrivals`, or no list is kept any more.
     pub(crate) async fn changed(&self, arrivals: u64) {
+        let mut wait = self.waiters.wait();
         poll_fn(|cx| {
-            self.waiters.register(cx);
+            wait.register(cx);
             match self.with_list(|list| list.arrivals) {
                 Some(now) if now == arrivals => Poll::Pending,
                 Some(_) | None => Poll::Ready(()),

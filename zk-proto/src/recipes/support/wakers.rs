@@ -1,0 +1,67 @@
+//! The tasks that wait for one thing. A wait that is given up leaves nothing behind.
+
+use std::{
+    collections::BTreeMap,
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Wake, Waker},
+};
+
+/// Waking it wakes all tasks that wait, in the order in which they began to.
+#[derive(Debug, Default)]
+pub(crate) struct Wakers(Mutex<Table>);
+
+#[derive(Debug, Default)]
+struct Table {
+    wakers: BTreeMap<u64, Waker>,
+    last_key: u64,
+}
+
+/// The place of one wait. Dropping it removes the task's waker.
+#[derive(Debug)]
+pub(crate) struct Wait {
+    wakers: Arc<Wakers>,
+    key: Option<u64>,
+}
+
+impl Wakers {
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn wait(self: &Arc<Self>) -> Wait {
+        Wait { wakers: self.clone(), key: None }
+    }
+}
+
+impl Wake for Wakers {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        let wakers = mem::take(&mut self.lock().wakers);
+        wakers.into_values().for_each(Waker::wake);
+    }
+}
+
+impl Wait {
+    /// Registers the task for the next wake. Returns the waker that this replaces: dropping one may
+    /// drop a task, so the caller releases its own locks first.
+    pub(crate) fn register(&mut self, cx: &Context<'_>) -> Option<Waker> {
+        let mut table = self.wakers.lock();
+        if let Some(waker) = self.key.and_then(|key| table.wakers.get_mut(&key)) {
+            return (!waker.will_wake(cx.waker())).then(|| mem::replace(waker, cx.waker().clone()));
+        }
+        table.last_key += 1;
+        let key = *self.key.insert(table.last_key);
+        table.wakers.insert(key, cx.waker().clone())
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        let waker = self.key.and_then(|key| self.wakers.lock().wakers.remove(&key));
+        drop(waker);
+    }
+}
