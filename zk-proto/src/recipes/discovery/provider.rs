@@ -59,7 +59,7 @@ impl ServiceProvider {
     }
 
     /// Sets a filter: only instances for which it returns true are picked. Default: all. Disabled
-    /// instances are never picked.
+    /// instances are never picked. Clones share their turn, so make a provider for each filter.
     pub fn filter(mut self, filter: impl Fn(&ServiceInstance) -> bool + Send + Sync + 'static) -> Self {
         self.filter = Some(Arc::new(filter));
         self

@@ -231,7 +231,8 @@ impl<C: ValueCodec> SharedMap<C> {
 
     /// Sets an entry if no client has set or removed it since `observed`. Otherwise the outcome is
     /// [`NotApplied`](Outcome::NotApplied), and [`changed`](Self::changed) returns the current
-    /// value. Changes of other entries do not matter.
+    /// value. Changes of other entries do not matter. An entry that was missing and is missing
+    /// again counts as unchanged.
     ///
     /// # Errors
     ///

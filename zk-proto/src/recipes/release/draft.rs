@@ -29,6 +29,7 @@ use crate::{
 
 pub(super) struct Draft<'a> {
     store: &'a Store,
+    pub(super) name: String,
     release: String,
     /// The node that shows that a client is writing the release.
     marker: OwnNode,
@@ -51,40 +52,48 @@ impl Removable for RefusedDraft {
     }
 }
 
-impl Draft<'_> {
-    /// Writes a release, and sets the pointer once it is complete.
-    pub(super) async fn publish(
-        store: &Store,
+impl<'a> Draft<'a> {
+    /// Writes a release but for its manifest. The inner error is how the attempt has failed.
+    pub(super) async fn begin(
+        store: &'a Store,
         retries: &RetryLoop<'_>,
-        before: PriorState,
         name: &str,
-        published: Bytes,
         batches: &[Vec<Part<'_>>],
-    ) -> Result<Attempt, Error> {
-        let Some(session) = retries.in_time(session(&store.client)).await? else { return Ok(Attempt::TimedOut) };
+    ) -> Result<Result<Self, Attempt>, Error> {
+        let Some(session) = retries.in_time(session(&store.client)).await? else { return Ok(Err(Attempt::TimedOut)) };
         let path = store.paths.marker(name);
         let marker = OwnNode::expected(&store.client, session, path.clone(), Leftover::Node { path });
-        let draft = Draft { store, release: store.paths.release(name), marker };
+        let draft = Draft { store, name: name.into(), release: store.paths.release(name), marker };
         match retries.in_time(draft.write(batches)).await {
-            Ok(Some(())) => {}
-            Ok(None) => return Ok(Attempt::TimedOut),
-            Err(error) => return draft.failed(retries, error).await,
+            Ok(Some(())) => Ok(Ok(draft)),
+            Ok(None) => Ok(Err(Attempt::TimedOut)),
+            Err(error) => draft.failed(retries, error).await.map(Err),
         }
-        let marker = draft.marker.path();
-        let set = SetData { path: &draft.release, data: published.into(), version: Version::Exactly(0) };
-        let ops = [Op::SetData(set), Op::Delete(Delete { path: marker, version: Version::Any })];
-        let switch = Switch { before, name, proof: Proof::Published, session: Some(session) };
-        let step = store.switch(retries, &switch, &ops).await;
-        match &step {
-            Ok(Attempt::Applied(())) => draft.marker.forget(),
-            Ok(_) => {}
-            Err(error) => draft.discard_if_refused(error),
+    }
+
+    /// Completes the release and sets the pointer, if that is still in the state `before`. Returns
+    /// the draft after a conflict.
+    pub(super) async fn publish(
+        self,
+        retries: &RetryLoop<'_>,
+        before: PriorState,
+        published: Bytes,
+    ) -> Result<(Attempt, Option<Self>), Error> {
+        let set = SetData { path: &self.release, data: published.into(), version: Version::Exactly(0) };
+        let ops = [Op::SetData(set), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
+        let switch = Switch { before, name: &self.name, proof: Proof::Published, session: Some(self.marker.session()) };
+        let switched = self.store.switch(retries, &switch, &ops).await;
+        let attempt = switched.inspect_err(|error| self.discard_if_refused(error))?;
+        match attempt {
+            Attempt::Conflict => return Ok((attempt, Some(self))),
+            Attempt::Applied(()) => self.marker.forget(),
+            _ => {}
         }
-        step
+        Ok((attempt, None))
     }
 
     fn discard_if_refused(&self, error: &Error) {
-        if is_refusal(error) {
+        if is_refusal(error) || matches!(error, Error::TooLarge { .. }) {
             clean_up(&self.store.client, self.marker.session(), RefusedDraft(self.release.clone()));
         }
     }

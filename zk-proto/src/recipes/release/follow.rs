@@ -161,6 +161,7 @@ impl<C: ReleaseCodec> Follower<C> {
             }
             observed.revision = view.revision();
             published.is_initialized |= view.is_initialized();
+            published.trouble.clone_from(&newest.trouble);
             true
         });
     }

@@ -77,8 +77,9 @@ pub use view::ReleaseView;
 ///
 /// Effects of faults and other events:
 ///
-/// * **another client publishes at the same time**: [`publish`](Self::publish) starts again, after
-///   the other release; [`publish_after`](Self::publish_after) is not applied
+/// * **another client publishes at the same time**: [`publish`](Self::publish) sets the pointer
+///   after the other client has; a large release is not written again, and keeps the number that it
+///   got when it was begun; [`publish_after`](Self::publish_after) is not applied
 /// * **connection lost before a reply**: the client reads behind a sync whether the write was
 ///   applied; if others have set the pointer since, and the release was deleted too, the outcome is
 ///   [`Unknown`](Outcome::Unknown)
@@ -240,8 +241,7 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
         }
     }
 
-    /// Returns the names of all releases that can be made current, the oldest first. Returns fewer
-    /// when the time limit has passed.
+    /// Returns the names of all releases that can be made current, in the order of their numbers.
     ///
     /// # Errors
     ///
@@ -307,9 +307,10 @@ impl<T: Send + Sync + 'static> FollowedRelease<T> {
     ///
     /// # Errors
     ///
-    /// When the client has ended.
+    /// When the client has ended; [`NoAuth`](crate::code::ErrorCode::NoAuth) while it may not make
+    /// the first read. After that, a refusal makes the view stale.
     pub async fn ready(&self) -> Result<ReleaseView<T>, Error> {
-        self.find(|published| published.is_initialized).await
+        self.0.published.ready(&self.0.client).await.map(ReleaseView)
     }
 
     /// Waits until there is something other than `known` to show, and returns it: the pointer was
@@ -320,10 +321,7 @@ impl<T: Send + Sync + 'static> FollowedRelease<T> {
     ///
     /// When the client has ended, so that nothing new can come.
     pub async fn changed(&self, known: &ReleaseView<T>) -> Result<ReleaseView<T>, Error> {
-        self.find(|published| !published.observed.is_same_as(&known.0)).await
-    }
-
-    async fn find(&self, is_it: impl Fn(&Published<NamedRelease<T>>) -> bool) -> Result<ReleaseView<T>, Error> {
-        self.0.published.view_when(&self.0.client, is_it).await.map(ReleaseView)
+        let differs = |published: &Published<_>| !published.observed.is_same_as(&known.0);
+        self.0.published.view_when(&self.0.client, differs).await.map(ReleaseView)
     }
 }

@@ -1,5 +1,7 @@
 //! Publishes a release: in one transaction if it fits, otherwise as a draft.
 
+use bytes::Bytes;
+
 use super::{
     super::{
         attempts::{Attempt, RetryLoop},
@@ -21,23 +23,51 @@ impl Store {
     /// When the client has ended, or the server refuses a request.
     pub(super) async fn publish(&self, expected: Expected, settings: &Settings) -> Result<Outcome<String>, Error> {
         let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
+        let published = ReleaseState::Published(Manifest::of(settings)).write();
+        // Writing a large release again after each lost race would fill the server's heap.
+        let mut kept: Option<(Draft<'_>, PriorState)> = None;
         loop {
             let before = match self.check_pointer(&retries, expected).await? {
                 Outcome::Applied(before) => before,
                 other => return Ok(other.map(|_| String::new())),
             };
-            let Some(names) = retries.repeat(|| self.names()).await? else { return Ok(timed_out()) };
-            let Some(guid) = retries.in_time(Guid::in_any_session(&self.client)).await? else { return Ok(timed_out()) };
-            let name = layout::next_name(&names, guid);
+            // If the pointer is as it was, the conflict was about the draft.
+            let draft = kept.take().filter(|(_, tried)| before != Some(*tried)).map(|(draft, _)| draft);
+            let name = match &draft {
+                Some(draft) => draft.name.clone(),
+                None => match self.next_name(&retries).await? {
+                    Some(name) => name,
+                    None => return Ok(timed_out()),
+                },
+            };
             let batches = self.batches(&name, settings);
-            let attempt = match before {
-                None => Attempt::Conflict,
-                Some(before) => self.publish_as(&retries, before, &name, Manifest::of(settings), &batches).await?,
+            let attempt = match (before, &batches[..]) {
+                (None, _) => Attempt::Conflict,
+                (Some(before), [] | [_]) => self.publish_at_once(&retries, before, &name, &published, &batches).await?,
+                (Some(before), _) => {
+                    let draft = match draft {
+                        Some(draft) => Ok(draft),
+                        None => Draft::begin(self, &retries, &name, &batches).await?,
+                    };
+                    let (attempt, draft) = match draft {
+                        Ok(draft) => draft.publish(&retries, before, published.clone()).await?,
+                        Err(attempt) => (attempt, None),
+                    };
+                    kept = draft.map(|draft| (draft, before));
+                    attempt
+                }
             };
             if let Some(outcome) = retries.conclude(attempt).await? {
                 return Ok(outcome.map(|()| name));
             }
         }
+    }
+
+    /// Returns the name for a new release, or `None` when the time is up.
+    async fn next_name(&self, retries: &RetryLoop<'_>) -> Result<Option<String>, Error> {
+        let Some(names) = retries.repeat(|| self.names()).await? else { return Ok(None) };
+        let guid = retries.in_time(Guid::in_any_session(&self.client)).await?;
+        Ok(guid.map(|guid| layout::next_name(&names, guid)))
     }
 
     /// Divides the settings of the release `name` into transactions.
@@ -53,20 +83,16 @@ impl Store {
 
     /// Writes the release `name` and sets the pointer to it, if the pointer is still in the state
     /// `before`.
-    async fn publish_as(
+    async fn publish_at_once(
         &self,
         retries: &RetryLoop<'_>,
         before: PriorState,
         name: &str,
-        manifest: Manifest,
+        published: &Bytes,
         batches: &[Vec<Part<'_>>],
     ) -> Result<Attempt, Error> {
         let path = self.paths.release(name);
-        let published = ReleaseState::Published(manifest).write();
-        if batches.len() > 1 {
-            return Draft::publish(self, retries, before, name, published, batches).await;
-        }
-        let release = self.create(&path, published, CreateMode::Persistent);
+        let release = self.create(&path, published.clone(), CreateMode::Persistent);
         let settings = batches.iter().flatten().map(|part| self.setting(part));
         let ops: Vec<_> = core::iter::once(release).chain(settings).collect();
         let switch = Switch { before, name, proof: Proof::Published, session: None };

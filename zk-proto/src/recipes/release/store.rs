@@ -20,6 +20,7 @@ use super::{
         },
     },
     layout::{self, Part, Paths, ReleaseState},
+    read::read,
 };
 use crate::{
     SessionId,
@@ -93,6 +94,10 @@ impl Store {
             let found =
                 found.filter(|found| matches!(ReleaseState::read(&found.data), Some(ReleaseState::Published(_))));
             let Some(Found { data, stat }) = found else { return Ok(Outcome::NotApplied(Reason::Declined)) };
+            let Some(whole) = retries.repeat(|| read(&self.client, &path)).await? else { return Ok(timed_out()) };
+            if whole.is_err() {
+                return Ok(Outcome::NotApplied(Reason::Declined));
+            }
             // Set the release's node again, so that a client that is about to delete it as an old
             // one notices the change.
             let op = Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });

@@ -12,18 +12,23 @@ use super::{
     ValueCodec,
     view::SharedView,
 };
-use crate::client::{Client, Error};
+use crate::{
+    client::{Client, Error},
+    code::ErrorCode,
+};
 
 /// State shared by the handles and the background task.
 #[derive(Debug)]
 pub(in crate::recipes) struct Published<T> {
     pub(in crate::recipes) observed: SharedView<T>,
     pub(in crate::recipes) is_initialized: bool,
+    /// Why the latest read of the node has failed.
+    pub(in crate::recipes) trouble: Option<Error>,
 }
 
 impl<T> Default for Published<T> {
     fn default() -> Self {
-        Self { observed: SharedView::unread(), is_initialized: false }
+        Self { observed: SharedView::unread(), is_initialized: false, trouble: None }
     }
 }
 
@@ -37,6 +42,16 @@ impl<T> Observable<Published<T>> {
     /// Returns the latest view.
     pub(in crate::recipes) fn view(&self) -> SharedView<T> {
         self.with(|published| published.observed.clone())
+    }
+
+    /// Waits until the node was read, or the client may not read it.
+    pub(in crate::recipes) async fn ready(&self, client: &Client) -> Result<SharedView<T>, Error> {
+        let found = self.find_or_end(|published| match &published.trouble {
+            _ if published.is_initialized => Some(Ok(published.observed.clone())),
+            Some(error @ Error::Server(ErrorCode::NoAuth)) => Some(Err(error.clone())),
+            Some(_) | None => None,
+        });
+        found.await.ok_or_else(|| over(client))?
     }
 
     /// Waits until `is_it` accepts the status, and returns the view.
@@ -89,6 +104,7 @@ fn publish<C: ValueCodec>(view: &NodeView, codec: &C, published: &Observable<Pub
         observed.revision = revision;
         observed.is_stale = view.is_stale;
         published.is_initialized |= view.is_initialized();
+        published.trouble.clone_from(&view.trouble);
         true
     });
 }

@@ -19,7 +19,8 @@ use super::{
 ///
 /// It writes UTF-8, and reads UTF-8 and UTF-16, with or without a byte-order mark.
 ///
-/// In a release, each field of the value is a separate setting.
+/// In a release, each field of the value is a separate setting. JSON has no infinity and no NaN:
+/// they are written as `null`, which readers reject.
 ///
 /// ```
 /// use serde::{Deserialize, Serialize};

@@ -161,9 +161,10 @@ impl<C: ValueCodec> SharedValue<C> {
     ///
     /// # Errors
     ///
-    /// When the client has ended.
+    /// When the client has ended; [`NoAuth`](crate::code::ErrorCode::NoAuth) while it may not make
+    /// the first read. After that, a refusal makes the view stale.
     pub async fn ready(&self) -> Result<SharedView<C::Value>, Error> {
-        self.handle.view_when(self.update.client(), |published| published.is_initialized).await
+        self.handle.ready(self.update.client()).await
     }
 
     /// Waits until the view differs from `known`, and returns it. Another write of the same value
@@ -198,7 +199,7 @@ impl<C: ValueCodec> SharedValue<C> {
 
     /// Writes the value if no client has written since `observed`. Otherwise the outcome is
     /// [`NotApplied`](Outcome::NotApplied), and [`changed`](Self::changed) returns the current
-    /// value.
+    /// value. A node that was missing and is missing again counts as unchanged.
     ///
     /// # Errors
     ///

@@ -263,7 +263,7 @@ impl Mirror {
                 true
             }
             Answer::Present => {
-                self.pending_reads.follow_up(path.clone(), self.first_read(), flight.round);
+                self.pending_reads.follow_up(path.clone(), self.first_read(), &flight);
                 true
             }
             Answer::Absent => {
@@ -272,7 +272,7 @@ impl Mirror {
                 let is_reported =
                     *read_kind == ReadKind::Presence || self.watching == Watching::Whole || *path != self.scope.root;
                 if !is_reported {
-                    self.pending_reads.follow_up(path.clone(), ReadKind::Presence, flight.round);
+                    self.pending_reads.follow_up(path.clone(), ReadKind::Presence, &flight);
                 }
                 true
             }
@@ -349,7 +349,7 @@ impl Mirror {
             self.list(path, &Children::from_iter([]), Some(&stat), flight);
         } else if !known.list.is_watched || known.list.checked != round {
             known.list.expect(&stat);
-            self.pending_reads.follow_up(path.clone(), ReadKind::Children, flight.round);
+            self.pending_reads.follow_up(path.clone(), ReadKind::Children, flight);
         }
     }
 
@@ -368,7 +368,7 @@ impl Mirror {
         if !is_known {
             let Some(stat) = stat.filter(|_| *path == self.scope.root && !self.scope.shows_root) else {
                 // The list belongs to another node than the known one, which has to be read first.
-                return self.pending_reads.follow_up(path.clone(), ReadKind::Node, flight.round);
+                return self.pending_reads.follow_up(path.clone(), ReadKind::Node, flight);
             };
             self.remove(path);
             let node = Arc::new(CachedNode { data: Bytes::new(), stat: *stat });
@@ -391,7 +391,7 @@ impl Mirror {
             child.push_str(name);
             let is_new = before.binary_search_by(|known| (**known).cmp(&child)).is_err();
             if is_new && self.scope.contains(&child) {
-                self.pending_reads.follow_up(child.as_str().into(), ReadKind::Node, flight.round);
+                self.pending_reads.follow_up(child.as_str().into(), ReadKind::Node, flight);
             }
         }
     }

@@ -3,7 +3,10 @@
 use std::{collections::VecDeque, fmt, sync::Arc};
 
 use super::reads::ReadKind;
-use crate::hash::{HashKey, Table};
+use crate::{
+    hash::{HashKey, Table},
+    path,
+};
 
 /// When all reads of a larger table are settled, its memory is released.
 const KEPT: usize = 1024;
@@ -53,6 +56,8 @@ pub(super) struct InFlight {
     pub(super) is_dirty: bool,
     /// Whether the node was deleted since.
     pub(super) is_dead: bool,
+    /// Whether the present round requires the reads that follow from its reply.
+    is_required: bool,
 }
 
 impl PendingReads {
@@ -109,11 +114,16 @@ impl PendingReads {
         self.open(path, read_kind, true, |_| true);
     }
 
-    /// Queues a read that follows from a reply of `round`, unless the present round has it in
+    /// Queues a read that follows from the reply to `cause`, unless the present round has it in
     /// flight.
-    pub(super) fn follow_up(&mut self, path: Arc<str>, read_kind: ReadKind, round: u32) {
+    pub(super) fn follow_up(&mut self, path: Arc<str>, read_kind: ReadKind, cause: &InFlight) {
         let present = self.round;
-        self.open(path, read_kind, round == present, |flight| flight.round != present);
+        self.open(path, read_kind, cause.is_required && cause.round == present, |flight| flight.round != present);
+    }
+
+    fn requires(&self, path: &str) -> bool {
+        let find = |read_kind| self.open[self.find(self.hash(path), path, read_kind)? as usize].as_ref();
+        [ReadKind::Node, ReadKind::Children].into_iter().filter_map(find).any(|state| state.is_required)
     }
 
     fn open(
@@ -173,14 +183,19 @@ impl PendingReads {
         let index = self.due.pop_front()?;
         let state = self.open[index as usize].as_mut()?;
         state.is_due = false;
-        state.flight = Some(InFlight { round: self.round, is_dirty: false, is_dead: false });
+        state.flight = Some(InFlight { round: self.round, is_dirty: false, is_dead: false, is_required: false });
         self.in_flight += 1;
         Some(PendingRead { path: state.path.clone(), read_kind: state.read_kind, index })
     }
 
     /// Takes the request that has come back.
     pub(super) fn take_in_flight(&mut self, pending: &PendingRead) -> Option<InFlight> {
-        let flight = self.open[pending.index as usize].as_mut()?.flight.take()?;
+        let state = self.open[pending.index as usize].as_mut()?;
+        let mut flight = state.flight.take()?;
+        // A round does not wait for nodes that are created while it lasts, or it might never end.
+        // But an event may also lead to an old node that the parent's list has yet to name.
+        flight.is_required =
+            state.is_required || path::parent(&pending.path).is_some_and(|parent| self.requires(parent));
         self.in_flight -= 1;
         Some(flight)
     }

@@ -123,6 +123,8 @@ fn poll<T>(
         Ok(reply) => read(reply),
         Err(Error::Server(ErrorCode::NoNode)) => (Answer::Absent, None),
         Err(Error::Lost | Error::Ended { .. } | Error::SessionChanged) => (Answer::Lost, None),
+        // A full send queue says as little about the node as a server that is too busy.
+        Err(Error::Full) => (Answer::Refused(Error::Server(ErrorCode::ThrottledOp)), None),
         Err(error) => (Answer::Refused(error), None),
     })
 }
