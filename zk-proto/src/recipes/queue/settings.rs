@@ -104,8 +104,10 @@ macro_rules! taking {
 
             /// Takes the first item, and waits for one if there is none.
             ///
-            /// Dropping the future gives up. An item that was taken by then is put back if every
-            /// write leaves a [receipt](Self::exact), and is lost otherwise.
+            /// Dropping the future gives up. An item that was taken by then is lost, unless
+            /// every write leaves a [receipt](Self::exact) and the session lasts until the client has
+            /// put it back. `close` waits for that only briefly, so a worker that must lose nothing
+            /// calls [`take_timeout`](Self::take_timeout) in a loop, and stops between two calls.
             ///
             /// # Errors
             ///
@@ -123,7 +125,8 @@ macro_rules! taking {
             ///
             /// When the time is up while an item is being taken, this returns
             /// [`Unknown`](crate::recipes::Taken::Unknown). If every write leaves a
-            /// [receipt](Self::exact), it puts the item back instead and returns `None`.
+            /// [receipt](Self::exact), it waits for the result first: for one round trip, or during
+            /// an outage until the session may have expired.
             ///
             /// # Errors
             ///
@@ -142,7 +145,8 @@ macro_rules! taking {
             /// # Errors
             ///
             /// As [`take`](Self::take). The call waits for a connection, up to the client's
-            /// [`request_timeout`](crate::client::Builder::request_timeout).
+            /// [`request_timeout`](crate::client::Builder::request_timeout), which ends it as the
+            /// limit of [`take_timeout`](Self::take_timeout) does.
             pub async fn try_take(&self) -> Result<Option<crate::recipes::Taken>, crate::client::Error> {
                 self.store.try_take(&self.options).await
             }

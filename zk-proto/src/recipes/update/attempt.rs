@@ -84,8 +84,7 @@ impl Update {
     /// Returns the state of the parent's list of children. Creates the parent if it is missing.
     /// Returns `None` when it has vanished again.
     async fn parent(&self) -> Result<Option<Children>, Error> {
-        // The root has no parent, and always exists.
-        let Some(parent) = path::parent(&self.path) else { return Ok(None) };
+        let parent = path::parent(&self.path).ok_or_else(|| Error::NoChroot(self.client.root().clone()))?;
         let exists = || self.client.exists(parent).resend();
         let stat = match exists().await? {
             Some(stat) => Some(stat),

@@ -74,7 +74,8 @@ use crate::{
 ///
 /// # Errors
 ///
-/// Those of the function; and when the client has ended, or the server refuses a request:
+/// Those of the function, even if it has seen a mixed state; [`Error::NoChroot`]; and when the
+/// client has ended, or the server refuses a request:
 /// [`NoNode`](ErrorCode::NoNode) when the parent of a new node is missing,
 /// [`NotEmpty`](ErrorCode::NotEmpty) when a node to delete has children. Then nothing was changed.
 pub async fn transact<T>(
@@ -144,6 +145,7 @@ pub struct Transaction {
 #[derive(Debug, Default)]
 struct Changes {
     nodes: BTreeMap<String, Node>,
+    has_failed_read: bool,
     acl: Option<Vec<Acl>>,
 }
 
@@ -198,7 +200,7 @@ impl Transaction {
             Some(Node { read: Some(state), .. }) => return Ok(state.data()),
             Some(_) | None => {}
         }
-        let state = find(&self.client, path).await?;
+        let state = find(&self.client, path).await.inspect_err(|_| self.changes().has_failed_read = true)?;
         Ok(self.changes().nodes.entry(path.to_string()).or_default().read.insert(state).data())
     }
 
@@ -240,13 +242,15 @@ impl Transaction {
         let result = match computed {
             Ok(Some(result)) => result,
             Ok(None) => return Ok(Some(Outcome::NotApplied(Reason::GaveUp))),
+            // Such an error may come back for ever, as that of a lock which is lost.
+            Err(error) if !self.changes().has_failed_read => return Err(error),
             // A read may have been in progress when the session ended.
             Err(error) => {
                 let recovered = retries.in_time(recover(&self.client, error)).await?;
                 return Ok(recovered.is_none().then_some(Outcome::NotApplied(Reason::GaveUp)));
             }
         };
-        let Changes { nodes, acl } = std::mem::take(&mut *self.changes());
+        let Changes { nodes, acl, .. } = std::mem::take(&mut *self.changes());
         let attempt = Commit { client: self.client, nodes, acl }.run(retries).await?;
         Ok(retries.conclude(attempt).await?.map(|outcome| outcome.map(|()| result)))
     }
@@ -280,7 +284,7 @@ impl Commit {
         if !error.is_certainly_not_applied() {
             return Ok(match retries.repeat(|| self.check_effect(&befores)).await {
                 // A transaction without writes can simply be repeated.
-                _ if befores.is_empty() => Attempt::Retry,
+                _ if only_checks => Attempt::Retry,
                 Ok(Some(WriteEffect::Applied)) => Attempt::Applied(()),
                 Ok(Some(WriteEffect::NotApplied)) => Attempt::Retry,
                 Ok(Some(WriteEffect::Unknown) | None) | Err(_) => Attempt::Unknown,
@@ -357,7 +361,8 @@ impl Commit {
                 Some(parent) if self.client.exists(parent).resend().retry_throttled().await?.is_none() => {
                     highest = parent
                 }
-                Some(_) | None => return Ok(Some(highest.to_string())),
+                Some(_) => return Ok(Some(highest.to_string())),
+                None => return Err(Error::NoChroot(self.client.root().clone())),
             }
         }
     }

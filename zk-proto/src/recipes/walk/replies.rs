@@ -13,6 +13,7 @@ use super::{
     contents::{Contents, Parts},
 };
 use crate::{
+    Zxid,
     client::{Call, Client, Error, ResponseFuture, Sleep},
     code::ErrorCode,
     record::{Acl, Stat},
@@ -70,6 +71,8 @@ pub(super) struct Entry {
     pub(super) error: Option<Error>,
     /// Whether the node was deleted meanwhile.
     pub(super) is_gone: bool,
+    /// The transaction that created the node, by the first reply that tells it.
+    created: Option<Zxid>,
     /// How many replies are still to come.
     awaited: u8,
     /// How often a reply was lost.
@@ -102,16 +105,25 @@ enum Pending {
 /// A part of a node.
 enum Reply {
     Data(NodeData),
-    Acl(Vec<Acl>),
+    Acl(Vec<Acl>, Stat),
     Children(Children),
     Listing(Children, Stat),
+}
+
+impl Reply {
+    fn created(&self) -> Option<Zxid> {
+        match self {
+            Self::Data(NodeData { stat, .. }) | Self::Acl(_, stat) | Self::Listing(_, stat) => Some(stat.czxid),
+            Self::Children(_) => None,
+        }
+    }
 }
 
 impl Pending {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Reply, Error>> {
         match self {
             Self::Data(data) => Pin::new(data).poll(cx).map_ok(Reply::Data),
-            Self::Acl(acl) => Pin::new(acl).poll(cx).map_ok(|(acl, _)| Reply::Acl(acl)),
+            Self::Acl(acl) => Pin::new(acl).poll(cx).map_ok(|(acl, stat)| Reply::Acl(acl, stat)),
             Self::Children(children) => Pin::new(children).poll(cx).map_ok(Reply::Children),
             Self::Listing(listing) => {
                 Pin::new(listing).poll(cx).map_ok(|(children, stat)| Reply::Listing(children, stat))
@@ -278,6 +290,11 @@ impl Replies {
         }
         let entry = &mut self.entries[key];
         entry.awaited -= 1;
+        // One node's data must not go with the access control list of its successor.
+        let reply = reply.and_then(|reply| match reply.created() {
+            Some(created) if *entry.created.get_or_insert(created) != created => Err(Error::Server(ErrorCode::NoNode)),
+            Some(_) | None => Ok(reply),
+        });
         match reply {
             Ok(Reply::Data(data)) => {
                 self.recent_bytes = bytes(&data).max(self.recent_bytes - self.recent_bytes / 16);
@@ -293,7 +310,7 @@ impl Replies {
                     self.request_part(key, Part::Children(children));
                 }
             }
-            Ok(Reply::Acl(acl)) => entry.contents.acl = acl,
+            Ok(Reply::Acl(acl, _)) => entry.contents.acl = acl,
             Ok(Reply::Children(children)) => entry.children = Some(children),
             Ok(Reply::Listing(children, stat)) => {
                 entry.contents.stat = Some(stat);

@@ -1,5 +1,7 @@
 //! Takes an entry out of a queue: the consumer that deletes its node has it.
 
+use core::pin::pin;
+
 use super::{
     super::entries::{
         item::Item,
@@ -12,7 +14,12 @@ use crate::{
     SessionId,
     client::Error,
     code::ErrorCode,
-    recipes::{guid::Guid, pause::after_throttling, session::is_refusal},
+    recipes::{
+        futures::{Either, select},
+        guid::Guid,
+        pause::after_throttling,
+        session::is_refusal,
+    },
 };
 
 /// The result of [`Store::grab`].
@@ -40,8 +47,7 @@ enum Deleted {
 }
 
 impl Store {
-    /// Takes an entry. Returns `None` when the time is up. If every write leaves a receipt, the
-    /// entry then stays in the queue or is put back.
+    /// Takes an entry. Returns `None` when the time is up, and the entry is still in the queue.
     ///
     /// Calls `is_overtaken` after the read, and does not take the entry if that returns true.
     ///
@@ -64,8 +70,7 @@ impl Store {
             if is_overtaken() {
                 return Ok(Some(TakeOutcome::Overtaken));
             }
-            let Some(deleted) = self.delete_in_time(session, &item, wait_limit).await? else { return Ok(None) };
-            match deleted {
+            match self.delete_in_time(session, &item, wait_limit).await? {
                 Deleted::Done => return Ok(Some(TakeOutcome::Ours(item))),
                 Deleted::Gone => return Ok(Some(TakeOutcome::Gone)),
                 Deleted::NotYet => {}
@@ -78,27 +83,20 @@ impl Store {
         }
     }
 
-    /// Deletes an entry that was read. Returns `None` when the time is up, and the entry stays in
-    /// the queue or is put back.
-    async fn delete_in_time(
-        &self,
-        session: SessionId,
-        item: &Item,
-        wait_limit: &mut WaitLimit,
-    ) -> Result<Option<Deleted>, Error> {
-        match &self.receipts {
-            Some(receipts) => {
-                match wait_limit.wait_for(self.delete_against_receipt(session, item, receipts)).await {
-                    // If the time is up and it was deleted, the receipt's drop puts it back.
-                    Ok(deleted) => deleted.transpose(),
-                    Err(_) => Ok(Some(Deleted::Unknown)),
-                }
-            }
-            None => match wait_limit.wait_for(self.delete(session, item)).await {
-                Ok(Some(deleted)) => deleted.map(Some),
-                // The deletion was in flight.
-                Ok(None) | Err(_) => Ok(Some(Deleted::Unknown)),
-            },
+    /// Deletes an entry that was read.
+    async fn delete_in_time(&self, session: SessionId, item: &Item, limit: &mut WaitLimit) -> Result<Deleted, Error> {
+        let Some(receipts) = &self.receipts else {
+            let deleted = limit.wait_for(self.delete(session, item)).await;
+            return deleted.ok().flatten().unwrap_or(Ok(Deleted::Unknown));
+        };
+        let mut deleting = pin!(self.delete_against_receipt(session, item, receipts));
+        if let Ok(Some(deleted)) = limit.wait_for(&mut deleting).await {
+            return deleted;
+        }
+        // The receipt's drop would put the entry back, but only if the session lasts.
+        match select(deleting, self.client.lapse()).await {
+            Either::First(deleted) => deleted,
+            Either::Second(_) => Ok(Deleted::Unknown),
         }
     }
 

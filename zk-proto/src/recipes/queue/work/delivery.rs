@@ -104,7 +104,8 @@ impl Delivery {
 
     /// Moves the item to the end of the queue, after all items of the same priority, and releases
     /// the claim. The data stays the same, but the item gets a new [`id`](Item::id), and the count
-    /// of its claims starts again.
+    /// of its claims starts again. The new node gets the [`acl`](super::WorkQueue::acl) of this
+    /// worker's queue, not the old node's: give workers the same list as producers.
     ///
     /// # Errors
     ///

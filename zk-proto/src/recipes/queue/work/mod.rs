@@ -270,7 +270,12 @@ impl WorkQueue {
     /// The version of the item's node counts the claims: each claim writes the same data again.
     /// That includes claims of workers that died, but not those of Curator's and kazoo's clients,
     /// which do not write. An ack then fails even if another client has deleted the claim and
-    /// another worker has made a new one.
+    /// another worker has made a new one. A take that times out or is dropped just after its claim
+    /// counts too, so allow several claims.
+    ///
+    /// The claim must fit into one request with the item's data, so keep items 1 KB below the size
+    /// limit: a larger one fails every take until it is deleted. A dead letter gets this handle's
+    /// [`acl`](Self::acl), not the item's.
     ///
     /// In layouts other than native, names repeat when the queue's node is deleted and created
     /// again. If that happens between the read of an item and its claim, which is one round trip
@@ -379,7 +384,11 @@ impl WorkQueue {
             let (session, names) = self.names_with_id(id).await?;
             for name in names {
                 match self.claim(session, &name).await {
-                    Ok(Some(delivery)) => removed += usize::from(delivery.ack().await? == Settled::Done),
+                    Ok(Some(delivery)) => match delivery.ack().await? {
+                        Settled::Done => removed += 1,
+                        Settled::ClaimLost => continue 'listed,
+                        Settled::Unknown | Settled::Gone => {}
+                    },
                     Ok(None) => {}
                     Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
                         self.store.backlog.forget();
