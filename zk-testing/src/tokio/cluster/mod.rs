@@ -34,7 +34,8 @@ use crate::{
 /// read is never behind a write of another client, except by a fault of `explore`.
 ///
 /// Requests take no time. Only when a client has sent 100 in a row, each reply takes a millisecond,
-/// so that time passes for a loop that polls. Heartbeats of idle clients are counted instead of
+/// so that time passes for a loop that polls; under `explore`, 50 ms if they were all the same few.
+/// Heartbeats of idle clients are counted instead of
 /// sent, and recipes check for withheld events only once an ACL denies a read. So a test pays for
 /// its requests and not for its hours, unless several workers wait at one `WorkQueue`: they always
 /// check whether the first of them hangs.
@@ -54,6 +55,7 @@ impl Cluster {
     /// A cluster that a test starts under [`explore`](super::explore()) is explored too, together
     /// with the one that the test was given. Both then follow the rules of an unconfigured real
     /// server instead: a tick of 2 s, session timeouts of 4 to 40 s, and no nodes with a TTL.
+    /// Empty containers still vanish within seconds, not after a minute.
     ///
     /// # Panics
     ///
@@ -72,6 +74,7 @@ impl Cluster {
 
     /// Starts a server with the settings of [`TestServer::builder`](crate::TestServer::builder),
     /// such as a release to imitate or a snapshot to begin with. Address and TLS do not apply.
+    /// The builder's lenient defaults hold under `explore` too.
     ///
     /// # Errors
     ///

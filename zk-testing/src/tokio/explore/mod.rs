@@ -1,14 +1,18 @@
 //! Runs a test once for each moment at which something can go wrong.
 //!
-//! This file chooses the runs. `run` makes one and compares it with an earlier one, `panics` and
-//! `watchdog` notice failures that the test does not return, and `report` puts them into words.
+//! This file chooses the runs. `run` makes one and compares it with an earlier one, `watchdog`
+//! notices a run that is stuck, and `report` puts them into words.
 
-mod panics;
 mod report;
 mod run;
 mod watchdog;
 
-use std::{env, fmt, time::Duration};
+use std::{
+    any::type_name,
+    env, fmt,
+    io::{self, Write},
+    time::Duration,
+};
 
 use tokio::runtime::Handle;
 
@@ -20,7 +24,7 @@ use self::{
 };
 use super::{
     Cluster,
-    recording::{Fault, Injection, Plan, Recording, STEP_LIMIT, count},
+    recording::{Fault, Injection, Plan, Recording, STEP_LIMIT, count, panics},
 };
 use crate::sim::Rng;
 
@@ -54,7 +58,11 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 /// A run fails when the test panics or returns an error, when any of its tasks panics, or when it
 /// does not [end in time](Explorer::time_limit). Errors of spawned tasks count only if the test
 /// awaits them. The run ends with the test, and its tasks are dropped then. To see the panics of
-/// tasks, `explore` installs a panic hook, which passes those of other tests on.
+/// tasks, `explore` installs a panic hook, which passes those of other tests on. If the test
+/// replaces that hook, panics are missed until its next request.
+///
+/// **Only the outer `Result` counts.** End a test with `timeout(..).await?` or
+/// `cluster.process(..).await?`, not without the `?`; `explore` prints a warning otherwise.
 ///
 /// With the variable `ZK_EXPLORE`, it makes only the run of this name, and prints all its steps.
 /// `c1r3-lost` means that the reply to request 3 of client 1 is lost; `e` counts watch events and
@@ -255,6 +263,13 @@ impl Explorer {
             Some(name) => Some(parse(&name)),
             None => self.only.clone(),
         };
+        if type_name::<F::Output>().starts_with("core::result::Result<core::result::Result<") {
+            // Unlike `eprintln!`, this shows also when the test passes.
+            _ = writeln!(
+                io::stderr(),
+                "explore: the test returns a Result in a Result, whose error is ignored: add `?`"
+            );
+        }
         panics::install_hook();
         let mut exploration = Exploration {
             options: self,

@@ -12,7 +12,7 @@ use std::{
 
 use tokio::{runtime, time::sleep};
 
-use super::panics;
+use crate::tokio::recording::panics;
 use crate::tokio::{
     Cluster,
     recording::{Cause, Injection, Moment, Plan, Recording, Step},

@@ -4,6 +4,7 @@
 
 mod describe;
 mod fault;
+pub(super) mod panics;
 
 use std::{
     cell::RefCell,
@@ -214,6 +215,8 @@ impl Recording {
         op: OpCode,
         body: Decoder,
     ) -> Option<(StepId, Option<Injection>)> {
+        // The program under test may have replaced the hook, as the set-up of logging can.
+        panics::install_hook();
         let mut log = self.log();
         let last_request = &mut log.clients[client - 1].last_request;
         let (kind, what) = match op {

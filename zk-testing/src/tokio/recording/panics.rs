@@ -6,15 +6,16 @@ use std::{
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 
-use crate::tokio::recording::{Cause, Recording};
+use super::{Cause, Recording};
 
 /// Alive as long as the hook is: `set_hook` of other code drops it.
 static INSTALLED: Mutex<Weak<()>> = Mutex::new(Weak::new());
 
 /// Installs the hook unless it is there. Panics of other threads go to the hook before it.
-pub(super) fn install_hook() {
+pub(in crate::tokio) fn install_hook() {
     let mut installed = INSTALLED.lock().unwrap_or_else(PoisonError::into_inner);
-    if installed.strong_count() > 0 {
+    // `take_hook` panics in a thread that unwinds.
+    if installed.strong_count() > 0 || std::thread::panicking() {
         return;
     }
     let alive = Arc::new(());
@@ -37,7 +38,7 @@ pub(super) fn install_hook() {
     }));
 }
 
-pub(super) fn message(payload: &(dyn Any + Send)) -> String {
+pub(in crate::tokio) fn message(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(String::as_str));
     text.unwrap_or("a value that is not text").to_owned()
 }
