@@ -203,6 +203,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
     let waker = Waker::from(parker.clone());
     let mut future = pin!(future);
     loop {
+        let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
         parker.is_notified.store(false, SeqCst);
         let polled = {
             let _role = Role::Waits.begin();
@@ -214,6 +215,10 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
             return Ok(output);
         }
         called.into_iter().for_each(|client_thread| parker.lead(client_thread, deadline));
+        // A future that wakes itself never lets the thread park.
+        if is_late {
+            return Err(Elapsed);
+        }
         parker.park(deadline)?;
     }
 }

@@ -26,12 +26,14 @@ pub struct Config {
     pub root: Chroot,
     /// The session timeout to ask the server for. Default 10 s. The server limits it, by default to
     /// 2 to 20 of its ticks (usually of 2 s); [`State::Connected`](crate::session::State) has the
-    /// negotiated one.
+    /// negotiated one. A session that is resumed keeps the shortest timeout that it has had.
     pub session_timeout: Duration,
     /// Whether to accept a server that is cut off from the quorum, for reads. Default no.
     ///
     /// While connected to one, the session keeps looking for a writable server and moves there. Its
-    /// session id may change then.
+    /// session id may change then. Such a server refuses a session that the whole ensemble knows, as
+    /// one that has created an ephemeral node: set [`give_up_after`](Self::give_up_after) to read
+    /// in a new session then.
     pub read_only: bool,
     /// How long a link may take from dialling to being ready, including name lookup, TLS and SASL.
     ///
@@ -68,6 +70,9 @@ pub struct Config {
     /// `tickTime=2000` and `syncLimit=5`). To be safe against that too, set a margin of `syncLimit`
     /// ticks and a half, and a session timeout well above it. Or rely on decisions of the leader:
     /// on a transaction with a check, or on fencing.
+    ///
+    /// While a connection stays open, guards use at most half the timeout as the margin, so that a
+    /// heartbeat can be answered in time.
     pub validity_margin: Option<Duration>,
     /// How long a reply may take, from sending the request, before it counts as
     /// [slow](crate::metrics::Metrics::slow). With the feature `tracing`, slow replies are reported

@@ -181,6 +181,10 @@ impl Settings {
             let from_java = java::client_config::parse(&name, &bytes, self.tls.decision().is_some())?;
             self = self.or(from_java.ok_or_else(|| file::without_settings(&name))?);
         }
+        if self.default_acl.iter().flatten().any(lacks_hash) {
+            let reason = "an entry of the scheme digest needs USER:HASH, not a password: \"zk digest\" prints that id";
+            return Err(SettingsError::new("default_acl (ZK_DEFAULT_ACL)", reason));
+        }
         let asking = self.asking_for_login();
         let section = self.jaas_section.take();
         match (self.jaas.take(), &self.sasl, asking) {
@@ -273,4 +277,14 @@ impl fmt::Debug for Settings {
             .field("tls", &self.tls)
             .finish_non_exhaustive()
     }
+}
+
+/// Returns whether an entry of the scheme `digest` has something else than a hash, such as a
+/// password. Servers accept that, and show it.
+fn lacks_hash(entry: &Acl) -> bool {
+    /// The lengths in Base64 of MD5, SHA-1, SHA-2 and SHA-3, of which a server's `digestAlg` names one.
+    const LENGTHS: [usize; 6] = [24, 28, 40, 44, 64, 88];
+    let hash = entry.id.id.as_deref().and_then(|id| id.split_once(':')).map_or("", |(_, hash)| hash);
+    let is_base64 = hash.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
+    entry.id.scheme.as_deref() == Some("digest") && !(is_base64 && LENGTHS.contains(&hash.len()))
 }

@@ -3,7 +3,8 @@
 use std::{
     future::Future,
     io::{self, IoSlice},
-    net::SocketAddr,
+    net::{SocketAddr, ToSocketAddrs},
+    panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
     task::{Context, Poll},
     time::{Duration, SystemTime},
@@ -87,13 +88,17 @@ impl Io for TokioIo {
     }
 
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        Ok(tokio::net::lookup_host((host, port)).await?.collect())
+        if let Ok(address) = host.parse() {
+            return Ok(vec![SocketAddr::new(address, port)]);
+        }
+        let host = host.to_owned();
+        in_thread(move || Ok((host, port).to_socket_addrs()?.collect())).await
     }
 
     #[cfg(feature = "dns-srv")]
     async fn resolve_service(&self, name: &str) -> io::Result<Vec<zk_proto::Server>> {
         let (name, name_server) = (name.to_owned(), self.name_server);
-        tokio::task::spawn_blocking(move || zk_dns::look_up(&name, name_server)).await?
+        in_thread(move || zk_dns::look_up(&name, name_server)).await
     }
 
     async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
@@ -148,4 +153,11 @@ mod tests {
         // An acknowledgement may wait for some milliseconds.
         while io.delivery(&stream).unwrap().unacknowledged > 0 {}
     }
+}
+
+/// Runs a lookup that blocks. tokio panics when it cannot start a thread, which would end the
+/// driver for good.
+async fn in_thread<T: Send + 'static>(look_up: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    let task = catch_unwind(AssertUnwindSafe(|| tokio::task::spawn_blocking(look_up)));
+    task.map_err(|_| io::Error::other("no thread could be started for the lookup"))?.await?
 }

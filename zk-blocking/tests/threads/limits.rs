@@ -129,3 +129,12 @@ fn connect_fails_with_the_error_of_the_system_without_file_descriptors() {
 
     assert!(error.to_string().contains("the client cannot start: Too many open files"), "{error}");
 }
+
+#[test]
+fn a_time_limit_ends_the_wait_for_a_future_that_keeps_waking_itself() {
+    let busy = std::future::poll_fn(|cx| {
+        cx.waker().wake_by_ref();
+        std::task::Poll::<()>::Pending
+    });
+    assert!(busy.wait_timeout(Duration::from_millis(1)).is_err());
+}

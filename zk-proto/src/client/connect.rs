@@ -111,7 +111,8 @@ impl<R> Builder<R> {
         self
     }
 
-    /// Sets how long [`connect`](Self::connect) may take. Default 30 s.
+    /// Sets how long [`connect`](Self::connect) may take. Default 30 s. One silent server can use
+    /// up a quarter of the session timeout, so raise this with a long session timeout.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.plan.connect_timeout = timeout;
         self

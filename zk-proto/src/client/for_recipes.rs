@@ -29,6 +29,11 @@ impl Client {
         Self { caller, ..self.clone() }
     }
 
+    /// Returns how often [`set_servers`](Self::set_servers) was called.
+    pub(crate) fn lists_set(&self) -> u64 {
+        self.session_ref.shared.lock().lists_set
+    }
+
     /// Returns the time limit of the user's calls. `None` in the background task of a recipe,
     /// which must finish its work after any outage.
     pub(crate) fn request_timeout(&self) -> Option<Duration> {

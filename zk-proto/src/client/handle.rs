@@ -237,9 +237,10 @@ impl Client {
     }
 
     /// Replaces the list of servers. Moves to another server if that balances the load, or if the
-    /// current one is no longer in the list.
+    /// current one is no longer in the list. Ends an earlier `follow_ensemble`.
     pub fn set_servers(&self, servers: Servers) {
         self.session_ref.shared.with(|inner, wakes| {
+            inner.lists_set += 1;
             inner.session.set_servers(servers);
             inner.wake_driver(wakes);
         });
@@ -269,7 +270,8 @@ impl Client {
     ///
     /// Closing begins with the call, not with the first poll. The future completes when the session
     /// has ended: when the server has confirmed it, when the time limit has passed, or at once if
-    /// there is no connection. In the last two cases, the session expires on the server.
+    /// there is no connection, as during a move to another server. In the last two cases,
+    /// the session expires on the server.
     pub fn close(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut states = self.states();
         self.session_ref.shared.with(ClientState::close);

@@ -17,7 +17,8 @@ use crate::{
 impl Client {
     /// Follows the ensemble's configuration: the client uses servers that join the ensemble, and
     /// stops using those that leave it. Returns when the configuration was read, and then follows
-    /// it in the background for as long as the client lives. Call this once.
+    /// it in the background until the program calls [`set_servers`](Self::set_servers). Call this
+    /// once for each list.
     ///
     /// A server from the connect string stays in the list unless the configuration has listed the
     /// same name and port before and no longer does. So the client keeps names that are not in the
@@ -49,14 +50,19 @@ impl Client {
         let (config, _) = self.get_config().retry_throttled().await?;
         let mut ensemble = Ensemble::new(self.servers());
         ensemble.apply(self, &config);
-        self.for_recipe().spawn(|client| async move {
+        let mut lists_set = self.lists_set();
+        self.for_recipe().spawn(move |client| async move {
             let Ok(cache) = NodeCache::new(&client, CONFIG_NODE) else { return };
             let mut view = cache.current();
             // This returns an error when the client closes.
             while let Ok(next) = cache.changed(&view).await {
+                if client.lists_set() != lists_set {
+                    return;
+                }
                 view = next;
                 if let Some(config) = view.data() {
                     ensemble.apply(&client, config);
+                    lists_set = client.lists_set();
                 }
             }
         });
@@ -122,8 +128,11 @@ impl Ensemble {
         }
         let (hidden, members): (Vec<_>, Vec<_>) =
             config.lines().filter_map(Member::parse).partition(|member| is_any(member.host));
-        self.ports = listed_ports(&members, &self.given).or(self.ports).or_else(|| mapped_ports(&members, &self.given));
-        let named = named(&members, &self.given, self.ports);
+        // New servers are reached in plain text only if all given ones are.
+        let secured = Servers::new(self.given.iter().filter(|server| server.security != Security::Plain).cloned());
+        let model = secured.as_ref().unwrap_or(&self.given);
+        self.ports = listed_ports(&members, model).or(self.ports).or_else(|| mapped_ports(&members, model));
+        let named = named(&members, model, self.ports);
         if named.is_empty() {
             return None;
         }
@@ -324,6 +333,7 @@ mod tests {
             ("zk1:30001,zk2:30002", old, "zk1:30001,zk2:30002"),
             ("tls://zk1:2181", old, "tls://zk1:2181,tls://zk2:2181"),
             ("tls://zk1:2281", old, "tls://zk1:2281,tls://zk2:2281"),
+            ("tcp://zk1:2181,tls://zk2:2281", old, "tcp://zk1:2181,tls://zk2:2281,tls://zk1:2281"),
             ("tls://balancer:443", old, ""),
             ("zk1:2281", new, "zk1:2281,zk2:2281"),
             ("tls://balancer:443", new, "tls://balancer:443,tls://zk1:2281,tls://zk2:2281"),

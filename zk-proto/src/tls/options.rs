@@ -162,7 +162,8 @@ impl TlsBuilder {
     ///
     /// The newest list of each authority's key and scope (issuing distribution point) counts, and
     /// no certificate that the server sends may be on any of those. An expired list stays in
-    /// effect: it refuses what it lists, and nothing else. Replace the file to renew it.
+    /// effect: it refuses what it lists, and nothing else. Replace the file to renew it. A root
+    /// that the server does not send is not checked, so keep intermediates out of the roots.
     pub fn revocations_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.crls.push(Input::File(path.into()));
         self

@@ -50,6 +50,21 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
 }
 
 #[test]
+fn a_list_that_the_program_sets_ends_the_following() {
+    let (mut world, client) = World::connected_with(Builder::from_config(Config::new("a".parse().unwrap())));
+    let mut followed = Task::pending(client.follow_ensemble());
+    world.turn();
+    world.answer(&configuration(1, &["a"]));
+    assert_eq!(followed.result(), Ok(()));
+    world.turn();
+
+    client.set_servers("a,new".parse().unwrap());
+    world.answer(&configuration(1, &["a"]));
+
+    assert_eq!(client.servers().to_string(), "a:2181,new:2181");
+}
+
+#[test]
 fn a_configuration_that_may_not_be_read_is_an_error() {
     let (mut world, client) = World::connected();
     let mut followed = Task::pending(client.follow_ensemble());

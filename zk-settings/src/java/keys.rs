@@ -152,7 +152,10 @@ fn contains_another(property: &Property) -> bool {
     let has_password = lower_case.split("password").skip(1).any(|rest| rest.trim_start().starts_with(['=', ':']));
     let mut keys =
         property.written.split_whitespace().filter_map(|word| word.trim_start_matches(DECORATION).split_once('='));
-    (is_shown && (has_password || lower_case.contains(".password ")))
+    // A word in front of a setting, as in `export key = value`, makes the setting a value.
+    let (first, rest) = properties::split(&property.value);
+    (first.contains('.') && is_for_security(first) && !rest.is_empty() && !property.key.contains('.'))
+        || (is_shown && (has_password || lower_case.contains(".password ")))
         || keys.any(|(key, _)| (is_shown && key.starts_with("-D")) || (key.contains('.') && is_for_security(key)))
 }
 

@@ -178,6 +178,8 @@ fn a_stray_backslash_swallows_no_property() {
         "zookeeper.ssl.trustStore.password=secret zookeeper.client.secure=true",
         "zookeeper.clientCnxnSocket=a -Dzookeeper.client.secure=true",
         "-Da=b -Dzookeeper.client.secure=true",
+        "export zookeeper.client.secure = true",
+        "- zookeeper.client.secure: true",
     ] {
         let error = read(line).unwrap_err().to_string();
         assert!(error.contains("line 1: the value contains another") && !error.contains("secret"), "{line}: {error}");

@@ -6,4 +6,5 @@ mod explore;
 mod large_lists;
 mod own_thread;
 mod recipe_costs;
+mod recipe_limits;
 mod runtimes;

@@ -32,7 +32,8 @@ const SILENCE_LIFETIME: Duration = Duration::from_secs(600);
 ///
 /// A lookup that outlasts its dial goes on, and the next dial uses its answer. Otherwise a slow
 /// name server would be asked again and again, and its answers never used. While a name server is
-/// slow or fails, dials use the addresses found earlier, if there are any.
+/// slow or fails, dials use the addresses found earlier, if there are any. Those of a name that no
+/// longer exists are forgotten: they may belong to another ensemble by now.
 pub(crate) struct Names<F> {
     names: Vec<Name<F>>,
     /// Whether a dial waits for an address, or a lookup is in progress.
@@ -112,6 +113,9 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
                 Poll::Pending => self.is_busy = true,
                 Poll::Ready(answer) => {
                     name.lookup = None;
+                    if answer.as_ref().map_or_else(is_no_such_name, Vec::is_empty) {
+                        name.known.clear();
+                    }
                     name.answer = Some((answer, now));
                 }
             }
@@ -123,12 +127,12 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
     pub(crate) fn take(&mut self, server: &Server, now: Instant) -> (Option<io::Result<Resolved>>, Option<Instant>) {
         let Some(name) = self.names.iter_mut().find(|name| name.is_of(server)) else { return (None, None) };
         let error = match name.answer.take() {
-            Some((Ok(addresses), _)) if !addresses.is_empty() || name.known.is_empty() => {
+            Some((Ok(addresses), _)) => {
                 name.known.clone_from(&addresses);
                 return (Some(Ok(Resolved { addresses, error: None })), None);
             }
             Some((Err(error), _)) if name.known.is_empty() => return (Some(Err(error)), None),
-            Some((answer, _)) => Some(answer.err().unwrap_or_else(|| io::Error::other("the name has no address"))),
+            Some((Err(error), _)) => Some(error),
             None => None,
         };
         if error.is_none() && (name.known.is_empty() || now < name.known_from) {
@@ -138,6 +142,22 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
         }
         (Some(Ok(Resolved { addresses: name.known.clone(), error })), None)
     }
+}
+
+/// Returns whether the resolver says that the name has no address, and not that it cannot tell.
+/// On Unix, `std` gives only the text of `gai_strerror`.
+fn is_no_such_name(error: &io::Error) -> bool {
+    // `EAI_NONAME` and `EAI_NODATA` of glibc, musl and macOS; `WSAHOST_NOT_FOUND` and `WSANO_DATA`.
+    const ENDINGS: [&str; 6] = [
+        "not known",
+        "No address associated with hostname",
+        "Name does not resolve",
+        "Name has no usable address",
+        "(os error 11001)",
+        "(os error 11004)",
+    ];
+    let text = error.to_string();
+    ENDINGS.iter().any(|ending| text.ends_with(ending))
 }
 
 /// Orders a server's addresses so that each attempt begins with the next one, also if the name
@@ -270,7 +290,6 @@ mod tests {
     fn known_addresses_are_used_when_a_lookup_fails_and_the_error_is_kept() {
         let (mut names, server) = (Names::<Lookup>::new(), Server::new("h", 1));
         let fail = || -> Lookup { Box::pin(core::future::ready(Err(io::Error::other("try again")))) };
-        let empty = || -> Lookup { Box::pin(core::future::ready(Ok(Vec::new()))) };
         names.look_up(&server, at(0), fail);
         poll(&mut names, at(0));
         assert_eq!(names.take(&server, at(0)).0.unwrap().unwrap_err().to_string(), "try again");
@@ -278,11 +297,25 @@ mod tests {
         names.look_up(&server, at(1), || Box::pin(answer(1)));
         poll(&mut names, at(1));
         assert_eq!(taken(&mut names, &server, at(1)), Ok(vec![address(1)]));
-        for (look_up, error) in [(fail as fn() -> Lookup, "try again"), (empty, "the name has no address")] {
-            names.look_up(&server, at(2), look_up);
-            poll(&mut names, at(2));
-            let found = names.take(&server, at(2)).0.unwrap().unwrap();
-            assert_eq!((found.addresses, found.error.unwrap().to_string()), (vec![address(1)], error.to_string()));
+        names.look_up(&server, at(2), fail);
+        poll(&mut names, at(2));
+        let found = names.take(&server, at(2)).0.unwrap().unwrap();
+        assert_eq!((found.addresses, found.error.unwrap().to_string()), (vec![address(1)], "try again".into()));
+    }
+
+    #[test]
+    fn the_addresses_of_a_withdrawn_name_are_forgotten() {
+        let unknown = io::Error::other("failed to lookup address information: Name or service not known");
+        for withdrawn in [Err(unknown), Ok(Vec::new())] {
+            let (mut names, server) = (Names::new(), Server::new("h", 1));
+            names.look_up(&server, at(0), || answer(1));
+            poll(&mut names, at(0));
+            assert_eq!(taken(&mut names, &server, at(0)), Ok(vec![address(1)]));
+
+            names.look_up(&server, at(1), || core::future::ready(withdrawn));
+            poll(&mut names, at(1));
+
+            assert!(!names.take(&server, at(1)).0.unwrap().is_ok_and(|found| !found.addresses.is_empty()));
         }
     }
 

@@ -32,7 +32,7 @@ pub(crate) fn is_http(input: &[u8]) -> bool {
 pub(in crate::session) struct Identity {
     pub(in crate::session) id: SessionId,
     pub(in crate::session) password: Secret,
-    /// The negotiated timeout.
+    /// The shortest timeout that a server has granted to the session.
     pub(in crate::session) timeout: Duration,
     /// Whether a writable server knows the session. All other servers refuse a session that only a
     /// read-only server knows.
@@ -121,11 +121,14 @@ pub(in crate::session) fn response(
     if read_only && !config.read_only {
         return Ok(HandshakeOutcome::TurnedAway(TurnedAway::ReadOnly));
     }
+    // A longer timeout is not logged, so the next leader goes by the one of the session's creation.
+    let granted = Duration::from_millis(timeout_ms);
+    let timeout = asked.map_or(granted, |identity| granted.min(identity.timeout));
     Ok(HandshakeOutcome::Accepted {
         identity: Identity {
             id: response.session_id,
             password: response.passwd.detach(),
-            timeout: Duration::from_millis(timeout_ms),
+            timeout,
             // A read-only server may resume a session of the whole ensemble.
             global: !read_only || asked.is_some(),
             is_local: false,

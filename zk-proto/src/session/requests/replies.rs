@@ -33,6 +33,12 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn take_reply(&mut self, header: &ReplyHeader, body: Bytes) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
         match header.xid {
+            // ClickHouse Keeper answers so when Raft gives no result. The request may still be
+            // committed, and the session may be over.
+            _ if matches!(header.err, ErrorCode::ConnectionLoss | ErrorCode::OperationTimeout) => {
+                let cause = alloc::format!("the server got no result from its leader ({})", header.err);
+                self.drop_link(DisconnectReason::Transport(cause.into()));
+            }
             xid::NOTIFICATION => return self.take_notification(header, Decoder::new(body)),
             xid::PING => {
                 let sent = ready.pings.pop_front().ok_or(Violation::Unasked(xid::PING))?;

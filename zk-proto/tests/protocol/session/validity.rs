@@ -231,3 +231,19 @@ fn the_timeout_in_force_is_what_counts_and_not_the_one_asked_for() {
 fn valid(pair: &Pair) -> Instant {
     pair.session().valid_until().expect("a session that was up has a validity")
 }
+
+#[test]
+fn a_server_that_got_no_result_from_its_leader_confirms_nothing() {
+    for code in [ErrorCode::ConnectionLoss, ErrorCode::OperationTimeout] {
+        let mut pair = Pair::connected(settings());
+        let before = valid(&pair);
+        pair.pass(SECOND);
+        pair.submit(&GetData::new("/a"), 'a');
+
+        let asked = pair.ask();
+        pair.refuse(&asked, code);
+
+        assert!(matches!(pair.session().state(), State::Suspended { .. }), "{code}");
+        assert_eq!(valid(&pair), before);
+    }
+}

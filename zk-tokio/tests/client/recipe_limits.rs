@@ -1,0 +1,297 @@
+//! Recipes in situations that no single fault at a request produces.
+
+use std::{
+    pin::pin,
+    sync::Arc,
+    task::{Context, Wake, Waker},
+    time::Duration,
+};
+
+use tokio::time::{sleep, timeout};
+use zk_testing::tokio::Cluster;
+use zk_tokio::{
+    Acl, AuthInfo, Bytes, Client, Error, ErrorCode, State,
+    code::OpCode,
+    recipes::{
+        ChildrenCache, ConfigReleases, IdQueue, LeaderLatch, Lock, LockStatus, Loss, Outcome, Partitioner, Queue,
+        RawSettings, RetryPolicy, Semaphore, Settings, Settled, SharedValue, Taken, Transaction, TreeCache, TreeWalk,
+        Utf8, WorkQueue, transact,
+    },
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Returns a cluster, a client, and an operator whom delays do not affect.
+async fn start() -> (Cluster, Client, Client) {
+    let cluster = Cluster::new();
+    let (client, operator) = (cluster.connect().await.unwrap(), cluster.reliable().connect().await.unwrap());
+    (cluster, client, operator)
+}
+
+fn begin_outage(cluster: &Cluster) {
+    cluster.refuse_connections(true);
+    cluster.cut_connections();
+}
+
+#[tokio::test(start_paused = true)]
+async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
+    let (cluster, client, _) = start().await;
+    let held = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
+    let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
+    candidate.gained().await.unwrap();
+
+    let mut replies = Vec::new();
+    for step in 1..=60 {
+        cluster.delay_replies(SECOND / 5 * step);
+        replies.push(client.exists("/").send());
+        sleep(SECOND / 2).await;
+        let is_valid = client.valid_until().unwrap() > client.driver_time();
+        assert!(is_valid || (held.status() == LockStatus::Lost(Loss::Presumed) && !candidate.is_leading()), "{step}");
+    }
+    assert!(matches!(client.state(), State::Connected { resumed: false, .. }));
+    assert_eq!(held.status(), LockStatus::Lost(Loss::Presumed));
+
+    cluster.delay_replies(Duration::ZERO);
+    timeout(MINUTE, candidate.gained()).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delivery_that_was_presumed_lost_does_not_pass_for_the_next_claim() {
+    let (cluster, client, operator) = start().await;
+    let queue = WorkQueue::new(&operator, "/queue").unwrap();
+    _ = queue.put(b"job").await.unwrap();
+    let old = WorkQueue::new(&client, "/queue").unwrap().take().await.unwrap();
+    begin_outage(&cluster);
+    assert_eq!(old.lost().await, Loss::Presumed);
+    cluster.refuse_connections(false);
+    client.connected().await.unwrap();
+    assert_eq!(client.session(), Some(old.session()));
+
+    operator.delete(old.claim()).await.unwrap();
+    let new = queue.take().await.unwrap();
+
+    assert_eq!(old.ack().await, Ok(Settled::ClaimLost));
+    assert_eq!(new.ack().await, Ok(Settled::Done));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deposed_leader_does_not_proclaim_in_its_successors_node() {
+    let (_cluster, client, operator) = start().await;
+    let candidate = LeaderLatch::new(&client, "/election").unwrap().node_prefix("V_").unwrap().campaign();
+    let term = candidate.gained().await.unwrap();
+    operator.multi().delete(term.path(), None).create(term.path(), b"successor").await.unwrap();
+    candidate.lost(&term).await;
+
+    assert_eq!(candidate.proclaim(&term, b"deposed").await, Err(Error::Server(ErrorCode::NoNode)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_that_is_given_up_keeps_no_waker() {
+    struct Task;
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {}
+    }
+    let (_cluster, client, _) = start().await;
+    let held = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
+    let task = Arc::new(Task);
+
+    assert!(pin!(held.lost()).poll(&mut Context::from_waker(&Waker::from(task.clone()))).is_pending());
+
+    assert_eq!(Arc::strong_count(&task), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_partition_is_released_during_an_outage() {
+    let (cluster, client, _) = start().await;
+    let share = Partitioner::new(&client, "/partitions", ["p0"]).unwrap().join("a").unwrap();
+    let partition = share.next().await.unwrap();
+    begin_outage(&cluster);
+    partition.ended().await;
+
+    assert_eq!(timeout(SECOND, partition.release()).await, Ok(Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_semaphore_returns_no_lease_of_a_session_that_ended_with_the_turn() {
+    let (cluster, client, _) = start().await;
+    cluster.expire_before(OpCode::Delete);
+
+    let lease = Semaphore::new(&client, "/semaphore", 1).unwrap().acquire().await.unwrap();
+
+    assert_eq!(lease.status(), LockStatus::Held);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
+    let (cluster, client, operator) = start().await;
+    operator.multi().create("/members", b"").create("/members/a", b"").await.unwrap();
+    cluster.delay_replies(SECOND / 10);
+    let mut load = tokio::task::JoinSet::new();
+    for _ in 0..20_000 {
+        let client = client.clone();
+        load.spawn(async move { client.exists("/").await });
+    }
+    sleep(SECOND / 20).await;
+    assert_eq!(client.exists("/").send().await, Err(Error::Full));
+
+    let view = ChildrenCache::new(&client, "/members").unwrap().synced().await.unwrap();
+
+    assert_eq!(view.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
+    let (cluster, client, operator) = start().await;
+    operator.multi().create("/jobs", b"").create("/jobs/old", b"").create("/jobs/old/state", b"").await.unwrap();
+    cluster.delay_replies(SECOND / 20);
+    let cache = TreeCache::new(&client, "/jobs").unwrap();
+    let mut writes = Vec::new();
+
+    for job in 0..200 {
+        let (path, state) = (format!("/jobs/{job}"), format!("/jobs/{job}/state"));
+        writes.push(operator.multi().create(&path, b"").create(&state, b"").set_data("/jobs/old", b"", None).send());
+        if let Ok(view) = timeout(SECOND / 100, cache.synced()).await {
+            return assert!(view.unwrap().get("/jobs/old/state").is_some());
+        }
+    }
+    panic!("not synced after 40 round trips");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_the_client_may_not_read_says_so() {
+    let (_cluster, client, operator) = start().await;
+    operator.add_auth(AuthInfo::digest("operator", "password")).await.unwrap();
+    operator.create("/config", b"").await.unwrap();
+    operator.create("/config/current", b"").acl(&Acl::creator_all()).await.unwrap();
+
+    let value = SharedValue::new(&client, "/config/current", Utf8).unwrap();
+    let followed = ConfigReleases::new(&client, "/config", RawSettings).unwrap().follow().unwrap();
+
+    let refused = Ok(Err(Error::Server(ErrorCode::NoAuth)));
+    assert_eq!(timeout(SECOND, value.ready()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+}
+
+fn settings() -> Settings {
+    Settings::from(["a", "b", "c"].map(|key| (key.to_string(), Bytes::from(key))))
+}
+
+#[tokio::test(start_paused = true)]
+async fn publishers_that_race_write_a_large_release_once_each() {
+    let (cluster, client, _) = start().await;
+    cluster.delay_replies(SECOND / 100);
+    let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap().batch(1).keep(100);
+    let mut publishers = tokio::task::JoinSet::new();
+    for releases in std::iter::repeat_n(releases, 10) {
+        publishers.spawn(async move { releases.publish(&settings()).await });
+    }
+
+    assert!(publishers.join_all().await.iter().all(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))));
+
+    let created = cluster.get("/config/releases").unwrap().1;
+    assert_eq!((created.num_children, created.cversion), (10, 10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_release_cannot_be_made_current() {
+    let (_cluster, client, operator) = start().await;
+    let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
+    let Ok(Outcome::Applied(old)) = releases.publish(&settings()).await else { panic!("not published") };
+    _ = releases.publish(&settings()).await.unwrap();
+    operator.delete(&format!("/config/releases/{old}/b")).await.unwrap();
+
+    assert!(matches!(releases.switch_to(&old).await, Ok(Outcome::NotApplied(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_whose_parent_appears_late_is_not_repeated_after_a_lost_reply() {
+    let (cluster, client, operator) = start().await;
+    cluster.delay_replies(SECOND);
+    cluster.cut_after(OpCode::Multi);
+    let append = transact(&client, RetryPolicy::default(), async |nodes: &mut Transaction| {
+        let before = nodes.read("/accounts/a").await?.unwrap_or_default();
+        nodes.write("/accounts/a", [&before[..], b"+1"].concat())
+    });
+    let create_parent = async {
+        sleep(SECOND * 3 / 2).await;
+        operator.create("/accounts", b"").await.unwrap();
+    };
+
+    assert_eq!(tokio::join!(append, create_parent).0, Ok(Outcome::Unknown));
+    assert_eq!(cluster.get("/accounts/a").unwrap().0.unwrap(), "+1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn transactions_and_updates_fail_where_another_attempt_cannot_succeed() {
+    let (_cluster, client, _) = start().await;
+    let (policy, missing) = (RetryPolicy::default(), client.chroot("/apps/missing").unwrap());
+    let mut calls = 0;
+
+    let failed = transact(&client, policy, async |_: &mut Transaction| {
+        calls += 1;
+        if calls == 1 { Err(Error::SessionChanged) } else { Ok(()) }
+    });
+    let read = transact(&missing, policy, async |nodes: &mut Transaction| nodes.read("/a").await);
+    let value = SharedValue::new(&missing, "/", Utf8).unwrap();
+
+    assert_eq!(failed.await, Err(Error::SessionChanged));
+    assert!(matches!(timeout(MINUTE, read).await, Ok(Err(Error::NoChroot(_)))));
+    assert!(matches!(timeout(MINUTE, value.set(&"a".into())).await, Ok(Err(Error::NoChroot(_)))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
+    for has_outage in [false, true] {
+        let (cluster, client, _) = start().await;
+        let queue = Queue::new(&client, "/queue").unwrap().exact();
+        _ = queue.put(b"payment").await.unwrap();
+        cluster.delay_replies(SECOND);
+        if has_outage {
+            cluster.refuse_connections(true);
+            cluster.cut_after(OpCode::Multi);
+        }
+
+        let taken = queue.take_timeout(SECOND * 5 / 2).await.unwrap();
+
+        assert_eq!(matches!(taken.expect("it has left the queue"), Taken::Unknown(_)), has_outage);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_is_removed_by_its_id_although_the_first_claim_ends_with_the_session() {
+    let (cluster, client, _) = start().await;
+    let queue = IdQueue::new(&client, "/queue").unwrap();
+    _ = queue.put("order", b"").await.unwrap();
+    client.create("/queue-claims", b"").await.unwrap();
+    // The first request after the claim.
+    cluster.expire_before(OpCode::Sync);
+
+    assert_eq!(queue.remove("order").await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_walk_does_not_return_one_nodes_data_with_the_acl_of_its_successor() {
+    let (cluster, client, operator) = start().await;
+    operator.create("/node", b"secret").await.unwrap();
+    cluster.throttle_request(OpCode::GetAcl);
+    let mut walk = TreeWalk::new(&client, "/node").unwrap().with_acl();
+    let replace = async {
+        sleep(Duration::from_millis(1)).await;
+        operator.multi().delete("/node", None).create("/node", b"public").await.unwrap();
+    };
+
+    assert!(matches!(tokio::join!(walk.next(), replace).0, Some(Err(Error::Server(ErrorCode::NoNode)))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resumed_session_relies_on_no_longer_timeout_than_it_was_created_with() {
+    let (cluster, client, _) = start().await;
+    let ticket = client.detach().unwrap();
+    let longer = zk_tokio::builder("cluster").unwrap().session_timeout(ticket.timeout * 3).resume(ticket.clone());
+
+    let resumed = cluster.connect_with(longer).await.unwrap();
+
+    assert_eq!(resumed.session(), Some(ticket.session));
+    assert!(resumed.valid_until().unwrap() < resumed.driver_time() + ticket.timeout);
+}
