@@ -114,7 +114,7 @@ impl Run {
         let mut command = Command::new(program);
         command.args(arguments);
         command.env("ZK_PATH", held_node.path).env("ZK_NODE", held_node.node);
-        command.env("ZK_FENCING_TOKEN", held_node.token.to_string()).env("ZK_SERVERS", options.servers());
+        command.env("ZK_FENCING_TOKEN", held_node.token.to_string()).envs(options.variables_for_commands());
         // A full pipe on standard error must not delay the signals to the command.
         let _notes = note::in_background()?;
         let mut descendants = Descendants::track();

@@ -72,6 +72,7 @@ mod exports;
 #[cfg(feature = "recipes")]
 mod for_recipes;
 mod handle;
+#[cfg(feature = "test-hooks")]
 mod idle;
 mod inspect;
 #[cfg(all(test, zk_shuttle))]
@@ -104,6 +105,7 @@ pub use error::{ConnectFailure, Error};
 #[cfg(feature = "recipes")]
 pub(crate) use for_recipes::EndHook;
 pub use handle::Client;
+#[cfg(feature = "test-hooks")]
 #[doc(hidden)]
 pub use idle::Idling;
 #[doc(hidden)]

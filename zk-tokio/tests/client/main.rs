@@ -4,4 +4,5 @@ mod bundled_reads;
 mod explore;
 mod own_thread;
 mod recipe_costs;
+mod recipe_limits;
 mod runtimes;
