@@ -224,6 +224,13 @@ impl Options {
         let from_file = || Some(self.loaded.as_ref()?.servers.as_ref()?.to_string());
         self.servers.clone().or_else(from_environment).or_else(from_file).unwrap_or_else(|| "localhost:2181".into())
     }
+
+    /// Returns the variables by which a command reaches the same servers. It inherits credentials
+    /// in variables, so it must not fall back to plain text.
+    pub(crate) fn variables_for_commands(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let tls = self.tls().is_ok_and(|tls| tls.is_enabled()).then(|| ("ZK_TLS", "true".into()));
+        [("ZK_SERVERS", self.servers())].into_iter().chain(tls)
+    }
 }
 
 fn variable(name: &str) -> Option<OsString> {

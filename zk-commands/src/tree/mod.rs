@@ -18,3 +18,9 @@ pub(crate) mod small_nodes;
 pub(crate) mod walk;
 pub(crate) mod window;
 pub(crate) mod writer;
+
+/// Returns whether a session owns a node. ClickHouse Keeper shows its mark of containers as the
+/// owner.
+pub(crate) fn is_ephemeral(stat: &zk_proto::record::Stat) -> bool {
+    !matches!(stat.ephemeral_owner.0, 0 | i64::MIN)
+}

@@ -86,7 +86,7 @@ pub(crate) struct Content {
 
 impl Content {
     pub(crate) fn is_ephemeral(&self) -> bool {
-        self.node.stat.ephemeral_owner.0 != 0
+        super::is_ephemeral(&self.node.stat)
     }
 
     /// Returns the node to write at `path`, as a copy of one that `session` has read.

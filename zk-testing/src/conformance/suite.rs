@@ -113,7 +113,9 @@ impl<A: Adapter> Suite<A> {
         let times = ScenarioTimes::default();
         let mut trials = Vec::new();
         let mut skipped = 0;
-        for (setting, run) in &self.settings {
+        // Scenarios that an argument asks for fail without a server.
+        let skips_real = !is_everything && crate::ensemble::skip::without_server();
+        for (setting, run) in self.settings.iter().filter(|(setting, _)| !skips_real || setting.kind() != Kind::Real) {
             for (group, scenario) in scenarios(*setting) {
                 if is_everything || self.runs_by_default(*setting, group, scenario) {
                     trials.push(trial(self.adapter, *run, *setting, group, scenario, &times));

@@ -48,6 +48,8 @@ mod proxy;
 mod quorum;
 mod server;
 mod shared;
+#[doc(hidden)]
+pub mod skip;
 mod wire;
 
 pub use builder::Builder;

@@ -38,7 +38,8 @@ impl Ephemerals {
             for found in skip_unreadable(walked_nodes(walk, &self.path), session) {
                 let (Position { path, .. }, stat) = found?;
                 progress.step();
-                if stat.ephemeral_owner.0 != 0 && self.session.is_none_or(|wanted| wanted == stat.ephemeral_owner) {
+                if crate::tree::is_ephemeral(&stat) && self.session.is_none_or(|wanted| wanted == stat.ephemeral_owner)
+                {
                     let owner = stat.ephemeral_owner.to_string();
                     let value = || json!({ "path": path, "session": owner });
                     session.output.result(value, || format!("{owner} {path}"))?;

@@ -182,7 +182,7 @@ impl Find {
             && self.smaller.is_none_or(|limit| len < limit)
             && !(self.no_children && stat.num_children > 0)
             && self.min_children.is_none_or(|least| i64::from(stat.num_children) >= least.into())
-            && !(self.ephemeral && stat.ephemeral_owner.0 == 0)
+            && (!self.ephemeral || crate::tree::is_ephemeral(stat))
             && self.session.is_none_or(|session| stat.ephemeral_owner == session)
             && self.searched_data().is_none_or(|searched| contains(&found.data, searched))
             && self.acl.as_ref().is_none_or(|searched| found.acl.iter().any(|entry| grants(entry, searched)))

@@ -109,7 +109,7 @@ fn name(path: &str) -> &str {
 }
 
 pub(crate) fn long(label: &str, stat: &Stat) -> String {
-    let kind = if stat.ephemeral_owner.0 == 0 { '-' } else { 'e' };
+    let kind = if crate::tree::is_ephemeral(stat) { 'e' } else { '-' };
     let Stat { version, data_length, num_children, .. } = stat;
     format!("{} {version:>7} {data_length:>8} {num_children:>7} {kind} {label}", utc(stat.mtime))
 }

@@ -269,7 +269,9 @@ impl<'a> Plan<'a> {
                 return Err(self.refusal(&node.path, Exit::Conflict, "node exists (--overwrite replaces it)"));
             }
         }
-        if let Some(owner) = old.as_ref().map(|old| old.stat.ephemeral_owner).filter(|owner| owner.0 != 0) {
+        if let Some(owner) =
+            old.as_ref().filter(|old| crate::tree::is_ephemeral(&old.stat)).map(|old| old.stat.ephemeral_owner)
+        {
             let message = format!("the node is ephemeral, and belongs to session {owner}");
             return Err(self.refusal(&node.path, Exit::Conflict, message));
         }

@@ -171,7 +171,7 @@ impl MirroredTrees<'_> {
         let read = |path: &String| target.client.exists(path).resend().timeout(target.request_timeout).send();
         for (path, stat) in pipelined(deletions, read) {
             let stat = stat.map_err(ReadError).about(&path).map_err(|failure| target.locate(failure))?;
-            stat.into_iter().filter(|stat| stat.ephemeral_owner.0 == 0).for_each(|stat| plan.delete(&path, stat));
+            stat.into_iter().filter(|stat| !crate::tree::is_ephemeral(stat)).for_each(|stat| plan.delete(&path, stat));
         }
         // The comparison reports both.
         if self.passed_limit(&plan).is_some() || plan.check_deletions().is_err() {

@@ -84,7 +84,7 @@ impl MirroredTrees<'_> {
             let read = session.read(session.client.sync(path)).and_then(|()| session.read(session.client.exists(path)));
             read.about(path).map_err(|failure| session.locate(failure))
         };
-        if stat(self.source)?.is_some_and(|stat| stat.ephemeral_owner.0 != 0) {
+        if stat(self.source)?.is_some_and(|stat| crate::tree::is_ephemeral(&stat)) {
             let failure = Failure::new(Exit::Conflict, "the node is ephemeral, so there is nothing to copy");
             return Err(self.source.session.locate(failure.about(self.source.path)));
         }

@@ -1,0 +1,40 @@
+//! Lets the tests of this repository pass where a program that they need is missing. Not part of
+//! the API.
+
+use std::{
+    env,
+    io::{self, Write},
+    thread,
+};
+
+use super::launch::java::Java;
+
+/// Returns whether the calling test has to return because it lacks `what`, and says so.
+///
+/// # Panics
+///
+/// If it does, and `ZK_TEST_STRICT` is set.
+pub fn without(what: &str, is_there: bool) -> bool {
+    if is_there {
+        return false;
+    }
+    assert!(env::var_os("ZK_TEST_STRICT").is_none(), "the test needs {what}");
+    let thread = thread::current();
+    // Unlike `eprintln!`, this shows although the test passes.
+    _ = writeln!(
+        io::stderr(),
+        "skipped {}: it needs {what}, which .ci/test installs",
+        thread.name().unwrap_or("a test")
+    );
+    true
+}
+
+/// As [`without`], for a real ZooKeeper.
+pub fn without_server() -> bool {
+    without("Java and ZooKeeper", cfg!(unix) && Java::find().is_ok())
+}
+
+/// As [`without`], for a program in `PATH`.
+pub fn without_program(name: &str) -> bool {
+    without(name, env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|folder| folder.join(name).is_file()))
+}
