@@ -18,6 +18,9 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
+        # The check of the API needs the last release.
+        with:
+          fetch-depth: 0
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt && rustup default stable
       - run: cargo install --locked cargo-deny
       - run: .ci/run --strict
@@ -33,9 +36,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal && rustup default stable
-      - run: cargo test --features zk-blocking/cli --no-run
-      - run: cargo test --features zk-blocking/cli --lib --test wire --test vectors --test session --test client
-      - run: cargo test --features zk-blocking/cli --test conformance -- --skip real
+      - run: cargo test --no-run
+      - run: cargo test --lib --test protocol --test client
+      - run: cargo test --test conformance -- --skip real
 
   minimum:
     runs-on: ubuntu-latest

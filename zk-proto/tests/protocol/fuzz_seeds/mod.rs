@@ -1,6 +1,6 @@
 //! The fuzz targets' corpora, replayed without a fuzzer.
 //!
-//! `seeds.rs` generates most seeds, and `WRITE_SEEDS=1 cargo test -p zk-proto --test fuzz_seeds`
+//! `seeds.rs` generates most seeds, and `WRITE_SEEDS=1 cargo test -p zk-proto --test protocol fuzz`
 //! writes them into the corpora. Only the others are committed, such as `regression-….seed` for an
 //! input that once caused a crash.
 #![allow(clippy::duplicate_mod, reason = "both crates of fuzz targets have the worlds of sessions")]

@@ -2,7 +2,7 @@
 //! with random durations, timeouts and numbers of servers.
 //!
 //! ```text
-//! VERDICTS=300 cargo test -p zk-proto --all-features --test session verdicts -- --nocapture
+//! VERDICTS=300 cargo test -p zk-proto --all-features --test protocol verdicts -- --nocapture
 //! ```
 //!
 //! prints how often which cause was named, in 300 worlds for each cause, and why where it was
