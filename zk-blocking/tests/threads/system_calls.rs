@@ -8,7 +8,7 @@ use std::{
     process::{self, Command},
 };
 
-use zk_testing::TestServer;
+use zk_testing::{TestServer, ensemble::skip};
 
 #[path = "../../examples/ping_pong.rs"]
 #[expect(dead_code, reason = "the test calls what `main` calls")]
@@ -36,6 +36,9 @@ const ATTEMPTS: usize = 10;
 
 #[test]
 fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
+    if skip::without_program("strace") {
+        return;
+    }
     let attempts: Vec<_> = (0..ATTEMPTS).map(|_| trace_ping_pong()).take_while(|calls| !is_plain(calls)).collect();
 
     assert!(attempts.len() < ATTEMPTS, "{REQUESTS} requests cost {attempts:?}");
@@ -63,8 +66,6 @@ fn the_example() {
 
 /// Runs the example under strace, and counts the system calls of all its threads between its marks.
 fn trace_ping_pong() -> Calls {
-    let has_strace = Command::new("strace").arg("--version").output().is_ok_and(|output| output.status.success());
-    assert!(has_strace, "there is no strace; `.ci/install strace` installs it");
     let server = TestServer::start().unwrap();
     let trace = env::temp_dir().join(format!("zk-blocking-system-calls-{}", process::id()));
 

@@ -12,7 +12,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use zk_testing::{Authority, ensemble};
+use zk_testing::{
+    Authority,
+    ensemble::{self, skip},
+};
 
 use crate::support::{Directory, is_own_process, own_process, run};
 
@@ -51,6 +54,9 @@ fn process() {
 
 #[test]
 fn the_service_and_the_java_client_use_the_same_files() {
+    if skip::without_server() || ["java", "keytool", "openssl"].into_iter().any(skip::without_program) {
+        return;
+    }
     let directory = Directory::new("service");
     let server = start_server(&directory);
     let servers = format!("localhost:{}", server.secure_address().unwrap().port());

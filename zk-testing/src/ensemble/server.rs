@@ -349,10 +349,13 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::ensemble::launch::plan::Role;
+    use crate::ensemble::{launch::plan::Role, skip};
 
     #[test]
     fn a_taken_port_is_told_from_other_failures() {
+        if skip::without_server() {
+            return;
+        }
         let taken = TcpListener::bind(loopback(0)).unwrap();
         let client_port = taken.local_addr().unwrap().port();
         let start = |builder: &Builder| {

@@ -6,12 +6,15 @@ use std::{io, time::Duration};
 #[cfg(target_os = "linux")]
 use std::{thread, time::Instant};
 
-use zk_testing::ensemble::{Builder, Ensemble, Mode};
+use zk_testing::ensemble::{Builder, Ensemble, Mode, skip};
 
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn an_ensemble_elects_another_leader_when_one_is_killed() -> io::Result<()> {
+    if skip::without_server() {
+        return Ok(());
+    }
     let ensemble = Ensemble::start(3)?;
     let first = ensemble.leader().expect("a quorum has a leader");
     ensemble.server(first).create_node("/kept")?;

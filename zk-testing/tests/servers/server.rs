@@ -7,12 +7,15 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use zk_testing::ensemble::{Builder, Mode, Server, shared};
+use zk_testing::ensemble::{Builder, Mode, Server, shared, skip};
 
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
 fn data_survives_a_kill_and_a_stop_but_not_a_wipe() -> io::Result<()> {
+    if skip::without_server() {
+        return Ok(());
+    }
     let server = Server::start()?;
     assert_eq!(server.mode()?, Some(Mode::Standalone));
     assert!(server.start_again().is_err() && server.wipe().is_err(), "it is running");
@@ -39,6 +42,9 @@ fn data_survives_a_kill_and_a_stop_but_not_a_wipe() -> io::Result<()> {
 
 #[test]
 fn a_paused_server_is_silent_until_it_goes_on() -> io::Result<()> {
+    if skip::without_server() {
+        return Ok(());
+    }
     let server = Server::start()?;
     server.pause()?;
 
@@ -57,6 +63,9 @@ fn a_paused_server_is_silent_until_it_goes_on() -> io::Result<()> {
 
 #[test]
 fn settings_reach_the_server() -> io::Result<()> {
+    if skip::without_server() {
+        return Ok(());
+    }
     let server = Builder::new()
         .tick_time(Duration::from_millis(250))
         .min_session_timeout(Duration::from_millis(700))
@@ -86,6 +95,9 @@ fn settings_reach_the_server() -> io::Result<()> {
 
 #[test]
 fn the_shared_server_gives_each_test_its_own_chroot() -> io::Result<()> {
+    if skip::without_server() {
+        return Ok(());
+    }
     let (one, other) = (shared().chroot("test")?, shared().chroot("test")?);
 
     assert_ne!(one, other);
@@ -98,7 +110,7 @@ fn the_shared_server_gives_each_test_its_own_chroot() -> io::Result<()> {
 #[test]
 fn an_error_names_the_script_that_installs_zookeeper() -> io::Result<()> {
     let output = Command::new(std::env::current_exe()?)
-        .args(["--exact", "--nocapture", "server::settings_reach_the_server"])
+        .args(["--ignored", "--exact", "--nocapture", "server::a_process_with_a_shared_server"])
         .env("JAVA_HOME", "/nowhere")
         .output()?;
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -110,6 +122,9 @@ fn an_error_names_the_script_that_installs_zookeeper() -> io::Result<()> {
 
 #[test]
 fn a_server_ends_when_its_process_is_killed() -> io::Result<()> {
+    if skip::without_server() {
+        return Ok(());
+    }
     let mut started = Started::new("wait")?;
     assert!(started.is_there(), "before the kill");
 
@@ -122,6 +137,9 @@ fn a_server_ends_when_its_process_is_killed() -> io::Result<()> {
 
 #[test]
 fn the_shared_server_ends_when_its_process_does() -> io::Result<()> {
+    if skip::without_server() {
+        return Ok(());
+    }
     let mut started = Started::new("end")?;
 
     assert!(started.child.wait()?.success());
@@ -131,7 +149,7 @@ fn the_shared_server_ends_when_its_process_does() -> io::Result<()> {
 }
 
 #[test]
-#[ignore = "is what two other tests run as a process of its own"]
+#[ignore = "is what other tests run as a process of its own"]
 fn a_process_with_a_shared_server() {
     let server = shared();
     println!("\nserver {} {}", server.process_id().expect("it runs"), server.address());

@@ -2,10 +2,18 @@
 
 mod dns_srv;
 mod embedding;
+#[cfg(feature = "foreign")]
 mod foreign;
+#[cfg(feature = "foreign")]
 mod peers;
 mod pump;
 mod search;
 mod secrets;
 mod storage;
 mod tls;
+
+#[cfg(not(feature = "foreign"))]
+#[test]
+fn the_tests_with_clients_of_other_languages_are_skipped() {
+    assert!(zk_testing::ensemble::skip::without("the feature foreign, Curator and kazoo", false));
+}

@@ -12,10 +12,13 @@ use zk_blocking::{Acl, Client, SessionId, Stat, Wait};
 use zk_proto::storage::{
     Before, Change, ChangeKind, LogDecoder, LogItem, LogRecord, Owner, Scope, SnapshotDecoder, SnapshotEnd, Tree,
 };
-use zk_testing::ensemble::{Builder, Server};
+use zk_testing::ensemble::{Builder, Server, skip};
 
 #[test]
 fn the_log_and_a_snapshot_are_each_the_tree_of_the_server() {
+    if skip::without_server() {
+        return;
+    }
     let server = Server::start().unwrap();
     let session = live(&server);
     let expected = nodes(&connect(&server));
@@ -48,6 +51,9 @@ fn the_log_and_a_snapshot_are_each_the_tree_of_the_server() {
 
 #[test]
 fn a_snapshot_and_the_log_behind_it_are_the_tree_of_the_server() {
+    if skip::without_server() {
+        return;
+    }
     let server = Builder::new().system_property("zookeeper.snapCount", "40").start().unwrap();
     let client = connect(&server);
     for round in 0..30 {

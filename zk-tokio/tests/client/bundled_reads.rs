@@ -4,7 +4,11 @@
 use std::io;
 
 use bytes::Bytes;
-use zk_testing::{TestServer, ensemble::Server, tokio::Cluster};
+use zk_testing::{
+    TestServer,
+    ensemble::{Server, skip},
+    tokio::Cluster,
+};
 use zk_tokio::{
     Acl, AuthInfo, Client, Error, Limits, Stat,
     code::OpCode,
@@ -55,6 +59,9 @@ async fn fill(server: &Server) -> Vec<String> {
 
 #[tokio::test]
 async fn a_real_server_gives_the_same_results_in_far_fewer_requests() {
+    if skip::without_server() {
+        return;
+    }
     let server = Server::start().unwrap();
     let paths = fill(&server).await;
     let client = connect(&server.connect_string()).await;

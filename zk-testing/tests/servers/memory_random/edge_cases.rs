@@ -27,6 +27,9 @@ const OFFENDER: usize = 3;
 
 #[test]
 fn edge_cases_have_the_same_outcome_as_on_a_real_server() {
+    if zk_testing::ensemble::skip::without_server() {
+        return;
+    }
     let (_real, mut servers) = Settings::EdgeCases.start(REPLY_TIMEOUT);
 
     paths(&mut servers);

@@ -34,7 +34,7 @@ use server_pair::Difference;
 use settings::Settings;
 use step::Step;
 use step_generator::StepGenerator;
-use zk_testing::server::Version;
+use zk_testing::{ensemble::skip, server::Version};
 
 /// The seed of a run, if no other is set.
 const SEED: u64 = 20_220_225;
@@ -49,6 +49,9 @@ const PRINTED_STEPS: usize = 8;
 
 #[test]
 fn random_operations_have_the_same_outcome_as_on_a_real_server() {
+    if skip::without_server() {
+        return;
+    }
     let operations = number("ZOOKEEPER_RANDOM_OPERATIONS").map_or(OPERATIONS, |number| number.try_into().unwrap());
     for seed in [Some(SEED), number("ZOOKEEPER_RANDOM_SEED")].into_iter().flatten() {
         run(seed, operations);

@@ -11,7 +11,7 @@ use zk_proto::{
 };
 use zk_testing::{
     Server,
-    ensemble::{Builder, Mode},
+    ensemble::{Builder, Mode, skip},
     server::ReadOnly,
 };
 
@@ -35,6 +35,9 @@ const STEPS: usize = 3000;
 
 #[test]
 fn random_operations_have_the_same_outcome_as_on_a_real_server_without_quorum() {
+    if skip::without_server() {
+        return;
+    }
     let servers = run(ReadOnly::LocalSessions, STEPS);
 
     println!("{}", servers.coverage);

@@ -22,6 +22,9 @@ use crate::{
 fn time_ends_sessions_and_nodes_as_on_a_real_server() {
     const WATCHER: usize = 0;
     const OWNER: usize = 1;
+    if zk_testing::ensemble::skip::without_server() {
+        return;
+    }
     let (_real, mut servers) = Settings::Timers.start(REPLY_TIMEOUT);
     let pass_time = |servers: &mut ServerPair| servers.pass_time(Duration::from_secs(2)).expect("the same ends");
     let watch = AddWatchRequest { path: text("/"), mode: AddWatchMode::PersistentRecursive };
@@ -59,6 +62,9 @@ fn time_ends_sessions_and_nodes_as_on_a_real_server() {
 
 #[test]
 fn words_are_answered_as_by_a_real_server() {
+    if zk_testing::ensemble::skip::without_server() {
+        return;
+    }
     let (_real, mut servers) = Settings::Default.start(REPLY_TIMEOUT);
     for word in ["wchs", "wchc", "wchp", "dump"] {
         // `dump` lists a time for each moment at which an earlier connection would have ended.

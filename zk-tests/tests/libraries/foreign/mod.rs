@@ -2,8 +2,8 @@
 //! client, kazoo.
 //!
 //! Each runs a script that makes its own assertions, prints `ok: STEP` for each step, and asks for
-//! faults by a line that begins with `?`. `.ci/install foreign` installs the clients; without them
-//! these tests fail and say so.
+//! faults by a line that begins with `?`. The feature `foreign` enables these tests.
+//! `.ci/install foreign` installs the clients; without them the tests fail and say so.
 
 #![cfg(unix)]
 

@@ -5,7 +5,8 @@
 //! of our client until each request that the future has sent has a reply.
 //! `docs/interoperability.md` promises what these tests show.
 //!
-//! `.ci/install foreign` installs the other libraries; without them these tests fail and say so.
+//! The feature `foreign` enables these tests. `.ci/install foreign` installs the other libraries;
+//! without them the tests fail and say so.
 
 #![cfg(unix)]
 
