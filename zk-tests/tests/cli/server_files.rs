@@ -7,7 +7,10 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use zk_testing::{TestServer, ensemble::Builder};
+use zk_testing::{
+    TestServer,
+    ensemble::{Builder, skip},
+};
 
 use crate::support::{Outcome, Zk, in_memory, values};
 
@@ -98,6 +101,9 @@ fn times_may_be_relative_or_in_a_zone() {
 #[test]
 fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
     assert!(offline(&["snapshot", &files("3.8.0")]).ok().contains("digest matches\n"));
+    if skip::without_server() {
+        return;
+    }
     let real = Builder::new().system_property("file.encoding", "GBK").start().unwrap();
     Zk::on(real.connect_string()).ok("create -p /配置/größe x");
     real.stop().unwrap();
@@ -209,6 +215,7 @@ fn differences_are_printed_node_by_node() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory() {
     for method in ["gz", "snappy", ""] {
         let real = Builder::new().system_property("zookeeper.snapshot.compression.method", method).start().unwrap();

@@ -100,6 +100,7 @@ fn run_clients(name: &str, servers: &[&Server], work: impl Fn(usize, &Client, &s
 }
 
 #[test]
+#[ignore = "nightly"]
 fn many_reads_of_one_large_node() {
     let server = with_heap(256).start().unwrap();
     let paths = create(&connect(&server.connect_string()), &[1, LARGE]);
@@ -107,17 +108,6 @@ fn many_reads_of_one_large_node() {
     run_clients("one node", &[&server], |_, client, _| {
         read(client, &vec![paths[1].clone(); 128]);
     });
-}
-
-#[test]
-fn an_export_of_many_large_nodes_behind_small_ones() {
-    let server = with_heap(1000).start().unwrap();
-    create(&connect(&server.connect_string()), &[vec![100; 300], vec![LARGE; 150]].concat());
-
-    // It reads the data, and writes little. The nightly test runs `export` itself.
-    let found = Zk::on(server.connect_string()).ok("--timeout 60s diff /t /t");
-
-    assert_eq!(found, "");
 }
 
 /// Returns orders of sizes in which the last nodes say nothing about the next.

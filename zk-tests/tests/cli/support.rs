@@ -13,7 +13,10 @@ use std::{
 
 use rustix::net::{AddressFamily, SocketType, bind, getsockname, socket};
 use serde_json::Value;
-use zk_testing::{TestServer, ensemble::shared};
+use zk_testing::{
+    TestServer,
+    ensemble::{shared, skip},
+};
 
 /// The program, with the servers that it connects to.
 pub(crate) struct Zk {
@@ -269,6 +272,9 @@ pub(crate) fn on_each_server(name: &str, test: impl Fn(&Zk)) {
     let root = format!("/{name}");
     Zk::on(server.connect_string()).ok(&format!("create {root}"));
     test(&Zk::on(format!("{}{root}", server.connect_string())));
+    if skip::without_server() {
+        return;
+    }
     println!("on a real server");
     test(&Zk::on(format!("{}{}", shared().connect_string(), shared().chroot(name).unwrap())));
 }

@@ -1,14 +1,19 @@
 //! Four-letter words, and commands that show the state of the ensemble.
 
-use zk_testing::TestServer;
+use zk_testing::{
+    TestServer,
+    ensemble::{shared, skip},
+};
 
 use crate::support::{ClosedPort, Zk, in_memory, values};
-use zk_testing::ensemble::shared;
 
 /// Runs a test with words that a real server answers in the same way each time.
 fn on_both(test: impl Fn(&Zk)) {
     let (_server, zk) = in_memory();
     test(&zk);
+    if skip::without_server() {
+        return;
+    }
     test(&Zk::on(shared().connect_string()));
 }
 

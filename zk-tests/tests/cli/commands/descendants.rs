@@ -4,6 +4,8 @@
 
 use std::{fs, io::Write};
 
+use zk_testing::ensemble::skip;
+
 use crate::support::{Running, Zk, file, in_memory, terminal, wait_until};
 
 /// A script that ends at SIGTERM. It starts a worker in the given way, which ignores that signal,
@@ -33,6 +35,9 @@ fn workers_have_ended_when_zk_reports_the_loss() {
     // In the foreground, as an orphan, and in a session of its own.
     for (index, start) in ["WORKER", "(WORKER &)", "setsid WORKER &"].into_iter().enumerate() {
         for (command, has_terminal) in [("lock", false), ("elect", false), ("lock", true)] {
+            if has_terminal && skip::without_program("script") {
+                continue;
+            }
             let line = format!("{command} /a --grace 200ms -- sh {}", job(&format!("job-{index}"), start));
             let mut running = if has_terminal { on_terminal(&zk, &line) } else { zk.start(&line) };
             let (worker, node) = worker_and_node(&mut running);
@@ -125,6 +130,9 @@ fn workers_have_ended_after_a_kill_of_the_command_and_after_a_second_signal() {
 // The terminal sends Ctrl-Z to one process group, and lets only that group read.
 #[test]
 fn at_a_terminal_a_command_with_other_input_stays_in_the_foreground() {
+    if skip::without_program("script") {
+        return;
+    }
     let (_server, zk) = in_memory();
     let groups = "cut -d' ' -f5 /proc/$$/stat /proc/$PPID/stat | uniq | wc -l";
     let script = file("prompt", format!("read answer </dev/tty; echo $answer in $({groups}) group").as_bytes());

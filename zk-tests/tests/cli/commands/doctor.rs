@@ -9,7 +9,11 @@ use std::{
 };
 
 use serde_json::Value;
-use zk_testing::{Authority, TestServer, ensemble::Builder, server::ReadOnly};
+use zk_testing::{
+    Authority, TestServer,
+    ensemble::{Builder, skip},
+    server::ReadOnly,
+};
 
 use crate::support::{ClosedPort, Zk, file, in_memory, on_each_server, values};
 
@@ -135,6 +139,9 @@ fn a_server_that_is_down_is_reported_with_the_reason() {
 
 #[test]
 fn unrelated_servers_are_a_problem_but_two_names_of_one_server_are_not() {
+    if skip::without_server() {
+        return;
+    }
     let ((one, _), (other, _)) = (in_memory(), in_memory());
     let real = zk_testing::ensemble::shared();
     for options in ["", "--no-write"] {
@@ -153,6 +160,9 @@ fn unrelated_servers_are_a_problem_but_two_names_of_one_server_are_not() {
 
 #[test]
 fn a_terminal_shows_empty_lines_between_the_parts_of_the_report() {
+    if skip::without_program("script") {
+        return;
+    }
     let server = TestServer::builder().options(|options| options.four_letter_words = Some(vec!["srvr".into()]));
     let server = server.start().unwrap();
 
@@ -279,6 +289,7 @@ fn a_missing_chroot_and_a_server_without_a_quorum_are_reported() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn a_follower_that_lags_or_is_down_is_reported() {
     let [quorum, election, client] = &[(); 3].map(|()| ClosedPort::new());
     let observer = client.address.to_string();

@@ -35,6 +35,7 @@ fn sessions_of(server: &TestServer, zk: &Zk, line: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn each_node_of_a_large_copy_has_its_own_list() {
     on_each_server("many-acls", |zk| {
         create_tree(zk, 0);
@@ -84,6 +85,7 @@ fn a_walk_that_times_out_ends_the_command_before_lists_are_requested() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn a_server_that_refuses_more_connections_gives_the_same_result() {
     let server = TestServer::builder().options(|options| options.max_connections_per_address = 2).start().unwrap();
     let zk = Zk::on(server.connect_string());
@@ -93,6 +95,7 @@ fn a_server_that_refuses_more_connections_gives_the_same_result() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn a_process_with_few_file_descriptors_gives_the_same_result() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 0);

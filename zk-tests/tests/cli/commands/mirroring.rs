@@ -8,7 +8,11 @@ use std::{
 
 use serde_json::{Value, json};
 use zk_blocking::{Client, Error, ErrorCode, Wait};
-use zk_testing::{TestServer, ensemble::shared, server::Version};
+use zk_testing::{
+    TestServer,
+    ensemble::{shared, skip},
+    server::Version,
+};
 
 use crate::support::{Zk, in_memory, on_each_server};
 
@@ -152,6 +156,9 @@ fn a_server_that_does_not_tell_of_changes_is_followed_by_comparing() {
 
 #[test]
 fn moving_to_another_ensemble_loses_nothing_while_others_write() {
+    if skip::without_server() {
+        return;
+    }
     let old = TestServer::start().unwrap();
     let new_root = shared().chroot("mirror-move").unwrap();
     let new = format!("{}{new_root}", shared().connect_string());

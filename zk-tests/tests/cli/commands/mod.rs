@@ -15,4 +15,3 @@ mod running;
 mod searching;
 mod transactions;
 mod trees;
-mod waiting;

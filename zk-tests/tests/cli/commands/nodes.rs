@@ -1,6 +1,6 @@
 //! One node at a time.
 
-use zk_testing::TestServer;
+use zk_testing::{TestServer, ensemble::skip};
 
 use crate::support::{Zk, file, in_memory, on_each_server};
 
@@ -77,6 +77,9 @@ fn an_argument_need_not_be_text() {
 
 #[test]
 fn a_terminal_gets_no_binary_data() {
+    if skip::without_program("script") {
+        return;
+    }
     let (_server, zk) = in_memory();
     zk.run_with("create /a -", &b"\x1b[31m\xffred"[..]).ok();
     zk.ok("create /line text");

@@ -109,6 +109,7 @@ fn a_command_that_does_not_end_is_killed_with_its_children() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn commands_end_when_a_changed_password_ends_the_client() {
     let login = |password| {
         let module = "org.apache.zookeeper.server.auth.DigestLoginModule";

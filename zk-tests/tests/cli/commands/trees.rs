@@ -216,17 +216,25 @@ fn reads_share_requests_only_with_the_promise_of_small_nodes() {
 }
 
 #[test]
-fn a_broken_promise_is_a_warning_and_a_long_walk_mentions_the_option_at_a_terminal() {
+fn a_broken_promise_is_a_warning() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /t four");
+
+    let broken = zk.run("get --small-nodes 3 /t");
+
+    assert_eq!((broken.code, &broken.stdout[..]), (Some(0), &b"four"[..]));
+    assert!(broken.stderr.starts_with("zk: warning: a node has 4 bytes"), "{}", broken.stderr);
+}
+
+#[test]
+#[ignore = "nightly"]
+fn a_long_walk_mentions_small_nodes_at_a_terminal() {
     let (_server, zk) = in_memory();
     let below = (0..10_000).map(|number| json!({ "path": format!("/{number}"), "data": "four" }));
     let nodes: Vec<_> = [json!({ "path": "/" })].into_iter().chain(below).collect();
     zk.run_with("import /t", serde_json::to_string(&nodes).unwrap()).ok();
     let mentions = |line| String::from_utf8(zk.on_terminal(line).stdout).unwrap().matches("--small-nodes").count();
 
-    let broken = zk.run("get --small-nodes 3 /t/0");
-
-    assert_eq!((broken.code, &broken.stdout[..]), (Some(0), &b"four"[..]));
-    assert!(broken.stderr.starts_with("zk: warning: a node has 4 bytes"), "{}", broken.stderr);
     assert_eq!((mentions("diff /t /t"), mentions("du --small-nodes 4 /t"), mentions("du /t/0")), (1, 0, 0));
     zk.ok("du /t");
 }
@@ -366,6 +374,7 @@ fn a_file_that_is_no_export_is_refused() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn ten_thousand_nodes_make_the_round_trip() {
     on_each_server("large", |zk| {
         let mut nodes = vec![json!({ "path": "/" })];

@@ -6,6 +6,8 @@ use std::{
     process::{Command, Stdio},
 };
 
+use zk_testing::ensemble::skip;
+
 use crate::support::{Zk, in_memory, typed};
 
 /// Returns a shell that finds `zk`, uses English, and ignores the user's settings.
@@ -26,6 +28,9 @@ fn create_nodes(zk: &Zk) {
 
 #[test]
 fn bash_and_zsh_complete_nodes_options_and_commands() {
+    if skip::without_program("script") {
+        return;
+    }
     let (_server, zk) = in_memory();
     create_nodes(&zk);
     for (program, setup) in [
@@ -33,6 +38,9 @@ fn bash_and_zsh_complete_nodes_options_and_commands() {
         ("zsh -f -i", "autoload -U compinit; compinit -u -D; source <(zk completion zsh)"),
     ] {
         let words = program.split_whitespace().collect::<Vec<_>>();
+        if skip::without_program(words[0]) {
+            continue;
+        }
         let mut command = shell(&zk, words[0]);
         command.args(&words[1..]);
         for (line, data) in [
@@ -53,6 +61,9 @@ fn bash_and_zsh_complete_nodes_options_and_commands() {
 
 #[test]
 fn fish_completes_nodes_options_and_commands() {
+    if skip::without_program("fish") {
+        return;
+    }
     let (_server, zk) = in_memory();
     create_nodes(&zk);
     for (line, expected) in [
@@ -72,6 +83,9 @@ fn fish_completes_nodes_options_and_commands() {
 
 #[test]
 fn the_shell_of_zk_completes_and_keeps_its_history() {
+    if skip::without_program("script") {
+        return;
+    }
     let (_server, zk) = in_memory();
     create_nodes(&zk);
     let home = env::temp_dir().join(format!("zk-home-{}", std::process::id()));

@@ -5,6 +5,8 @@ use std::{
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
 };
 
+use zk_testing::ensemble::skip;
+
 use crate::support::{Outcome, Zk, in_memory, on_each_server, terminal, wait_until};
 
 #[test]
@@ -86,6 +88,9 @@ impl Typist {
 
 #[test]
 fn tab_completes_commands_and_nodes() {
+    if skip::without_program("script") {
+        return;
+    }
     let (_server, zk) = in_memory();
     zk.ok("create /application found-it");
     zk.ok("create /application/config below");
@@ -105,6 +110,9 @@ fn tab_completes_commands_and_nodes() {
 
 #[test]
 fn ctrl_c_ends_a_command_and_not_the_session() {
+    if skip::without_program("script") {
+        return;
+    }
     let (server, zk) = in_memory();
     let mut typist = Typist::new(&zk);
     typist.see("/> ");

@@ -2,6 +2,8 @@
 
 use std::io::Write;
 
+use zk_testing::ensemble::skip;
+
 use crate::support::{in_memory, on_each_server, typed, values};
 
 #[test]
@@ -35,6 +37,11 @@ fn a_script_deletes_or_replaces_no_tree_by_a_final_slash_or_dots() {
         zk.run_with("shell", line).fails(2, &["final slash"]);
     }
     zk.run_with("rm -r -", "/topics/\n").fails(2, &["final slash"]);
+    assert_eq!(server.dump("/"), before);
+
+    if skip::without_program("script") {
+        return;
+    }
     assert!(typed(&zk.command(&["rm", "-r", "/topics/"]), "\n").contains("means all of /topics. Go on?"));
     assert_eq!(server.dump("/"), before);
 

@@ -2,6 +2,8 @@
 
 use std::process::{Command, Stdio};
 
+use zk_testing::ensemble::skip;
+
 use crate::support::{ClosedPort, Zk, in_memory, terminal};
 
 #[test]
@@ -89,6 +91,9 @@ fn the_tour_in_the_docs_consists_of_command_lines() {
 
 #[test]
 fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
+    if skip::without_program("script") {
+        return;
+    }
     let (server, zk) = in_memory();
     let nodes: Vec<String> = (0..300).map(|n| format!("{{\"path\":\"/{n}\"}}")).collect();
     zk.run_with("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();

@@ -1,6 +1,7 @@
 //! Output and prompts on a terminal.
 
 use serde_json::json;
+use zk_testing::ensemble::skip;
 
 use crate::support::{file, in_memory};
 
@@ -11,6 +12,9 @@ const SHOWN: &str = "\\u{1b}[2J\\u{9b}2J\\u{202e}\\u{2028}x";
 
 #[test]
 fn no_text_of_others_reaches_a_terminal_raw() {
+    if skip::without_program("script") {
+        return;
+    }
     let (_server, zk) = in_memory();
     let acl = format!("ip:{HARMFUL}:r");
     zk.run_words(&["create", "/a", HARMFUL]).ok();
@@ -42,6 +46,9 @@ fn no_text_of_others_reaches_a_terminal_raw() {
 
 #[test]
 fn on_a_terminal_a_missing_argument_is_named_instead_of_read() {
+    if skip::without_program("script") {
+        return;
+    }
     let (_server, zk) = in_memory();
     for (line, said) in [
         ("import config.json", "zk import /PATH FILE"),

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use zk_testing::{Authority, TestServer};
+use zk_testing::{Authority, TestServer, ensemble::skip};
 
 use crate::support::{Outcome, Zk, file};
 
@@ -59,6 +59,9 @@ fn an_unsupported_setting_is_named_before_any_connection() {
 
 #[test]
 fn passwords_of_stores_and_keys_come_from_variables_and_files() {
+    if skip::without_program("openssl") {
+        return;
+    }
     let authority = Authority::new("an authority");
     let own = authority.issue(["a client"]);
     let server = TestServer::builder().mutual_tls(&authority.issue(["127.0.0.1"]), &authority.pem()).start().unwrap();

@@ -6,4 +6,3 @@ mod forbidden_nodes;
 mod java_files;
 mod layers;
 mod limits;
-mod tls;

@@ -2,7 +2,7 @@
 
 use zk_blocking::Wait;
 use zk_proto::code::OpCode;
-use zk_testing::{TestServer, server::Version};
+use zk_testing::{TestServer, ensemble::skip, server::Version};
 
 use super::{
     SUPER, notes, owned_by,
@@ -186,6 +186,9 @@ fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
 
 #[test]
 fn at_a_terminal_a_mirror_asks_before_it_deletes_most_of_a_tree() {
+    if skip::without_program("script") {
+        return;
+    }
     for (options, answer, is_asked, is_deleted) in [
         ("", "\n", true, false),
         ("", "no\n", true, false),

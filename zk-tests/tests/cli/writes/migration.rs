@@ -8,7 +8,11 @@ use zk_blocking::{
     path,
     recipes::{Lock, Put, Settled, WorkQueue},
 };
-use zk_testing::{TestServer, ensemble::Builder, server::Version};
+use zk_testing::{
+    TestServer,
+    ensemble::{Builder, skip},
+    server::Version,
+};
 
 use super::{BOB, SUPER, connect_as, list_of, notes, owned_by, strict_server};
 use crate::support::{Zk, in_memory, on_each_server};
@@ -163,6 +167,7 @@ fn commands_for_trees_check_hard_quotas_before_they_write() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
     let (server, zk) = in_memory();
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
@@ -181,6 +186,7 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn following_says_when_a_side_is_unreachable_and_when_it_is_back() {
     let [(old, zk), (new, on_new)] = [in_memory(), in_memory()];
     let mut following = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
@@ -207,6 +213,9 @@ fn following_says_when_a_side_is_unreachable_and_when_it_is_back() {
 
 #[test]
 fn the_last_step_shows_its_progress_although_nothing_differs() {
+    if skip::without_program("script") {
+        return;
+    }
     let (server, zk) = in_memory();
     zk.ok("create -p /a/b");
     zk.ok("cp -r /a /c");
@@ -251,6 +260,7 @@ impl Application {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn a_running_application_moves_between_two_real_ensembles() {
     let builder = Builder::new().super_digest(&digest_id("super", "test"));
     let builder = builder.system_property("zookeeper.enforceQuota", "true");

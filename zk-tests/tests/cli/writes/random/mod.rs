@@ -90,31 +90,43 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
     (requests, outcome.code, line)
 }
 
-#[test]
-fn random_commands_write_only_what_was_asked_for() {
+/// Runs each case undisturbed, and then interrupted at one request or at each. Returns the exit
+/// codes and the command lines of the undisturbed runs.
+fn run_cases(seeds: Range<u64>, at_each_request: bool) -> Vec<(Option<i32>, String)> {
     const KINDS: [Interruption; 3] = [Interruption::Terminate, Interruption::Kill, Interruption::Cut];
-    let chosen: Option<Range<u64>> = env::var("SEED").ok().map(|seeds| {
-        let (first, end) = seeds.split_once("..").expect("SEED=FIRST..END");
-        first.parse().unwrap()..end.parse().unwrap()
-    });
-    let mut codes = Vec::new();
-    let mut succeeded = Vec::new();
-    for seed in chosen.clone().unwrap_or(0..130) {
+    let mut results = Vec::new();
+    for seed in seeds {
         let (requests, code, line) = run(seed, None);
-        codes.push(code);
-        succeeded.extend((code == Some(0)).then_some(line));
+        results.push((code, line));
         let mut random = Random(zk_testing::sim::Rng::new(seed));
         let sample = 1 + random.below(requests.max(1));
-        for at in (1..=requests).filter(|at| chosen.is_some() || *at == sample) {
+        for at in (1..=requests).filter(|at| at_each_request || *at == sample) {
             let kind = if random.below(40) == 0 { Interruption::Outage } else { *random.pick(&KINDS) };
             run(seed, Some((at, kind)));
         }
     }
-    if chosen.is_none() {
-        let count = |code| codes.iter().filter(|other| **other == Some(code)).count();
-        assert!(count(0) >= 30 && [2, 4, 5].map(count).iter().all(|count| *count >= 3), "too uniform: {codes:?}");
-        for command in [" mirror ", " cp ", " mv ", " import ", " upload ", " download "] {
-            assert!(succeeded.iter().filter(|line| line.contains(command)).count() >= 3, "{command} hardly succeeds");
-        }
+    results
+}
+
+#[test]
+fn random_commands_write_only_what_was_asked_for() {
+    if let Ok(seeds) = env::var("SEED") {
+        let (first, end) = seeds.split_once("..").expect("SEED=FIRST..END");
+        run_cases(first.parse().unwrap()..end.parse().unwrap(), true);
+    } else {
+        assert!(run_cases(0..40, false).iter().any(|(code, _)| *code == Some(0)), "no command succeeds");
+    }
+}
+
+#[test]
+#[ignore = "nightly"]
+fn random_cases_have_each_command_and_each_outcome() {
+    let results = run_cases(0..130, false);
+
+    let count = |code: i32| results.iter().filter(|(other, _)| *other == Some(code)).count();
+    assert!(count(0) >= 30 && [2, 4, 5].map(count).iter().all(|count| *count >= 3), "too uniform: {results:?}");
+    for command in [" mirror ", " cp ", " mv ", " import ", " upload ", " download "] {
+        let succeeded = results.iter().filter(|(code, line)| *code == Some(0) && line.contains(command));
+        assert!(succeeded.count() >= 3, "{command} hardly succeeds");
     }
 }
