@@ -19,7 +19,7 @@ struct Rate {
 }
 
 impl Client {
-    /// Waits until the session [lapses](crate::Session::lapses_at).
+    /// Waits until the session [lapses](crate::Session::lapses_at), or there is none.
     pub(crate) fn lapse(&self) -> Sleep {
         Sleep::new(&self.session_ref.shared, When::Lapse)
     }

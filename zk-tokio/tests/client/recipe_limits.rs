@@ -10,7 +10,7 @@ use std::{
 use tokio::time::{sleep, timeout};
 use zk_testing::tokio::Cluster;
 use zk_tokio::{
-    Acl, AuthInfo, Bytes, Client, Error, ErrorCode, State,
+    Acl, AuthInfo, Bytes, Client, Error, ErrorCode, Limits, State,
     code::OpCode,
     recipes::{
         ChildrenCache, ConfigReleases, IdQueue, LeaderLatch, Lock, LockStatus, Loss, Outcome, Partitioner, Queue,
@@ -124,11 +124,15 @@ async fn a_semaphore_returns_no_lease_of_a_session_that_ended_with_the_turn() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
-    let (cluster, client, operator) = start().await;
+    let (cluster, _, operator) = start().await;
+    let mut limits = Limits::default();
+    limits.backlog_requests = 8;
+    limits.in_flight_requests = 4;
+    let client = cluster.connect_with(zk_tokio::builder("cluster").unwrap().limits(limits)).await.unwrap();
     operator.multi().create("/members", b"").create("/members/a", b"").await.unwrap();
     cluster.delay_replies(SECOND / 10);
     let mut load = tokio::task::JoinSet::new();
-    for _ in 0..20_000 {
+    for _ in 0..100 {
         let client = client.clone();
         load.spawn(async move { client.exists("/").await });
     }
@@ -243,19 +247,38 @@ async fn transactions_and_updates_fail_where_another_attempt_cannot_succeed() {
 #[tokio::test(start_paused = true)]
 async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
     for has_outage in [false, true] {
-        let (cluster, client, _) = start().await;
-        let queue = Queue::new(&client, "/queue").unwrap().exact();
-        _ = queue.put(b"payment").await.unwrap();
-        cluster.delay_replies(SECOND);
-        if has_outage {
-            cluster.refuse_connections(true);
-            cluster.cut_after(OpCode::Multi);
+        let mut outcomes = Vec::new();
+        for round_trips in 1..6 {
+            let (cluster, client, _) = start().await;
+            let queue = Queue::new(&client, "/queue").unwrap().exact();
+            _ = queue.put(b"payment").await.unwrap();
+            cluster.delay_replies(SECOND);
+            if has_outage {
+                cluster.refuse_connections(true);
+                cluster.cut_after(OpCode::Multi);
+            }
+
+            let taken = queue.take_timeout(SECOND * round_trips + SECOND / 2).await.unwrap();
+
+            assert_eq!(taken.is_some(), cluster.children("/queue").unwrap().is_empty(), "{round_trips}");
+            outcomes.extend(taken.map(|taken| matches!(taken, Taken::Unknown(_))));
         }
-
-        let taken = queue.take_timeout(SECOND * 5 / 2).await.unwrap();
-
-        assert_eq!(matches!(taken.expect("it has left the queue"), Taken::Unknown(_)), has_outage);
+        assert!(!outcomes.is_empty() && outcomes.iter().all(|is_unknown| *is_unknown == has_outage), "{outcomes:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exact_take_ends_at_its_limit_when_the_client_has_given_its_session_up() {
+    let cluster = Cluster::new();
+    let client = cluster.connect_with(zk_tokio::builder("cluster").unwrap().give_up_after(SECOND)).await.unwrap();
+    let queue = Queue::new(&client, "/queue").unwrap().exact();
+    _ = queue.put(b"payment").await.unwrap();
+    cluster.refuse_connections(true);
+    cluster.cut_after(OpCode::Multi);
+
+    let taken = timeout(SECOND * 6, queue.take_timeout(SECOND * 5)).await;
+
+    assert!(matches!(taken, Ok(Ok(Some(Taken::Unknown(_))))), "{taken:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -333,7 +333,7 @@ impl ClientState {
     }
 
     fn awaited_lapse(&self) -> Option<Instant> {
-        if self.timers.awaits_lapse() { self.session.lapses_at() } else { None }
+        self.timers.awaits_lapse().then(|| self.session.lapses_at().unwrap_or(self.now))
     }
 
     #[cfg(feature = "test-hooks")]

@@ -70,14 +70,17 @@ impl LockGuard {
         after_presumed_loss: AfterPresumedLoss,
     ) -> Self {
         // The caller may have polled its future long after the reply.
+        let has_lapsed = own.client().has_lapsed();
         let lock_status = match own.client().state() {
             _ if own.client().session() != Some(own.session()) => LockStatus::Lost(Loss::SessionOver),
-            State::Connected { read_only: false, .. } if !own.client().has_lapsed() => lock_status,
+            State::Connected { read_only: false, .. } if !has_lapsed => lock_status,
             State::Suspended { valid_until, .. } => LockStatus::InDoubt { valid_until },
             _ => LockStatus::InDoubt { valid_until: own.client().driver_time() },
         };
         let watch = watch.map(|watch| *watch);
         let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE);
+        // Without a watch, the task reads the node at once, which ends the doubt.
+        let watch = watch.filter(|_| !has_lapsed);
         let (publisher, published) =
             publish(own.client(), Published { lock_status, after_presumed_loss, is_revoked, is_releasing: false });
         own.client().spawn(|client| Tracker::new(client, &own, admission, publisher).run(watch));

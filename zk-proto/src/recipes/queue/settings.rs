@@ -126,7 +126,8 @@ macro_rules! taking {
             /// When the time is up while an item is being taken, this returns
             /// [`Unknown`](crate::recipes::Taken::Unknown). If every write leaves a
             /// [receipt](Self::exact), it waits for the result first: for one round trip, or during
-            /// an outage until the session may have expired.
+            /// an outage until the session may have expired. Then it returns `Unknown`, and also
+            /// puts the item back if the session turns out to be alive.
             ///
             /// # Errors
             ///

@@ -17,9 +17,9 @@ use zk_proto::{
     session::{SessionReport, State},
     wire::split_frame,
 };
-use zk_testing::sim::Rng;
 
 use crate::session::support::{Handshake, reply, servers};
+use crate::session_random::worlds::Rng;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -114,16 +114,16 @@ struct Link {
 impl World {
     fn new(faults: &[Fault], seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let timeout = MS * u32::try_from(rng.between(4_000, 29_999)).unwrap();
+        let timeout = MS * u32::try_from(4_000 + rng.below(26_000)).unwrap();
         let mut config = Config::new(servers(rng.choose(&["a,b", "a,b,c", "a,b,c,d,e"])));
         config.session_timeout = timeout;
-        let mut from = timeout + timeout * u32::try_from(rng.between(0, 99)).unwrap() / 100;
+        let mut from = timeout + timeout * u32::try_from(rng.below(100)).unwrap() / 100;
         let mut windows = Vec::new();
         for fault in faults {
-            let length = timeout * u32::try_from(rng.between(110, 299)).unwrap() / 100;
+            let length = timeout * u32::try_from(110 + rng.below(190)).unwrap() / 100;
             windows.push(Window { fault: *fault, from, to: from + length });
             // The next one begins in the middle of this one, or when it is over.
-            from += length * u32::try_from(rng.between(50, 100)).unwrap() / 100;
+            from += length * u32::try_from(50 + rng.below(51)).unwrap() / 100;
         }
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());

@@ -6,7 +6,7 @@
 //! as `0..30000`. `.ci/nightly` runs other ranges than CI.
 
 #[allow(dead_code, unused_imports, reason = "the fuzz targets use the other parts")]
-mod worlds;
+pub(crate) mod worlds;
 
 use std::{
     env,

@@ -38,15 +38,15 @@ fn a_later_greeting_names_the_session_its_password_and_the_last_transaction_seen
 }
 
 #[test]
-fn every_link_asks_for_the_wanted_timeout_and_gets_one_of_its_own() {
+fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() {
     let mut pair = Pair::new(settings());
-    for timeout_ms in [6_000_u64, 39_000, 30_000] {
-        let asked = pair.connect(&Handshake { timeout_ms: timeout_ms as i32, ..Handshake::default() });
+    for (timeout_ms, in_force) in [(39_000, 39_000), (6_000, 6_000), (30_000, 6_000)] {
+        let asked = pair.connect(&Handshake { timeout_ms, ..Handshake::default() });
         assert_eq!(asked.timeout_ms, 30_000);
         let reported = pair.reported();
         assert!(reported.last().is_some_and(|line| line.starts_with("Connected")), "{reported:?}");
         assert_eq!(pair.ops(), []);
-        pair.pass(Duration::from_millis(timeout_ms / 3));
+        pair.pass(Duration::from_millis(in_force / 3));
         assert_eq!(pair.ops(), [OpCode::Ping], "a third of the timeout in force");
         pair.cut();
     }
