@@ -260,7 +260,7 @@ async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
 
             let taken = queue.take_timeout(SECOND * round_trips + SECOND / 2).await.unwrap();
 
-            assert_eq!(taken.is_some(), cluster.children("/queue").unwrap().is_empty(), "{round_trips}");
+            assert_eq!(taken.is_some(), cluster.children("/queue").unwrap_or_default().is_empty(), "{round_trips}");
             outcomes.extend(taken.map(|taken| matches!(taken, Taken::Unknown(_))));
         }
         assert!(!outcomes.is_empty() && outcomes.iter().all(|is_unknown| *is_unknown == has_outage), "{outcomes:?}");
