@@ -1,7 +1,7 @@
 //! The client on async-std: what the conformance suite cannot show.
 
 mod connector;
-mod under_smol;
+mod smol_executor;
 
 use std::{
     thread,

@@ -3,11 +3,11 @@
 //! A heartbeat would hide a lost wake-up. So sessions have long timeouts, and every test must end
 //! before the next heartbeat.
 
+mod in_a_loop;
 mod leaving;
 mod limits;
 mod lost;
 mod nested;
-mod own_loop;
 mod sharing;
 mod smoke;
 mod system_calls;

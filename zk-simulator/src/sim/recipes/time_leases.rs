@@ -83,10 +83,12 @@ impl Clock {
     }
 }
 
+type Beliefs = BTreeMap<(&'static str, u32), (SystemTime, Clock)>;
+
 #[derive(Default)]
 struct Holders {
     /// Until when processes believe to hold leases, and by which clock; by lease and process.
-    beliefs: RefCell<BTreeMap<(&'static str, u32), (SystemTime, Clock)>>,
+    beliefs: RefCell<Beliefs>,
     time: Time,
     /// Events that a process has yet to count.
     seen: RefCell<Vec<&'static str>>,

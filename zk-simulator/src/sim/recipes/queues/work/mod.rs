@@ -78,7 +78,6 @@ impl Workload for WorkQueues {
 }
 
 /// The paths of the nodes of a queue.
-
 struct QueuePaths {
     queue: &'static str,
     entries: String,
