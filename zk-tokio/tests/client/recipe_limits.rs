@@ -227,6 +227,22 @@ async fn a_transaction_whose_parent_appears_late_is_not_repeated_after_a_lost_re
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_that_lost_its_session_is_not_repeated_because_it_may_still_arrive() {
+    let (cluster, client, _) = start().await;
+    client.create("/current", b"").await.unwrap();
+    let value = SharedValue::new(&client, "/current", Utf8).unwrap();
+    let releases = ConfigReleases::new(&client, "/", RawSettings).unwrap();
+    let write = async |nodes: &mut Transaction| nodes.write("/current", "new");
+
+    cluster.expire_before(OpCode::Multi);
+    assert_eq!(value.update(|_| Some("new".into())).await, Ok(Outcome::Unknown));
+    cluster.expire_before(OpCode::Multi);
+    assert_eq!(transact(&client, RetryPolicy::default(), write).await, Ok(Outcome::Unknown));
+    cluster.expire_before(OpCode::Multi);
+    assert_eq!(releases.publish(&settings()).await, Ok(Outcome::Unknown));
+}
+
+#[tokio::test(start_paused = true)]
 async fn transactions_and_updates_fail_where_another_attempt_cannot_succeed() {
     let (_cluster, client, _) = start().await;
     let (policy, missing) = (RetryPolicy::default(), client.chroot("/apps/missing").unwrap());
@@ -250,6 +266,7 @@ async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
         let mut outcomes = Vec::new();
         for round_trips in 1..6 {
             let (cluster, client, _) = start().await;
+            client.multi().create("/queue", b"").create("/queue-receipts", b"").await.unwrap();
             let queue = Queue::new(&client, "/queue").unwrap().exact();
             _ = queue.put(b"payment").await.unwrap();
             cluster.delay_replies(SECOND);
@@ -260,7 +277,7 @@ async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
 
             let taken = queue.take_timeout(SECOND * round_trips + SECOND / 2).await.unwrap();
 
-            assert_eq!(taken.is_some(), cluster.children("/queue").unwrap_or_default().is_empty(), "{round_trips}");
+            assert_eq!(taken.is_some(), cluster.children("/queue").unwrap().is_empty(), "{round_trips}");
             outcomes.extend(taken.map(|taken| matches!(taken, Taken::Unknown(_))));
         }
         assert!(!outcomes.is_empty() && outcomes.iter().all(|is_unknown| *is_unknown == has_outage), "{outcomes:?}");

@@ -105,6 +105,7 @@ impl<T> Slots<T> {
         }
     }
 
+    #[cfg(feature = "test-hooks")]
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (Key, &mut T)> {
         self.slots.iter_mut().zip(0..).filter_map(|(slot, index)| match slot {
             Slot::Taken { use_number, value } => Some((Key { index, use_number: *use_number }, value)),

@@ -181,12 +181,16 @@ impl Store {
             if let Some(limit) = retries.limit() {
                 multi = multi.timeout(limit);
             }
+            let session = self.client.session();
             let error = match multi.await {
                 Ok(_) => return Ok(Attempt::Applied(())),
                 Err(error) => error,
             };
             if !error.is_certainly_not_applied() {
-                match retries.repeat(|| self.check_effect(switch, &pointer)).await {
+                let session = session.or(self.client.session());
+                let check =
+                    || async { Ok(self.check_effect(switch, &pointer).await?.if_sent_in(session, &self.client)) };
+                match retries.repeat(check).await {
                     Ok(Some(WriteEffect::Applied)) => return Ok(Attempt::Applied(())),
                     Ok(Some(WriteEffect::NotApplied)) => continue,
                     // The time limit has passed, the nodes cannot be read, or the client has ended.

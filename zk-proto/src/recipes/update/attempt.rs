@@ -46,12 +46,15 @@ impl Update {
                 None => return Ok(Attempt::TimedOut),
             },
         };
+        let session = self.client.session();
         let error = match self.send(retries, before, data, marker.as_ref()).await {
             Ok(stat) => return Ok(Attempt::Applied(stat)),
             Err(error) => error,
         };
         if !error.is_certainly_not_applied() {
-            return Ok(match self.resolve_lost_write(retries, before, data, marker.as_ref()).await {
+            let session = session.or(self.client.session());
+            let (effect, stat) = self.resolve_lost_write(retries, before, data, marker.as_ref()).await;
+            return Ok(match (effect.if_sent_in(session, &self.client), stat) {
                 (WriteEffect::Applied, stat) => Attempt::Applied(stat),
                 (WriteEffect::NotApplied, _) => {
                     not_applied();

@@ -1,10 +1,10 @@
 //! Decides from the current state of a node whether a write was applied after its reply was lost.
 //!
-//! The current state was read behind a sync, in a session that has moved to another connection or
-//! has ended. The server refuses a write that is still in transit on the old connection. So a write
-//! that was not applied by now never will be.
+//! The current state was read behind a sync. If the session has moved to another connection, the
+//! server refuses a write that is still in transit on the old one. So a write that was not applied
+//! by now never will be.
 
-use crate::{Zxid, record::Stat};
+use crate::{SessionId, Zxid, client::Client, record::Stat};
 
 /// The state of the node before the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +42,14 @@ pub(in crate::recipes) enum WriteEffect {
     Applied,
     NotApplied,
     Unknown,
+}
+
+impl WriteEffect {
+    /// Allows for a write that is still in transit. A session that the client could not resume may
+    /// live on: one of ClickHouse Keeper, or one that is local to its server.
+    pub(in crate::recipes) fn if_sent_in(self, session: Option<SessionId>, client: &Client) -> Self {
+        if self == Self::NotApplied && client.session() != session { Self::Unknown } else { self }
+    }
 }
 
 /// Whether the written bytes identify their writer.

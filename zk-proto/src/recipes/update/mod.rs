@@ -110,7 +110,8 @@ pub async fn try_update<E: From<Error>>(
 ///   random pause
 /// * **connection lost before the reply**: the client reads behind a sync. If that shows whether
 ///   the write was applied, it goes on; otherwise see [`Effect`]
-/// * **session expired**: the same in the next session
+/// * **session expired**: the same in the next session, but an unchanged node proves nothing then:
+///   the outcome is [`Unknown`](Outcome::Unknown)
 /// * **the future is dropped**: a write that was sent may be applied or not
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails, and nothing
 ///   was changed

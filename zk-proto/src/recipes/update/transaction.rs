@@ -277,12 +277,15 @@ impl Commit {
         if let Some(limit) = retries.limit() {
             multi = multi.timeout(limit);
         }
+        let session = client.session();
         let error = match multi.await {
             Ok(_) => return Ok(Attempt::Applied(())),
             Err(error) => error,
         };
         if !error.is_certainly_not_applied() {
-            return Ok(match retries.repeat(|| self.check_effect(&befores)).await {
+            let session = session.or(client.session());
+            let check = || async { Ok(self.check_effect(&befores).await?.if_sent_in(session, &client)) };
+            return Ok(match retries.repeat(check).await {
                 // A transaction without writes can simply be repeated.
                 _ if only_checks => Attempt::Retry,
                 Ok(Some(WriteEffect::Applied)) => Attempt::Applied(()),
