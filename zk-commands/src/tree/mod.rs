@@ -24,3 +24,14 @@ pub(crate) mod writer;
 pub(crate) fn is_ephemeral(stat: &zk_proto::record::Stat) -> bool {
     !matches!(stat.ephemeral_owner.0, 0 | i64::MIN)
 }
+
+#[cfg(test)]
+mod tests {
+    use zk_proto::{SessionId, record::Stat};
+
+    #[test]
+    fn a_container_of_keeper_is_not_ephemeral() {
+        let is_ephemeral = |owner| super::is_ephemeral(&Stat { ephemeral_owner: SessionId(owner), ..Stat::default() });
+        assert_eq!([0, i64::MIN, 7, -7].map(is_ephemeral), [false, false, true, true]);
+    }
+}

@@ -18,6 +18,8 @@ fn tls_is_spoken_with_the_files_that_are_named() {
     by_environment.env("ZK_TLS_CA", &ca).env("ZK_TLS_CERT", &cert).env("ZK_TLS_KEY", &key);
     assert_eq!(by_environment.output().unwrap().stdout, b"secret");
 
+    assert_eq!(zk.run(&format!("{secure} lock /l -- printenv ZK_TLS")).text(), "true\n", "a command stays on TLS");
+
     let by_scheme = Zk::on(format!("tls://{}", server.connect_string()));
     assert_eq!(by_scheme.ok(&format!("{secure} get /a")), "secret");
     by_scheme.run("--timeout 300ms get /a").fails(6, &["not configured for it"]);

@@ -147,6 +147,23 @@ fn tests_that_never_end_are_reported_with_the_likely_cause() {
 }
 
 #[test]
+fn a_task_that_panics_fails_the_run_although_the_program_has_replaced_the_hook() {
+    const IS_CHILD: &str = "ZK_TEST_OWN_HOOK";
+    // The hook belongs to the whole process.
+    if env::var_os(IS_CHILD).is_none() {
+        let mut child = Command::new(env::current_exe().unwrap());
+        let output = child.arg("has_replaced_the_hook").env(IS_CHILD, "1").env_remove("ZK_EXPLORE").output().unwrap();
+        return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+    }
+    let report = report(async |cluster: Cluster| {
+        std::panic::set_hook(Box::new(|_| {}));
+        _ = cluster.connect().await.unwrap().exists("/").await;
+        _ = tokio::spawn(async { panic!("in a task") }).await;
+    });
+    assert!(report.contains("in a task"));
+}
+
+#[test]
 fn a_run_that_never_yields_is_reported_while_it_lasts() {
     const IS_CHILD: &str = "ZK_TEST_STUCK";
     const NAME: &str = "explore::reports::a_run_that_never_yields_is_reported_while_it_lasts";
