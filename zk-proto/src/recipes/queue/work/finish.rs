@@ -7,7 +7,7 @@ use crate::{
     recipes::{
         cleanup::child,
         guid::Guid,
-        lock::LockGuard,
+        lock::{LockGuard, LockStatus, Loss},
         session::{ErrorClass, exists_now, is_refusal, recover_in_session},
     },
     request::{Create2, Version},
@@ -66,7 +66,16 @@ impl Case<'_> {
                 Disposition::Delete => None,
                 Disposition::Move { to } => Some(child(to, &store.form.prefix(item.label(), &guid))),
             };
-            let mut multi = held.fenced().delete(item.path(), version);
+            let mut multi = held.fenced();
+            // The guard no longer follows its claim then, but the claim may have lasted.
+            if held.status() == LockStatus::Lost(Loss::Presumed) {
+                match self.has_claim().await {
+                    Ok(true) => multi = store.client.multi().check(held.path(), None).in_session(held.session()),
+                    Err(error) if is_refusal(&error) => return Err(error),
+                    Ok(false) | Err(_) => return Ok(Settled::ClaimLost),
+                }
+            }
+            let mut multi = multi.delete(item.path(), version);
             if let Some(path) = &moved {
                 let mut create = Create2::new(path, item.raw()).mode(CreateMode::PersistentSequential);
                 create.acl = store.acl();
