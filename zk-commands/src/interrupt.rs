@@ -9,7 +9,10 @@ use std::{
     collections::BTreeMap,
     future::{Future, IntoFuture, poll_fn},
     pin::pin,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Poll, Waker},
     thread,
 };
@@ -44,9 +47,15 @@ fn state() -> MutexGuard<'static, State> {
     STATE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Closes the session when a signal arrives, and then lets the signal end the process.
-pub(crate) fn close_at_signals(client: &Client, json: bool) -> Result<(), Failure> {
+/// Closes the session if a signal arrives while the guard exists, and then lets the signal end the
+/// process.
+pub(crate) fn close_at_signals(client: &Client, json: bool) -> Result<BeforeExit, Failure> {
+    static HAS_HANDLER: AtomicBool = AtomicBool::new(false);
     let client = client.clone();
+    let open = before_exit(move |_| _ = client.close().wait_timeout(CLOSE_TIMEOUT));
+    if HAS_HANDLER.swap(true, Ordering::Relaxed) {
+        return Ok(open);
+    }
     platform::on_interrupt(move |interrupt: Interrupt| {
         let ends_only_command = interrupt.is_ctrl_c() && state().is_shell;
         if child::forward(interrupt, !ends_only_command) {
@@ -64,14 +73,13 @@ pub(crate) fn close_at_signals(client: &Client, json: bool) -> Result<(), Failur
         drop(state);
         let tasks = std::mem::take(&mut *tasks());
         tasks.into_values().rev().for_each(|task| task(json));
-        _ = client.close().wait_timeout(CLOSE_TIMEOUT);
         interrupt.end_process();
     })?;
-    Ok(())
+    Ok(open)
 }
 
 /// Runs `task` if a signal ends the process while the guard exists. Its argument says whether
-/// errors are printed as JSON.
+/// errors are printed as JSON. Later tasks run first.
 pub(crate) fn before_exit(task: impl FnOnce(bool) + Send + 'static) -> BeforeExit {
     let mut tasks = tasks();
     let number = tasks.last_key_value().map_or(0, |(last, _)| last + 1);

@@ -184,7 +184,7 @@ pub(crate) fn run_with(
         return run_in(options, shared, builder, &servers.root, work).1;
     }
     let (without_chroot, builder) = connect(options, &servers, on_expiry)?;
-    interrupt::close_at_signals(&without_chroot, options.json)?;
+    let _open = interrupt::close_at_signals(&without_chroot, options.json)?;
     let (client, outcome) = run_in(options, without_chroot, builder, &servers.root, work);
     // If closing takes too long, the session expires on the server.
     _ = client.close().wait_timeout(CLOSE_TIMEOUT);
@@ -273,7 +273,11 @@ fn connect(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> R
             connecting.wait()
         }
     };
-    Ok((connected?, builder))
+    let client = connected?;
+    // A local session begins without the leader, so its server may lack what the previous command
+    // wrote. A read-only server refuses this, and the command reports all other failures.
+    _ = client.sync("/").timeout(options.timeout()).wait();
+    Ok((client, builder))
 }
 
 /// Prepares a session as the options want it.

@@ -176,11 +176,8 @@ impl Settings {
     ///
     /// When a file is unusable, or the settings for SASL contradict each other or lack a login.
     pub fn resolve(mut self) -> Result<Self, SettingsError> {
-        if let Some(path) = self.client_config.take() {
-            let (name, bytes) = file::read(&path, self.connect_timeout)?;
-            let from_java = java::client_config::parse(&name, &bytes, self.tls.decision().is_some())?;
-            self = self.or(from_java.ok_or_else(|| file::without_settings(&name))?);
-        }
+        let is_tls_decided = self.tls.decision().is_some();
+        self = self.over_client_config(is_tls_decided)?;
         if self.default_acl.iter().flatten().any(lacks_hash) {
             let reason = "an entry of the scheme digest needs USER:HASH, not a password: \"zk digest\" prints that id";
             return Err(SettingsError::new("default_acl (ZK_DEFAULT_ACL)", reason));
@@ -203,6 +200,15 @@ impl Settings {
             (None, ..) => {}
         }
         Ok(self)
+    }
+
+    /// Reads `client_config`, and takes from it what these settings do not set. For `zk`.
+    #[doc(hidden)]
+    pub fn over_client_config(mut self, is_tls_decided: bool) -> Result<Self, SettingsError> {
+        let Some(path) = self.client_config.take() else { return Ok(self) };
+        let (name, bytes) = file::read(&path, self.connect_timeout)?;
+        let from_java = java::client_config::parse(&name, &bytes, is_tls_decided)?;
+        Ok(self.or(from_java.ok_or_else(|| file::without_settings(&name))?))
     }
 
     /// Reads the files that these settings name, and returns a builder without a runtime.
@@ -282,9 +288,12 @@ impl fmt::Debug for Settings {
 /// Returns whether an entry of the scheme `digest` has something else than a hash, such as a
 /// password. Servers accept that, and show it.
 fn lacks_hash(entry: &Acl) -> bool {
-    /// The lengths in Base64 of MD5, SHA-1, SHA-2 and SHA-3, of which a server's `digestAlg` names one.
-    const LENGTHS: [usize; 6] = [24, 28, 40, 44, 64, 88];
+    /// The digits in Base64 of MD5, SHA-1, SHA-2 and SHA-3, of which a server's `digestAlg` names one.
+    const LENGTHS: [usize; 6] = [22, 27, 38, 43, 64, 86];
     let hash = entry.id.id.as_deref().and_then(|id| id.split_once(':')).map_or("", |(_, hash)| hash);
-    let is_base64 = hash.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
-    entry.id.scheme.as_deref() == Some("digest") && !(is_base64 && LENGTHS.contains(&hash.len()))
+    let digits = hash.trim_end_matches('=');
+    let is_base64 = digits.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
+    let has_size = LENGTHS.contains(&digits.len()) && hash.len() == digits.len().next_multiple_of(4);
+    let is_hex = hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+    entry.id.scheme.as_deref() == Some("digest") && (!is_base64 || !has_size || is_hex)
 }

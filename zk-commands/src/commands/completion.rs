@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, Command, FromArgMatches, ValueEnum, ValueHint};
+use clap::{Args, Command, FromArgMatches, ValueEnum, ValueHint, error::ErrorKind};
 use clap_complete::{
     Generator,
     shells::{Bash, Fish, Zsh},
@@ -136,6 +136,13 @@ impl Complete {
     pub(crate) fn run(self, options: &Options, syntax: Command) -> Result<(), Failure> {
         let split = || self.line.split_whitespace().map(Into::into).collect();
         let words = words(&self.line).unwrap_or_else(|_| split());
+        // A variable may hide options, and parsing ends at an unknown word. Without those of TLS,
+        // the credentials would be sent in plain text.
+        let error = syntax.clone().try_get_matches_from(&words).err().map(|error| error.kind());
+        let has_variable = words.iter().any(|word| word.as_encoded_bytes().starts_with(b"$"));
+        if has_variable || matches!(error, Some(ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand)) {
+            return Ok(());
+        }
         // Takes the servers and credentials from the line, even if the line is incomplete.
         let matches = syntax.ignore_errors(true).try_get_matches_from(&words);
         let named = matches.ok().and_then(|matches| Options::from_arg_matches(&matches).ok());

@@ -23,11 +23,11 @@ pub(crate) fn shell_words(line: &str) -> Result<Vec<OsString>, String> {
 
 fn split(line: &str, is_shell: bool) -> Result<Vec<OsString>, String> {
     let mut words = Vec::new();
-    let mut rest = line.trim();
+    let mut rest = line.trim_ascii();
     while !rest.is_empty() {
         // Data such as `#ff0000` is not a comment.
         if let Some(behind) = rest.strip_prefix('#') {
-            if behind.is_empty() || behind.starts_with(char::is_whitespace) || !expects_data(&words) {
+            if behind.is_empty() || behind.starts_with(is_blank) || !expects_data(&words) {
                 break;
             }
         }
@@ -37,7 +37,7 @@ fn split(line: &str, is_shell: bool) -> Result<Vec<OsString>, String> {
             let (word, behind) = quoted.split_once('\'').ok_or("a quote is not closed")?;
             (word.as_bytes().to_vec(), behind)
         } else {
-            let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
+            let end = rest.find(is_blank).unwrap_or(rest.len());
             let word = &rest[..end];
             let is_literal =
                 || is_shell && expects_data(&words) && (word.starts_with(['{', '[']) || words[0] == "addauth");
@@ -47,13 +47,18 @@ fn split(line: &str, is_shell: bool) -> Result<Vec<OsString>, String> {
             }
             (word.as_bytes().to_vec(), &rest[end..])
         };
-        if !behind.is_empty() && !behind.starts_with(char::is_whitespace) {
+        if !behind.is_empty() && !behind.starts_with(is_blank) {
             return Err("a quoted word must end where its quotes do".into());
         }
         words.push(platform::os_string(word)?);
-        rest = behind.trim_start();
+        rest = behind.trim_ascii_start();
     }
     Ok(words)
+}
+
+/// Other spaces, such as U+00A0, can be part of a node's name.
+fn is_blank(character: char) -> bool {
+    character.is_ascii_whitespace()
 }
 
 /// Returns whether the word after these is data: that of `create` or `set`, or a secret.
@@ -106,12 +111,12 @@ fn unquote(quoted: &str) -> Result<(Vec<u8>, &str), String> {
 pub(crate) fn last_word(line: &str) -> (usize, &str) {
     let mut rest = line;
     loop {
-        rest = rest.trim_start();
+        rest = rest.trim_ascii_start();
         let start = line.len() - rest.len();
         let quote = rest.chars().next().filter(|first| matches!(first, '"' | '\''));
         let (word, behind) = match quote {
             Some(quote) => rest[1..].split_once(quote).unwrap_or((&rest[1..], "")),
-            None => rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len())),
+            None => rest.split_at(rest.find(is_blank).unwrap_or(rest.len())),
         };
         if behind.is_empty() {
             return (start, word);
@@ -147,6 +152,7 @@ mod tests {
             split(r#"set "/a b" "x \" \\ \n\t\r\xff\x00ß" """#).unwrap()[1..],
             [b"/a b".to_vec(), b"x \" \\ \n\t\r\xff\x00\xc3\x9f".to_vec(), Vec::new(),]
         );
+        assert_eq!(split("/a\u{a0}"), Ok(vec!["/a\u{a0}".into()]));
         assert_eq!(split(r"set a\n"), Ok(vec![b"set".to_vec(), br"a\n".to_vec()]));
         assert_eq!(split(r#"'{"a": "\n"}' ''"#), Ok(vec![br#"{"a": "\n"}"#.to_vec(), Vec::new()]));
     }

@@ -100,8 +100,15 @@ impl Options {
         own.client_config.clone_from(&self.client_config);
         own.tls = self.tls_options.settings();
         own.connect_timeout = self.timeout;
+        if self.has_properties_of_line() {
+            // They are above the options of the shell, and above the variables.
+            own = own.over_client_config(true)?;
+            self.servers = self.servers.or(own.servers.as_ref().map(ToString::to_string));
+            self.given.client_config = None;
+        }
         self.given = own.or(self.given);
         let has_java_files = self.given.jaas.is_some()
+            || self.client_config.is_some()
             || self.given.client_config.is_some()
             || variable("ZK_JAAS").or_else(|| variable("ZK_CLIENT_CONFIG")).is_some();
         if self.loaded.is_none() && has_java_files {
@@ -110,12 +117,17 @@ impl Options {
         Ok(self)
     }
 
+    fn has_properties_of_line(&self) -> bool {
+        self.has_own_session && self.client_config.is_some()
+    }
+
     /// Puts the options over the variables, and both over Java's files.
     fn layers(&self) -> Result<Settings, Failure> {
         let has_sasl = self.given.sasl.is_some() || self.given.jaas.is_some();
         // A variable that an option replaces may be invalid or unknown. `servers` reads its own.
         let is_replaced = |name: &str| {
             name == "ZK_SERVERS"
+                || (name == "ZK_CLIENT_CONFIG" && self.has_properties_of_line())
                 || (name.starts_with("ZK_SASL") && has_sasl)
                 || (name.starts_with("ZK_AUTH") && !self.given.auth.is_empty())
         };
@@ -124,10 +136,6 @@ impl Options {
             _ => Settings::from_variables(|name| variable(name).filter(|_| !is_replaced(name)))?,
         };
         variables.servers = variable("ZK_SERVERS").and_then(|servers| servers.to_str()?.parse().ok());
-        if self.has_own_session && self.client_config.is_some() {
-            // A line of the shell is above the variables, so its properties may turn TLS on.
-            variables.tls.enabled.take_if(|is_enabled| !*is_enabled);
-        }
         Ok(self.given.clone().or(variables).resolve()?)
     }
 

@@ -4,7 +4,14 @@
 //! Orphans with their own session are daemons, and do not count. Elsewhere, only the command's own
 //! process group is known.
 
-use std::{collections::BTreeSet, fs, process::Child, thread, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fs,
+    process::Child,
+    sync::{Mutex, PoisonError},
+    thread,
+    time::Duration,
+};
 
 use rustix::{
     io::Errno,
@@ -24,6 +31,10 @@ pub(crate) struct Descendants {
     known: BTreeSet<Identity>,
 }
 
+/// The descendants when a signal was forwarded. The signal may end their parents, and they must not
+/// pass for daemons then.
+static AT_SIGNALS: Mutex<BTreeSet<Identity>> = Mutex::new(BTreeSet::new());
+
 /// A process id with the time of the start, because ids are reused.
 type Identity = (i32, u64);
 
@@ -42,6 +53,7 @@ impl Descendants {
     pub(crate) fn track() -> Self {
         let all = processes();
         adopt_orphans(!all.is_empty());
+        AT_SIGNALS.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let earlier = all.iter().filter(|process| process.parent == own_id()).map(Process::identity).collect();
         Self { earlier, known: BTreeSet::new() }
     }
@@ -85,6 +97,7 @@ impl Descendants {
     fn search(&mut self) -> Option<Vec<Process>> {
         let all = processes();
         let own = *all.iter().find(|process| process.id == own_id())?;
+        self.known.append(&mut AT_SIGNALS.lock().unwrap_or_else(PoisonError::into_inner));
         let is_root = |process: &Process| {
             let is_new_child = process.parent == own.id && !self.earlier.contains(&process.identity());
             (is_new_child && process.session == own.session) || self.known.contains(&process.identity())
@@ -102,9 +115,10 @@ impl Drop for Descendants {
     }
 }
 
-/// Returns the descendants of a process that share its process group.
-pub(super) fn in_same_group(root: Pid) -> Vec<Pid> {
+/// Notes the descendants of a process before it gets a signal. Returns those in its process group.
+pub(super) fn before_signal(root: Pid) -> Vec<Pid> {
     let tree = with_descendants(processes(), |process| process.id == root.as_raw_pid());
+    AT_SIGNALS.lock().unwrap_or_else(PoisonError::into_inner).extend(tree.iter().map(Process::identity));
     let Some((root, below)) = tree.split_first() else { return Vec::new() };
     below.iter().filter(|process| process.group == root.group).filter_map(|process| Pid::from_raw(process.id)).collect()
 }

@@ -10,6 +10,8 @@ mod windows;
 
 #[cfg(unix)]
 pub(crate) use descendants::{Descendants, wait_until_exited};
+#[cfg(target_os = "linux")]
+pub(crate) use unix::copy_acl;
 #[cfg(unix)]
 pub(crate) use unix::{
     Interrupt, StopSignal, Target, copy_owner, exit_code, host_name, is_input_pipe_open, on_interrupt, os_string,

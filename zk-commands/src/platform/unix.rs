@@ -18,7 +18,7 @@ use clap::ValueEnum;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::{FileType, fstat},
-    process::{Pid, Signal, kill_process, kill_process_group},
+    process::{Pid, Signal, getpgid, getpgrp, kill_process, kill_process_group},
 };
 use signal_hook::{
     consts::{SIGCHLD, SIGINT, SIGTERM},
@@ -141,9 +141,11 @@ impl Target {
 
     /// Passes on a signal that this process was sent, to the process and its children.
     pub(crate) fn forward(self, interrupt: Interrupt) {
-        let has_received_it = interrupt.is_from_terminal && !self.has_own_group;
+        let in_group = descendants::before_signal(self.process);
+        // The command may have left the terminal's group by itself, as `setsid` does.
+        let has_received_it = interrupt.is_from_terminal && getpgid(Some(self.process)) == Ok(getpgrp());
         let Some(signal) = Signal::from_named_raw(interrupt.signal).filter(|_| !has_received_it) else { return };
-        let children = if self.has_own_group { Vec::new() } else { descendants::in_same_group(self.process) };
+        let children = if self.has_own_group { Vec::new() } else { in_group };
         // A stopped process handles no signal until it continues.
         for signal in [signal, Signal::CONT] {
             self.signal(signal);
@@ -211,6 +213,21 @@ pub(crate) fn copy_owner(old: &Metadata, new: &File) -> io::Result<()> {
     }
     fchown(new, Some(old.uid()), Some(old.gid()))
         .map_err(|error| io::Error::other(format!("not replaced, because it would get another owner: {error}")))
+}
+
+/// Gives a new file the access control list of the one that it replaces, or none if that has none.
+/// With a list, the permissions of the group mean something else.
+#[cfg(target_os = "linux")]
+pub(crate) fn copy_acl(old: &Path, new: &File) -> io::Result<()> {
+    use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, lgetxattr};
+    const NAME: &str = "system.posix_acl_access";
+    let mut list = vec![0; 1 << 16];
+    match lgetxattr(old, NAME, &mut list[..]) {
+        Ok(length) => fsetxattr(new, NAME, &list[..length], XattrFlags::empty())?,
+        // The new file may have inherited one from its directory.
+        Err(_) => _ = fremovexattr(new, NAME),
+    }
+    Ok(())
 }
 
 /// Returns standard input, and leaves an empty one to the rest of the process and to its children.

@@ -5,7 +5,7 @@ use std::{process, time::Duration};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use zk_proto::{
-    client::Client,
+    client::{Client, Error},
     code::ErrorCode,
     recipes::{Lock as Recipe, LockGuard, LockLayout, LockStatus, Loss},
 };
@@ -101,7 +101,7 @@ impl Lock {
             let id = self.id.clone().unwrap_or_else(|| format!("{}:{}", platform::host_name(), process::id()));
             let lock = Recipe::new(&session.client, &self.path).about(&self.path)?.layout(layout).data(id.as_bytes());
             let acquired = match (self.is_try, self.wait) {
-                (true, _) => lock.try_acquire().wait(),
+                (true, _) => lock.try_acquire().wait_timeout(session.request_timeout).unwrap_or_else(timed_out),
                 (false, Some(limit)) => interrupt::wait(lock.acquire_timeout(limit))?,
                 (false, None) => interrupt::wait(lock.acquire())?.map(Some),
             };
@@ -129,10 +129,15 @@ pub(super) fn in_session(
     session::run(options, work).map_err(Failure::of_zk_itself)
 }
 
+fn timed_out<T>(elapsed: impl Into<Error>) -> Result<T, Error> {
+    Err(elapsed.into())
+}
+
 /// Prints the holder of a lock, and then the waiting clients.
 fn show(session: &mut Session, path: &str) -> Result<(), Failure> {
     let lock = Recipe::new(&session.client, path).about(path)?;
-    let contenders = lock.contenders().wait().map_err(ReadError).about(path)?;
+    let contenders = lock.contenders().wait_timeout(session.request_timeout).unwrap_or_else(timed_out);
+    let contenders = contenders.map_err(ReadError).about(path)?;
     let mut role = "holds";
     for name in contenders {
         let node = format!("{path}/{name}");

@@ -165,6 +165,8 @@ impl Download {
             let temporary = file.with_file_name(format!(".zk-download-{}", process::id()));
             let mut new = platform::private_file(&temporary)?;
             let written = new.write_all(data).and_then(|()| platform::copy_owner(&existing, &new));
+            #[cfg(target_os = "linux")]
+            let written = written.and_then(|()| platform::copy_acl(file, &new));
             let written = written.and_then(|()| new.set_permissions(existing.permissions()));
             drop(new);
             written.and_then(|()| fs::rename(&temporary, file)).inspect_err(|_| _ = fs::remove_file(&temporary))

@@ -68,13 +68,15 @@ fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
 #[test]
 fn workers_have_ended_when_a_signal_releases_the_lock() {
     let (_server, zk) = in_memory();
-    let mut running = zk.start(&format!("lock /a --grace 200ms -- sh {}", job("job-signal", "WORKER &")));
-    let (worker, _) = worker_and_node(&mut running);
+    for wrapper in ["", "setsid -w "] {
+        let mut running = zk.start(&format!("lock /a --grace 200ms -- {wrapper}sh {}", job("job-signal", "WORKER &")));
+        let (worker, _) = worker_and_node(&mut running);
 
-    running.signal("TERM");
+        running.signal("TERM");
 
-    assert_eq!(running.child.wait().unwrap().code(), Some(143));
-    assert!(!is_running(&worker));
+        assert_eq!(running.child.wait().unwrap().code(), Some(143));
+        assert!(!is_running(&worker), "{wrapper}");
+    }
 }
 
 #[test]

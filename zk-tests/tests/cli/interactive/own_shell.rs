@@ -142,6 +142,9 @@ fn nodes_are_completed_in_other_shells() {
         zk.ok(line);
     }
     assert_eq!(zk.run_words(&["complete", "--", "zk get /ap"]).ok(), "/app\n/apple\n");
+    for unclear in ["zk $TLS get /ap", "zk get $TLS /ap", "zk get --unknown --tls /ap"] {
+        assert_eq!(zk.run_words(&["complete", "--", unclear]).ok(), "", "{unclear}");
+    }
     let elsewhere = Zk::without_server();
     let line = format!("zk -s {} --json get /app/", server.connect_string());
     assert_eq!(elsewhere.run_words(&["complete", "--", &line]).ok(), "/app/10.0.0.1:9092\n");

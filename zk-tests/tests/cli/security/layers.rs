@@ -125,6 +125,18 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
 }
 
 #[test]
+fn properties_on_a_line_of_the_shell_replace_its_options() {
+    let (_server, zk) = in_memory();
+    zk.ok("create -p /staging/app");
+    let staging = file("staging.properties", format!("zookeeper.connect={}/staging", zk.servers()).as_bytes());
+    let secure = file("line-secure.properties", b"zookeeper.client.secure=true");
+
+    assert_eq!(zk.run_with("shell", format!("ls / --client-config {staging}\n")).ok(), "app\n");
+    let marked = zk.run_with(&format!("-s tcp://{} shell", zk.servers()), format!("whoami --client-config {secure}\n"));
+    marked.fails(2, &["to no server"]);
+}
+
+#[test]
 fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
     let zk = Zk::without_server();
     let config = file("sasl-on.properties", b"zookeeper.sasl.client=true");
