@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::Cluster;
-use crate::tokio::recording::Recording;
+use crate::tokio::recording::{Recording, panics::reporting_panics};
 
 /// The time from a crash to the next start.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -32,7 +32,8 @@ impl Cluster {
     /// `program` gets a handle of this cluster. The clients and [tasks](Self::spawn) that it starts
     /// by this handle or any other belong to the process. Tasks of `tokio::spawn` do not: they run
     /// on in a pause and after a crash, until they wait for one of the process's clients. Faults
-    /// reach a process through these clients, so `explore` fails when it starts none.
+    /// reach a process through these clients, so `explore` fails when no process of this name
+    /// starts one.
     ///
     /// A crash drops the process's futures, but its clients send nothing more, so its sessions stay
     /// until their timeouts. The same happens when `program` returns or its task is aborted: await
@@ -46,7 +47,7 @@ impl Cluster {
             recording.add_process(name);
         }
         let (cluster, name) = (self.clone(), name.to_owned());
-        self.runtime.spawn(async move {
+        self.runtime.spawn(reporting_panics(async move {
             loop {
                 let life = Arc::new(Life { name: Some(name.clone()), ..Life::default() });
                 let _exit = Exit(&life);
@@ -56,7 +57,7 @@ impl Cluster {
                 }
                 sleep(RESTART_DELAY).await;
             }
-        })
+        }))
     }
 
     /// Spawns a task that is paused and ends with the [process](Self::process) of this handle.
@@ -65,6 +66,7 @@ impl Cluster {
     where
         F: Future<Output: Send> + Send + 'static,
     {
+        let task = reporting_panics(task);
         let Some(life) = self.life() else { return self.runtime.spawn(task) };
         self.runtime.spawn(PROCESS.scope(life.clone(), async move {
             let Some(output) = life.run(task, Duration::ZERO).await else { return pending().await };

@@ -59,7 +59,8 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 /// does not [end in time](Explorer::time_limit). Errors of spawned tasks count only if the test
 /// awaits them. The run ends with the test, and its tasks are dropped then. To see the panics of
 /// tasks, `explore` installs a panic hook, which passes those of other tests on. If the test
-/// replaces that hook, panics are missed until its next request.
+/// replaces that hook, panics in tasks of `tokio::spawn` are missed until its next request; if it
+/// keeps the hook without calling it, for good. [`Cluster::spawn`] needs no hook.
 ///
 /// **Only the outer `Result` counts.** End a test with `timeout(..).await?` or
 /// `cluster.process(..).await?`, not without the `?`; `explore` prints a warning otherwise.
@@ -74,9 +75,10 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 /// A fault finds its moment by counting, so a test must send the same requests in each run until
 /// the fault happens. The cluster, the clients, their recipes and the order of tasks are
 /// repeatable. These are not: threads and real IO, `select!` without `biased;` when several
-/// branches are ready, the order of a `HashMap`, the system's clock, and the program's own random
-/// numbers. `explore` compares the operations and paths of each run with those of the first,
-/// repeats the first run at the end, and fails on a difference.
+/// branches are ready, the order of a `HashMap`, the order in which `tokio::sync::watch` wakes its
+/// receivers, the system's clock, and the program's own random numbers. `explore` compares the
+/// operations and paths of each run with those of the first, repeats the first run at the end, and
+/// fails on a difference.
 ///
 /// # Panics
 ///

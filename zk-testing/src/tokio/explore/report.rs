@@ -149,7 +149,7 @@ impl Report<'_> {
         lines.extend(
             [
                 "usual causes: random numbers, the system's clock, the order of a HashMap, select! without `biased;`,",
-                "threads, real IO, and state that outlives a run",
+                "several receivers of tokio::sync::watch, threads, real IO, and state that outlives a run",
                 "to go on although faults may miss their moments: Explorer::new().allow_differences()",
             ]
             .map(str::to_owned),

@@ -2,7 +2,8 @@
 
 use std::{
     any::Any,
-    panic,
+    future::poll_fn,
+    panic::{self, AssertUnwindSafe},
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 
@@ -36,6 +37,20 @@ pub(in crate::tokio) fn install_hook() {
             previous(info);
         }
     }));
+}
+
+/// Fails the run when a task panics, even if the program has taken the hook and does not call it.
+pub(in crate::tokio) async fn reporting_panics<F: Future>(task: F) -> F::Output {
+    let mut task = Box::pin(task);
+    poll_fn(|cx| {
+        panic::catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(cx))).unwrap_or_else(|payload| {
+            if let Some(recording) = Recording::current() {
+                recording.fail(Cause::Panic { message: message(&*payload), location: None, is_in_task: true });
+            }
+            panic::resume_unwind(payload)
+        })
+    })
+    .await
 }
 
 pub(in crate::tokio) fn message(payload: &(dyn Any + Send)) -> String {

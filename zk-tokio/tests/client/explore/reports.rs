@@ -155,12 +155,17 @@ fn a_task_that_panics_fails_the_run_although_the_program_has_replaced_the_hook()
         let output = child.arg("has_replaced_the_hook").env(IS_CHILD, "1").env_remove("ZK_EXPLORE").output().unwrap();
         return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
     }
-    let report = report(async |cluster: Cluster| {
+    let replaced = report(async |cluster: Cluster| {
         std::panic::set_hook(Box::new(|_| {}));
         _ = cluster.connect().await.unwrap().exists("/").await;
         _ = tokio::spawn(async { panic!("in a task") }).await;
     });
-    assert!(report.contains("in a task"));
+    let kept = report(async |cluster: Cluster| {
+        let _hook = std::panic::take_hook();
+        _ = cluster.connect().await.unwrap().exists("/").await;
+        _ = cluster.spawn(async { panic!("in a task") }).await;
+    });
+    assert!(replaced.contains("in a task") && kept.contains("in a task"));
 }
 
 #[test]
