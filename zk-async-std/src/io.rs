@@ -7,7 +7,7 @@ use std::{
     fmt,
     future::Future,
     io::{self, IoSlice},
-    net::SocketAddr,
+    net::{SocketAddr, ToSocketAddrs},
     pin::Pin,
     task::{Context, Poll},
     time::{Duration, SystemTime},
@@ -15,7 +15,7 @@ use std::{
 
 use async_std::{
     io::{Read, Write},
-    net::{TcpStream, ToSocketAddrs},
+    net::TcpStream,
     task,
 };
 use bytes::BytesMut;
@@ -36,6 +36,14 @@ thread_local! {
     /// buffer once is cheaper than zeroing the end of the input buffer for every read. Each thread
     /// has one, instead of each socket, so that idle sessions need no memory for it.
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// Runs a lookup that blocks. When no thread can be started, `spawn_blocking` would queue the lookup
+/// until the program starts another blocking task.
+async fn in_thread<T: Send + 'static>(look_up: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    let (sender, receiver) = async_std::channel::bounded(1);
+    std::thread::Builder::new().name("zk-lookup".into()).spawn(move || _ = sender.try_send(look_up()))?;
+    receiver.recv().await.map_err(io::Error::other)?
 }
 
 /// Connects a driver to async-std's sockets, timers and clock. The clock starts at zero.
@@ -98,13 +106,17 @@ impl Io for AsyncStdIo {
     }
 
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        Ok((host, port).to_socket_addrs().await?.collect())
+        if let Ok(address) = host.parse() {
+            return Ok(vec![SocketAddr::new(address, port)]);
+        }
+        let host = host.to_owned();
+        in_thread(move || Ok((host, port).to_socket_addrs()?.collect())).await
     }
 
     #[cfg(feature = "dns-srv")]
     async fn resolve_service(&self, name: &str) -> io::Result<Vec<zk_proto::Server>> {
         let (name, name_server) = (name.to_owned(), self.name_server);
-        task::spawn_blocking(move || zk_dns::look_up(&name, name_server)).await
+        in_thread(move || zk_dns::look_up(&name, name_server)).await
     }
 
     async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {

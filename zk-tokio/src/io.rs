@@ -4,7 +4,6 @@ use std::{
     future::Future,
     io::{self, IoSlice},
     net::{SocketAddr, ToSocketAddrs},
-    panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
     task::{Context, Poll},
     time::{Duration, SystemTime},
@@ -134,6 +133,14 @@ impl Io for TokioIo {
     }
 }
 
+/// Runs a lookup that blocks. When no thread can be started, `spawn_blocking` would panic, or queue
+/// the lookup until the program starts another blocking task.
+async fn in_thread<T: Send + 'static>(look_up: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().name("zk-lookup".into()).spawn(move || _ = sender.send(look_up()))?;
+    receiver.await.map_err(io::Error::other)?
+}
+
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use std::future::poll_fn;
@@ -153,11 +160,4 @@ mod tests {
         // An acknowledgement may wait for some milliseconds.
         while io.delivery(&stream).unwrap().unacknowledged > 0 {}
     }
-}
-
-/// Runs a lookup that blocks. tokio panics when it cannot start a thread, which would end the
-/// driver for good.
-async fn in_thread<T: Send + 'static>(look_up: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    let task = catch_unwind(AssertUnwindSafe(|| tokio::task::spawn_blocking(look_up)));
-    task.map_err(|_| io::Error::other("no thread could be started for the lookup"))?.await?
 }
