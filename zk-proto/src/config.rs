@@ -63,13 +63,18 @@ pub struct Config {
     /// The safety margin between [`valid_until`](crate::session::Session::valid_until) and the time
     /// at which the server could expire the session. Default: a quarter of the negotiated timeout.
     ///
-    /// It must cover the delay between the server that answers and the leader, which alone decides
-    /// when a session expires. Normally that is half a tick, the interval at which followers report
-    /// their clients' heartbeats to the leader. But a follower that is cut off from its leader
-    /// continues to answer heartbeats until it notices, for up to `syncLimit` ticks (10 s with
-    /// `tickTime=2000` and `syncLimit=5`). To be safe against that too, set a margin of `syncLimit`
-    /// ticks and a half, and a session timeout well above it. Or rely on decisions of the leader:
-    /// on a transaction with a check, or on fencing.
+    /// The leader alone decides when a session expires, by the last message that it has heard of.
+    /// The default covers a follower that answers a heartbeat, and fails before it reports that.
+    /// Two cases need more:
+    ///
+    /// * Followers report every half tick. If the client sends further requests in that time after
+    ///   a heartbeat, the default can be short by as much.
+    /// * A follower that is cut off from its leader goes on answering for up to `syncLimit` ticks
+    ///   (10 s with `tickTime=2000` and `syncLimit=5`).
+    ///
+    /// To be safe against both, add `syncLimit` ticks and a half to the default, and ask for a
+    /// session timeout of four times that addition. Or rely on decisions of the leader: on a
+    /// transaction with a check, or on fencing.
     ///
     /// While a connection stays open, guards use at most half the timeout as the margin, so that a
     /// heartbeat can be answered in time.
@@ -147,7 +152,8 @@ pub struct Limits {
     /// 1,048,575, the server's `jute.maxbuffer`: for a larger frame, the server closes the
     /// connection, and all requests in flight are in doubt.
     ///
-    /// Set it to the servers' value if theirs differs.
+    /// Set it to the servers' value if theirs differs. If it is too high, a recipe takes the closed
+    /// connection for an outage, and repeats a large write until its time limit, if it has one.
     pub send_frame_bytes: usize,
     /// The largest frame to receive, without its length field. Default 64 MiB, enough for a list of
     /// a million children with names of 60 bytes: servers do not limit the size of replies. A frame

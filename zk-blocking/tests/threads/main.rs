@@ -24,7 +24,7 @@ use zk_testing::TestServer;
 /// threads.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The time between heartbeats is a third of this.
+/// The time between heartbeats is a quarter of this.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn connect(server: &TestServer) -> Client {

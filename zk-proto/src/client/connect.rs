@@ -272,6 +272,9 @@ impl<R> Builder<R> {
     ///
     /// The client then starts a new session, for which later calls wait without this limit. To make
     /// them fail instead, also set [`OnExpiry::End`].
+    ///
+    /// Recipes take the ephemeral nodes of such a session for deleted: a call that releases or
+    /// unregisters succeeds, although its node stays until the servers expire the session.
     pub fn give_up_after(mut self, timeout: Duration) -> Self {
         self.config().give_up_after = Some(timeout);
         self

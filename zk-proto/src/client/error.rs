@@ -84,6 +84,9 @@ pub enum Error {
         limit: usize,
     },
     /// The request is larger than servers accept. It was not sent.
+    ///
+    /// Also a transaction that may take more than twice the limit in a server's log, where the
+    /// client's ids replace each ACL entry of the scheme `auth`. The fields then have those sizes.
     #[error("request of {bytes} bytes, the limit is {limit}; it was not sent")]
     TooLarge {
         /// The size of the encoded request.

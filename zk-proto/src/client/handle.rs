@@ -283,6 +283,11 @@ impl Client {
     ///
     /// Unanswered requests fail. The other process has to connect before the session timeout
     /// passes, or the session expires.
+    ///
+    /// All ephemeral nodes stay, without their guards. So do those that recipes have yet to delete
+    /// in the background, after a dropped guard or a wait that timed out. Such a node blocks its
+    /// lock or election until the other process finds it by
+    /// [`get_ephemerals`](Self::get_ephemerals) and deletes it.
     pub fn detach(&self) -> Option<SessionTicket> {
         self.session_ref.shared.with(ClientState::detach_session)
     }

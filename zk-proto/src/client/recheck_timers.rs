@@ -53,7 +53,7 @@ impl Client {
     fn recheck_rate(&self) -> Option<Rate> {
         let state = self.session_ref.shared.lock();
         Some(match state.session.config().recheck_interval? {
-            // Half the time between heartbeats. A check delays the next heartbeat, as any request.
+            // Less than twice the rate of heartbeats. A check delays the next heartbeat, as any request.
             Config::RECHECK_BY_HEARTBEATS => {
                 let turn = match state.session.state() {
                     State::Connected { timeout, .. } => *timeout / 6,

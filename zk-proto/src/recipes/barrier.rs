@@ -41,7 +41,8 @@ use crate::{
 /// * **connection lost**
 ///   * while waiting: the client reads again over the next connection
 ///   * while setting or removing: the client tries again until the change is applied; it does not
-///     remove a barrier that another client has set anew
+///     remove a barrier that another client has set anew, but may set one again that another client
+///     has removed meanwhile
 /// * **session expired**
 ///   * while waiting: the client reads again in the next session
 ///   * while setting or removing: the same; an [ephemeral](Self::ephemeral) barrier is gone
@@ -95,7 +96,8 @@ impl Barrier {
     }
 
     /// Sets the barrier, and creates the nodes above it. Succeeds when the barrier is set already,
-    /// by this client or another.
+    /// by this client or another. Such a barrier stays as it is: an ephemeral one still ends with
+    /// its session.
     ///
     /// # Errors
     ///

@@ -46,8 +46,13 @@ impl Client {
     ///
     /// The server's errors: [`NoNode`](crate::code::ErrorCode::NoNode) before 3.5, and
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth) when the client may not read the configuration.
+    /// Also when the session ends first, as after `set_servers` with another ensemble.
     pub async fn follow_ensemble(&self) -> Result<(), Error> {
+        let before = self.lists_set();
         let (config, _) = self.get_config().retry_throttled().await?;
+        if self.lists_set() != before {
+            return Ok(());
+        }
         let mut ensemble = Ensemble::new(self.servers());
         ensemble.apply(self, &config);
         let mut lists_set = self.lists_set();

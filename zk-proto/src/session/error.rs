@@ -208,6 +208,9 @@ pub enum SubmitErrorKind {
         limit: usize,
     },
     /// The request is larger than servers accept.
+    ///
+    /// Also a transaction that may take more than twice the limit in a server's log, where the
+    /// client's ids replace each ACL entry of the scheme `auth`. The fields then have those sizes.
     #[error("request of {bytes} bytes, the limit is {limit}")]
     TooLarge {
         /// The size of the encoded request.

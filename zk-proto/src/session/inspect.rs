@@ -32,6 +32,8 @@ impl<T, W: Clone> Session<T, W> {
     /// answers heartbeats for a while; the [margin](Config::validity_margin) says what protects
     /// against that. And after a client was silent for nearly its timeout, a follower may forward
     /// its heartbeat too late, without knowing that the leader has already expired the session.
+    /// All servers must grant the same timeout: one with a lower `maxSessionTimeout` shortens a
+    /// session that reconnects to it, and its reply may be lost.
     pub fn valid_until(&self) -> Option<Instant> {
         let timeout = self.identity.as_ref()?.timeout;
         if matches!(self.phase, Phase::Ended(_)) {

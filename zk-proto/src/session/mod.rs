@@ -213,10 +213,13 @@ impl<T, W: Clone> Session<T, W> {
         }
         let mut rng = Rng::new(seed);
         let rotation = Rotation::new(&config.servers, &mut rng).preferring(config.preferred.clone());
-        let (mut identity, mut last_zxid) = (None, Zxid(0));
+        let (mut identity, mut last_zxid, mut next_xid) = (None, Zxid(0), 1);
         if let Some(SessionTicket { session, password, timeout, last_zxid: seen }) = config.credentials.clone() {
             identity = Some(Identity { id: session, password, timeout, global: true, is_local: false });
             last_zxid = seen;
+            // A server takes a commit for that of a waiting request with the same xid, even if the
+            // previous process has sent it.
+            next_xid += rng.below(1 << 30) as i32;
         }
         let service = config.servers.service().cloned().map(Box::new);
         let stats = SessionStats::new(config.slow_request);
@@ -235,7 +238,7 @@ impl<T, W: Clone> Session<T, W> {
             round_began: Instant::ORIGIN,
             now: Instant::ORIGIN,
             next_link: 0,
-            next_xid: 1,
+            next_xid,
             next_request: 0,
             identity,
             last_zxid,

@@ -36,6 +36,8 @@ pub(super) struct Snapshot {
     pipes: BTreeSet<PathBuf>,
     /// How long to wait for each of those. `None` in the driver, which must not wait.
     timeout: Option<Duration>,
+    /// The folder that relative paths begin at. The program may leave it before a reload.
+    folder: PathBuf,
 }
 
 impl Input {
@@ -74,7 +76,8 @@ impl fmt::Debug for Input {
 
 impl Snapshot {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { contents: BTreeMap::new(), pipes: BTreeSet::new(), timeout: Some(timeout) }
+        let folder = std::env::current_dir().unwrap_or_default();
+        Self { contents: BTreeMap::new(), pipes: BTreeSet::new(), timeout: Some(timeout), folder }
     }
 
     /// Returns what each later snapshot starts with: the contents of the pipes.
@@ -101,8 +104,9 @@ impl Snapshot {
     }
 
     fn read(&mut self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
-        if fs::metadata(path)?.is_file() {
-            return read(path, limit);
+        let whole = self.folder.join(path);
+        if fs::metadata(&whole)?.is_file() {
+            return read(&whole, limit);
         }
         let timeout = self.timeout.ok_or_else(|| io::Error::other("it is no longer a regular file"))?;
         self.pipes.insert(path.into());

@@ -73,8 +73,15 @@ impl Revocations {
             for der in &self.lists {
                 let list = List::parse(der).map_err(bad_encoding)?;
                 let group = (authority.subject, authority.public_key, list.scope);
+                if list.issuer != authority.subject || seen.contains(&group) {
+                    continue;
+                }
+                let algorithms = provider.signature_verification_algorithms.all;
+                if !algorithms.iter().any(|one| *one.signature_alg_id() == *list.algorithm) {
+                    return Err(Error::General("a revocation list has an unsupported signature algorithm".into()));
+                }
                 // A list need not name its key, so only the signature tells it.
-                if list.issuer != authority.subject || seen.contains(&group) || !authority.has_signed(der, provider) {
+                if !authority.has_signed(der, provider) {
                     continue;
                 }
                 if list.has_any(&serial_numbers).map_err(bad_encoding)? {
@@ -90,6 +97,7 @@ impl Revocations {
 
 /// A revocation list, which is not verified.
 struct List<'a> {
+    algorithm: &'a [u8],
     issuer: &'a [u8],
     /// The time, and the number for lists of the same second, which sorts by its length first.
     issued: (Vec<u8>, usize, Vec<u8>),
@@ -102,7 +110,7 @@ impl<'a> List<'a> {
     fn parse(der: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Der(der).nested(SEQUENCE)?.nested(SEQUENCE)?;
         let _version = fields.optional(INTEGER)?;
-        let _algorithm = fields.value(SEQUENCE)?;
+        let algorithm = fields.value(SEQUENCE)?;
         let issuer = fields.value(SEQUENCE)?;
         let this_update = fields.time()?;
         // Optional in RFC 5280's syntax, but webpki requires it.
@@ -111,7 +119,7 @@ impl<'a> List<'a> {
         let extensions = fields.extensions(EXPLICIT_0)?;
         let number = extensions.extension(CRL_NUMBER)?.map_or(Ok(&[][..]), |mut number| number.value(INTEGER))?;
         let scope = extensions.extension(ISSUING_DISTRIBUTION_POINT)?.map(|scope| scope.0);
-        Ok(Self { issuer, issued: (this_update, number.len(), number.into()), scope, entries })
+        Ok(Self { algorithm, issuer, issued: (this_update, number.len(), number.into()), scope, entries })
     }
 
     fn has_any(&self, serial_numbers: &[&[u8]]) -> Result<bool, Malformed> {

@@ -129,13 +129,15 @@ pub struct Encoder<'a> {
     watch: bool,
     start: usize,
     splices: Option<&'a mut Vec<Splice>>,
+    /// How many entries of access control lists have the scheme `auth`.
+    pub(crate) auth_entries: usize,
 }
 
 impl<'a> Encoder<'a> {
     /// Writes to the end of `out`, without a chroot.
     pub fn new(out: &'a mut BytesMut) -> Self {
         let start = out.len();
-        Self { out, root: None, default_acl: None, watch: false, start, splices: None }
+        Self { out, root: None, default_acl: None, watch: false, start, splices: None, auth_entries: 0 }
     }
 
     /// Puts `root` before every path.

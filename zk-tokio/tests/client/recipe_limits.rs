@@ -13,10 +13,11 @@ use zk_tokio::{
     Acl, AuthInfo, Bytes, Client, Error, ErrorCode, Limits, State,
     code::OpCode,
     recipes::{
-        ChildrenCache, ConfigReleases, IdQueue, LeaderLatch, Lock, LockStatus, Loss, Outcome, Partitioner, Queue,
-        RawSettings, RetryPolicy, Semaphore, Settings, Settled, SharedValue, Taken, Transaction, TreeCache, TreeWalk,
-        Utf8, WorkQueue, transact,
+        ChildrenCache, ConfigReleases, DoubleBarrier, IdQueue, LeaderLatch, Lock, LockStatus, Loss, Maximum, Outcome,
+        Partitioner, Queue, RawSettings, RetryPolicy, RwLock, Semaphore, Settings, Settled, SharedValue, Taken,
+        Transaction, TreeCache, TreeWalk, Utf8, WorkQueue, transact,
     },
+    request::Op,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -76,6 +77,71 @@ async fn a_delivery_that_was_presumed_lost_does_not_pass_for_the_next_claim() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_counted_delivery_does_not_write_after_the_next_claim_that_it_has_not_seen() {
+    let (cluster, client, operator) = start().await;
+    let queue = |client| WorkQueue::new(client, "/queue").unwrap().divert_after(5);
+    _ = queue(&operator).put(b"job").await.unwrap();
+    let old = queue(&client).take().await.unwrap();
+    old.transaction().create("/held", b"").await.unwrap();
+    cluster.delay_replies(SECOND);
+
+    operator.delete(old.claim()).await.unwrap();
+    let _new = queue(&operator).take().await.unwrap();
+
+    assert_eq!(old.status(), LockStatus::Held);
+    assert_eq!(old.transaction().create("/stale", b"").await.unwrap_err().code(), Some(ErrorCode::BadVersion));
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_leave_a_double_barrier_only_after_those_that_entered_late() {
+    let (_cluster, client, _) = start().await;
+    // The random names decide who waits for whom.
+    for round in 0..8 {
+        let barrier = DoubleBarrier::new(&client, &format!("/barrier-{round}"), 1).unwrap();
+        let first = barrier.enter().await.unwrap();
+        let late = barrier.enter().await.unwrap();
+        let mut leaving = pin!(first.leave());
+        assert!(timeout(SECOND, &mut leaving).await.is_err());
+
+        drop(barrier.enter().await.unwrap());
+
+        assert!(timeout(SECOND, &mut leaving).await.is_err(), "{round}");
+        tokio::try_join!(late.leave(), leaving).unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_without_a_number_does_not_pass_one_that_downgrades() {
+    let (cluster, client, other) = start().await;
+    client.create("/lock", b"").await.unwrap();
+    assert!(cluster.set_sequence("/lock", i32::MAX));
+    let first = RwLock::new(&other, "/lock").unwrap().write().await.unwrap();
+    cluster.delay_replies(SECOND);
+    let lock = RwLock::new(&client, "/lock").unwrap();
+    let mut second = pin!(lock.write());
+    // The list that shows the first writer is on its way.
+    assert!(timeout(SECOND / 2, &mut second).await.is_err());
+
+    let reader = first.downgrade().await.unwrap();
+
+    assert!(timeout(MINUTE, &mut second).await.is_err());
+    drop(reader);
+    drop(timeout(MINUTE, second).await.unwrap().unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
+    let (_cluster, client, _) = start().await;
+    client.add_auth(AuthInfo::digest("a-user-with-a-name-of-some-length", "secret")).await.unwrap();
+    let acl = Acl::creator_all();
+    let create =
+        |count| (0..count).fold(client.multi().acl(&acl), |multi, n| multi.op(Op::create(format!("/{n}"), b"")));
+
+    assert!(matches!(create(20_000).await, Err(Error::TooLarge { limit: 2_097_150, .. })));
+    assert_eq!(create(5_000).await.unwrap().len(), 5_000);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_deposed_leader_does_not_proclaim_in_its_successors_node() {
     let (_cluster, client, operator) = start().await;
     let candidate = LeaderLatch::new(&client, "/election").unwrap().node_prefix("V_").unwrap().campaign();
@@ -104,12 +170,13 @@ async fn a_wait_that_is_given_up_keeps_no_waker() {
 #[tokio::test(start_paused = true)]
 async fn a_lost_partition_is_released_during_an_outage() {
     let (cluster, client, _) = start().await;
-    let share = Partitioner::new(&client, "/partitions", ["p0"]).unwrap().join("a").unwrap();
-    let partition = share.next().await.unwrap();
+    let share = Partitioner::new(&client, "/partitions", ["p0", "p1"]).unwrap().join("a").unwrap();
+    let (in_doubt, lost) = (share.next().await.unwrap(), share.next().await.unwrap());
     begin_outage(&cluster);
-    partition.ended().await;
 
-    assert_eq!(timeout(SECOND, partition.release()).await, Ok(Ok(())));
+    assert_eq!(timeout(MINUTE, in_doubt.release()).await, Ok(Ok(())));
+    lost.ended().await;
+    assert_eq!(timeout(SECOND, lost.release()).await, Ok(Ok(())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -120,6 +187,83 @@ async fn a_semaphore_returns_no_lease_of_a_session_that_ended_with_the_turn() {
     let lease = Semaphore::new(&client, "/semaphore", 1).unwrap().acquire().await.unwrap();
 
     assert_eq!(lease.status(), LockStatus::Held);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
+    for first in [0_i32, 2] {
+        let (_cluster, client, operator) = start().await;
+        operator.create("/max", &first.to_be_bytes()).await.unwrap();
+        let semaphore = Semaphore::new(&client, "/semaphore", Maximum::Node("/max".into())).unwrap();
+        let mut many = pin!(semaphore.acquire_many(3));
+        assert!(timeout(SECOND, &mut many).await.is_err());
+        operator.set_data("/max", &2_i32.to_be_bytes()).await.unwrap();
+        assert!(timeout(SECOND, &mut many).await.is_err());
+
+        drop(semaphore.acquire_timeout(SECOND).await.unwrap().expect("a lease is free"));
+
+        operator.set_data("/max", &3_i32.to_be_bytes()).await.unwrap();
+        assert_eq!(timeout(SECOND, many).await.unwrap().unwrap().len(), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_without_a_list_keeps_the_items_that_it_moves_protected() {
+    let (_cluster, client, stranger) = start().await;
+    client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
+    let producer = WorkQueue::new(&client, "/queue").unwrap().acl(&Acl::creator_all());
+    _ = producer.put(b"private").await.unwrap();
+    let worker = WorkQueue::new(&client, "/queue").unwrap().divert_after(1);
+
+    assert_eq!(worker.take().await.unwrap().requeue_at_tail().await, Ok(Settled::Done));
+    let requeued = worker.take().await.unwrap();
+    assert_eq!(stranger.get_data(requeued.item().path()).await, Err(Error::Server(ErrorCode::NoAuth)));
+    requeued.nack().await.unwrap();
+    assert!(worker.try_take().await.unwrap().is_none());
+
+    let dead_letters = WorkQueue::new(&stranger, "/queue").unwrap().dead_letters();
+    assert_eq!(dead_letters.try_take().await.unwrap_err(), Error::Server(ErrorCode::NoAuth));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_take_reports_an_item_that_the_deletion_of_its_former_session_may_have_taken() {
+    let (cluster, client, operator) = start().await;
+    let queue = Queue::new(&client, "/queue").unwrap();
+    _ = queue.put(b"job").await.unwrap();
+    let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
+    let first = client.session();
+    cluster.expire_before(OpCode::Delete);
+    cluster.delay_replies(SECOND);
+
+    // Stands for the first deletion. It arrives after the next session has found the item.
+    let late = async {
+        while client.session().is_none() || client.session() == first {
+            sleep(SECOND / 10).await;
+        }
+        sleep(SECOND / 2).await;
+        operator.delete(&path).await.unwrap();
+    };
+
+    assert!(matches!(tokio::join!(queue.try_take(), late).0, Ok(Some(Taken::Unknown(_)))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_that_is_put_back_stays_protected() {
+    let (cluster, client, stranger) = start().await;
+    client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
+    _ = Queue::new(&client, "/queue").unwrap().exact().acl(&Acl::creator_all()).put(b"private").await.unwrap();
+    let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
+    cluster.delay_replies(SECOND);
+    let queue = Queue::new(&client, "/queue").unwrap().exact();
+
+    let mut take = Box::pin(queue.take());
+    while cluster.get(&path).is_some() {
+        assert!(timeout(SECOND / 2, &mut take).await.is_err());
+    }
+    drop(take);
+    sleep(MINUTE).await;
+
+    assert_eq!(stranger.get_data(&path).await, Err(Error::Server(ErrorCode::NoAuth)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -174,6 +318,12 @@ async fn a_value_that_the_client_may_not_read_says_so() {
 
     let refused = Ok(Err(Error::Server(ErrorCode::NoAuth)));
     assert_eq!(timeout(SECOND, value.ready()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+
+    let releases = |client| ConfigReleases::new(client, "/open-pointer", RawSettings).unwrap();
+    let Outcome::Applied(name) = releases(&operator).publish(&settings()).await.unwrap() else { panic!() };
+    operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();
+    let followed = releases(&client).follow().unwrap();
     assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
 }
 

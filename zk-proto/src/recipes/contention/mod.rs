@@ -285,12 +285,17 @@ impl ContenderQueue {
                 Some(Place::First) => {
                     return Ok(Attempt::First(Turn::new(own, watches.and_then(Watches::into_own))));
                 }
+                Some(Place::Tied(_)) => {
+                    let Some(listed) = self.list(session, &own).await? else { return Ok(removed(own)) };
+                    names = listed;
+                    continue;
+                }
                 Some(_) if when_busy == WhenBusy::Return => {
                     own.delete().await?;
                     return Ok(Attempt::Busy);
                 }
                 Some(Place::After(next_ahead)) => next_ahead,
-                Some(Place::Missing | Place::Tied(_)) => unreachable!("these were resolved"),
+                Some(Place::Missing) => unreachable!("this was resolved"),
             };
             let likely_holder = match self.look_ahead(&own, &names) {
                 Some(Ahead::Only(predecessor)) => match self.wait_as_next(&own, predecessor, watches).await? {
@@ -351,7 +356,8 @@ impl ContenderQueue {
         Ok(is_own.then_some(names))
     }
 
-    /// Finds the place of the contender's own node. `None` when that node is gone.
+    /// Finds the place of the contender's own node. `None` when that node is gone, and
+    /// [`Place::Tied`] when the list is too old to tell.
     async fn place<'a>(
         &self,
         session: SessionId,
@@ -363,7 +369,7 @@ impl ContenderQueue {
             Place::Missing => Ok(None),
             Place::Tied(equals) => {
                 let mut created = Vec::with_capacity(equals.len());
-                for name in equals {
+                for &name in &equals {
                     let path = child(&self.path, name);
                     let read = || self.client.exists(&path).in_session(session).resend();
                     if let Some(stat) = repeat_in_session(&self.client, read).await? {
@@ -372,7 +378,11 @@ impl ContenderQueue {
                 }
                 let number = (self.names.contender)(own.name()).map(|own| own.number);
                 let before = number.and_then(|number| order::before_equals(number, contenders));
-                Ok(Some(order::place_among_equals(own.created().0, &created, before)))
+                Ok(Some(match order::place_among_equals(own.created().0, &created, before) {
+                    // A holder may have replaced its node by one that the list lacks.
+                    Place::First if created.len() < equals.len() => Place::Tied(equals),
+                    place => place,
+                }))
             }
             place => Ok(Some(place)),
         }

@@ -11,24 +11,34 @@
 //!   earlier one. So all numbers at the ceiling or slightly beyond count as equal. Among equals the
 //!   node that was created first comes first, which only the nodes' [`Stat`](crate::record::Stat)s
 //!   tell.
+//! * In a name that a program has chosen, a hyphen before ten digits may be a sign or the end of a
+//!   prefix. Such a number counts as equal to all others.
 
 use core::fmt;
 
 /// The number of a sequential node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Number(i32);
+pub(crate) struct Number {
+    value: i32,
+    /// Whether the minus sign may be a hyphen.
+    is_ambiguous: bool,
+}
 
 /// How far beyond the ceiling the numbers of concurrent creates can be at most.
 const BEYOND: i32 = 1 << 20;
 
 impl Number {
+    fn new(value: i32) -> Self {
+        Self { value, is_ambiguous: false }
+    }
+
     /// Parses the end of a name as the server writes it: ten characters, with zeros after the minus
     /// sign if there is one. Eleven where a negative number needs them.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix('-').unwrap_or(text);
         let is_filled_up = text.len() == 10 || text.len() == 11 && digits.len() == 10 && !digits.starts_with('0');
         let is_number = is_filled_up && digits.bytes().all(|byte| byte.is_ascii_digit());
-        if is_number { text.parse().ok().map(Self) } else { None }
+        if is_number { text.parse().ok().map(Self::new) } else { None }
     }
 
     /// Returns how many nodes can follow this one before the counter is at its end.
@@ -40,24 +50,24 @@ impl Number {
     /// number. The new node is created later than the waiters' nodes. At the ceiling that would put
     /// it behind them, so it gets a lower number there.
     pub(crate) fn for_successor(self) -> Self {
-        if self.rank() == i32::MAX { Self(i32::MAX - 1) } else { self }
+        if self.rank() == i32::MAX { Self::new(i32::MAX - 1) } else { self }
     }
 
     /// Returns the distance from `other` to this number; negative when this one comes first.
     pub(crate) fn behind(self, other: Self) -> i32 {
-        self.rank().wrapping_sub(other.rank())
+        if self.is_ambiguous || other.is_ambiguous { 0 } else { self.rank().wrapping_sub(other.rank()) }
     }
 
     /// Returns the number to compare by: the same for all at the ceiling or slightly beyond.
     fn rank(self) -> i32 {
-        if self.0 < i32::MIN + BEYOND { i32::MAX } else { self.0 }
+        if self.value < i32::MIN + BEYOND { i32::MAX } else { self.value }
     }
 }
 
 impl fmt::Display for Number {
     /// Formats the number as the server does.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:010}", self.0)
+        write!(f, "{:010}", self.value)
     }
 }
 
@@ -73,7 +83,7 @@ pub(crate) fn sequential(name: &str) -> Option<Contender<'_>> {
     let end = |length: usize| name.get(name.len().checked_sub(length)?..).and_then(Number::parse);
     // In Curator's names, the hyphen before ten digits is not a sign.
     let marked = ["lock-", "latch-"].into_iter().find_map(|mark| Number::parse(name.rsplit_once(mark)?.1));
-    let number = marked.or_else(|| end(11)).or_else(|| end(10))?;
+    let number = marked.or_else(|| Some(Number { is_ambiguous: true, ..end(11)? })).or_else(|| end(10))?;
     Some(Contender { name, number })
 }
 
@@ -144,7 +154,8 @@ pub(crate) fn before_equals<'a>(own: Number, contenders: impl Iterator<Item = Co
 /// Returns the first node, or several when they have the same number. Empty when there are no
 /// contenders.
 pub(crate) fn head<'a>(contenders: impl Iterator<Item = Contender<'a>> + Clone) -> Vec<&'a str> {
-    let Some(any) = contenders.clone().next().map(|contender| contender.number) else { return Vec::new() };
+    let numbers = contenders.clone().map(|contender| contender.number);
+    let Some(any) = numbers.max_by_key(|number| number.is_ambiguous) else { return Vec::new() };
     let lowest = contenders.clone().map(|other| other.number.behind(any)).min();
     contenders.filter(|other| Some(other.number.behind(any)) == lowest).map(name).collect()
 }
@@ -191,9 +202,9 @@ mod tests {
             ("-", None),
             ("--00000000", None),
         ] {
-            assert_eq!(Number::parse(text), expected.map(Number), "{text}");
+            assert_eq!(Number::parse(text), expected.map(Number::new), "{text}");
             if let Some(number) = expected {
-                assert_eq!(Number(number).to_string(), text);
+                assert_eq!(Number::new(number).to_string(), text);
             }
         }
     }
@@ -235,8 +246,17 @@ mod tests {
             ("V_", None),
             ("", None),
         ] {
-            assert_eq!(sequential(name).map(|contender| contender.number.0), expected, "{name}");
+            assert_eq!(sequential(name).map(|contender| contender.number.value), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn creation_decides_if_a_hyphen_may_be_a_sign() {
+        let names = ["ours_1000000001", "theirs-1000000000", "ours_1000000002"];
+        let contenders = names.into_iter().filter_map(sequential);
+
+        assert_eq!(place("ours_1000000001", contenders.clone()), Place::Tied(vec!["theirs-1000000000"]));
+        assert_eq!(head(contenders), names);
     }
 
     #[test]
@@ -255,7 +275,7 @@ mod tests {
         assert_eq!(place("a#2147483646", contenders(&names)), Place::First);
         assert_eq!(place("b#-2147483648", contenders(&names)), Place::Tied(vec!["c#2147483647", "d#-2147483647"]));
         assert_eq!(place("c#2147483647", contenders(&names)), Place::Tied(vec!["b#-2147483648", "d#-2147483647"]));
-        assert_eq!(before_equals(Number(i32::MIN), contenders(&names)), Some("a#2147483646"));
+        assert_eq!(before_equals(Number::new(i32::MIN), contenders(&names)), Some("a#2147483646"));
         assert!(matches!(
             place("e#-2140000000", contenders(&names)),
             Place::After("b#-2147483648" | "c#2147483647" | "d#-2147483647")
@@ -267,8 +287,8 @@ mod tests {
         for (number, successor) in
             [(7, 7), (i32::MAX - 1, i32::MAX - 1), (i32::MAX, i32::MAX - 1), (i32::MIN, i32::MAX - 1)]
         {
-            assert_eq!(Number(number).for_successor(), Number(successor));
-            let names = [format!("new#{}", Number(successor)), format!("behind#{}", Number(i32::MAX))];
+            assert_eq!(Number::new(number).for_successor(), Number::new(successor));
+            let names = [format!("new#{}", Number::new(successor)), format!("behind#{}", Number::new(i32::MAX))];
             let names = [names[0].as_str(), names[1].as_str()];
             assert_eq!(place(names[1], contenders(&names)), Place::After(names[0]), "{number}");
         }
@@ -277,7 +297,7 @@ mod tests {
     #[test]
     fn the_remaining_numbers_are_counted_up_to_the_ceiling() {
         for (number, left) in [(0, 2_147_483_647), (i32::MAX - 3, 3), (i32::MAX, 0), (i32::MIN, 0)] {
-            assert_eq!(Number(number).remaining(), left, "{number}");
+            assert_eq!(Number::new(number).remaining(), left, "{number}");
         }
     }
 
@@ -295,7 +315,7 @@ mod tests {
     fn equal_numbers_are_ordered_by_creation() {
         let names = ["a#2147483647", "b#2147483647", "c#2147483646"];
         assert_eq!(place("a#2147483647", contenders(&names)), Place::Tied(vec!["b#2147483647"]));
-        let before = before_equals(Number(i32::MAX), contenders(&names));
+        let before = before_equals(Number::new(i32::MAX), contenders(&names));
         assert_eq!(before, Some("c#2147483646"));
         assert_eq!(place_among_equals(7, &[("b", 5), ("d", 6), ("e", 8)], before), Place::After("d"));
         assert_eq!(place_among_equals(4, &[("b", 5)], before), Place::After("c#2147483646"));

@@ -86,9 +86,10 @@ const MAX_ATTEMPTS: usize = 16;
 ///
 /// Each member has an ephemeral node, named by a UUID. The node `ready` opens the barrier. Whenever
 /// a member opens or clears the barrier, it also sets the data of the barrier's own node (to
-/// nothing), so that the node's version shows it. Members of Curator's `DistributedDoubleBarrier`
-/// and kazoo's `DoubleBarrier` can take part. They do not write to the barrier's node, and take an
-/// old `ready` for a new one, so with them only their guarantees hold.
+/// nothing), so that the node's version shows it. A member that enters an open barrier does so too,
+/// and writes its own node's data again. Members of Curator's `DistributedDoubleBarrier` and
+/// kazoo's `DoubleBarrier` can take part. They do not write to the barrier's node, and take an old
+/// `ready` for a new one, so with them only their guarantees hold.
 #[derive(Clone, Debug)]
 pub struct DoubleBarrier {
     client: Client,
@@ -261,9 +262,12 @@ impl DoubleBarrier {
                     return Ok(Entered::Removed);
                 }
                 EntryState::Open(round) => return Ok(Entered::Inside(own, round)),
-                EntryState::Earlier(round) => match self.is_round_active(session, &view.names, round).await {
-                    Ok(true) => return Ok(Entered::Inside(own, round)),
-                    Ok(false) => self.close(session, view.version).await,
+                EntryState::Earlier(round) => match self.find_inside(session, &view.names, round).await {
+                    Ok(Some(member)) => match self.enter_late(&own, &member).await {
+                        Ok(()) => return Ok(Entered::Inside(own, round)),
+                        Err(error) => Err(error),
+                    },
+                    Ok(None) => self.close(session, view.version).await,
                     Err(error) => Err(error),
                 },
                 EntryState::Full => self.open(session, &view).await,
@@ -312,16 +316,24 @@ impl DoubleBarrier {
         Ok(View { state, version: stat.version, names, watcher })
     }
 
-    /// Returns whether a member that came before the barrier opened is still inside.
-    async fn is_round_active(&self, session: SessionId, names: &Children, round: Zxid) -> Result<bool, Error> {
+    /// Returns the path of a member that is inside: it came before the barrier opened, or has
+    /// [entered late](Self::enter_late).
+    async fn find_inside(&self, session: SessionId, names: &Children, round: Zxid) -> Result<Option<String>, Error> {
         for name in members(names.iter()) {
             let path = child(&self.path, name);
             let stat = self.client.exists(&path).in_session(session).resend().retry_throttled().await?;
-            if stat.is_some_and(|stat| stat.czxid < round) {
-                return Ok(true);
+            if stat.is_some_and(|stat| stat.czxid < round || stat.version > 0) {
+                return Ok(Some(path));
             }
         }
-        Ok(false)
+        Ok(None)
+    }
+
+    /// Marks the member's node as inside, if `member` is still inside the open barrier. A client
+    /// that has missed the mark then fails to close the barrier.
+    async fn enter_late(&self, own: &OwnNode, member: &str) -> Result<(), Error> {
+        let multi = self.client.multi().check(member, None).check(&self.ready, None).set_data(&self.path, b"", None);
+        multi.set_data(own.path(), &*self.data, None).in_session(own.session()).await.map(|_| ())
     }
 
     /// Opens the barrier, if the members that were counted are still there.

@@ -146,10 +146,11 @@ impl Kept {
     /// [`Error::Ended`] when the client had already ended. The client goes on deleting an ephemeral
     /// node in the background, until its session ends. A persistent node stays.
     pub async fn remove(self) -> Result<(), Error> {
+        let sent = if self.state() == KeptState::Ended { Sent::No } else { Sent::Perhaps };
         self.end(EndReason::Remove);
         let ended = |status: &SharedStatus| match &status.removed {
             Some(result) => Some(result.clone()),
-            None => (status.state == KeptState::Ended).then(|| Err(ended())),
+            None => (status.state == KeptState::Ended).then(|| Err(Error::Ended { end: End::Closed, sent })),
         };
         self.client.limit_call(self.status.find(ended)).await
     }

@@ -78,6 +78,9 @@ const TOUCH: &str = "touch";
 /// * **reply lost**: checks the node, and repeats the write only if it had no effect
 /// * **the counter of the parent is at its end**: cannot create a sequential node: reports `Failed`
 ///   with `NodeExists`
+/// * **the parent of a sequential node is deleted**: creates both again, and the node keeps its
+///   number. When the new counter reaches that number, further nodes of the same name fail with
+///   `NodeExists`, unless they are [`protected`](Self::protected)
 ///
 /// # Limits
 ///

@@ -120,8 +120,7 @@ impl Lock {
     /// name ends with a number.
     ///
     /// * Other clients must also accept contenders of any name. Curator, kazoo and a `Lock` without
-    ///   this option do not. A hyphen at the end of another client's prefix is read as a minus sign
-    ///   from the billionth node on, and both hold the lock then.
+    ///   this option do not.
     /// * Acquiring and releasing the lock take one more round trip each.
     /// * Give all contenders of one client the same [data](Self::data): after a lost connection,
     ///   they may have exchanged their nodes. Create no other ephemeral nodes with this prefix

@@ -45,7 +45,8 @@ impl IdAllocator {
 
     /// Returns the next number. The first is the one in the node, or 0 if there is no node yet.
     ///
-    /// Dropping the future loses at most one block.
+    /// Dropping the future loses at most one block. So does each addition with an unknown result,
+    /// after which the call goes on: the policy's deadline limits each addition, not the call.
     ///
     /// # Errors
     ///

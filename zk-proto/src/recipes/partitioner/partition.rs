@@ -68,8 +68,8 @@ impl Partition {
     }
 
     /// Declares that the work on the partition has stopped, so that another member can have it.
-    /// Waits until the server has released the lock, over lost connections too. Returns at once
-    /// when the partition is lost.
+    /// Waits until the server has released the lock, over lost connections too. Returns as soon as
+    /// the partition is lost.
     ///
     /// # Errors
     ///
@@ -77,7 +77,12 @@ impl Partition {
     pub async fn release(self) -> Result<(), Error> {
         let Self { acquired: Acquired { held, return_signal }, client, .. } = self;
         let released = match held.status() {
-            LockStatus::Held | LockStatus::InDoubt { .. } => client.limit_call(held.release()).await,
+            LockStatus::Held | LockStatus::InDoubt { .. } => {
+                match select(pin!(client.limit_call(held.release())), client.lapse()).await {
+                    Either::First(released) => released,
+                    Either::Second(_) => Ok(()),
+                }
+            }
             LockStatus::Lost(_) => {
                 drop(held);
                 Ok(())

@@ -75,8 +75,8 @@ pub use work::{Delivery, Settled, WorkLayout, WorkQueue};
 /// * **session expired otherwise**: goes on in the next session
 /// * **the future is dropped**
 ///   * while putting: the item may be put all the same
-///   * while taking: an item that was just taken is lost; with `exact` it is put back to its place,
-///     if the session lives
+///   * while taking: an item that was just taken is lost. With `exact` the client tries to
+///     [put it back](Self::exact)
 /// * **another client deletes the item**
 ///   * while putting: it is gone
 ///   * while taking: the next item is taken

@@ -18,6 +18,12 @@ macro_rules! putting {
             /// `<path>-receipts`. It is created in the same transaction and deleted in the
             /// background, so each put and take costs a second write.
             ///
+            /// A take that is dropped after it has deleted an item puts that item back, in the
+            /// background. The item is lost all the same if the session ends first, the consumer
+            /// may not create entries, or the item is within 1 KB of the size limit. Closing the
+            /// client waits for it only while there is a connection. Without an [`acl`](Self::acl)
+            /// or a default of the client, the item is protected as the queue's node is.
+            ///
             /// Other clients of the same layout can use the queue as before.
             pub fn exact(mut self) -> Self {
                 self.store.receipts = Some(crate::recipes::queue::beside(self.path(), "receipts"));
@@ -34,8 +40,8 @@ macro_rules! putting {
 
             /// Limits the number of entries. `when_full` says what a put does at the limit. The
             /// limit is approximate: clients that put at the same moment may all find the last free
-            /// place. Entries are counted as by [`len`](Self::len), with a list only at the limit.
-            /// Default: no limit.
+            /// place, and one free place admits all items of a `put_all`. Entries are counted as by
+            /// [`len`](Self::len), with a list only at the limit. Default: no limit.
             pub fn limit(mut self, entries: usize, when_full: crate::recipes::WhenFull) -> Self {
                 self.store.limit = Some((entries, when_full));
                 self
@@ -120,8 +126,8 @@ macro_rules! taking {
                 }
             }
 
-            /// Takes the first item, and waits up to `limit` for one. Returns `None` when there was
-            /// none.
+            /// Takes the first item, and waits up to `limit` for one. Returns `None` when the time
+            /// is up, which may be before the client has read a queue that has items.
             ///
             /// When the time is up while an item is being taken, this returns
             /// [`Unknown`](crate::recipes::Taken::Unknown). If every write leaves a

@@ -114,6 +114,7 @@ impl<C: ReleaseCodec> Follower<C> {
         };
         match repeat(&self.client, || self.read_once(view, name)).await {
             Err(Error::Server(code)) => Ok(Followed::Refused(code)),
+            Err(error @ Error::ReplyTooLarge { .. }) => Ok(Followed::Broken(CodecError::new(error))),
             followed => followed,
         }
     }
@@ -133,6 +134,7 @@ impl<C: ReleaseCodec> Follower<C> {
 
     /// Publishes what was found at a pointer. `followed` is `None` if it is known already.
     fn publish(&self, view: &NodeView, newest: &NodeView, followed: Option<Followed>) {
+        let is_forbidden = matches!(followed, Some(Followed::Refused(ErrorCode::NoAuth)));
         // Decode outside the lock.
         let read = followed.map(|followed| match followed {
             Followed::Release(name, settings) => {
@@ -144,7 +146,7 @@ impl<C: ReleaseCodec> Follower<C> {
         });
         self.publisher.update(|published| {
             let observed = &mut published.observed;
-            observed.is_stale = newest.is_stale;
+            observed.is_stale = newest.is_stale || is_forbidden;
             match read {
                 // The next pointer will be published in a moment.
                 Some(None) => return true,
@@ -160,8 +162,8 @@ impl<C: ReleaseCodec> Follower<C> {
                 None => {}
             }
             observed.revision = view.revision();
-            published.is_initialized |= view.is_initialized();
-            published.trouble.clone_from(&newest.trouble);
+            published.is_initialized |= view.is_initialized() && !is_forbidden;
+            published.trouble = is_forbidden.then_some(Error::Server(ErrorCode::NoAuth)).or(newest.trouble.clone());
             true
         });
     }

@@ -258,6 +258,9 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
     /// Deletes all releases except those to [keep](Self::keep), and the remains of incomplete ones.
     /// Returns how many were deleted. Does nothing while no release is current.
     ///
+    /// A publish that is applied does this in the background. Call it before you close the client,
+    /// because closing cuts that work short.
+    ///
     /// # Errors
     ///
     /// As [`list`](Self::list). Some releases may have been deleted by then.

@@ -9,7 +9,7 @@ use super::{
         Revision,
         attempts::{Attempt, RetryLoop},
         cleanup::child,
-        futures::join,
+        futures::{join, join_all},
         guid::Guid,
         parents::ensure_container,
         retry::RetryPolicy,
@@ -275,12 +275,14 @@ impl Store {
             Err(Error::Server(ErrorCode::NoNode)) => return Ok(Vec::new()),
             names => names?,
         };
+        let numbered = names.iter().filter_map(|name| Some((layout::number(name)?, name)));
+        let reads = numbered.map(|(number, name)| async move {
+            let found = self.find(&child(&self.paths.releases, name), false).await?;
+            Ok::<_, Error>(found.map(|found| (number, name.to_string(), found)))
+        });
         let mut releases = Vec::new();
-        for name in &names {
-            let Some(number) = layout::number(name) else { continue };
-            if let Some(found) = self.find(&child(&self.paths.releases, name), false).await? {
-                releases.push((number, name.to_string(), found));
-            }
+        for read in join_all(reads).await {
+            releases.extend(read?);
         }
         releases.sort_unstable_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
         Ok(releases)

@@ -182,8 +182,8 @@ impl Semaphore {
     /// # Errors
     ///
     /// As [`acquire`](Self::acquire), and when `count` is above a [fixed](Maximum::Fixed) maximum.
-    /// Above a [`Maximum::Node`], the call waits until that number is raised, and all later calls
-    /// wait behind it.
+    /// Above a [`Maximum::Node`] other than zero, the call lets others pass until that number is
+    /// raised.
     pub async fn acquire_many(&self, count: u32) -> Result<Vec<Lease>, SemaphoreError> {
         match self.take_some(count, WhenBusy::Wait).await? {
             Some(leases) => Ok(leases),

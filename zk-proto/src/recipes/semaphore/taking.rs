@@ -34,7 +34,7 @@ enum Taken {
     All(Vec<OwnNode>, u32),
     /// Other clients hold what is wanted, and the caller does not wait.
     Busy,
-    /// Another client has deleted one of the nodes.
+    /// Another client has deleted one of the nodes, or lowered the maximum below what is wanted.
     Interrupted,
 }
 
@@ -113,6 +113,9 @@ impl Semaphore {
 
     async fn take_once(&self, session: SessionId, count: usize, when_busy: WhenBusy) -> Result<Taken, SemaphoreError> {
         self.check_maximum().await?;
+        if when_busy == WhenBusy::Wait && count > 1 {
+            self.wait_for_maximum(session, count).await?;
+        }
         if when_busy == WhenBusy::Return && !self.snapshot(session).await?.has_room(count) {
             return Ok(Taken::Busy);
         }
@@ -125,6 +128,22 @@ impl Semaphore {
             return Err(Error::SessionChanged.into());
         }
         Ok(taken)
+    }
+
+    /// Waits without a turn while the maximum is too low for this call, but not for all others.
+    async fn wait_for_maximum(&self, session: SessionId, count: usize) -> Result<(), SemaphoreError> {
+        let client = &self.contenders.client;
+        loop {
+            let error = match self.max.watch(client, session).await {
+                Ok((max, Some(mut watcher))) if blocks_others(count, max) => {
+                    watcher.changed().await.map_err(|_| Error::SessionChanged)?;
+                    continue;
+                }
+                Err(SemaphoreError::Client(error)) => error,
+                done => return done.map(drop),
+            };
+            recover_in_session(client, error).await?;
+        }
     }
 
     async fn take_turn(
@@ -210,7 +229,7 @@ impl Semaphore {
     }
 
     /// Waits until there is room for `more` leases, and returns the maximum. `None` when another
-    /// client has deleted one of `own`, or the node of the turn.
+    /// client has deleted one of `own` or the node of the turn, or there can be no such room.
     async fn wait_for_room(
         &self,
         session: SessionId,
@@ -221,7 +240,7 @@ impl Semaphore {
         let mut watchers: Option<Watchers> = None;
         loop {
             let Some((snapshot, anew)) = self.watch(session, turn).await? else { return Ok(None) };
-            if !snapshot.shows(own) {
+            if !snapshot.shows(own) || blocks_others(own.len() + more, snapshot.max) {
                 return Ok(None);
             }
             if snapshot.has_room(more) {
@@ -268,6 +287,11 @@ impl Semaphore {
         let (max, max_watcher) = max?;
         Ok(Some((Snapshot { leases, max }, Watchers { leases: watcher, max: max_watcher, turn })))
     }
+}
+
+/// Returns whether a call for `count` leases cannot succeed, while calls for fewer can.
+fn blocks_others(count: usize, max: u32) -> bool {
+    (1..count).contains(&(max as usize))
 }
 
 async fn delete_all(leases: Vec<OwnNode>) -> Result<(), Error> {

@@ -227,7 +227,7 @@ impl Update {
     }
 
     /// Runs the update. If it is applied, returns the node's new [`Stat`]; `None` when the node was
-    /// deleted, or created by a server that does not return it (ZOOKEEPER-4026).
+    /// deleted, the reply was lost, or a server does not return it for a new node (ZOOKEEPER-4026).
     ///
     /// # Errors
     ///

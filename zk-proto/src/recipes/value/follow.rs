@@ -44,11 +44,11 @@ impl<T> Observable<Published<T>> {
         self.with(|published| published.observed.clone())
     }
 
-    /// Waits until the node was read, or the client may not read it.
+    /// Waits until the node was read, or the client may not or cannot read it.
     pub(in crate::recipes) async fn ready(&self, client: &Client) -> Result<SharedView<T>, Error> {
         let found = self.find_or_end(|published| match &published.trouble {
             _ if published.is_initialized => Some(Ok(published.observed.clone())),
-            Some(error @ Error::Server(ErrorCode::NoAuth)) => Some(Err(error.clone())),
+            Some(error @ (Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. })) => Some(Err(error.clone())),
             Some(_) | None => None,
         });
         found.await.ok_or_else(|| over(client))?

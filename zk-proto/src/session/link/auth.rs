@@ -47,7 +47,6 @@ pub(in crate::session) struct Auth<T> {
 impl<T> Auth<T> {
     /// Returns the most that the id of these credentials adds to an access control list. An id of
     /// the scheme `digest` is the user and a hash of at most 88 characters.
-    #[cfg(feature = "recipes")]
     pub(in crate::session) fn id_bytes(&self) -> usize {
         const HASH_AND_LENGTHS_BYTES: usize = 100;
         self.info.scheme.len() + self.info.secret.0.as_ref().map_or(0, Bytes::len) + HASH_AND_LENGTHS_BYTES

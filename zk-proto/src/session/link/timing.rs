@@ -5,10 +5,11 @@ use core::time::Duration;
 
 use crate::{Config, Instant};
 
-/// Returns when a ping is due: a third of the session timeout after the last message that keeps the
-/// session alive was sent.
+/// Returns when a ping is due: a quarter of the session timeout after the last message that keeps
+/// the session alive was sent. Java waits a third, which the margin of [`valid_until`] would not
+/// cover.
 pub(in crate::session) fn ping_deadline(timeout: Duration, sent: Instant) -> Instant {
-    sent.plus_nanos(nanos(timeout) / 3)
+    sent.plus_nanos(nanos(timeout) / 4)
 }
 
 /// Returns when a silent server counts as dead: two thirds of the session timeout after its last
@@ -62,7 +63,8 @@ pub(super) fn address_timeout(addresses: usize, dials: u32) -> Option<Duration> 
 /// the client no earlier than `last_confirmed`, the time at which the latest answered message was
 /// handed to the transport.
 ///
-/// The margin is needed because followers forward heartbeats to the leader only every half tick.
+/// Followers forward heartbeats to the leader only every half tick, and may fail before. The leader
+/// then counts from the previous heartbeat, so the margin is the time between two.
 pub(in crate::session) fn valid_until(config: &Config, timeout: Duration, last_confirmed: Instant) -> Instant {
     let margin = config.validity_margin.unwrap_or(timeout / 4);
     last_confirmed + timeout.saturating_sub(margin)

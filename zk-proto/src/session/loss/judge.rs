@@ -60,8 +60,8 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
         }
     }
     let unheard = until.saturating_since(lost.last_confirmed);
-    // An idle client sends a heartbeat in every third of the timeout.
-    let others = unheard.saturating_sub(late).saturating_sub(timeout / 3);
+    // An idle client sends a heartbeat in every quarter of the timeout.
+    let others = unheard.saturating_sub(late).saturating_sub(timeout / 4);
     // The client also ends a session by itself, after `give_up_after`.
     let (mut at_home, mut elsewhere) = (false, false);
     for attempts in Attempts::since(facts, lost).filter(|attempts| attempts.obstacle == Obstacle::UnknownSession) {

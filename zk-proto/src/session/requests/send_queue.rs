@@ -74,6 +74,7 @@ pub(in crate::session) struct Draft {
     /// The newest operation in it.
     pub(super) latest: OpCode,
     pub(super) promise: Option<Promise>,
+    pub(super) auth_entries: usize,
 }
 
 impl<T> SendQueue<T> {
@@ -137,12 +138,13 @@ impl<T> SendQueue<T> {
             .with_default_acl(default_acl)
             .with_watch(watch);
         encode(&mut out);
+        let auth_entries = out.auth_entries;
         unfinished.start = None;
         drop(unfinished);
         let bytes = self.buffer.len() - start + self.splices.iter().map(|splice| splice.payload.len()).sum::<usize>();
         let len = i32::try_from(bytes - 4).unwrap_or(i32::MAX);
         self.buffer[start..start + 4].copy_from_slice(&len.to_be_bytes());
-        Draft { xid, op, start, bytes, latest: op, promise: None }
+        Draft { xid, op, start, bytes, latest: op, promise: None, auth_entries }
     }
 
     /// Removes a draft.

@@ -19,6 +19,7 @@ use crate::{
         Session,
         error::{SubmitError, SubmitErrorKind},
         frames::{next_xid, xid},
+        link::auth::Auth,
         watches::{WatchId, WireMode},
     },
     wire::Encoder,
@@ -224,6 +225,8 @@ impl<T, W: Clone> Session<T, W> {
         let waiting = self.send_queue.bytes();
         let refused = if bytes > limit {
             SubmitErrorKind::TooLarge { bytes, limit }
+        } else if draft.auth_entries > 1 && self.logged_bytes(&draft) > 2 * limit {
+            SubmitErrorKind::TooLarge { bytes: self.logged_bytes(&draft), limit: 2 * limit }
         } else if waiting > 0 && waiting + draft.bytes > self.config.limits.backlog_bytes {
             SubmitErrorKind::Full
         } else {
@@ -231,6 +234,18 @@ impl<T, W: Clone> Session<T, W> {
         };
         self.send_queue.discard(draft);
         Err(refused)
+    }
+
+    /// Returns the size of a write in a server's log, where the session's ids replace each entry of
+    /// the scheme `auth`. A server accepts any size, but cannot restart from a log with a
+    /// transaction of more than twice its `jute.maxbuffer`.
+    #[cold]
+    fn logged_bytes(&self, draft: &Draft) -> usize {
+        /// Room for a Kerberos principal or the subject of a certificate.
+        const OTHER_ID_BYTES: usize = 256;
+        let known: usize = self.auths.iter().map(Auth::id_bytes).sum();
+        let other = if known == 0 || self.config.sasl.is_some() { OTHER_ID_BYTES } else { 0 };
+        draft.auth_entries.saturating_mul(known + other).saturating_add(draft.bytes)
     }
 
     /// Adds an encoded request to the send queue.

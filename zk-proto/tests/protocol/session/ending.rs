@@ -301,6 +301,8 @@ fn a_detached_session_is_resumed_by_another_machine() {
     assert_eq!((handshake.session_id, handshake.last_zxid_seen.0), (SessionId(0x5E55), 0x42));
     assert_eq!(handshake.passwd.as_bytes(), b"session-password");
     assert_eq!(other.reported(), ["Connected resumed"]);
+    other.submit(&GetData::new("/c"), 'c');
+    assert!(other.ask().xid > 2, "a commit for the first machine would pass for its reply");
 }
 
 #[test]

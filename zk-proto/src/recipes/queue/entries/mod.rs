@@ -4,12 +4,13 @@
 //! names that each library gives entries. An [`item`] is an entry that was read. [`backlog`] keeps
 //! the list of a long queue from one take to the next.
 //!
-//! Two modules help to write: a [`receipt`] proves that a transaction was applied, and [`number`]
-//! skips sequence numbers that are in use.
+//! Three modules help to write: a [`receipt`] proves that a transaction was applied, [`number`]
+//! skips sequence numbers that are in use, and [`protection`] chooses the ACL of a moved item.
 
 pub(super) mod backlog;
 pub(super) mod item;
 pub(super) mod name_format;
 pub(super) mod number;
+pub(super) mod protection;
 pub(super) mod receipt;
 pub(super) mod store;

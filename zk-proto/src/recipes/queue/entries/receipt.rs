@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::number::pass_over;
+use super::{number::pass_over, protection::list_to_keep};
 use crate::{
     SessionId,
     client::{Client, Error},
@@ -121,11 +121,20 @@ impl Removable for PutBack {
 /// name is taken by now, the entry gets a new number.
 async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &Entry) -> Result<(), Error> {
     let (mut mode, mut skipped) = (CreateMode::Persistent, 0);
+    let queue = path::parent(&entry.path).unwrap_or("/");
     let placeholder = format!("{}-placeholder", entry.path);
     while exists_behind_sync(client, session, receipt).await?.is_some() {
         let path = if mode.is_sequential() { &entry.prefix } else { &entry.path };
+        let acl = match &entry.acl {
+            Some(acl) => Some(acl.clone()),
+            // The entry's own list is gone with it, and reading that would slow every take.
+            None => match list_to_keep(client, session, queue, path).await {
+                Err(Error::Server(ErrorCode::NoAuth)) => Some(Acl::creator_all().into()),
+                acl => acl?,
+            },
+        };
         let mut create = Create2::new(path, &entry.data).mode(mode);
-        create.acl = entry.acl.as_deref();
+        create.acl = acl.as_deref();
         let back = pass_over(client.multi(), &placeholder, skipped)
             .create_with(create)
             .delete(receipt, None)
@@ -133,7 +142,6 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
             .await;
         match back {
             Err(error) if error.code() == Some(ErrorCode::NoNode) => {
-                let queue = path::parent(&entry.path).unwrap_or("/");
                 ensure_path_as(client, queue, entry.acl.as_deref(), entry.parent_mode).await?;
             }
             Err(error) if error.code() == Some(ErrorCode::NodeExists) && !mode.is_sequential() => {

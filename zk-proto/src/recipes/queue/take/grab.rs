@@ -112,7 +112,27 @@ impl Store {
         if error.is_certainly_not_applied() {
             return Err(error);
         }
-        Ok(if matches!(self.is_there(item).await, Ok(true)) { Deleted::NotYet } else { Deleted::Unknown })
+        self.after_lost_reply(session, item).await
+    }
+
+    /// Finds out what a deletion without a reply has done. An entry that still exists proves that
+    /// it was not applied, but only while its session lasts.
+    async fn after_lost_reply(&self, session: SessionId, item: &Item) -> Result<Deleted, Error> {
+        while matches!(self.is_there(item).await, Ok(true)) {
+            if self.client.session() == Some(session) {
+                return Ok(Deleted::NotYet);
+            }
+            // With local sessions and on Keeper, the first deletion may still arrive. So if this
+            // one finds no entry, that need not be the work of another consumer.
+            match self.client.delete(item.path()).version(item.version()).retry_throttled().await {
+                Ok(()) => return Ok(Deleted::Done),
+                Err(Error::Server(ErrorCode::NoNode)) => break,
+                Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Deleted::NotYet),
+                Err(error) if error.code().is_some() => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(Deleted::Unknown)
     }
 
     async fn delete_against_receipt(&self, session: SessionId, item: &Item, receipts: &str) -> Result<Deleted, Error> {
@@ -159,8 +179,7 @@ impl Store {
             Err(error) if is_refusal(&error) => return Err(error),
             Err(_) => receipt.on_drop = OnDrop::Nothing,
         }
-        // The server has deleted the receipt with the session. Only an entry that still exists
-        // proves something: that it was not deleted.
-        Ok(if matches!(self.is_there(item).await, Ok(true)) { Deleted::NotYet } else { Deleted::Unknown })
+        // The server has deleted the receipt with the session.
+        self.after_lost_reply(session, item).await
     }
 }

@@ -77,8 +77,17 @@ impl Delivery {
 
     /// Starts a transaction that is applied only if the claim is held at that moment: see
     /// [`LockGuard::transaction`].
+    ///
+    /// All claims of an item have the same name. If another client deletes this one, and another
+    /// worker claims the item, the transaction succeeds until this client has learnt of the loss.
+    /// To prevent that, let all workers [count](super::WorkQueue::divert_after) their claims. The
+    /// first operation then fails with `BadVersion` if the item was claimed again.
     pub fn transaction(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
-        self.held.transaction()
+        if !self.is_counted || matches!(self.status(), LockStatus::Lost(_)) {
+            return self.held.transaction();
+        }
+        let unclaimed_since = self.store.client.multi().check(self.item.path(), self.item.version());
+        unclaimed_since.in_session(self.session()).for_caller()
     }
 
     /// Acknowledges that the work is done, and deletes the item if the claim is still held.
@@ -105,11 +114,13 @@ impl Delivery {
     /// Moves the item to the end of the queue, after all items of the same priority, and releases
     /// the claim. The data stays the same, but the item gets a new [`id`](Item::id), and the count
     /// of its claims starts again. The new node gets the [`acl`](super::WorkQueue::acl) of this
-    /// worker's queue, not the old node's: give workers the same list as producers.
+    /// worker's queue, or the client's default. Without either, an item that not all clients may
+    /// read keeps its list.
     ///
     /// # Errors
     ///
-    /// As [`ack`](Self::ack).
+    /// As [`ack`](Self::ack), and `NoAuth` if the item must keep a list whose digests the server
+    /// hides from this worker. Set an `acl` then.
     pub async fn requeue_at_tail(self) -> Result<Settled, Error> {
         let (client, to) = (self.store.client.clone(), self.store.path.clone());
         client.limit_call(self.finish(Disposition::Move { to: &to })).await

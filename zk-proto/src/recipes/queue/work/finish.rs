@@ -1,6 +1,6 @@
 //! Acknowledges or moves a claimed item, and deletes the claim, in one transaction.
 
-use super::super::entries::{item::Item, store::Store};
+use super::super::entries::{item::Item, protection::list_to_keep, store::Store};
 use crate::{
     client::Error,
     code::{CreateMode, ErrorCode},
@@ -58,14 +58,21 @@ impl Case<'_> {
         // are counted, its version differs.
         let may_be_another = !is_counted && !store.form.is_unique();
         let guid = Guid::new(&store.client, held.session()).dashed();
+        let moved = match disposition {
+            Disposition::Delete => None,
+            Disposition::Move { to } => Some(child(to, &store.form.prefix(item.label(), &guid))),
+        };
+        let acl = match (&moved, &store.acl) {
+            (Some(moved), None) => match list_to_keep(&store.client, held.session(), item.path(), moved).await {
+                Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Settled::ClaimLost),
+                acl => acl?,
+            },
+            (_, acl) => acl.clone(),
+        };
         loop {
             if may_be_another && !store.is_there(item).await? {
                 return self.without_item().await;
             }
-            let moved = match disposition {
-                Disposition::Delete => None,
-                Disposition::Move { to } => Some(child(to, &store.form.prefix(item.label(), &guid))),
-            };
             let mut multi = held.fenced();
             // The guard no longer follows its claim then, but the claim may have lasted.
             if held.status() == LockStatus::Lost(Loss::Presumed) {
@@ -78,7 +85,7 @@ impl Case<'_> {
             let mut multi = multi.delete(item.path(), version);
             if let Some(path) = &moved {
                 let mut create = Create2::new(path, item.raw()).mode(CreateMode::PersistentSequential);
-                create.acl = store.acl();
+                create.acl = acl.as_deref();
                 multi = multi.create_with(create);
             }
             let Err(error) = multi.delete(held.path(), None).await else { return Ok(Settled::Done) };

@@ -82,8 +82,8 @@ pub use finish::Settled;
 /// * **another client deletes the claim**
 ///   * while taking: the next item is taken
 ///   * while working: [`Loss::Removed`](crate::recipes::Loss::Removed). Before the event arrives,
-///     an ack succeeds even if another worker has claimed the item since, unless claims are
-///     [counted](Self::divert_after)
+///     an ack or a transaction succeeds even if another worker has claimed the item since, unless
+///     claims are [counted](Self::divert_after)
 /// * **another client deletes the item**
 ///   * while taking: the next item is taken
 ///   * while working: [`Settled::Gone`], also when a new item has the same name
@@ -274,8 +274,8 @@ impl WorkQueue {
     /// counts too, so allow several claims.
     ///
     /// The claim must fit into one request with the item's data, so keep items 1 KB below the size
-    /// limit: a larger one fails every take until it is deleted. A dead letter gets this handle's
-    /// [`acl`](Self::acl), not the item's.
+    /// limit: a larger one fails every take until it is deleted. A dead letter gets its ACL as a
+    /// [requeued](Delivery::requeue_at_tail) item does.
     ///
     /// In layouts other than native, names repeat when the queue's node is deleted and created
     /// again. If that happens between the read of an item and its claim, which is one round trip
@@ -350,7 +350,8 @@ impl WorkQueue {
     }
 
     /// Takes the first item that no worker has claimed, and waits up to `limit` for one. Returns
-    /// `None` when there was none. Each [wait](Self#waiting-workers) costs two writes.
+    /// `None` when the time is up, which may be before the client has read a queue that has items.
+    /// Each [wait](Self#waiting-workers) costs two writes.
     ///
     /// # Errors
     ///

@@ -105,7 +105,7 @@ pub async fn a_client_can_end_with_its_session(context: TestContext) {
 
 pub async fn a_process_halted_for_longer_than_a_ping_keeps_its_session(context: TestContext) {
     let observer = context.client().await;
-    // A third of it is the time between pings.
+    // A quarter of it is the time between pings.
     let timeout = Duration::from_secs(3);
     let mut process = Process::hold_a_session(&context.servers(), timeout);
     let session = process.wait_for_line("connected ");

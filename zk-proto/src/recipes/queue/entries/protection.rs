@@ -1,0 +1,42 @@
+//! Keeps an item protected when a consumer creates it again.
+
+use std::sync::Arc;
+
+use crate::{
+    SessionId,
+    acl::Perms,
+    client::{Client, Error},
+    code::ErrorCode,
+    recipes::session::repeat_in_session,
+    record::Acl,
+};
+
+/// Returns the access control list for the node `new`, of a consumer whose queue has none. That is
+/// the list of `old`, if not all clients may read `old` and the client has no default for `new`.
+///
+/// # Errors
+///
+/// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the list or
+/// a part of it.
+pub(crate) async fn list_to_keep(
+    client: &Client,
+    session: SessionId,
+    old: &str,
+    new: &str,
+) -> Result<Option<Arc<[Acl]>>, Error> {
+    if client.default_acl().is_some_and(|default| default.for_node(&client.root().to_server(new)).is_some()) {
+        return Ok(None);
+    }
+    let acl = match repeat_in_session(client, || client.get_acl(old).in_session(session)).await {
+        Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
+        read => read?.0,
+    };
+    let has_scheme = |entry: &Acl, scheme| entry.id.scheme.as_deref() == Some(scheme);
+    if acl.is_empty() || acl.iter().any(|entry| has_scheme(entry, "world") && entry.perms.contains(Perms::READ)) {
+        return Ok(None);
+    }
+    // Without the permission `ADMIN`, a client sees `x` in place of a hash.
+    let is_hidden =
+        |entry: &Acl| has_scheme(entry, "digest") && entry.id.id.as_ref().is_some_and(|id| id.ends_with(":x"));
+    if acl.iter().any(is_hidden) { Err(Error::Server(ErrorCode::NoAuth)) } else { Ok(Some(acl.into())) }
+}
