@@ -9,8 +9,7 @@ use zk_proto::{
     wire::{Decoder, Encoder},
 };
 
-#[path = "reply.rs"]
-mod reply;
+use super::reply;
 
 /// What clients send. Seeds choose by position: append.
 pub const CLIENT: &[&str] = &[

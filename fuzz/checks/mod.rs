@@ -5,6 +5,7 @@ pub mod admin;
 pub mod decode;
 pub mod frame;
 pub mod path_and_chroot;
+mod reply;
 pub mod request;
 pub mod roundtrip;
 pub mod sasl;

@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../checks/admin.rs"]
-mod admin;
-
-libfuzzer_sys::fuzz_target!(|data: &[u8]| admin::check(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| zk_fuzz::admin::check(data));

@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../checks/frame.rs"]
-mod frame;
-
-libfuzzer_sys::fuzz_target!(|data: &[u8]| frame::check(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| zk_fuzz::frame::check(data));

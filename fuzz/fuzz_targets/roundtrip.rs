@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../checks/roundtrip.rs"]
-mod roundtrip;
-
-libfuzzer_sys::fuzz_target!(|data: &[u8]| roundtrip::check(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| zk_fuzz::roundtrip::check(data));

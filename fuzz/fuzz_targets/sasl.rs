@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../checks/sasl.rs"]
-mod sasl;
-
-libfuzzer_sys::fuzz_target!(|data: &[u8]| sasl::check(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| zk_fuzz::sasl::check(data));

@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../checks/session.rs"]
-mod session;
-
-libfuzzer_sys::fuzz_target!(|data: &[u8]| session::check(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| zk_fuzz::session::check(data));

@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../checks/storage.rs"]
-mod storage;
-
-libfuzzer_sys::fuzz_target!(|data: &[u8]| storage::check(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| zk_fuzz::storage::check(data));

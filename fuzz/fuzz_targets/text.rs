@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../checks/text.rs"]
-mod text;
-
-libfuzzer_sys::fuzz_target!(|data: &[u8]| text::check(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| zk_fuzz::text::check(data));
