@@ -43,8 +43,8 @@ pub(crate) enum Severity {
     Note,
 }
 
-/// A reply that takes this fraction of the session timeout endangers the session, because the
-/// client sends a heartbeat in each third.
+/// A reply that takes this fraction of the session timeout endangers the session, because
+/// Java's client sends a heartbeat in each third.
 const HEARTBEATS_A_TIMEOUT: u32 = 3;
 /// In the same network, servers answer a read in a tenth of this time.
 const SLOW_READ: Duration = Duration::from_millis(100);

@@ -180,8 +180,8 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
         let first = in_time(waiting).await;
 
         let waiting = context.spawn(async move { mine.acquire_many(2).await.unwrap() });
-        wait_for_waiters(&line, 1).await;
         two.set_data(&counted, count(2)).await.unwrap();
+        wait_for_waiters(&line, 1).await;
         two.set_data(&counted, count(3)).await.unwrap();
         let both = in_time(waiting).await;
 
