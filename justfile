@@ -9,7 +9,7 @@ core *args:
 
 # The client on tokio against the server in memory; a filter narrows it down: `just memory locks`
 memory filter="":
-    cargo test -p zk-tokio --test conformance memory::{{filter}}
+    cargo test -p zk-tests --test conformance memory::{{filter}}
 
 # Format, lints and documentation of one package
 lint package="zk-proto":
