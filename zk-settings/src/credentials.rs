@@ -102,7 +102,8 @@ impl fmt::Debug for Sasl {
 ///
 /// # Errors
 ///
-/// When there is no scheme before the first colon, or there are several lines.
+/// When there is no scheme before the first colon, there are several lines, or a password of the
+/// scheme `digest` is empty.
 pub fn parse_auth(mut text: &[u8]) -> Result<AuthInfo, SettingsError> {
     while let [rest @ .., b'\r' | b'\n'] = text {
         text = rest;
@@ -113,6 +114,10 @@ pub fn parse_auth(mut text: &[u8]) -> Result<AuthInfo, SettingsError> {
     let is_visible = |character: char| !character.is_whitespace() && !character.is_control();
     let mut parts = text.splitn(2, |byte| *byte == b':');
     match (parts.next().map(std::str::from_utf8), parts.next()) {
+        // Servers accept any password, so an unset variable would make an identity that all can guess.
+        (Some(Ok("digest")), Some(secret)) if matches!(secret.splitn(2, |byte| *byte == b':').last(), Some([])) => {
+            Err(SettingsError::new("auth", "the password is empty"))
+        }
         (Some(Ok(scheme)), Some(secret)) if !scheme.is_empty() && scheme.chars().all(is_visible) => {
             Ok(AuthInfo::new(scheme, secret))
         }

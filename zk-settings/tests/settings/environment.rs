@@ -48,6 +48,7 @@ fn an_invalid_variable_is_named() {
     for (name, value) in [("ZK_AUTH", "digest:a:b\ndigest:c:d"), ("ZK_SASL", "digest-md5:a:b\rkerberos")] {
         assert_refused(from(&[(name, value)]), &[name, "several lines"]);
     }
+    assert_refused(from(&[("ZK_AUTH", "digest:bob:")]), &["ZK_AUTH", "the password is empty"]);
     for password in ["secret".into(), "Zz".repeat(14), "0a".repeat(32)] {
         let with_password = from(&[("ZK_DEFAULT_ACL", &format!("digest:bob:{password}:cdrwa"))]).unwrap();
         assert_refused(with_password.resolve(), &["ZK_DEFAULT_ACL", "not a password"]);

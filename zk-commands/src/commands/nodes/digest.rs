@@ -32,7 +32,7 @@ impl Digest {
         };
         let (user, password) = credentials
             .split_once(':')
-            .filter(|(user, _)| !user.is_empty())
+            .filter(|(user, password)| !user.is_empty() && !password.is_empty())
             .ok_or_else(|| Failure::usage("expected USER:PASSWORD"))?;
         let id = digest_id(user, password);
         let mut output = Output::new(options);

@@ -73,6 +73,7 @@ fn an_id_is_that_of_the_password() {
     assert_eq!(zk.ok("--auth digest:bob:hunter2 get /a"), "secret");
     zk.run("get /a").fails(5, &[]);
     zk.run("digest bob").fails(2, &["expected USER:PASSWORD"]);
+    zk.run("digest bob:").fails(2, &["expected USER:PASSWORD"]);
 }
 
 #[test]
