@@ -105,8 +105,8 @@ impl<'a> Keys<'a> {
 
     /// Fails if a security setting is left.
     pub(super) fn refuse_unsupported(&self) -> Result<(), SettingsError> {
-        match self.left.values().filter(|property| is_for_security(&property.key)).min_by_key(|property| property.line)
-        {
+        let is_refused = |property: &&Property| is_for_security(&property.key) || is_for_security(&property.whole_key);
+        match self.left.values().filter(is_refused).min_by_key(|property| property.line) {
             Some(property) => {
                 let reason = "this security setting is unknown or not supported";
                 Err(SettingsError::at_line(

@@ -10,6 +10,8 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 pub(super) struct Property {
     pub(super) line: usize,
     pub(super) key: String,
+    /// The words before the first `=` or `:`, joined by dots. A stray blank ends `key` earlier.
+    pub(super) whole_key: String,
     pub(super) value: String,
     /// The value with its escapes.
     pub(super) written: String,
@@ -22,9 +24,11 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
     let property = |(line, mut parts): (usize, Vec<String>)| {
         let text = parts.concat();
         let (key, written) = split(&text);
+        let head = text.split_once(['=', ':']).map_or(key, |(head, _)| head);
+        let whole_key = head.split_whitespace().collect::<Vec<_>>().join(".");
         match (unescape(key), unescape(written)) {
             (Some(key), Some(value)) => {
-                Ok(Property { line, key, value, written: written.into(), continuations: parts.split_off(1) })
+                Ok(Property { line, key, whole_key, value, written: written.into(), continuations: parts.split_off(1) })
             }
             _ => Err(SettingsError::at_line(name, line, r"\u needs four hexadecimal digits; write a backslash as \\")),
         }

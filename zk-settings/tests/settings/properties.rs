@@ -150,6 +150,7 @@ fn a_security_setting_is_never_ignored() {
         assert_refused(read(&format!("zookeeper.client.secure=true\n{key}={value}")), &[&format!("line 2: {key}: ")]);
     }
     assert_refused(read("zookeeper.ssl.trustStore.location=a"), &["without zookeeper.client.secure"]);
+    assert_refused(read("zookeeper.client secure=true"), &["line 1: zookeeper.client: this security setting"]);
     assert_refused(read("Client {\n};"), &["no property of a ZooKeeper client"]);
 }
 
