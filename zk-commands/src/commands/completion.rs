@@ -136,8 +136,7 @@ impl Complete {
     pub(crate) fn run(self, options: &Options, syntax: Command) -> Result<(), Failure> {
         let split = || self.line.split_whitespace().map(Into::into).collect();
         let words = words(&self.line).unwrap_or_else(|_| split());
-        // A variable may hide options, and parsing ends at an unknown word. Without those of TLS,
-        // the credentials would be sent in plain text.
+        // A variable may hide options such as the servers, and parsing ends at an unknown word.
         let error = syntax.clone().try_get_matches_from(&words).err().map(|error| error.kind());
         let has_variable = words.iter().any(|word| word.as_encoded_bytes().starts_with(b"$"));
         if has_variable || matches!(error, Some(ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand)) {
@@ -151,6 +150,8 @@ impl Complete {
             None => return Ok(()),
         };
         options.timeout = Some(options.timeout().min(TIMEOUT));
+        // An alias, an assignment or a word after the cursor may turn TLS on, and the line has none.
+        options.drop_plain_auth()?;
         let (_, prefix) = last_word(&self.line);
         session::run(&options, |session| {
             let found = candidates(&session.client, session.request_timeout, prefix)?;

@@ -155,6 +155,16 @@ impl Options {
         Ok(settings)
     }
 
+    /// Drops the credentials of `auth`, unless TLS is on.
+    pub(crate) fn drop_plain_auth(&mut self) -> Result<(), Failure> {
+        let mut settings = self.settings()?;
+        if !settings.tls.is_enabled() {
+            settings.auth.clear();
+        }
+        self.loaded = Some(settings);
+        Ok(())
+    }
+
     fn source_of_sasl(&self) -> &'static str {
         match self.given {
             Settings { sasl: Some(_), .. } => "--sasl",

@@ -145,6 +145,8 @@ fn nodes_are_completed_in_other_shells() {
     for unclear in ["zk $TLS get /ap", "zk get $TLS /ap", "zk get --unknown --tls /ap"] {
         assert_eq!(zk.run_words(&["complete", "--", unclear]).ok(), "", "{unclear}");
     }
+    zk.ok("--auth digest:bob:secret acl set /b auth::cdrwa");
+    zk.run_words(&["complete", "--", "zk --auth digest:bob:secret get /b/"]).fails(5, &[]);
     let elsewhere = Zk::without_server();
     let line = format!("zk -s {} --json get /app/", server.connect_string());
     assert_eq!(elsewhere.run_words(&["complete", "--", &line]).ok(), "/app/10.0.0.1:9092\n");
