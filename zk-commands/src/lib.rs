@@ -54,9 +54,10 @@ pub use crate::runtime::BlockOn;
 /// When it is called a second time.
 pub fn main(runtime: &'static (dyn Runtime + Sync), block_on: BlockOn) -> ExitCode {
     runtime::install(runtime, block_on);
-    let Cli { options, command } = match Cli::try_parse() {
+    let words: Vec<_> = std::env::args_os().collect();
+    let Cli { options, command } = match Cli::try_parse_from(&words) {
         Ok(line) => line,
-        Err(error) => return note::print_parse_error(&args::name_replacement(error)),
+        Err(error) => return note::print_parse_error(&args::name_replacement(note::refuse_stray_help(error, &words))),
     };
     let json = options.json;
     let outcome = options.load().and_then(|options| command.run(&options));

@@ -2,6 +2,7 @@
 
 use std::{
     cell::RefCell,
+    ffi::OsString,
     fmt,
     io::{self, IsTerminal, Write},
     process::ExitCode,
@@ -9,6 +10,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
+use clap::error::ErrorKind;
 use serde_json::Value;
 
 use crate::text::escape;
@@ -57,6 +59,16 @@ pub(crate) fn note_json(value: &Value) {
     let encoded = value.to_string();
     let text = if io::stderr().is_terminal() { escape::json(&encoded) } else { encoded.into() };
     _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Turns help into an error unless a whole word asks for it. clap takes data such as `-host` for
+/// `-h`, and help has the exit code 0.
+pub(crate) fn refuse_stray_help(error: clap::Error, words: &[OsString]) -> clap::Error {
+    let asks = |word: &OsString| matches!(word.to_str(), Some("-h" | "--help" | "help"));
+    if error.kind() != ErrorKind::DisplayHelp || words.iter().any(asks) {
+        return error;
+    }
+    clap::Error::raw(ErrorKind::UnknownArgument, "-h must stand alone; write data that begins with a dash after --\n")
 }
 
 /// Prints help or an error of the command line, and returns the exit code.

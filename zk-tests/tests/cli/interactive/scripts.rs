@@ -131,6 +131,13 @@ fn a_script_continues_after_a_lock_and_after_failures_if_wanted() {
 }
 
 #[test]
+fn data_is_not_taken_for_help() {
+    let (_server, zk) = in_memory();
+    zk.run("set /a -host").fails(2, &["after --"]);
+    zk.run_with("shell", "set /a -host\n").fails(2, &["after --"]);
+}
+
+#[test]
 fn a_script_for_zkcli_runs() {
     on_each_server("zkcli", |zk| {
         let run = |script: &str| zk.run_with("shell", script);
