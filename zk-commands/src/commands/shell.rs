@@ -125,7 +125,9 @@ impl Shell {
                         note(format_args!("zk: {}: the command ended with exit code {code}", source.line(number)));
                     }
                     let is_interrupted = interrupt::check().is_err() || child::forwarded().is_some();
-                    if !self.keep_going || failure.prevents_further_work() || is_interrupted {
+                    // Later relative paths would name other nodes.
+                    let is_cd = line.split_whitespace().next() == Some("cd");
+                    if !self.keep_going || is_cd || failure.prevents_further_work() || is_interrupted {
                         return Err(failure);
                     }
                     shell.session.failures.report(failure);
