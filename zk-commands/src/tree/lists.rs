@@ -14,8 +14,9 @@ pub(crate) fn check_hashes(acl: &[Acl]) -> Result<(), Failure> {
     /// The sizes of MD5, SHA-1, SHA-2 and SHA-3, of which `digestAlg` of a server names one.
     const SIZES: [usize; 6] = [16, 20, 28, 32, 48, 64];
     let has_hash = |entry: &Acl| {
-        let hash = entry.id.id.as_deref().and_then(|id| BASE64_STANDARD.decode(id.split_once(':')?.1).ok());
-        hash.is_some_and(|hash| SIZES.contains(&hash.len()))
+        let hash = entry.id.id.as_deref().and_then(|id| id.split_once(':')).map_or("", |(_, hash)| hash);
+        let is_hex = hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+        !is_hex && BASE64_STANDARD.decode(hash).is_ok_and(|hash| SIZES.contains(&hash.len()))
     };
     if acl.iter().all(|entry| !has_scheme(entry, "digest") || has_hash(entry)) {
         return Ok(());

@@ -72,6 +72,7 @@ fn an_id_is_that_of_the_password() {
 
     assert_eq!(zk.ok("--auth digest:bob:hunter2 get /a"), "secret");
     zk.run("get /a").fails(5, &[]);
+    zk.run(&format!("create /b --acl digest:bob:{}:r", "0a".repeat(32))).fails(2, &["not a password"]);
     zk.run("digest bob").fails(2, &["expected USER:PASSWORD"]);
     zk.run("digest bob:").fails(2, &["expected USER:PASSWORD"]);
 }
