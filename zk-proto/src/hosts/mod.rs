@@ -43,6 +43,8 @@ pub struct Server {
     /// A random number of the client, which spreads clients over the addresses of a name. Ignored
     /// by equality.
     spread: u32,
+    /// Whether this dial is for a new session, which any ensemble would grant. Ignored by equality.
+    pub(crate) starts_session: bool,
 }
 
 /// Whether to use TLS with a server. While an ensemble is migrating to TLS, some servers support it
@@ -64,7 +66,15 @@ pub enum Security {
 impl Server {
     /// Makes a server that was not dialled yet. [`Servers::new`] checks whether the name is valid.
     pub fn new(host: impl Into<Arc<str>>, port: u16) -> Self {
-        Self { host: host.into(), port, attempt: 0, security: Security::AsConfigured, is_service: false, spread: 0 }
+        Self {
+            host: host.into(),
+            port,
+            attempt: 0,
+            security: Security::AsConfigured,
+            is_service: false,
+            spread: 0,
+            starts_session: false,
+        }
     }
 
     /// Makes one that stands for all servers that the DNS SRV records of a name list:
@@ -106,7 +116,7 @@ impl Server {
 
 impl PartialEq for Server {
     fn eq(&self, other: &Self) -> bool {
-        let Self { host, port, attempt, security, is_service, spread: _ } = self;
+        let Self { host, port, attempt, security, is_service, spread: _, starts_session: _ } = self;
         (host, port, attempt, security, is_service)
             == (&other.host, &other.port, &other.attempt, &other.security, &other.is_service)
     }
@@ -116,7 +126,7 @@ impl Eq for Server {}
 
 impl Hash for Server {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { host, port, attempt, security, is_service, spread: _ } = self;
+        let Self { host, port, attempt, security, is_service, spread: _, starts_session: _ } = self;
         (host, port, attempt, security, is_service).hash(state);
     }
 }
@@ -125,7 +135,7 @@ impl Hash for Server {
 /// [service](Server::service) has no port.
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, port, attempt: _, security, is_service, spread: _ } = self;
+        let Self { host, port, attempt: _, security, is_service, spread: _, starts_session: _ } = self;
         if *is_service {
             return write!(f, "{}{host}", connect_string::SERVICE_SCHEME);
         }

@@ -32,8 +32,8 @@ const SILENCE_LIFETIME: Duration = Duration::from_secs(600);
 ///
 /// A lookup that outlasts its dial goes on, and the next dial uses its answer. Otherwise a slow
 /// name server would be asked again and again, and its answers never used. While a name server is
-/// slow or fails, dials use the addresses found earlier, if there are any. Those of a name that no
-/// longer exists are forgotten: they may belong to another ensemble by now.
+/// slow or fails, dials use the addresses found earlier, if there are any. They may belong to
+/// another ensemble by now, so they are forgotten for a new session, or if the name is gone.
 pub(crate) struct Names<F> {
     names: Vec<Name<F>>,
     /// Whether a dial waits for an address, or a lookup is in progress.
@@ -82,6 +82,9 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
         self.is_busy = true;
         let index = self.names.iter().position(|name| name.is_of(server)).unwrap_or_else(|| self.add(server));
         let name = &mut self.names[index];
+        if server.starts_session {
+            name.known.clear();
+        }
         name.known_from = now + LOOKUP_HEAD_START;
         name.answer.take_if(|(answer, at)| answer.is_err() || now.saturating_since(*at) >= ANSWER_LIFETIME);
         if name.answer.is_none() && name.lookup.is_none() {

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use core::time::Duration;
 
 use super::{
+    handshake::Identity,
     phase::{Attempt, Phase},
     probe::Question,
     remainder::{self, Candidate, Remainder, Round},
@@ -25,7 +26,8 @@ impl<T, W: Clone> Session<T, W> {
         if self.identity.is_some() && self.suspended_at.is_none() {
             self.suspended_at = Some(self.now);
         }
-        let server = self.rotation.next(&mut self.rng);
+        let mut server = self.rotation.next(&mut self.rng);
+        server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link();
         let attempt = Attempt { id, server, since: self.now, deadline, stage: None, addresses: 0, answer_by: None };

@@ -181,6 +181,19 @@ fn a_name_server_that_is_down_does_not_cost_a_session() {
 }
 
 #[test]
+fn a_new_session_does_not_use_the_addresses_found_earlier() {
+    let mut config = config();
+    config.give_up_after = Some(MOMENT);
+    let mut world = World::new(one_host(), config);
+    world.connect();
+
+    world.net.slow_down_lookups(Duration::from_secs(5));
+    cut(&mut world, 0);
+
+    assert!(world.connect() >= Duration::from_secs(5));
+}
+
+#[test]
 fn a_server_that_answers_after_three_seconds_is_reached() {
     for (list, net) in [("h1", one_host()), ("h1,h2,h3", three_hosts())] {
         let config = zk_proto::Config::new(list.parse().unwrap());
