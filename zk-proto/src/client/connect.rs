@@ -420,6 +420,9 @@ impl<R: Runtime> Builder<R> {
     /// Makes a client at once, without waiting for a server. Requests wait until one serves the
     /// session. See [`Client::connected`].
     ///
+    /// A client that runs in its own thread ends at once if the system has no thread or file
+    /// descriptor for it. `connected` then returns the cause.
+    ///
     /// # Panics
     ///
     /// When it is called where the [`Runtime`] cannot start a driver: for tokio, outside a runtime.
