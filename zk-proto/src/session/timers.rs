@@ -15,6 +15,7 @@ impl<T, W: Clone> Session<T, W> {
     pub(super) fn advance_time(&mut self, now: Instant) {
         if now.saturating_since(self.now) >= LATE {
             self.note_delay(now);
+            self.excuse_late_ping(now);
         }
         self.now = self.now.max(now);
         if self.deadlines.has_fresh() {
@@ -35,7 +36,7 @@ impl<T, W: Clone> Session<T, W> {
             }
             Phase::Ready(ready) if ready.leaving => None,
             Phase::Ready(ready) => {
-                let silence = timing::silence_deadline(self.timeout(), ready.silent_since());
+                let silence = ready.silence_deadline(self.timeout());
                 let ping = timing::ping_deadline(self.timeout(), ready.sent);
                 earliest([Some(silence), (!ready.ping_due).then_some(ping)])
             }
@@ -44,6 +45,19 @@ impl<T, W: Clone> Session<T, W> {
         if let Some(due) = due {
             // The driver could not have noticed this before the time that it passed in last.
             self.history.driver_late(now.saturating_since(due.max(self.now)), now, self.last_confirmed);
+        }
+    }
+
+    /// Gives the server as much more time as a heartbeat is late, but at most half of what the
+    /// session has left. The other half is for reaching another server.
+    #[cold]
+    fn excuse_late_ping(&mut self, now: Instant) {
+        let timeout = self.timeout();
+        let (Phase::Ready(ready), Some(confirmed)) = (&mut self.phase, self.last_confirmed) else { return };
+        let late = now.saturating_since(timing::ping_deadline(timeout, ready.sent));
+        if late >= LATE && !ready.ping_due && ready.pings.is_empty() {
+            let left = (confirmed + timeout).saturating_since(now);
+            ready.excused_until = (ready.silence_deadline(timeout) + late).min(now + left / 2);
         }
     }
 
@@ -63,7 +77,7 @@ impl<T, W: Clone> Session<T, W> {
             }
             Phase::Ready(ready) if ready.leaving && !ready.has_unanswered() => Some(self.now),
             Phase::Ready(ready) => {
-                let silence = timing::silence_deadline(self.timeout(), ready.silent_since());
+                let silence = ready.silence_deadline(self.timeout());
                 let ping = timing::ping_deadline(self.timeout(), ready.sent);
                 let search =
                     ready.writable_search.as_ref().or(ready.preferred_search.as_ref()).filter(|_| self.probe.is_none());
@@ -137,7 +151,7 @@ impl<T, W: Clone> Session<T, W> {
     fn run_heartbeat(&mut self) {
         let (now, timeout, room) = (self.now, self.timeout(), self.has_room());
         let Phase::Ready(ready) = &mut self.phase else { return };
-        if timing::silence_deadline(timeout, ready.silent_since()) <= now {
+        if ready.silence_deadline(timeout) <= now {
             // While the session takes no input, the server's silence proves nothing.
             let backpressured = core::mem::replace(&mut ready.backpressured, !room);
             if room && !backpressured {

@@ -1,6 +1,7 @@
 //! The phases of a session's link, and the transitions between them.
 
 use alloc::{boxed::Box, collections::VecDeque};
+use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -112,6 +113,8 @@ pub(in crate::session) struct Ready<T> {
     pub(in crate::session) since: Instant,
     /// When bytes last arrived.
     pub(in crate::session) heard: Instant,
+    /// Until when the server may be silent because the driver was late with a heartbeat.
+    pub(in crate::session) excused_until: Instant,
     /// When a message that keeps the session alive was last sent.
     pub(in crate::session) sent: Instant,
     /// Whether reads do not keep the session alive: a follower of ClickHouse Keeper answers them
@@ -169,10 +172,11 @@ pub(in crate::session) struct Ready<T> {
 }
 
 impl<T> Ready<T> {
-    /// Returns since when the server is silent: since its last byte, or since an incomplete frame
-    /// has stopped making progress.
-    pub(in crate::session) fn silent_since(&self) -> Instant {
-        self.frame_since.map_or(self.heard, |since| since.min(self.heard))
+    /// Returns when the server counts as dead. It is silent since its last byte, or since an
+    /// incomplete frame has stopped making progress.
+    pub(in crate::session) fn silence_deadline(&self, timeout: Duration) -> Instant {
+        let since = self.frame_since.map_or(self.heard, |since| since.min(self.heard));
+        timing::silence_deadline(timeout, since).max(self.excused_until)
     }
 
     pub(in crate::session) fn new(
@@ -187,6 +191,7 @@ impl<T> Ready<T> {
             server: attempt.server,
             since: now,
             heard: now,
+            excused_until: now,
             sent: outcome.sent,
             ignores_reads: outcome.foreign,
             ping_due: false,

@@ -234,6 +234,17 @@ fn a_paused_process_does_not_blame_the_server_for_what_it_has_not_read_of_a_fram
 }
 
 #[test]
+fn a_late_heartbeat_gets_half_of_the_time_that_the_session_has_left() {
+    let mut pair = Pair::connected();
+    pair.pause(22 * SECOND);
+    pair.pass(4 * SECOND - MOMENT);
+    assert_eq!(pair.ops(), [OpCode::Ping]);
+    pair.assert_quiet();
+    pair.pass(MOMENT);
+    assert_eq!(pair.reported()[0], "Suspended(Silence)");
+}
+
+#[test]
 fn a_paused_process_that_finds_nothing_to_read_lets_the_link_go() {
     let mut pair = Pair::connected();
     pair.pause(1000 * SECOND);
