@@ -348,6 +348,22 @@ async fn publishers_that_race_write_a_large_release_once_each() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_that_is_completed_after_its_pointer_is_followed() {
+    let (_cluster, client, operator) = start().await;
+    let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
+    let Ok(Outcome::Applied(name)) = releases.publish(&settings()).await else { panic!("not published") };
+    let setting = format!("/config/releases/{name}/b");
+    operator.delete(&setting).await.unwrap();
+    let followed = releases.follow().unwrap();
+    assert!(followed.ready().await.unwrap().rejected().is_some());
+
+    operator.create(&setting, b"b").await.unwrap();
+    sleep(MINUTE).await;
+
+    assert_eq!(followed.current().value(), Some(&settings()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_damaged_release_cannot_be_made_current() {
     let (_cluster, client, operator) = start().await;
     let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();

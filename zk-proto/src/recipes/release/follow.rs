@@ -18,7 +18,7 @@ use super::{
     view::NamedRelease,
 };
 use crate::{
-    client::{Background, Error},
+    client::{Background, Error, Sleep},
     code::ErrorCode,
 };
 
@@ -36,10 +36,21 @@ pub(super) struct Follower<C: ReleaseCodec> {
 enum Followed {
     Release(Arc<str>, Settings),
     Broken(CodecError),
+    /// Nodes of the release are missing or wrong. A copy of the tree may still be writing them.
+    Damaged(CodecError),
     /// The server refuses to show the release, perhaps only for now.
     Refused(ErrorCode),
     /// The pointer names another release now.
     MovedOn,
+}
+
+struct Backoffs {
+    refused: Backoff,
+    damaged: Backoff,
+}
+
+impl Backoffs {
+    const FIRST: Self = Self { refused: Backoff::TASK, damaged: Backoff::TREE };
 }
 
 impl<C: ReleaseCodec> Follower<C> {
@@ -50,19 +61,19 @@ impl<C: ReleaseCodec> Follower<C> {
 
     async fn follow(&self) {
         let mut view = self.cache.current();
-        let mut backoff = Backoff::TASK;
+        let mut backoffs = Backoffs::FIRST;
         loop {
-            let Ok((newest, is_refused)) = self.publish_pointed(&view).await else { return };
-            if !is_refused {
-                backoff.reset();
+            let Ok((newest, retry)) = self.publish_pointed(&view, &mut backoffs).await else { return };
+            if retry.is_none() {
+                backoffs = Backoffs::FIRST;
             }
             if newest.revision() != view.revision() || newest.is_stale != view.is_stale {
                 view = newest;
                 continue;
             }
             let changed = self.cache.changed(&newest);
-            let newer = if is_refused {
-                match select(pin!(changed), backoff.wait(&self.client)).await {
+            let newer = if let Some(retry) = retry {
+                match select(pin!(changed), retry).await {
                     Either::First(newer) => newer,
                     Either::Second(waited) => waited.map(|()| newest.clone()),
                 }
@@ -74,14 +85,18 @@ impl<C: ReleaseCodec> Follower<C> {
         }
     }
 
-    /// Publishes the release that a pointer names. Returns the newest pointer, and whether the
-    /// server has refused to show the release.
-    async fn publish_pointed(&self, view: &NodeView) -> Result<(NodeView, bool), Error> {
+    /// Publishes the release that a pointer names. Returns the newest pointer, and when to read
+    /// again: no watch reports that a release has become readable.
+    async fn publish_pointed(
+        &self,
+        view: &NodeView,
+        backoffs: &mut Backoffs,
+    ) -> Result<(NodeView, Option<Sleep>), Error> {
         let known = self.publisher.view();
         let is_known = known.revision == view.revision() && (known.rejected.is_none() || view.is_stale);
         let Some(pointer) = view.data().filter(|_| !is_known) else {
             self.publish(view, view, None);
-            return Ok((view.clone(), false));
+            return Ok((view.clone(), None));
         };
         let mut following = pin!(self.read(view, pointer));
         let mut newest = view.clone();
@@ -91,9 +106,13 @@ impl<C: ReleaseCodec> Follower<C> {
             let next = select(&mut following, pin!(self.cache.changed(&newest))).await;
             match next {
                 Either::First(followed) => {
-                    let is_refused = matches!(followed, Ok(Followed::Refused(_)));
+                    let retry = match followed {
+                        Ok(Followed::Refused(_)) => Some(backoffs.refused.wait(&self.client)),
+                        Ok(Followed::Damaged(_)) => Some(backoffs.damaged.wait(&self.client)),
+                        _ => None,
+                    };
                     self.publish(view, &newest, Some(followed?));
-                    return Ok((newest, is_refused));
+                    return Ok((newest, retry));
                 }
                 Either::Second(newer) => {
                     newest = newer?;
@@ -126,7 +145,7 @@ impl<C: ReleaseCodec> Follower<C> {
         };
         // The pointer may have changed since, and the release may have been deleted.
         match self.client.exists(&self.paths.current).resend().await {
-            Ok(Some(stat)) if Some(Revision::of(&stat)) == view.revision() => Ok(Followed::Broken(why)),
+            Ok(Some(stat)) if Some(Revision::of(&stat)) == view.revision() => Ok(Followed::Damaged(why)),
             Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(Followed::MovedOn),
             Err(error) => Err(error),
         }
@@ -140,7 +159,7 @@ impl<C: ReleaseCodec> Follower<C> {
             Followed::Release(name, settings) => {
                 Some(self.codec.read(&settings).map(|value| NamedRelease { name, value: Arc::new(value) }))
             }
-            Followed::Broken(why) => Some(Err(why)),
+            Followed::Broken(why) | Followed::Damaged(why) => Some(Err(why)),
             Followed::Refused(code) => Some(Err(CodecError::new(code))),
             Followed::MovedOn => None,
         });

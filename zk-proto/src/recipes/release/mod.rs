@@ -91,7 +91,8 @@ pub use view::ReleaseView;
 /// * **a release is deleted while a client reads it**: the pointer has moved on, and the client
 ///   follows it
 /// * **the current release is damaged, or the pointer names none**: readers keep the last release,
-///   and learn [why](ReleaseView::rejected)
+///   and learn [why](ReleaseView::rejected); they read a damaged or missing release again at
+///   growing intervals, up to about a minute
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails, and its
 ///   incomplete release is deleted; readers keep the last release, and retry
 /// * **the pointer is deleted**: readers show nothing; the next release creates it again
