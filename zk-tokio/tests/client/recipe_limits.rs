@@ -308,7 +308,7 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
 
 #[tokio::test(start_paused = true)]
 async fn a_value_that_the_client_may_not_read_says_so() {
-    let (_cluster, client, operator) = start().await;
+    let (cluster, client, operator) = start().await;
     operator.add_auth(AuthInfo::digest("operator", "password")).await.unwrap();
     operator.create("/config", b"").await.unwrap();
     operator.create("/config/current", b"").acl(&Acl::creator_all()).await.unwrap();
@@ -324,6 +324,9 @@ async fn a_value_that_the_client_may_not_read_says_so() {
     let Outcome::Applied(name) = releases(&operator).publish(&settings()).await.unwrap() else { panic!() };
     operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();
     let followed = releases(&client).follow().unwrap();
+    assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+    cluster.cut_connections();
+    sleep(MINUTE).await;
     assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
 }
 

@@ -154,6 +154,7 @@ impl<C: ReleaseCodec> Follower<C> {
     /// Publishes what was found at a pointer. `followed` is `None` if it is known already.
     fn publish(&self, view: &NodeView, newest: &NodeView, followed: Option<Followed>) {
         let is_forbidden = matches!(followed, Some(Followed::Refused(ErrorCode::NoAuth)));
+        let is_read = followed.is_some() || view.revision().is_none();
         // Decode outside the lock.
         let read = followed.map(|followed| match followed {
             Followed::Release(name, settings) => {
@@ -181,7 +182,7 @@ impl<C: ReleaseCodec> Follower<C> {
                 None => {}
             }
             observed.revision = view.revision();
-            published.is_initialized |= view.is_initialized() && !is_forbidden;
+            published.is_initialized |= view.is_initialized() && is_read && !is_forbidden;
             published.trouble = is_forbidden.then_some(Error::Server(ErrorCode::NoAuth)).or(newest.trouble.clone());
             true
         });
