@@ -111,6 +111,25 @@ async fn members_leave_a_double_barrier_only_after_those_that_entered_late() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_contender_without_a_number_gets_the_lock_while_later_ones_keep_leaving() {
+    let (cluster, client, other) = start().await;
+    client.create("/lock", b"").await.unwrap();
+    assert!(cluster.set_sequence("/lock", i32::MAX));
+    let impatient = Lock::new(&other, "/lock").unwrap();
+    let held = impatient.acquire().await.unwrap();
+    cluster.delay_replies(SECOND);
+    let lock = Lock::new(&client, "/lock").unwrap();
+    let mut next = pin!(lock.acquire());
+    assert!(timeout(MINUTE, &mut next).await.is_err());
+    tokio::spawn(async move { while let Ok(None) = impatient.acquire_timeout(SECOND * 2 / 7).await {} });
+    sleep(SECOND).await;
+
+    drop(held);
+
+    drop(timeout(MINUTE, next).await.unwrap().unwrap());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_writer_without_a_number_does_not_pass_one_that_downgrades() {
     let (cluster, client, other) = start().await;
     client.create("/lock", b"").await.unwrap();

@@ -279,8 +279,9 @@ impl ContenderQueue {
             },
         };
         let mut watches = None;
+        let mut is_oldest = false;
         loop {
-            let next_ahead = match self.place(session, &own, &names).await? {
+            let next_ahead = match self.place(session, &own, &names, std::mem::take(&mut is_oldest)).await? {
                 None => return Ok(removed(own)),
                 Some(Place::First) => {
                     return Ok(Attempt::First(Turn::new(own, watches.and_then(Watches::into_own))));
@@ -288,6 +289,7 @@ impl ContenderQueue {
                 Some(Place::Tied(_)) => {
                     let Some(listed) = self.list(session, &own).await? else { return Ok(removed(own)) };
                     names = listed;
+                    is_oldest = true;
                     continue;
                 }
                 Some(_) if when_busy == WhenBusy::Return => {
@@ -357,17 +359,20 @@ impl ContenderQueue {
     }
 
     /// Finds the place of the contender's own node. `None` when that node is gone, and
-    /// [`Place::Tied`] when the list is too old to tell.
+    /// [`Place::Tied`] when it is the oldest of its number, but the list is too old to tell more.
     async fn place<'a>(
         &self,
         session: SessionId,
         own: &OwnNode,
         names: &'a Children,
+        is_oldest: bool,
     ) -> Result<Option<Place<'a>>, Error> {
         let contenders = self.blocking(own, names);
         match order::place(own.name(), contenders.clone()) {
             Place::Missing => Ok(None),
             Place::Tied(equals) => {
+                // Comparing again would not end while later waiters keep leaving.
+                let equals = if is_oldest { Vec::new() } else { equals };
                 let mut created = Vec::with_capacity(equals.len());
                 for &name in &equals {
                     let path = child(&self.path, name);
