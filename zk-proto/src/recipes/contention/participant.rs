@@ -77,6 +77,8 @@ impl ContenderQueue {
                 Err(error) => return Err(error),
             }
         }
+        // Numbers do not always tell the order, but creation does.
+        participants.sort_by_key(|participant| participant.token);
         Ok(participants)
     }
 }
