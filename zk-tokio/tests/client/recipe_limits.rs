@@ -216,8 +216,10 @@ async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
         let semaphore = Semaphore::new(&client, "/semaphore", Maximum::Node("/max".into())).unwrap();
         let mut many = pin!(semaphore.acquire_many(3));
         assert!(timeout(SECOND, &mut many).await.is_err());
-        operator.set_data("/max", &2_i32.to_be_bytes()).await.unwrap();
-        assert!(timeout(SECOND, &mut many).await.is_err());
+        for max in [first, 2].repeat(20) {
+            operator.set_data("/max", &max.to_be_bytes()).await.unwrap();
+            assert!(timeout(SECOND, &mut many).await.is_err());
+        }
 
         drop(semaphore.acquire_timeout(SECOND).await.unwrap().expect("a lease is free"));
 

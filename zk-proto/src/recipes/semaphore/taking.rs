@@ -36,6 +36,8 @@ enum Taken {
     Busy,
     /// Another client has deleted one of the nodes, or lowered the maximum below what is wanted.
     Interrupted,
+    /// The maximum was below what is wanted, and has changed.
+    NewMaximum,
 }
 
 /// The leases and the maximum at one moment.
@@ -99,6 +101,7 @@ impl Semaphore {
             match self.take_once(session, count, when_busy).await {
                 Ok(Taken::All(leases, max)) => return Ok(Some((leases, max))),
                 Ok(Taken::Busy) => return Ok(None),
+                Ok(Taken::NewMaximum) => retries = MAX_ATTEMPTS,
                 Ok(Taken::Interrupted) if retries > 0 => retries -= 1,
                 Ok(Taken::Interrupted) => return Err(Error::Server(ErrorCode::NoNode).into()),
                 Err(SemaphoreError::Client(error)) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
@@ -113,8 +116,8 @@ impl Semaphore {
 
     async fn take_once(&self, session: SessionId, count: usize, when_busy: WhenBusy) -> Result<Taken, SemaphoreError> {
         self.check_maximum().await?;
-        if when_busy == WhenBusy::Wait && count > 1 {
-            self.wait_for_maximum(session, count).await?;
+        if when_busy == WhenBusy::Wait && count > 1 && self.wait_for_maximum(session, count).await? {
+            return Ok(Taken::NewMaximum);
         }
         if when_busy == WhenBusy::Return && !self.snapshot(session).await?.has_room(count) {
             return Ok(Taken::Busy);
@@ -130,17 +133,18 @@ impl Semaphore {
         Ok(taken)
     }
 
-    /// Waits without a turn while the maximum is too low for this call, but not for all others.
-    async fn wait_for_maximum(&self, session: SessionId, count: usize) -> Result<(), SemaphoreError> {
+    /// Waits without a turn for a change of the maximum, if that is too low for this call but not
+    /// for all others. Returns whether it has waited.
+    async fn wait_for_maximum(&self, session: SessionId, count: usize) -> Result<bool, SemaphoreError> {
         let client = &self.contenders.client;
         loop {
             let error = match self.max.watch(client, session).await {
                 Ok((max, Some(mut watcher))) if blocks_others(count, max) => {
                     watcher.changed().await.map_err(|_| Error::SessionChanged)?;
-                    continue;
+                    return Ok(true);
                 }
                 Err(SemaphoreError::Client(error)) => error,
-                done => return done.map(drop),
+                done => return done.map(|_| false),
             };
             recover_in_session(client, error).await?;
         }
