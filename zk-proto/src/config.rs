@@ -73,8 +73,8 @@ pub struct Config {
     ///   (10 s with `tickTime=2000` and `syncLimit=5`).
     ///
     /// To be safe against both, add `syncLimit` ticks and a half to the default, and ask for a
-    /// session timeout of four times that addition. Or rely on decisions of the leader: on a
-    /// transaction with a check, or on fencing.
+    /// session timeout of four times that addition, which may need a higher `maxSessionTimeout`. Or
+    /// rely on decisions of the leader: on a transaction with a check, or on fencing.
     ///
     /// While a connection stays open, guards use at most half the timeout as the margin, so that a
     /// heartbeat can be answered in time.

@@ -108,7 +108,8 @@ impl Candidate {
     ///
     /// Called in a loop, this is Curator's `LeaderSelector` with `autoRequeue`, and kazoo's
     /// `Election.run`. When the term ends first, the work is dropped at the point it has reached.
-    /// Dropping this future drops the work and gives up the term.
+    /// Dropping this future drops the work and gives up the term. Concurrent calls share the term,
+    /// so tasks that must take turns need a candidate each.
     ///
     /// # Errors
     ///

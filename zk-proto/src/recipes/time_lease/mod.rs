@@ -92,7 +92,8 @@ pub struct TimeLease {
 pub enum Leased {
     /// The caller has the lease until then.
     Obtained {
-        /// The end of the lease, in whole seconds.
+        /// The end of the lease, in whole seconds. Compare it with the clock: after an outage, it
+        /// may have passed when the call returns.
         until: SystemTime,
     },
     /// Another holder has the lease until then.
