@@ -20,7 +20,7 @@ use crate::{
 
 /// Several writes and checks in one transaction. The server applies all of them or none.
 ///
-/// Later operations see the effects of earlier ones. A multi may be empty.
+/// Later operations see the effects of earlier ones. A session sends an empty multi as a `sync`.
 #[derive(Clone, Debug, Default)]
 pub struct Multi<'a> {
     /// The operations, in order.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{
     error::{DisconnectReason, End, RequestError},
-    requests::entry::Extras,
+    requests::{bundle::END, entry::Extras},
 };
 use crate::{
     Chroot, Instant, LinkId, Server, SessionId, Zxid,
@@ -134,6 +134,10 @@ impl Reply {
     pub fn decode<R: Request>(self) -> Result<R::Reply, DecodeError> {
         let mut body = Decoder::new(self.body).with_root(self.root);
         let Some(ops) = self.extras.and_then(|extras| extras.ops) else { return R::decode(&mut body) };
+        if ops.is_empty() {
+            // An empty multi was sent as a sync.
+            body = Decoder::new(Bytes::from_static(&END));
+        }
         let reply = R::decode(&mut body)?;
         if R::answers(&reply, &ops) { Ok(reply) } else { Err(body.error(DecodeErrorKind::ResultsMismatch)) }
     }

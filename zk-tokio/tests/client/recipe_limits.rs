@@ -161,6 +161,14 @@ async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_empty_transaction_does_not_reach_the_server() {
+    let (cluster, client, _) = start().await;
+
+    assert_eq!(client.multi().await, Ok(Vec::new()));
+    assert!(!cluster.requests().contains_key(&OpCode::Multi));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_deposed_leader_does_not_proclaim_in_its_successors_node() {
     let (_cluster, client, operator) = start().await;
     let candidate = LeaderLatch::new(&client, "/election").unwrap().node_prefix("V_").unwrap().campaign();

@@ -33,8 +33,8 @@ const OP_AT: usize = 8;
 /// The bytes after the operation in the header of a read in a `multiRead`.
 const READ_HEAD: [u8; 5] = [0, 0xFF, 0xFF, 0xFF, 0xFF];
 
-/// The end of a `multiRead`.
-const END: [u8; 9] = [0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF];
+/// The end of a `multi` or `multiRead`.
+pub(in crate::session) const END: [u8; 9] = [0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF];
 
 /// The maximum size of a bundle's request.
 const REQUEST_BYTES: usize = 64 << 10;

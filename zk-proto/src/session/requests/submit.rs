@@ -97,12 +97,17 @@ impl<T, W: Clone> Session<T, W> {
         options.resend |= promise.is_some();
         let root = options.root.take().unwrap_or_else(|| self.config.root.clone());
         let checked = self.check(request, &options);
-        match checked.and_then(|()| self.draft(request.op(), &root, false, |out| request.encode(out))) {
+        let ops = request.inner_ops();
+        // An empty multi crashes ClickHouse Keeper, again at each restart. A sync takes its place.
+        let is_empty = ops.as_deref().is_some_and(<[_]>::is_empty) && request.op() == OpCode::Multi;
+        let op = if is_empty { OpCode::Sync } else { request.op() };
+        let encode = |out: &mut Encoder<'_>| if is_empty { out.path("/") } else { request.encode(out) };
+        match checked.and_then(|()| self.draft(op, &root, false, encode)) {
             Ok(mut draft) => {
                 draft.latest = request.latest_op();
                 draft.promise = promise.filter(|_| bytes >= *self.bundling.oversized(request.op()));
                 self.ephemerals.note_request(RequestId(self.next_request + 1), request, &root, self.watches.key);
-                Ok(self.accept(draft, root, tag, None, request.inner_ops(), &options))
+                Ok(self.accept(draft, root, tag, None, ops, &options))
             }
             Err(reason) => Err(SubmitError { tag, reason }),
         }
