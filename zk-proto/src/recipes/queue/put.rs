@@ -41,6 +41,9 @@ impl Store {
     /// Puts all `parts` into the queue, or none: in one entry if the format allows several items in
     /// an entry, otherwise in one entry each.
     pub(super) async fn put(&self, label: Label<'_>, parts: &[&[u8]]) -> Result<Put, Error> {
+        if parts.is_empty() {
+            return Ok(Put::Done);
+        }
         if !self.make_room().await? {
             return Ok(Put::Full);
         }

@@ -69,6 +69,7 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
 
     let curator = WorkQueue::new(&client, "/curator").unwrap().layout(WorkLayout::Curator);
     let curator = curator.claims_below("/curator-locks").unwrap().layout(WorkLayout::Curator);
+    assert_eq!(curator.put_all(&[]).await.unwrap(), Put::Done);
     assert_eq!(curator.put_all(&[b"a", b"b"]).await.unwrap(), Put::Done);
     let data = client.get_data("/curator/queue-0000000000").await.unwrap().0;
     assert_eq!(&data[..], b"\x00\x01\x00\x01\x01\x00\x00\x00\x01a\x01\x00\x00\x00\x01b\x02");
