@@ -156,8 +156,8 @@ async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
     let create =
         |count| (0..count).fold(client.multi().acl(&acl), |multi, n| multi.op(Op::create(format!("/{n}"), b"")));
 
-    assert!(matches!(create(20_000).await, Err(Error::TooLarge { limit: 2_097_150, .. })));
-    assert_eq!(create(5_000).await.unwrap().len(), 5_000);
+    assert!(matches!(create(10_000).await, Err(Error::TooLarge { limit: 2_097_150, .. })));
+    assert_eq!(create(4_000).await.unwrap().len(), 4_000);
 }
 
 #[tokio::test(start_paused = true)]

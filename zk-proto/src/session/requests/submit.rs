@@ -249,7 +249,8 @@ impl<T, W: Clone> Session<T, W> {
         /// Room for a Kerberos principal or the subject of a certificate.
         const OTHER_ID_BYTES: usize = 256;
         let known: usize = self.auths.iter().map(Auth::id_bytes).sum();
-        let other = if known == 0 || self.config.sasl.is_some() { OTHER_ID_BYTES } else { 0 };
+        // The session does not know whether its transport presents a certificate.
+        let other = OTHER_ID_BYTES * (1 + usize::from(self.config.sasl.is_some()));
         draft.auth_entries.saturating_mul(known + other).saturating_add(draft.bytes)
     }
 
