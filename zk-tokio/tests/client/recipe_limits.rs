@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use zk_testing::tokio::Cluster;
 use zk_tokio::{
     Acl, AuthInfo, Bytes, Client, Error, ErrorCode, Limits, State,
+    acl::Perms,
     code::OpCode,
     recipes::{
         ChildrenCache, ConfigReleases, DoubleBarrier, IdQueue, LeaderLatch, Lock, LockStatus, Loss, Maximum, Outcome,
@@ -166,6 +167,16 @@ async fn an_empty_transaction_does_not_reach_the_server() {
 
     assert_eq!(client.multi().await, Ok(Vec::new()));
     assert!(!cluster.requests().contains_key(&OpCode::Multi));
+}
+
+#[tokio::test(start_paused = true)]
+async fn receipts_that_a_producer_may_not_delete_do_not_pile_up() {
+    let (_cluster, client, _) = start().await;
+    let queue = Queue::new(&client, "/queue").unwrap().exact().acl(&[Acl::anyone(Perms::READ | Perms::CREATE)]);
+    _ = queue.put(b"first").await.unwrap();
+    sleep(SECOND).await;
+
+    assert_eq!(queue.put(b"second").await.unwrap_err().code(), Some(ErrorCode::NoAuth));
 }
 
 #[tokio::test(start_paused = true)]

@@ -148,7 +148,7 @@ impl Store {
                     multi = multi.create_with(create(*data));
                 }
                 if let Some(receipt) = receipt {
-                    multi = multi.op(receipt.op()).in_session(receipt.session());
+                    multi = multi.ops(receipt.ops()).in_session(receipt.session());
                 }
                 limit.into_iter().fold(multi, Call::timeout).await.map(|_| ())
             }

@@ -16,7 +16,8 @@ macro_rules! putting {
             /// its reply is lost. As long as the session lives and may read the receipt, only a put
             /// that times out has an unknown result. A receipt is an ephemeral node below
             /// `<path>-receipts`. It is created in the same transaction and deleted in the
-            /// background, so each put and take costs a second write.
+            /// background, so each put and take costs a second write. Once the server has refused
+            /// that, a client without the permission `DELETE` there gets `NoAuth`.
             ///
             /// A take that is dropped after it has deleted an item puts that item back, in the
             /// background. The item is lost all the same if the session ends first, the consumer

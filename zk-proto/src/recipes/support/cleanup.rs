@@ -18,6 +18,7 @@ use crate::{
     SessionId,
     client::{Client, Error, NodeClaim, UndeletedNode},
     code::ErrorCode,
+    request::Op,
 };
 
 /// The longest back-off is at least this for each undeleted node, so that a client that is refused
@@ -53,6 +54,16 @@ pub(crate) async fn remove(client: &Client, session: SessionId, remains: impl Re
     }
     owner.removal = None;
     Ok(())
+}
+
+/// Returns the operations that create a node which the client deletes in the background. After a
+/// refused deletion, they fail unless the client may delete this node. Otherwise such nodes pile
+/// up, until the transaction that ends the session is too large for the servers (ZOOKEEPER-4306).
+pub(crate) fn create_removable<'a>(client: &Client, create: Op<'a>) -> Vec<Op<'a>> {
+    if !client.has_undeleted_nodes() {
+        return vec![create];
+    }
+    vec![create.clone(), Op::delete(create.path().to_owned(), None), create]
 }
 
 /// Passes an unfinished removal to a background task when it is dropped.

@@ -76,6 +76,7 @@ pub enum Effect {
     /// below `<path>-ops`, so that the client can look for it, and a background task deletes it.
     /// This costs two more writes for each change. The outcome can be [`Unknown`](Outcome::Unknown)
     /// only when the session ends before the client could look, or the server refuses that.
+    /// A client that may not delete its markers gets `NoAuth` after the first refused deletion.
     ExactlyOnce,
 }
 

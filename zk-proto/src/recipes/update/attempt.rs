@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::{
     super::{
         attempts::{Attempt, RetryLoop},
+        cleanup::create_removable,
         parents::ensure_parent,
         protected::OwnNode,
         session::{ErrorClass, exists_now, session},
@@ -109,7 +110,8 @@ impl Update {
     ) -> Result<Option<Stat>, Error> {
         let mut multi = self.client.multi().op(self.op(before, data));
         if let Some(marker) = marker {
-            multi = multi.op(marker::create(marker, self.acl.as_deref())).in_session(marker.session());
+            let create = create_removable(&self.client, marker::create(marker, self.acl.as_deref()));
+            multi = multi.ops(create).in_session(marker.session());
         }
         if let Some(limit) = retries.limit() {
             multi = multi.timeout(limit);

@@ -16,7 +16,7 @@ use crate::{
     code::{CreateMode, ErrorCode},
     path,
     recipes::{
-        cleanup::{Leftover, Removable, child, clean_up},
+        cleanup::{Leftover, Removable, child, clean_up, create_removable},
         parents::ensure_path_as,
         session::{exists_behind_sync, exists_now},
     },
@@ -71,9 +71,9 @@ impl Receipt {
         self.session
     }
 
-    /// Returns the operation that creates the receipt.
-    pub(crate) fn op(&self) -> Op<'_> {
-        Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral))
+    /// Returns the operations that create the receipt.
+    pub(crate) fn ops(&self) -> Vec<Op<'_>> {
+        create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))
     }
 
     /// Returns whether the receipt was created. If not, the transaction will not be applied later

@@ -145,7 +145,7 @@ impl Store {
             acl: self.acl.clone(),
         };
         let mut receipt = Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
-        let multi = self.client.multi().delete(item.path(), item.version()).op(receipt.op());
+        let multi = self.client.multi().delete(item.path(), item.version()).ops(receipt.ops());
         let Err(error) = multi.in_session(session).await else {
             receipt.on_drop = OnDrop::Delete;
             return Ok(Deleted::Done);
