@@ -291,6 +291,7 @@ async fn a_take_reports_an_item_that_the_deletion_of_its_former_session_may_have
 async fn an_item_that_is_put_back_stays_protected() {
     let (cluster, client, stranger) = start().await;
     client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
+    client.create("/queue", b"").await.unwrap();
     _ = Queue::new(&client, "/queue").unwrap().exact().acl(&Acl::creator_all()).put(b"private").await.unwrap();
     let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
     cluster.delay_replies(SECOND);

@@ -16,8 +16,7 @@ use crate::{
 ///
 /// # Errors
 ///
-/// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the list or
-/// a part of it.
+/// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the list.
 pub(crate) async fn list_to_keep(
     client: &Client,
     session: SessionId,
@@ -31,12 +30,17 @@ pub(crate) async fn list_to_keep(
         Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
         read => read?.0,
     };
-    let has_scheme = |entry: &Acl, scheme| entry.id.scheme.as_deref() == Some(scheme);
     if acl.is_empty() || acl.iter().any(|entry| has_scheme(entry, "world") && entry.perms.contains(Perms::READ)) {
         return Ok(None);
     }
-    // Without the permission `ADMIN`, a client sees `x` in place of a hash.
-    let is_hidden =
-        |entry: &Acl| has_scheme(entry, "digest") && entry.id.id.as_ref().is_some_and(|id| id.ends_with(":x"));
-    if acl.iter().any(is_hidden) { Err(Error::Server(ErrorCode::NoAuth)) } else { Ok(Some(acl.into())) }
+    Ok(Some(acl.into()))
+}
+
+/// Returns whether the server has replaced a hash by `x`, as for a client without `ADMIN`.
+pub(crate) fn is_hidden(entry: &Acl) -> bool {
+    has_scheme(entry, "digest") && entry.id.id.as_ref().is_some_and(|id| id.ends_with(":x"))
+}
+
+pub(crate) fn has_scheme(entry: &Acl, scheme: &str) -> bool {
+    entry.id.scheme.as_deref() == Some(scheme)
 }

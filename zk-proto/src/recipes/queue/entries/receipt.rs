@@ -9,7 +9,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{number::pass_over, protection::list_to_keep};
+use super::{
+    number::pass_over,
+    protection::{has_scheme, is_hidden},
+};
 use crate::{
     SessionId,
     client::{Client, Error},
@@ -48,6 +51,7 @@ pub(crate) struct Entry {
     pub(crate) prefix: String,
     /// The mode of the queue's node, if that has to be created again.
     pub(crate) parent_mode: CreateMode,
+    pub(crate) parent_acl: Option<Arc<[Acl]>>,
     pub(crate) data: Bytes,
     pub(crate) acl: Option<Arc<[Acl]>>,
 }
@@ -123,16 +127,11 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
     let (mut mode, mut skipped) = (CreateMode::Persistent, 0);
     let queue = path::parent(&entry.path).unwrap_or("/");
     let placeholder = format!("{}-placeholder", entry.path);
+    let usable = |one: &Acl| if is_hidden(one) { Acl::creator(one.perms) } else { one.clone() };
+    let is_creator = |one: &Acl| has_scheme(one, "auth");
+    let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(usable).collect());
     while exists_behind_sync(client, session, receipt).await?.is_some() {
         let path = if mode.is_sequential() { &entry.prefix } else { &entry.path };
-        let acl = match &entry.acl {
-            Some(acl) => Some(acl.clone()),
-            // The entry's own list is gone with it, and reading that would slow every take.
-            None => match list_to_keep(client, session, queue, path).await {
-                Err(Error::Server(ErrorCode::NoAuth)) => Some(Acl::creator_all().into()),
-                acl => acl?,
-            },
-        };
         let mut create = Create2::new(path, &entry.data).mode(mode);
         create.acl = acl.as_deref();
         let back = pass_over(client.multi(), &placeholder, skipped)
@@ -142,7 +141,11 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
             .await;
         match back {
             Err(error) if error.code() == Some(ErrorCode::NoNode) => {
-                ensure_path_as(client, queue, entry.acl.as_deref(), entry.parent_mode).await?;
+                ensure_path_as(client, queue, entry.parent_acl.as_deref(), entry.parent_mode).await?;
+            }
+            // The consumer has no identity, and reads by its address.
+            Err(error) if error.code() == Some(ErrorCode::InvalidAcl) && acl.iter().flatten().any(is_creator) => {
+                acl.iter_mut().for_each(|acl| acl.retain(|one| !is_creator(one)));
             }
             Err(error) if error.code() == Some(ErrorCode::NodeExists) && !mode.is_sequential() => {
                 mode = CreateMode::PersistentSequential;

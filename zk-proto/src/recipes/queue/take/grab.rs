@@ -1,10 +1,11 @@
 //! Takes an entry out of a queue: the consumer that deletes its node has it.
 
-use core::pin::pin;
+use std::{pin::pin, sync::Arc};
 
 use super::{
     super::entries::{
         item::Item,
+        protection::list_to_keep,
         receipt::{self, OnDrop, Receipt},
         store::Store,
     },
@@ -15,11 +16,12 @@ use crate::{
     client::Error,
     code::ErrorCode,
     recipes::{
-        futures::{Either, select},
+        futures::{Either, join, select},
         guid::Guid,
         pause::after_throttling,
         session::is_refusal,
     },
+    record::Acl,
 };
 
 /// The result of [`Store::grab`].
@@ -65,12 +67,13 @@ impl Store {
         loop {
             // In layouts other than native, names repeat when the queue's node is created again. So
             // the entry is deleted right after it was read, in the same session, or read again.
-            let Some(read) = wait_limit.wait_for(self.read(session, name)).await? else { return Ok(None) };
+            let reads = join(self.list_to_put_back(session, name), self.read(session, name));
+            let Some((acl, read)) = wait_limit.wait_for(reads).await? else { return Ok(None) };
             let Some(item) = read? else { return Ok(Some(TakeOutcome::Gone)) };
             if is_overtaken() {
                 return Ok(Some(TakeOutcome::Overtaken));
             }
-            match self.delete_in_time(session, &item, wait_limit).await? {
+            match self.delete_in_time(session, &item, acl?, wait_limit).await? {
                 Deleted::Done => return Ok(Some(TakeOutcome::Ours(item))),
                 Deleted::Gone => return Ok(Some(TakeOutcome::Gone)),
                 Deleted::NotYet => {}
@@ -83,13 +86,28 @@ impl Store {
         }
     }
 
+    /// Returns the access control list that an entry gets if it is put back.
+    async fn list_to_put_back(&self, session: SessionId, name: &str) -> Result<Option<Arc<[Acl]>>, Error> {
+        if self.receipts.is_none() || self.acl.is_some() {
+            return Ok(self.acl.clone());
+        }
+        let path = self.child(name);
+        list_to_keep(&self.client, session, &path, &path).await
+    }
+
     /// Deletes an entry that was read.
-    async fn delete_in_time(&self, session: SessionId, item: &Item, limit: &mut WaitLimit) -> Result<Deleted, Error> {
+    async fn delete_in_time(
+        &self,
+        session: SessionId,
+        item: &Item,
+        acl: Option<Arc<[Acl]>>,
+        limit: &mut WaitLimit,
+    ) -> Result<Deleted, Error> {
         let Some(receipts) = &self.receipts else {
             let deleted = limit.wait_for(self.delete(session, item)).await;
             return deleted.ok().flatten().unwrap_or(Ok(Deleted::Unknown));
         };
-        let mut deleting = pin!(self.delete_against_receipt(session, item, receipts));
+        let mut deleting = pin!(self.delete_against_receipt(session, item, acl, receipts));
         if let Ok(Some(deleted)) = limit.wait_for(&mut deleting).await {
             return deleted;
         }
@@ -135,14 +153,21 @@ impl Store {
         Ok(Deleted::Unknown)
     }
 
-    async fn delete_against_receipt(&self, session: SessionId, item: &Item, receipts: &str) -> Result<Deleted, Error> {
+    async fn delete_against_receipt(
+        &self,
+        session: SessionId,
+        item: &Item,
+        acl: Option<Arc<[Acl]>>,
+        receipts: &str,
+    ) -> Result<Deleted, Error> {
         let guid = Guid::new(&self.client, session).dashed();
         let entry = receipt::Entry {
             path: item.path().to_string(),
             prefix: self.child(&self.form.prefix(item.label(), &guid)),
             parent_mode: self.form.parent_mode(),
+            parent_acl: self.acl.clone(),
             data: item.raw().clone(),
-            acl: self.acl.clone(),
+            acl,
         };
         let mut receipt = Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
         let multi = self.client.multi().delete(item.path(), item.version()).ops(receipt.ops());

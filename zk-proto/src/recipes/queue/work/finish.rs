@@ -1,6 +1,10 @@
 //! Acknowledges or moves a claimed item, and deletes the claim, in one transaction.
 
-use super::super::entries::{item::Item, protection::list_to_keep, store::Store};
+use super::super::entries::{
+    item::Item,
+    protection::{is_hidden, list_to_keep},
+    store::Store,
+};
 use crate::{
     client::Error,
     code::{CreateMode, ErrorCode},
@@ -65,6 +69,7 @@ impl Case<'_> {
         let acl = match (&moved, &store.acl) {
             (Some(moved), None) => match list_to_keep(&store.client, held.session(), item.path(), moved).await {
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Settled::ClaimLost),
+                Ok(Some(acl)) if acl.iter().any(is_hidden) => return Err(Error::Server(ErrorCode::NoAuth)),
                 acl => acl?,
             },
             (_, acl) => acl.clone(),
