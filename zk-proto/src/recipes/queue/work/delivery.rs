@@ -115,7 +115,7 @@ impl Delivery {
     /// the claim. The data stays the same, but the item gets a new [`id`](Item::id), and the count
     /// of its claims starts again. The new node gets the [`acl`](super::WorkQueue::acl) of this
     /// worker's queue, or the client's default. Without either, an item that not all clients may
-    /// read keeps its list.
+    /// read keeps its list, and any other item becomes writable for all.
     ///
     /// # Errors
     ///

@@ -275,7 +275,8 @@ impl WorkQueue {
     ///
     /// The claim must fit into one request with the item's data, so keep items 1 KB below the size
     /// limit: a larger one fails every take until it is deleted. A dead letter gets its ACL as a
-    /// [requeued](Delivery::requeue_at_tail) item does.
+    /// [requeued](Delivery::requeue_at_tail) item does; if that fails, so does every take. Do not
+    /// write to a claimed item: that counts as another claim, and the ack returns `ClaimLost`.
     ///
     /// In layouts other than native, names repeat when the queue's node is deleted and created
     /// again. If that happens between the read of an item and its claim, which is one round trip
