@@ -266,6 +266,19 @@ async fn a_worker_without_a_list_keeps_the_items_that_it_moves_protected() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_requeued_item_stays_read_only() {
+    let (_cluster, client, _) = start().await;
+    let (queue, acl) = (WorkQueue::new(&client, "/queue").unwrap(), [Acl::anyone(Perms::READ)]);
+    _ = queue.put(b"job").await.unwrap();
+    let delivery = queue.take().await.unwrap();
+    client.set_acl(delivery.item().path(), &acl).await.unwrap();
+
+    assert_eq!(delivery.requeue_at_tail().await, Ok(Settled::Done));
+
+    assert_eq!(client.get_acl(queue.take().await.unwrap().item().path()).await.unwrap().0, acl);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_take_reports_an_item_that_the_deletion_of_its_former_session_may_have_taken() {
     let (cluster, client, operator) = start().await;
     let queue = Queue::new(&client, "/queue").unwrap();

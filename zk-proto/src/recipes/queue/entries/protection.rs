@@ -12,7 +12,8 @@ use crate::{
 };
 
 /// Returns the access control list for the node `new`, of a consumer whose queue has none. That is
-/// the list of `old`, if not all clients may read `old` and the client has no default for `new`.
+/// the list of `old`, unless all clients may change that list, or the client has a default for
+/// `new`.
 ///
 /// # Errors
 ///
@@ -30,7 +31,7 @@ pub(crate) async fn list_to_keep(
         Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
         read => read?.0,
     };
-    if acl.is_empty() || acl.iter().any(|entry| has_scheme(entry, "world") && entry.perms.contains(Perms::READ)) {
+    if acl.is_empty() || acl.iter().any(|entry| has_scheme(entry, "world") && entry.perms.contains(Perms::ADMIN)) {
         return Ok(None);
     }
     Ok(Some(acl.into()))

@@ -114,8 +114,7 @@ impl Delivery {
     /// Moves the item to the end of the queue, after all items of the same priority, and releases
     /// the claim. The data stays the same, but the item gets a new [`id`](Item::id), and the count
     /// of its claims starts again. The new node gets the [`acl`](super::WorkQueue::acl) of this
-    /// worker's queue, or the client's default. Without either, an item that not all clients may
-    /// read keeps its list, and any other item becomes writable for all.
+    /// worker's queue, or the client's default. Without either, a protected item keeps its list.
     ///
     /// # Errors
     ///
