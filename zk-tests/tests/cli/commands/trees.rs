@@ -98,11 +98,12 @@ fn below_a_chroot_the_root_stays_and_a_node_of_that_name_is_like_any_other() {
 fn a_node_that_is_created_while_its_tree_is_deleted_is_deleted_too() {
     let (server, zk) = in_memory();
     create_nodes(&zk);
+    let other = zk_blocking::connect(&server.connect_string()).unwrap();
     server.delay_replies(Duration::from_millis(500));
     let mut removing = zk.start("--json rm -r /t");
     wait_until(|| server.requests().contains_key(&OpCode::GetChildren2));
     // The list of the root was already sent, and does not contain the new node.
-    zk.run_with("multi", "create /t/late\ncreate /t/late/child\n").ok();
+    zk_blocking::block_on(other.multi().create("/t/late", b"").create("/t/late/child", b"")).unwrap();
 
     let deleted = values(&removing.line()).remove(0);
 

@@ -34,6 +34,8 @@ fn one_side_does_not_obtain_a_lease_of_the_other() {
     let context = TestContext::new();
     let client = context.client();
     let kazoo = context.kazoo();
+    // As a container, it could be deleted between kazoo's check and its create.
+    block_on(client.create("/lease", b"")).unwrap();
     let ours = lease(&client, "ours");
     assert_eq!(holder(&ours), None);
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");

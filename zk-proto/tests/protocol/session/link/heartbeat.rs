@@ -14,10 +14,10 @@ const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_nanos(1);
 
 #[test]
-fn a_ping_is_sent_after_a_third_of_the_timeout_without_a_request() {
+fn a_ping_is_sent_after_a_quarter_of_the_timeout_without_a_request() {
     let mut pair = Pair::connected();
 
-    pair.pass(10 * SECOND - MOMENT);
+    pair.pass(30 * SECOND / 4 - MOMENT);
     assert_eq!(pair.ops(), []);
     pair.pass(MOMENT);
 
@@ -29,11 +29,11 @@ fn a_ping_is_sent_after_a_third_of_the_timeout_without_a_request() {
 #[test]
 fn a_request_postpones_the_ping() {
     let mut pair = Pair::connected();
-    pair.pass(9 * SECOND);
+    pair.pass(7 * SECOND);
     pair.submit(&GetData::new("/a"), 'a');
     pair.answer_next(&data(b""));
 
-    pair.pass(10 * SECOND - MOMENT);
+    pair.pass(30 * SECOND / 4 - MOMENT);
     assert_eq!(pair.ops(), []);
     pair.pass(MOMENT);
     assert_eq!(pair.ops(), [OpCode::Ping]);
@@ -95,11 +95,11 @@ fn credentials_do_not_keep_the_session_alive() {
 fn the_first_ping_counts_from_the_greeting_however_late_its_answer() {
     let mut pair = Pair::new(settings_with(|config| config.link_timeout = Some(15 * SECOND)));
     pair.knock();
-    pair.pass(9 * SECOND);
+    pair.pass(7 * SECOND);
     pair.send(&Handshake::default().frame());
     assert_eq!(pair.ops(), []);
 
-    pair.pass(SECOND);
+    pair.pass(SECOND / 2);
 
     assert_eq!(pair.ops(), [OpCode::Ping]);
 }

@@ -88,7 +88,7 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
 
 #[test]
 fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
-    let silent: Act = |pair| pair.pass(SECOND * 16);
+    let silent: Act = |pair| pair.pass(SECOND * 21);
     let removed: Act = |pair| {
         pair.app(|session| session.set_servers(servers("x,y")));
         pair.tick();

@@ -176,7 +176,7 @@ fn a_limit_ends_with_its_request() {
     pair.answer(&asked[0], &[]);
     assert_eq!(pair.session().poll_timeout(), Some(pair.now + 3 * SECOND));
     pair.answer(&asked[1], &[]);
-    assert_eq!(pair.session().poll_timeout(), Some(pair.now + 10 * SECOND), "the ping");
+    assert_eq!(pair.session().poll_timeout(), Some(pair.now + 30 * SECOND / 4), "the ping");
 }
 
 #[test]
