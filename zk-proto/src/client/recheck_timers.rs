@@ -53,13 +53,13 @@ impl Client {
     fn recheck_rate(&self) -> Option<Rate> {
         let state = self.session_ref.shared.lock();
         Some(match state.session.config().recheck_interval? {
-            // Less than twice the rate of heartbeats. A check delays the next heartbeat, as any request.
+            // A pause and a turn fit between two heartbeats, so the checks take their place.
             Config::RECHECK_BY_HEARTBEATS => {
                 let turn = match state.session.state() {
                     State::Connected { timeout, .. } => *timeout / 6,
                     _ => state.session.config().session_timeout / 6,
                 };
-                Rate { pause: turn, turn }
+                Rate { pause: turn / 2, turn }
             }
             interval => {
                 let pause = interval.max(MIN_INTERVAL);

@@ -84,7 +84,10 @@ async fn a_counted_delivery_does_not_write_after_the_next_claim_that_it_has_not_
     _ = queue(&operator).put(b"job").await.unwrap();
     let old = queue(&client).take().await.unwrap();
     old.transaction().create("/held", b"").await.unwrap();
+    // The worker's events wait behind this reply.
     cluster.delay_replies(SECOND);
+    assert!(timeout(SECOND / 10, client.exists("/")).await.is_err());
+    cluster.delay_replies(Duration::ZERO);
 
     operator.delete(old.claim()).await.unwrap();
     let _new = queue(&operator).take().await.unwrap();
@@ -262,7 +265,7 @@ async fn a_worker_without_a_list_keeps_the_items_that_it_moves_protected() {
     assert!(worker.try_take().await.unwrap().is_none());
 
     let dead_letters = WorkQueue::new(&stranger, "/queue").unwrap().dead_letters();
-    assert_eq!(dead_letters.try_take().await.unwrap_err(), Error::Server(ErrorCode::NoAuth));
+    assert_eq!(dead_letters.try_take().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
 }
 
 #[tokio::test(start_paused = true)]

@@ -199,7 +199,7 @@ fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
 #[test]
 fn time_that_goes_back_stands_still() {
     let mut pair = Pair::connected();
-    pair.pass(9 * SECOND);
+    pair.pass(7 * SECOND);
     let before = pair.session().poll_timeout();
 
     let earlier = Instant::ORIGIN;
@@ -208,7 +208,7 @@ fn time_that_goes_back_stands_still() {
     pair.submit(&GetData::new("/a"), 'a');
     let link = pair.link_id();
     pair.app(|session| session.poll_transmit(link, earlier).is_some());
-    assert_eq!(pair.session().poll_timeout(), before.map(|at| at + 9 * SECOND), "sent now, not then");
+    assert_eq!(pair.session().poll_timeout(), before.map(|at| at + 7 * SECOND), "sent now, not then");
     pair.app(|session| session.handle_disconnected(link, earlier));
     assert!(pair.session().poll_timeout().is_none_or(|at| at > pair.now - SECOND));
 }

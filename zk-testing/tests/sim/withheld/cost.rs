@@ -58,8 +58,8 @@ fn an_idle_client_sends_at_most_twice_as_many_requests_as_its_heartbeats() {
 
         let checks = checks_in(timeout * 20, &mut bench);
 
-        let (requests, heartbeats) = (checks + bench.requests(OpCode::Ping) - pings, 60);
-        let most = if has_caches { 2 * heartbeats } else { heartbeats * 5 / 4 };
+        let (requests, heartbeats) = (checks + bench.requests(OpCode::Ping) - pings, 80);
+        let most = if has_caches { heartbeats * 3 / 2 } else { heartbeats * 5 / 4 };
         assert!(checks >= heartbeats && requests <= most, "{checks} of {requests} with {locks} locks");
     }
 }

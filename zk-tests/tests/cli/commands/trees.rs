@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
+use zk_blocking::Wait;
 use zk_proto::code::OpCode;
 use zk_testing::{TestServer, server::NodeInfo};
 
@@ -103,7 +104,7 @@ fn a_node_that_is_created_while_its_tree_is_deleted_is_deleted_too() {
     let mut removing = zk.start("--json rm -r /t");
     wait_until(|| server.requests().contains_key(&OpCode::GetChildren2));
     // The list of the root was already sent, and does not contain the new node.
-    zk_blocking::block_on(other.multi().create("/t/late", b"").create("/t/late/child", b"")).unwrap();
+    other.multi().create("/t/late", b"").create("/t/late/child", b"").wait().unwrap();
 
     let deleted = values(&removing.line()).remove(0);
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use zk_blocking::{
-    Client,
+    Client, Wait,
     recipes::{Leased, TimeLease},
 };
 
@@ -35,7 +35,7 @@ fn one_side_does_not_obtain_a_lease_of_the_other() {
     let client = context.client();
     let kazoo = context.kazoo();
     // As a container, it could be deleted between kazoo's check and its create.
-    block_on(client.create("/lease", b"")).unwrap();
+    client.create("/lease", b"").wait().unwrap();
     let ours = lease(&client, "ours");
     assert_eq!(holder(&ours), None);
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
