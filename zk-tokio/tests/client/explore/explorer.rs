@@ -364,7 +364,7 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
     let table = [
         ("none", vec![0, 8, 16, 24], [2, 2]),
         ("c1i1-paused", vec![0, 22], [2, 0]),
-        ("c1i1-crashed", vec![0, 4, 12, 20, 28], [4, 2]),
+        ("c1i1-crashed", vec![0, 3, 11, 19, 27], [4, 2]),
         ("c1r1-crashed-after", vec![0, 1, 9, 17, 25], [4, 2]),
     ];
     for (name, expected, sessions) in table {
