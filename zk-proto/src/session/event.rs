@@ -135,7 +135,7 @@ impl Reply {
         let mut body = Decoder::new(self.body).with_root(self.root);
         let Some(ops) = self.extras.and_then(|extras| extras.ops) else { return R::decode(&mut body) };
         if ops.is_empty() {
-            // An empty multi was sent as a sync.
+            // The session sent another request in place of the empty one.
             body = Decoder::new(Bytes::from_static(&END));
         }
         let reply = R::decode(&mut body)?;

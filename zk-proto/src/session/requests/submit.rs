@@ -3,18 +3,19 @@
 //! The functions on the path of a request are inlined, here and in the client. Otherwise each call
 //! copies a value that was just written, and the processor stalls on that copy.
 
-use alloc::boxed::Box;
+use alloc::{boxed::Box, vec};
 use core::time::Duration;
 
 use super::{
     bundle::Promise,
+    capabilities::FEATURE_FLAGS,
     entry::{Extras, Internal, Owner, RequestId},
     send_queue::{Draft, Removed},
 };
 use crate::{
     Chroot, SessionId,
     code::{AddWatchMode, OpCode},
-    request::{Request, Watched},
+    request::{GetData, MultiRead, ReadOp, Request, Watched},
     session::{
         Session,
         error::{SubmitError, SubmitErrorKind},
@@ -99,9 +100,15 @@ impl<T, W: Clone> Session<T, W> {
         let checked = self.check(request, &options);
         let ops = request.inner_ops();
         // An empty multi crashes ClickHouse Keeper, again at each restart. A sync takes its place.
-        let is_empty = ops.as_deref().is_some_and(<[_]>::is_empty) && request.op() == OpCode::Multi;
-        let op = if is_empty { OpCode::Sync } else { request.op() };
-        let encode = |out: &mut Encoder<'_>| if is_empty { out.path("/") } else { request.encode(out) };
+        // With `quorum_reads`, so does an empty `multiRead`. A read-only server refuses a sync, so
+        // that request gets one read, of a node that is small or missing.
+        let is_empty = ops.as_deref().is_some_and(<[_]>::is_empty);
+        let op = if is_empty && request.op() == OpCode::Multi { OpCode::Sync } else { request.op() };
+        let encode = |out: &mut Encoder<'_>| match op {
+            _ if !is_empty => request.encode(out),
+            OpCode::Sync => out.path("/"),
+            _ => MultiRead { ops: vec![ReadOp::GetData(GetData::new(FEATURE_FLAGS))] }.encode(out),
+        };
         match checked.and_then(|()| self.draft(op, &root, false, encode)) {
             Ok(mut draft) => {
                 draft.latest = request.latest_op();

@@ -488,6 +488,13 @@ fn a_result_with_an_error_in_its_header_is_no_data() {
 }
 
 #[test]
+fn an_empty_multi_read_is_sent_with_one_read() {
+    let mut pair = known();
+    pair.submit(&zk_proto::request::MultiRead::default(), 'a');
+    assert_eq!(paths(&pair.ask()), ["/keeper/feature_flags"]);
+}
+
+#[test]
 fn equal_reads_share_a_result() {
     let mut pair = known();
     read(&mut pair, "abaab");
