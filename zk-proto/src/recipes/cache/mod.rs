@@ -1,7 +1,7 @@
 //! Local copies of a node, its children or a tree, which are kept up to date.
 //!
 //! A cache watches and reads nodes in the background. Callers read the copy, without a request to
-//! the server. The copy shows a state that the server had at some time; it may skip intermediate
+//! the server. Each node has a state that the server had at some time; it may skip intermediate
 //! states, and goes back only if the servers do. While there is no connection, and after the client
 //! has ended, the last view stays, marked as stale.
 //!
