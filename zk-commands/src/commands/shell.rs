@@ -125,9 +125,10 @@ impl Shell {
                         note(format_args!("zk: {}: the command ended with exit code {code}", source.line(number)));
                     }
                     let is_interrupted = interrupt::check().is_err() || child::forwarded().is_some();
-                    // Later relative paths would name other nodes.
-                    let is_cd = line.split_whitespace().next() == Some("cd");
-                    if !self.keep_going || is_cd || failure.prevents_further_work() || is_interrupted {
+                    // Later paths would name other nodes than the script means.
+                    let command = line.split([' ', '\t', '"', '\'']).find(|word| !matches!(*word, "" | "zk"));
+                    let changes_paths = matches!(command, Some("cd" | "connect"));
+                    if !self.keep_going || changes_paths || failure.prevents_further_work() || is_interrupted {
                         return Err(failure);
                     }
                     shell.session.failures.report(failure);

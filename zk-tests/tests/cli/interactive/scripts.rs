@@ -129,6 +129,7 @@ fn a_script_continues_after_a_lock_and_after_failures_if_wanted() {
 
     outcome.fails_with_output(4, "/b\n", &["line 1: /a", "line 2: /none"]);
     zk.run_with("shell --keep-going", "cd /none\nrm b\n").fails(3, &[]);
+    zk.run_with("shell --keep-going", "connect other\nrm /b\n").fails(2, &[]);
     zk.ok("stat /b");
 }
 
