@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 use zk_proto::{
+    acl::Perms,
     client::Error,
     code::ErrorCode,
     record::{self, Stat},
@@ -93,6 +94,9 @@ pub(crate) struct Set {
 impl Set {
     fn run(self, options: &Options) -> Result<(), Failure> {
         check_hashes(&self.acl)?;
+        if self.acl.iter().all(|entry| entry.perms == Perms::NONE) {
+            return Err(Failure::usage("the list grants no permission, so only a super user could undo it"));
+        }
         if self.recursive {
             self.path.confirm_target(options)?;
         }

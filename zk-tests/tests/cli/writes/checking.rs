@@ -119,6 +119,11 @@ fn a_password_in_the_place_of_its_hash_is_refused_and_not_shown() {
 }
 
 #[test]
+fn a_list_without_permissions_is_refused() {
+    Zk::without_server().run("acl set -R /a world:anyone:").fails(2, &["no permission"]);
+}
+
+#[test]
 fn nodes_that_shrink_make_room_in_a_quota_for_those_that_grow() {
     for line in ["mirror /new /t", "cp -r --overwrite /new /t"] {
         let (_server, zk) = strict_server();
