@@ -225,7 +225,8 @@ impl Lock {
         Ok(self.0.acquire_in(session, when_busy).await?.map(|turn| LockGuard::new(turn, self.0.names)))
     }
 
-    /// Lists the names of the nodes of the holder and the waiters, first to last.
+    /// Lists the names of the nodes of the holder and the waiters by their numbers. That is first
+    /// to last until the [counter ends](LockGuard::remaining_sequence).
     ///
     /// # Errors
     ///

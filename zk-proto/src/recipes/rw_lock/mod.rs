@@ -197,7 +197,8 @@ impl RwLock {
         in_time(&self.contenders.client, limit, self.write()).await
     }
 
-    /// Lists the names of the nodes of the holders and the waiters, first to last.
+    /// Lists the names of the nodes of the holders and the waiters by their numbers. That is first
+    /// to last until the [counter ends](LockGuard::remaining_sequence).
     ///
     /// # Errors
     ///
