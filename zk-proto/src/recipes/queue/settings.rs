@@ -24,8 +24,8 @@ macro_rules! putting {
             /// may not create entries, or the item is within 1 KB of the size limit. Closing the
             /// client waits for it only while there is a connection. Without an [`acl`](Self::acl)
             /// or a default of the client, a take also reads the item's list, and a protected
-            /// item keeps it. Servers hide digests from a consumer without `ADMIN`, so other users
-            /// of that scheme lose their access: set an `acl` then.
+            /// item keeps it. Servers hide digests from a consumer without `ADMIN`, so their
+            /// permissions pass to that consumer: set an `acl` then.
             ///
             /// Other clients of the same layout can use the queue as before.
             pub fn exact(mut self) -> Self {
