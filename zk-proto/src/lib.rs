@@ -185,5 +185,7 @@ pub use path::Chroot;
 #[doc(hidden)]
 #[expect(deprecated, reason = "programs may still use them")]
 pub use renamed::{Credentials, Root};
+#[doc(hidden)]
+pub use rng::split_mix;
 pub use session::Session;
 pub use time::Instant;

@@ -16,7 +16,7 @@ impl Rng {
         let mut carry = 0_u64;
         for (word, bytes) in state.iter_mut().zip(seed.chunks_exact(8)) {
             let bytes = bytes.try_into().expect("chunks of 32 bytes by 8 are 8 bytes long");
-            carry = mix(carry.wrapping_add(GOLDEN).wrapping_add(u64::from_le_bytes(bytes)));
+            carry = split_mix(&mut carry.wrapping_add(u64::from_le_bytes(bytes)));
             *word = carry;
         }
         // Each step above can be undone, so exactly one seed gives the one state that xoshiro never
@@ -83,9 +83,12 @@ impl Rng {
 /// 2^64 divided by the golden ratio: the step of splitmix64.
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The finisher of splitmix64: one to one, and each bit of the input touches about half of the
-/// output.
-const fn mix(mut z: u64) -> u64 {
+/// Advances `state` and returns the next number of splitmix64. The function is one to one, and each
+/// bit of the state touches about half of the output. The simulator and the tests draw from it too.
+#[inline]
+pub const fn split_mix(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(GOLDEN);
+    let mut z = *state;
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)

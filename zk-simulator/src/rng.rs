@@ -14,11 +14,7 @@ impl Rng {
 
     /// Returns any 64-bit number.
     pub fn number(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
+        zk_proto::split_mix(&mut self.0)
     }
 
     /// Returns a number below `n`, or 0 if `n` is 0.

@@ -1,7 +1,8 @@
 //! Reproducible randomness.
 
-/// A source of random numbers: first the given bytes, then SplitMix64. The fuzz targets of the core
-/// do not depend on the simulator, so this cannot use its generator.
+use zk_proto::split_mix;
+
+/// A source of random numbers: first the given bytes, then SplitMix64.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng {
     /// Whether a fuzzer gave the bytes, and so decides when a world has had enough.
@@ -28,14 +29,6 @@ impl Rng {
         self.input.len() - self.used
     }
 
-    fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
     /// Returns a number below `n`, which is not 0.
     pub(crate) fn below(&mut self, n: usize) -> usize {
         let wanted = if n <= 1 << 8 { 1 } else { 3 };
@@ -44,7 +37,7 @@ impl Rng {
                 self.used += wanted;
                 bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)) % n
             }
-            None => (self.next() % n as u64) as usize,
+            None => (split_mix(&mut self.state) % n as u64) as usize,
         }
     }
 
@@ -59,7 +52,7 @@ impl Rng {
 
     pub(crate) fn seed(&mut self) -> [u8; 32] {
         let mut seed = [0; 32];
-        seed.iter_mut().for_each(|byte| *byte = (self.next() % 256) as u8);
+        seed.iter_mut().for_each(|byte| *byte = (split_mix(&mut self.state) % 256) as u8);
         seed
     }
 }
