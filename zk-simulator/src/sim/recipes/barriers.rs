@@ -14,7 +14,7 @@ use zk_proto::{
 
 use super::script::{Registry, Script, Worker};
 use crate::sim::futures::{before, for_some_polls};
-use crate::sim::{Application, Change, Oracle, Phase, Rng, Violation, Workload, report::ensure};
+use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
 
 /// The paths of single barriers.
 const GATES: [&str; 2] = ["/gates/a", "/gates/b"];
@@ -24,37 +24,27 @@ const ROOMS: [(&str, usize); 2] = [("/rooms/two", 2), ("/rooms/three", 3)];
 
 const LAYOUTS: [DoubleBarrierLayout; 2] = [DoubleBarrierLayout::Curator, DoubleBarrierLayout::Kazoo];
 
-/// Barriers, single and double.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Barriers;
-
-impl Workload for Barriers {
-    fn name(&self) -> &'static str {
-        "barriers"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "barrier set",
-            "barrier removed",
-            "nothing to remove",
-            "passed at once",
-            "passed after waiting",
-            "gave up waiting",
-            "entered",
-            "entered late",
-            "withdrew",
-            "gave up entering",
-            "left",
-            "left by a drop",
-            "gave up leaving",
-            "entered behind an earlier round",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Rooms::default().into_application()
-    }
+workload! {
+    /// Barriers, single and double.
+    pub struct Barriers;
+    name: "barriers",
+    script: Rooms::default(),
+    counters: [
+        "barrier set",
+        "barrier removed",
+        "nothing to remove",
+        "passed at once",
+        "passed after waiting",
+        "gave up waiting",
+        "entered",
+        "entered late",
+        "withdrew",
+        "gave up entering",
+        "left",
+        "left by a drop",
+        "gave up leaving",
+        "entered behind an earlier round",
+    ],
 }
 
 /// The transactions that created and deleted the node of a member.

@@ -7,7 +7,7 @@ use zk_proto::{Zxid, path, recipes::delete_recursive, session::WatchedEventKind}
 
 use super::caches::edit;
 use super::script::{Script, Worker};
-use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload, report::ensure};
+use crate::sim::{Change, Oracle, Violation, report::ensure};
 
 /// The trees. The second lies in the first.
 const TREES: [&str; 2] = ["/tree", "/tree/a"];
@@ -15,22 +15,12 @@ const TREES: [&str; 2] = ["/tree", "/tree/a"];
 /// Nodes with similar paths, which no client deletes.
 const UNRELATED: [&str; 2] = ["/tree-beside", "/tre"];
 
-/// Recursive deletions of trees.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Deletions;
-
-impl Workload for Deletions {
-    fn name(&self) -> &'static str {
-        "deletions"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &["deleted", "deleted several nodes", "there was none", "made anew since", "dropped", "deleted at rest"]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        self.into_application()
-    }
+workload! {
+    /// Recursive deletions of trees.
+    pub struct Deletions;
+    name: "deletions",
+    script: Deletions,
+    counters: ["deleted", "deleted several nodes", "there was none", "made anew since", "dropped", "deleted at rest"],
 }
 
 impl Script for Deletions {

@@ -21,7 +21,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use crate::sim::futures::for_some_polls;
-use crate::sim::{Application, Change, Oracle, Phase, Process, Rng, Violation, Workload, report::ensure};
+use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 
 /// An election, the node that its leader writes to, and the node that counts its terms.
 #[derive(Clone, Copy)]
@@ -53,46 +53,36 @@ const POLICIES: [OnSuspend; 4] =
 /// Longer than a task takes to learn of a state that its client already knows.
 const NOTIFICATION_DELAY: Duration = Duration::from_millis(20);
 
-/// Elections that clients campaign in.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Elections;
-
-impl Workload for Elections {
-    fn name(&self) -> &'static str {
-        "elections"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "leads",
-            "leads again in the same term",
-            "leads without a link",
-            "lost: Suspended",
-            "lost: Presumed",
-            "lost: SessionOver",
-            "lost: Removed",
-            "lost: GivenUp",
-            "refused",
-            "over",
-            "withdrawn",
-            "withdrawn at once",
-            "led to the end of the work",
-            "work cut short",
-            "work given up",
-            "guarded write",
-            "guarded write refused",
-            "epoch",
-            "epoch refused",
-            "proclaimed",
-            "participants",
-            "observed a leader",
-            "observed nobody",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Entrants::default().into_application()
-    }
+workload! {
+    /// Elections that clients campaign in.
+    pub struct Elections;
+    name: "elections",
+    script: Entrants::default(),
+    counters: [
+        "leads",
+        "leads again in the same term",
+        "leads without a link",
+        "lost: Suspended",
+        "lost: Presumed",
+        "lost: SessionOver",
+        "lost: Removed",
+        "lost: GivenUp",
+        "refused",
+        "over",
+        "withdrawn",
+        "withdrawn at once",
+        "led to the end of the work",
+        "work cut short",
+        "work given up",
+        "guarded write",
+        "guarded write refused",
+        "epoch",
+        "epoch refused",
+        "proclaimed",
+        "participants",
+        "observed a leader",
+        "observed nobody",
+    ],
 }
 
 #[derive(Default)]

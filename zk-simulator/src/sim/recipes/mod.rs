@@ -5,6 +5,29 @@
 //! all clients do. [`contention`] has the workloads of locks and semaphores. [`caches`], [`kept`]
 //! and [`queues`] are families like that. The other recipes have a file each.
 
+/// Defines a workload, each run of which begins with a new [`Script`](script::Script).
+macro_rules! workload {
+    ($(#[$doc:meta])* pub struct $type:ident; name: $name:literal, script: $script:expr, counters: $counters:expr,) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, Default)]
+        pub struct $type;
+
+        impl crate::sim::Workload for $type {
+            fn name(&self) -> &'static str {
+                $name
+            }
+
+            fn counters(&self) -> &'static [&'static str] {
+                &$counters
+            }
+
+            fn begin(&self, _: crate::sim::Rng) -> Box<dyn crate::sim::Application> {
+                $script.into_application()
+            }
+        }
+    };
+}
+
 mod barriers;
 mod caches;
 mod contention;

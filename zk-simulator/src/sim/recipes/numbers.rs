@@ -24,7 +24,7 @@ use zk_proto::{
 use super::script::{Script, Worker, check_none_left};
 use super::task::Task;
 use crate::sim::futures::{for_some_polls, now_or_never};
-use crate::sim::{Application, Oracle, Rng, Violation, Workload, report::ensure};
+use crate::sim::{Oracle, Rng, Violation, report::ensure};
 
 /// The numbers, the layout of each, and whether a change may be carried out twice.
 const NUMBERS: [(&str, NumberLayout, bool); 4] = [
@@ -52,46 +52,36 @@ const ABSENT: &str = "/accounts/nobody/at/all";
 /// The most entries of the log.
 const LOG_LIMIT: usize = 60;
 
-/// Atomic numbers that all clients change.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Numbers;
-
-impl Workload for Numbers {
-    fn name(&self) -> &'static str {
-        "numbers"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "added",
-            "added once",
-            "added twice",
-            "not added: gave up",
-            "not added: declined",
-            "unknown, and added",
-            "unknown, and not added",
-            "unknown, of what was to be once",
-            "change dropped",
-            "added beside others",
-            "unknown beside others",
-            "id taken",
-            "transferred",
-            "not transferred: gave up",
-            "unknown, and transferred",
-            "unknown, and not transferred",
-            "logged",
-            "logged by a telling write",
-            "log deleted",
-            "not logged: gave up",
-            "not logged: declined",
-            "unknown, and logged",
-            "unknown, and not logged",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Ledger::default().into_application()
-    }
+workload! {
+    /// Atomic numbers that all clients change.
+    pub struct Numbers;
+    name: "numbers",
+    script: Ledger::default(),
+    counters: [
+        "added",
+        "added once",
+        "added twice",
+        "not added: gave up",
+        "not added: declined",
+        "unknown, and added",
+        "unknown, and not added",
+        "unknown, of what was to be once",
+        "change dropped",
+        "added beside others",
+        "unknown beside others",
+        "id taken",
+        "transferred",
+        "not transferred: gave up",
+        "unknown, and transferred",
+        "unknown, and not transferred",
+        "logged",
+        "logged by a telling write",
+        "log deleted",
+        "not logged: gave up",
+        "not logged: declined",
+        "unknown, and logged",
+        "unknown, and not logged",
+    ],
 }
 
 /// What is known about one number.

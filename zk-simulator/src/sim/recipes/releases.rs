@@ -15,7 +15,7 @@ use zk_proto::{
 use super::script::{Script, Worker};
 use super::values::was_as_expected;
 use crate::sim::futures::for_some_polls;
-use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload, report::ensure};
+use crate::sim::{Change, Oracle, Violation, report::ensure};
 
 const PATH: &str = "/config";
 const CURRENT: &str = "/config/current";
@@ -28,39 +28,29 @@ const UNWANTED: u64 = 13;
 /// How many settings are written in one transaction.
 const BATCH: usize = 3;
 
-/// Releases of configurations.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Publishing;
-
-impl Workload for Publishing {
-    fn name(&self) -> &'static str {
-        "releases"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "seen",
-            "seen stale",
-            "seen absent",
-            "seen rejected, with an older value",
-            "published",
-            "published in several steps",
-            "published as expected",
-            "not published: it was not as expected",
-            "switched",
-            "not switched",
-            "outcome unknown",
-            "dropped",
-            "pruned",
-            "damaged",
-            "pointer deleted",
-            "newest at rest",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Publications::default().into_application()
-    }
+workload! {
+    /// Releases of configurations.
+    pub struct Publishing;
+    name: "releases",
+    script: Publications::default(),
+    counters: [
+        "seen",
+        "seen stale",
+        "seen absent",
+        "seen rejected, with an older value",
+        "published",
+        "published in several steps",
+        "published as expected",
+        "not published: it was not as expected",
+        "switched",
+        "not switched",
+        "outcome unknown",
+        "dropped",
+        "pruned",
+        "damaged",
+        "pointer deleted",
+        "newest at rest",
+    ],
 }
 
 /// A version has as many settings as its number says. Each setting contains that number and the

@@ -13,7 +13,7 @@ use zk_proto::{
 };
 
 use super::script::{Script, Worker, check_none_left};
-use crate::sim::{Application, Change, Oracle, Phase, Process, Rng, Violation, Workload, report::ensure};
+use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 
 const LEASES: [&str; 2] = ["/leases/a", "/leases/b"];
 
@@ -25,33 +25,23 @@ const BEGIN: Duration = MIDNIGHT.saturating_add(Duration::from_secs(3_600));
 
 const MIDNIGHT: Duration = Duration::from_secs(11_574 * 86_400);
 
-/// Leases that end at a time of day.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct TimeLeases;
-
-impl Workload for TimeLeases {
-    fn name(&self) -> &'static str {
-        "time-leases"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "obtained",
-            "obtained while another holder still believes to hold it",
-            "renewed",
-            "held by another client",
-            "given up",
-            "not given up: held by another client",
-            "dropped",
-            "taken over when its time was up",
-            "taken over before that, by a clock that is ahead",
-            "obtained at rest",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Holders::default().into_application()
-    }
+workload! {
+    /// Leases that end at a time of day.
+    pub struct TimeLeases;
+    name: "time-leases",
+    script: Holders::default(),
+    counters: [
+        "obtained",
+        "obtained while another holder still believes to hold it",
+        "renewed",
+        "held by another client",
+        "given up",
+        "not given up: held by another client",
+        "dropped",
+        "taken over when its time was up",
+        "taken over before that, by a clock that is ahead",
+        "obtained at rest",
+    ],
 }
 
 /// The world's time of day, or a moment before. Cheap to clone, and `Send`, as the clocks of leases

@@ -13,7 +13,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use super::task::Task;
-use crate::sim::{Application, NodeState, Oracle, Rng, Workload};
+use crate::sim::{NodeState, Oracle};
 
 const VALUES: [&str; 2] = ["/values/a", "/values/b"];
 
@@ -25,73 +25,53 @@ const KEYS: [&str; 3] = ["a", "a/b", "c"];
 /// Data that no codec reads.
 const NONSENSE: &[u8] = b"?";
 
-/// Shared values.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Values;
-
-impl Workload for Values {
-    fn name(&self) -> &'static str {
-        "values"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "seen",
-            "seen stale",
-            "seen absent",
-            "seen rejected, with an older value",
-            "seeded",
-            "set",
-            "set as expected",
-            "not set: it was not as expected",
-            "deleted",
-            "spoilt",
-            "outcome unknown",
-            "dropped",
-            "newest at rest",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        self.into_application()
-    }
+workload! {
+    /// Shared values.
+    pub struct Values;
+    name: "values",
+    script: Values,
+    counters: [
+        "seen",
+        "seen stale",
+        "seen absent",
+        "seen rejected, with an older value",
+        "seeded",
+        "set",
+        "set as expected",
+        "not set: it was not as expected",
+        "deleted",
+        "spoilt",
+        "outcome unknown",
+        "dropped",
+        "newest at rest",
+    ],
 }
 
-/// Shared maps.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Maps;
-
-impl Workload for Maps {
-    fn name(&self) -> &'static str {
-        "maps"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "seen",
-            "seen stale",
-            "seen rejected, with an older value",
-            "seen rejected, without a value",
-            "seen to go",
-            "seeded",
-            "set",
-            "set as expected",
-            "not set: it was not as expected",
-            "removed",
-            "removed, with another below it",
-            "emptied",
-            "deleted",
-            "made anew",
-            "spoilt",
-            "outcome unknown",
-            "dropped",
-            "newest at rest",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        self.into_application()
-    }
+workload! {
+    /// Shared maps.
+    pub struct Maps;
+    name: "maps",
+    script: Maps,
+    counters: [
+        "seen",
+        "seen stale",
+        "seen rejected, with an older value",
+        "seen rejected, without a value",
+        "seen to go",
+        "seeded",
+        "set",
+        "set as expected",
+        "not set: it was not as expected",
+        "removed",
+        "removed, with another below it",
+        "emptied",
+        "deleted",
+        "made anew",
+        "spoilt",
+        "outcome unknown",
+        "dropped",
+        "newest at rest",
+    ],
 }
 
 /// Numbers in decimal.

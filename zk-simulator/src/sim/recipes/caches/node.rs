@@ -8,40 +8,30 @@ use super::edit;
 use crate::sim::futures::{before, for_some_polls};
 use crate::sim::recipes::script::{Registry, Script, Worker};
 use crate::sim::recipes::task::Task;
-use crate::sim::{Application, Oracle, Phase, Rng, Violation, Workload};
+use crate::sim::{Oracle, Phase, Violation};
 
 /// The nodes that clients follow.
 const NODES: [&str; 3] = ["/followed", "/above/a", "/above/b"];
 
-/// Caches of single nodes.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct NodeCaching;
-
-impl Workload for NodeCaching {
-    fn name(&self) -> &'static str {
-        "node-cache"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "created",
-            "changed",
-            "deleted",
-            "made anew",
-            "made anew with the same version",
-            "stale",
-            "not stale any more",
-            "changed while stale",
-            "given up waiting",
-            "dropped",
-            "kept until the end",
-            "over with its client",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        NodeCaches::default().into_application()
-    }
+workload! {
+    /// Caches of single nodes.
+    pub struct NodeCaching;
+    name: "node-cache",
+    script: NodeCaches::default(),
+    counters: [
+        "created",
+        "changed",
+        "deleted",
+        "made anew",
+        "made anew with the same version",
+        "stale",
+        "not stale any more",
+        "changed while stale",
+        "given up waiting",
+        "dropped",
+        "kept until the end",
+        "over with its client",
+    ],
 }
 
 /// The caches that exist at the end, with the last view that each has reported.

@@ -11,77 +11,57 @@ use zk_proto::{
 use super::{edit, replay::Replay};
 use crate::sim::futures::{before, for_some_polls, now_or_never};
 use crate::sim::recipes::script::{Registry, Script, Worker, end_on_expiry_once_in};
-use crate::sim::{Application, Oracle, Phase, Process, Rng, Violation, Workload};
+use crate::sim::{Oracle, Phase, Process, Violation};
 
 const PARENT: &str = "/parent";
 const ROOT: &str = "/tree";
 const DEPTH: usize = 3;
 
-/// Caches of the children of a node.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ChildrenCaching;
-
-impl Workload for ChildrenCaching {
-    fn name(&self) -> &'static str {
-        "children-cache"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "added",
-            "added before everything was read",
-            "updated",
-            "removed",
-            "removed while stale",
-            "synced",
-            "stale",
-            "events given up",
-            "compared with the snapshot",
-            "waited for everything",
-            "settled",
-            "not settled in time",
-            "parent missing",
-            "dropped",
-            "kept until the end",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Caches { of_trees: false, last: Registry::default() }.into_application()
-    }
+workload! {
+    /// Caches of the children of a node.
+    pub struct ChildrenCaching;
+    name: "children-cache",
+    script: Caches { of_trees: false, last: Registry::default() },
+    counters: [
+        "added",
+        "added before everything was read",
+        "updated",
+        "removed",
+        "removed while stale",
+        "synced",
+        "stale",
+        "events given up",
+        "compared with the snapshot",
+        "waited for everything",
+        "settled",
+        "not settled in time",
+        "parent missing",
+        "dropped",
+        "kept until the end",
+    ],
 }
 
-/// Caches of a tree.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct TreeCaching;
-
-impl Workload for TreeCaching {
-    fn name(&self) -> &'static str {
-        "tree-cache"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "added",
-            "added before everything was read",
-            "updated",
-            "removed",
-            "removed while stale",
-            "synced",
-            "stale",
-            "events given up",
-            "compared with the snapshot",
-            "waited for everything",
-            "watched by one",
-            "watched by each",
-            "dropped",
-            "kept until the end",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Caches { of_trees: true, last: Registry::default() }.into_application()
-    }
+workload! {
+    /// Caches of a tree.
+    pub struct TreeCaching;
+    name: "tree-cache",
+    script: Caches { of_trees: true, last: Registry::default() },
+    counters: [
+        "added",
+        "added before everything was read",
+        "updated",
+        "removed",
+        "removed while stale",
+        "synced",
+        "stale",
+        "events given up",
+        "compared with the snapshot",
+        "waited for everything",
+        "watched by one",
+        "watched by each",
+        "dropped",
+        "kept until the end",
+    ],
 }
 
 struct Caches {

@@ -16,7 +16,7 @@ use super::{check_all_free, contend};
 use crate::sim::futures::{inspect_polls, unless};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
-use crate::sim::{Application, Oracle, Rng, Violation, Workload};
+use crate::sim::{Oracle, Violation};
 
 const LOCKS: [&str; 3] = ["/locks/a", "/locks/b", NAMED];
 
@@ -29,41 +29,31 @@ const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-name
 
 const LAYOUTS: [LockLayout; 3] = [LockLayout::Curator, LockLayout::Kazoo, LockLayout::GoZookeeper];
 
-/// Locks that clients contend for.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Locks;
-
-impl Workload for Locks {
-    fn name(&self) -> &'static str {
-        "locks"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "acquired",
-            "acquired after waiting",
-            "tried and taken",
-            "tried in vain",
-            "not had in time",
-            "given up",
-            "stayed in its session",
-            "released",
-            "dropped",
-            "in doubt",
-            "held after all",
-            "lost: Presumed",
-            "lost: SessionOver",
-            "lost: Removed",
-            "revoked",
-            "deleted the next waiter",
-            "guarded write",
-            "guarded write refused",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        self.into_application()
-    }
+workload! {
+    /// Locks that clients contend for.
+    pub struct Locks;
+    name: "locks",
+    script: Locks,
+    counters: [
+        "acquired",
+        "acquired after waiting",
+        "tried and taken",
+        "tried in vain",
+        "not had in time",
+        "given up",
+        "stayed in its session",
+        "released",
+        "dropped",
+        "in doubt",
+        "held after all",
+        "lost: Presumed",
+        "lost: SessionOver",
+        "lost: Removed",
+        "revoked",
+        "deleted the next waiter",
+        "guarded write",
+        "guarded write refused",
+    ],
 }
 
 impl Script for Locks {

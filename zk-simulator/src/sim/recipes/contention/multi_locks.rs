@@ -9,41 +9,31 @@ use zk_proto::recipes::{Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard};
 use super::{check_all_free, contend};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
-use crate::sim::{Application, Oracle, Rng, Violation, Workload};
+use crate::sim::{Oracle, Violation};
 
 const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
 
 /// The node that each lock guards.
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-c", "/guarded-d"];
 
-/// Locks of which clients acquire several at once.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct MultiLocks;
-
-impl Workload for MultiLocks {
-    fn name(&self) -> &'static str {
-        "multi-locks"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "got several",
-            "got one alone",
-            "tried in vain",
-            "not had in time",
-            "given up",
-            "stayed in its session",
-            "released",
-            "dropped",
-            "lost one of them",
-            "guarded write",
-            "guarded write refused",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        self.into_application()
-    }
+workload! {
+    /// Locks of which clients acquire several at once.
+    pub struct MultiLocks;
+    name: "multi-locks",
+    script: MultiLocks,
+    counters: [
+        "got several",
+        "got one alone",
+        "tried in vain",
+        "not had in time",
+        "given up",
+        "stayed in its session",
+        "released",
+        "dropped",
+        "lost one of them",
+        "guarded write",
+        "guarded write refused",
+    ],
 }
 
 impl Script for MultiLocks {

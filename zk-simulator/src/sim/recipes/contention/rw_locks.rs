@@ -15,7 +15,7 @@ use super::{check_all_free, contend};
 use crate::sim::futures::for_some_polls;
 use crate::sim::recipes::script::{Beliefs, Script, Worker};
 use crate::sim::recipes::task::Attempt;
-use crate::sim::{Application, Oracle, Rng, Violation, Workload, report::ensure};
+use crate::sim::{Oracle, Violation, report::ensure};
 
 const LOCKS: [&str; 2] = ["/rw/a", "/rw/b"];
 
@@ -24,40 +24,30 @@ const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b"];
 
 const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
-/// Readers-writer locks that clients contend for.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RwLocks;
-
-impl Workload for RwLocks {
-    fn name(&self) -> &'static str {
-        "rw-locks"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "reads",
-            "writes",
-            "several read at once",
-            "tried in vain",
-            "not had in time",
-            "given up",
-            "stayed in its session",
-            "went on as reader",
-            "could not go on as reader",
-            "gave up going on as reader",
-            "released",
-            "dropped",
-            "lost: Presumed",
-            "lost: SessionOver",
-            "lost: Removed",
-            "guarded write",
-            "guarded write refused",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Holders::default().into_application()
-    }
+workload! {
+    /// Readers-writer locks that clients contend for.
+    pub struct RwLocks;
+    name: "rw-locks",
+    script: Holders::default(),
+    counters: [
+        "reads",
+        "writes",
+        "several read at once",
+        "tried in vain",
+        "not had in time",
+        "given up",
+        "stayed in its session",
+        "went on as reader",
+        "could not go on as reader",
+        "gave up going on as reader",
+        "released",
+        "dropped",
+        "lost: Presumed",
+        "lost: SessionOver",
+        "lost: Removed",
+        "guarded write",
+        "guarded write refused",
+    ],
 }
 
 /// A lock that a client holds.

@@ -12,7 +12,7 @@ use zk_proto::{
 use super::{check_all_free, contend};
 use crate::sim::recipes::script::{Beliefs, Script, Worker};
 use crate::sim::recipes::task::Attempt;
-use crate::sim::{Application, Oracle, Phase, Rng, Violation, Workload};
+use crate::sim::{Oracle, Phase, Violation};
 
 /// The node that sets the number of leases of the shared semaphore.
 const COUNT: &str = "/count";
@@ -54,38 +54,28 @@ const SEMAPHORES: [SemaphoreSpec; 3] = [
     },
 ];
 
-/// Semaphores with leases that clients contend for.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Semaphores;
-
-impl Workload for Semaphores {
-    fn name(&self) -> &'static str {
-        "semaphores"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "got one",
-            "got several",
-            "got the last one",
-            "tried in vain",
-            "not had in time",
-            "given up",
-            "stayed in its session",
-            "changed how many there are",
-            "released",
-            "dropped",
-            "lost: Presumed",
-            "lost: SessionOver",
-            "lost: Removed",
-            "guarded write",
-            "guarded write refused",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Holders::default().into_application()
-    }
+workload! {
+    /// Semaphores with leases that clients contend for.
+    pub struct Semaphores;
+    name: "semaphores",
+    script: Holders::default(),
+    counters: [
+        "got one",
+        "got several",
+        "got the last one",
+        "tried in vain",
+        "not had in time",
+        "given up",
+        "stayed in its session",
+        "changed how many there are",
+        "released",
+        "dropped",
+        "lost: Presumed",
+        "lost: SessionOver",
+        "lost: Removed",
+        "guarded write",
+        "guarded write refused",
+    ],
 }
 
 /// A lease that a client holds.

@@ -20,7 +20,7 @@ use super::{Ledger, path_if_present};
 use crate::sim::futures::unless;
 use crate::sim::recipes::script::{Entry, Registry, Script, Worker};
 use crate::sim::recipes::task::EXITS;
-use crate::sim::{Application, Change, NodeState, Oracle, Phase, Rng, Violation, Workload, report::ensure};
+use crate::sim::{Change, NodeState, Oracle, Phase, Violation, report::ensure};
 
 /// The groups, and the layout of each.
 const GROUPS: [(&str, GroupLayout); 3] = [
@@ -32,38 +32,28 @@ const GROUPS: [(&str, GroupLayout); 3] = [
 /// An id that several processes use.
 const COMMON_ID: &str = "common";
 
-/// Group membership.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Groups;
-
-impl Workload for Groups {
-    fn name(&self) -> &'static str {
-        "groups"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "conflict",
-            "disturbed",
-            "dropped",
-            "event: Joined",
-            "event: Left",
-            "event: Rejoined",
-            "event: Stale",
-            "event: Synced",
-            "event: Updated",
-            "joined",
-            "left",
-            "member at rest",
-            "payload set",
-            "refused to join twice",
-            "shown at once",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Memberships::default().into_application()
-    }
+workload! {
+    /// Group membership.
+    pub struct Groups;
+    name: "groups",
+    script: Memberships::default(),
+    counters: [
+        "conflict",
+        "disturbed",
+        "dropped",
+        "event: Joined",
+        "event: Left",
+        "event: Rejoined",
+        "event: Stale",
+        "event: Synced",
+        "event: Updated",
+        "joined",
+        "left",
+        "member at rest",
+        "payload set",
+        "refused to join twice",
+        "shown at once",
+    ],
 }
 
 /// A membership that has not ended.

@@ -18,7 +18,7 @@ use zk_proto::{
 use super::Ledger;
 use crate::sim::recipes::script::{Entry, Registry, Script, Worker, check_none_left};
 use crate::sim::recipes::task::Task;
-use crate::sim::{Application, Change, NodeState, Oracle, Rng, Violation, Workload};
+use crate::sim::{Change, NodeState, Oracle, Violation};
 
 /// The parents of the ephemeral and of the persistent nodes.
 const PASSING: &str = "/kept";
@@ -30,43 +30,33 @@ const INTRUDED: &[u8] = b"intruded";
 /// A path that several processes want.
 const SHARED: &str = "/kept/shared";
 
-/// Kept nodes.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct KeptNodes;
-
-impl Workload for KeptNodes {
-    fn name(&self) -> &'static str {
-        "kept-nodes"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "accepted",
-            "blocked",
-            "disturbed by deletion",
-            "disturbed by data",
-            "dropped",
-            "established",
-            "inherited",
-            "kept at rest",
-            "kept its number",
-            "left",
-            "made again",
-            "refused",
-            "removal given up",
-            "removed",
-            "replaced in one transaction",
-            "sequential",
-            "set",
-            "set while away",
-            "stolen",
-            "waited until it was free",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Keepers::default().into_application()
-    }
+workload! {
+    /// Kept nodes.
+    pub struct KeptNodes;
+    name: "kept-nodes",
+    script: Keepers::default(),
+    counters: [
+        "accepted",
+        "blocked",
+        "disturbed by deletion",
+        "disturbed by data",
+        "dropped",
+        "established",
+        "inherited",
+        "kept at rest",
+        "kept its number",
+        "left",
+        "made again",
+        "refused",
+        "removal given up",
+        "removed",
+        "replaced in one transaction",
+        "sequential",
+        "set",
+        "set while away",
+        "stolen",
+        "waited until it was free",
+    ],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

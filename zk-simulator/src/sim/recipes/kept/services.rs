@@ -20,7 +20,7 @@ use zk_proto::{
 use super::{Ledger, path_if_present};
 use crate::sim::recipes::script::{Entry, Registry, Script, Worker, check_none_left};
 use crate::sim::recipes::task::{EXITS, Exit};
-use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
+use crate::sim::{Change, Oracle, Violation};
 
 const BASE: &str = "/services";
 const SERVICES: [&str; 2] = ["search", "store"];
@@ -28,36 +28,26 @@ const SERVICES: [&str; 2] = ["search", "store"];
 /// Data that no client library writes.
 const GARBAGE: &str = "garbage";
 
-/// Service discovery.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Services;
-
-impl Workload for Services {
-    fn name(&self) -> &'static str {
-        "discovery"
-    }
-
-    fn counters(&self) -> &'static [&'static str] {
-        &[
-            "disturbed",
-            "dropped",
-            "garbage seen",
-            "nothing picked",
-            "picked",
-            "picked without a connection",
-            "registered at rest",
-            "type Dynamic",
-            "type DynamicSequential",
-            "type Permanent",
-            "unregistered",
-            "updated",
-            "updated while away",
-        ]
-    }
-
-    fn begin(&self, _: Rng) -> Box<dyn Application> {
-        Registrations::default().into_application()
-    }
+workload! {
+    /// Service discovery.
+    pub struct Services;
+    name: "discovery",
+    script: Registrations::default(),
+    counters: [
+        "disturbed",
+        "dropped",
+        "garbage seen",
+        "nothing picked",
+        "picked",
+        "picked without a connection",
+        "registered at rest",
+        "type Dynamic",
+        "type DynamicSequential",
+        "type Permanent",
+        "unregistered",
+        "updated",
+        "updated while away",
+    ],
 }
 
 /// A registration that has not ended.
