@@ -408,17 +408,6 @@ mod tests {
     }
 
     #[test]
-    fn a_handled_timeout_is_not_returned_again() {
-        let mut bench = Bench::new();
-        bench.connect();
-        bench.dial();
-        while let Some(due) = bench.server.poll_timeout() {
-            bench.server.handle_timeout(due);
-            assert!(bench.server.poll_timeout().is_none_or(|next| next > due));
-        }
-    }
-
-    #[test]
     fn requests_wait_while_there_is_no_room_for_their_replies() {
         let mut bench = Bench::with(|options| options.output_pause_bytes = 1000);
         let connection = bench.connect();

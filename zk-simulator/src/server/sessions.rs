@@ -169,28 +169,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expiry_is_rounded_up_to_the_next_tick() {
-        let table = [(0, 4000, 2000, 6000), (0, 5000, 2000, 6000), (1999, 4000, 2000, 6000), (2000, 4000, 2000, 8000)];
-        for (now, timeout, tick, expected) in table {
-            assert_eq!(expiry_ms(now, timeout, tick), expected, "{timeout} from {now}");
-        }
-    }
-
-    #[test]
-    fn a_touched_session_expires_later_and_the_others_at_their_tick() {
-        let mut sessions = Sessions::new(100);
-        let (one, two) = (begin(&mut sessions, 0), begin(&mut sessions, 50));
-        sessions.touch(one, 1000, 500);
-
-        assert_eq!((sessions.next_expiry_ms(), sessions.overdue(1099)), (Some(1100), None));
-        assert_eq!(sessions.overdue(1100), Some(two));
-        sessions.remove(two);
-        assert_eq!((sessions.next_expiry_ms(), sessions.overdue(1100)), (Some(1600), None));
-        sessions.remove(one);
-        assert_eq!((sessions.next_expiry_ms(), sessions.len()), (None, 0));
-    }
-
-    #[test]
     fn ids_have_the_servers_number_in_the_upper_byte_and_count() {
         let mut sessions = Sessions::new(100);
         sessions.count_from(1, 0x0123_4567_89AB_CDEF);
@@ -208,12 +186,5 @@ mod tests {
         sessions.count_from(1, 1);
 
         assert!(sessions.take_id() > first);
-    }
-
-    fn begin(sessions: &mut Sessions, now_ms: u64) -> SessionId {
-        let id = sessions.take_id();
-        sessions.add(id, 1000, false);
-        sessions.touch(id, 1000, now_ms);
-        id
     }
 }

@@ -109,11 +109,6 @@ impl Bench {
         self.output(connection).into_iter().map(frame).collect()
     }
 
-    /// Returns the watch events that the server has for a connection.
-    pub(super) fn events(&mut self, connection: ConnectionId) -> Vec<(EventType, String)> {
-        self.frames(connection).iter().map(Frame::event).collect()
-    }
-
     /// Sends a request, and returns all frames that the server sends.
     pub(super) fn exchange<T: Jute>(&mut self, connection: ConnectionId, op: OpCode, request: &T) -> Vec<Frame> {
         self.last_xid += 1;

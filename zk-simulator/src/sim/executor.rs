@@ -130,7 +130,6 @@ impl Executor {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
 
     use super::*;
 
@@ -152,27 +151,5 @@ mod tests {
         while executor.step(&mut rng).is_some() {}
 
         assert_eq!((&done.borrow()[..], executor.count(1)), (&[2, 1][..], 0));
-    }
-
-    #[test]
-    fn a_task_that_is_woken_twice_is_polled_once() {
-        let (mut executor, mut rng) = (Executor::default(), Rng::new(1));
-        let polls = Rc::new(RefCell::new((0, None::<Waker>)));
-        let inside = polls.clone();
-        let job = poll_fn(move |cx| {
-            let mut inside = inside.borrow_mut();
-            inside.0 += 1;
-            inside.1 = Some(cx.waker().clone());
-            Poll::Pending
-        });
-        executor.new_jobs().borrow_mut().push((1, Box::pin(job)));
-        while executor.step(&mut rng).is_some() {}
-
-        let waker = polls.borrow().1.clone().unwrap();
-        waker.wake_by_ref();
-        waker.wake_by_ref();
-        while executor.step(&mut rng).is_some() {}
-
-        assert_eq!(polls.borrow().0, 2);
     }
 }

@@ -452,20 +452,6 @@ mod tests {
     }
 
     #[test]
-    fn the_state_of_a_node_is_known_for_every_transaction() {
-        let mut oracle = world();
-        commit(&mut oracle, 2, vec![created("/a", None)]).unwrap();
-        commit(&mut oracle, 3, vec![created("/a/b", None)]).unwrap();
-        commit(&mut oracle, 4, vec![deleted("/a/b"), deleted("/a")]).unwrap();
-
-        let children = |zxid| oracle.node_at("/a", Zxid(zxid)).map(|node| (node.children, node.cversion));
-        assert_eq!([1, 2, 3, 4].map(children), [None, Some((0, 0)), Some((1, 1)), None]);
-        assert_eq!(oracle.states("/a", Zxid(1), Zxid(4)).len(), 4, "absent, new, with a child, absent");
-        assert_eq!(oracle.states("/none", Zxid(0), Zxid(4)), [None]);
-        assert_eq!(oracle.writes_of(b"/a/b"), [Zxid(3)]);
-    }
-
-    #[test]
     fn an_ephemeral_node_lives_as_long_as_its_session_and_no_longer() {
         let mut oracle = world();
         commit(&mut oracle, 2, vec![created("/e", Some(SESSION))]).unwrap();

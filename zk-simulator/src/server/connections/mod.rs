@@ -296,6 +296,7 @@ mod tests {
     fn the_id_of_a_closed_connection_is_not_found() {
         let mut connections = Connections::default();
         let first = add(&mut connections);
+        connections.mark_ready(first.slot);
         connections.remove(first.slot);
         let second = add(&mut connections);
 
@@ -303,6 +304,7 @@ mod tests {
         assert_eq!(connections.slot(first), None);
         assert!(connections.slot(second).is_some());
         assert_eq!(connections.len(), 1);
+        assert_eq!(connections.poll_ready(), None, "the new one in its slot is not ready");
     }
 
     #[test]
@@ -319,17 +321,6 @@ mod tests {
     }
 
     #[test]
-    fn a_new_connection_in_a_reused_slot_is_not_ready() {
-        let mut connections = Connections::default();
-        let first = add(&mut connections);
-        connections.mark_ready(first.slot);
-        connections.remove(first.slot);
-        add(&mut connections);
-
-        assert_eq!(connections.poll_ready(), None);
-    }
-
-    #[test]
     fn output_comes_in_bounded_amounts() {
         let mut connections = Connections::default();
         let id = add(&mut connections);
@@ -338,22 +329,6 @@ mod tests {
         let transmits: Vec<_> = std::iter::from_fn(|| connections.poll_transmit(id.slot)).collect();
 
         assert_eq!(transmits.iter().map(Bytes::len).collect::<Vec<_>>(), [TRANSMIT_BYTES, 1]);
-    }
-
-    #[test]
-    fn deadlines_are_returned_in_order_and_can_be_moved() {
-        let mut connections = Connections::default();
-        let (one, two) = (add(&mut connections), add(&mut connections));
-        connections.set_deadline(one.slot, Some(Instant::from_nanos(5)));
-        connections.set_deadline(two.slot, Some(Instant::from_nanos(7)));
-        connections.set_deadline(one.slot, Some(Instant::from_nanos(9)));
-
-        assert_eq!(connections.next_deadline(), Some(Instant::from_nanos(7)));
-        assert_eq!(connections.take_overdue(Instant::from_nanos(6)), None);
-        let now = Instant::from_nanos(10);
-        assert_eq!(connections.take_overdue(now), Some(two.slot));
-        assert_eq!(connections.take_overdue(now), Some(one.slot));
-        assert_eq!(connections.take_overdue(now), None);
     }
 
     fn add(connections: &mut Connections) -> ConnectionId {

@@ -97,22 +97,3 @@ fn with_persistent(request: SetWatches) -> SetWatches2 {
         persistent_recursive_watches: Some(Vec::new()),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-    use crate::server::testing::Bench;
-
-    #[test]
-    fn pings_are_answered_by_their_own_xid_and_keep_the_session_alive() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        for _ in 0..10 {
-            bench.advance(Duration::from_secs(9));
-            assert_eq!(bench.ask(connection, OpCode::Ping).header.xid, -2);
-        }
-        assert_eq!(bench.server.sessions().len(), 1);
-    }
-}

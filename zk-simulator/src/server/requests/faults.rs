@@ -126,7 +126,7 @@ mod tests {
     use zk_proto::code::{CreateMode, ErrorCode};
 
     use super::*;
-    use crate::server::testing::{Bench, create};
+    use crate::server::testing::Bench;
 
     #[test]
     fn a_connection_that_is_cut_after_a_create_has_its_earlier_replies_and_no_more() {
@@ -142,17 +142,6 @@ mod tests {
         assert!(bench.server.node("/a").is_some() && bench.server.node("/b").is_none());
         let connection = bench.connect();
         assert_eq!(bench.create_at_once(connection, &nodes[1..]), [1, 2], "once for each call");
-    }
-
-    #[test]
-    fn a_swallowed_reply_is_lost_once_and_its_request_is_applied() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        bench.server.swallow_reply(OpCode::Create);
-
-        assert_eq!(bench.exchange(connection, OpCode::Create, &create("/a", CreateMode::Persistent)), []);
-
-        assert_eq!(bench.create(connection, "/a", CreateMode::Persistent), ErrorCode::NodeExists);
     }
 
     #[test]

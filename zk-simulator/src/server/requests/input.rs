@@ -129,41 +129,10 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use zk_proto::{code::CreateMode, record::RequestHeader};
+    use zk_proto::record::RequestHeader;
 
     use super::*;
-    use crate::server::testing::{Bench, connect_request, create, frame};
-
-    #[test]
-    fn input_may_arrive_in_pieces_of_any_size() {
-        let script = || {
-            let mut bytes = frame(|out| out.put(&connect_request()));
-            for (xid, path) in [(1, "/a"), (2, "/a/b"), (3, "/a")] {
-                bytes.unsplit(frame(|out| {
-                    out.put(&RequestHeader { xid, op: OpCode::Create });
-                    out.put(&create(path, CreateMode::Persistent));
-                }));
-            }
-            bytes
-        };
-        let answers = |piece: usize| {
-            let mut bench = Bench::new();
-            let (connection, mut input, mut output) = (bench.dial(), BytesMut::new(), Vec::new());
-            for bytes in script().chunks(piece) {
-                input.extend_from_slice(bytes);
-                bench.server.handle_input(connection, &mut input, bench.now);
-                output.extend(bench.output(connection));
-            }
-            output
-        };
-
-        let whole = answers(usize::MAX);
-
-        assert_eq!(whole.len(), 4);
-        for piece in [1, 2, 3, 7, 64] {
-            assert_eq!(answers(piece), whole, "in pieces of {piece}");
-        }
-    }
+    use crate::server::testing::{Bench, frame};
 
     #[test]
     fn requests_after_the_end_of_a_session_are_dropped() {

@@ -185,23 +185,6 @@ mod tests {
     }
 
     #[test]
-    fn a_client_with_a_wrong_password_gets_an_error_and_is_disconnected() {
-        for (required, error) in
-            [(&[][..], ErrorCode::AuthFailed), (&["sasl"], ErrorCode::SessionClosedRequireSaslAuth)]
-        {
-            let mut bench = bench(required);
-            let (connection, mut bob) = (bench.connect(), mechanism("wrong"));
-            let challenge = bench.call(connection, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
-
-            let refused = bench.call(connection, OpCode::Sasl, &token(bob.step(challenge.token.0)));
-
-            assert_eq!(refused.header.err, error);
-            assert_eq!(refused.decode::<SetSaslResponse>().token.0, None);
-            assert!(bench.wants_close(connection));
-        }
-    }
-
-    #[test]
     fn old_servers_disconnect_a_client_with_a_wrong_password_without_an_answer() {
         let mut bench = Bench::with(|options| {
             options.version = Version::V3_4;

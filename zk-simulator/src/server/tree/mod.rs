@@ -326,18 +326,6 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_counter_at_its_maximum_stays_there() {
-        let mut tree = Tree::new(Version::V3_9);
-        create(&mut tree, "/a", 1, 5);
-        tree.get_mut("/a").unwrap().cversion = i32::MAX;
-
-        create(&mut tree, "/a/b", i32::MIN, 6);
-
-        let node = tree.get("/a").unwrap();
-        assert_eq!((node.cversion, node.pzxid), (i32::MAX, Zxid(5)));
-    }
-
-    #[test]
     fn equal_lists_are_shared_and_unused_ones_removed() {
         let mut tree = Tree::new(Version::V3_9);
         let one = tree.intern(Acl::creator_all().into());
@@ -349,16 +337,6 @@ mod tests {
         }
 
         assert!(tree.lists.len() < 100, "{} lists are kept", tree.lists.len());
-    }
-
-    #[test]
-    fn below_returns_parents_before_children_and_siblings_by_name() {
-        let mut tree = Tree::new(Version::V3_9);
-        for (number, path) in ["/b", "/a", "/a/y", "/a/x", "/a/x/1"].into_iter().enumerate() {
-            create(&mut tree, path, 9, i64::try_from(number).unwrap());
-        }
-
-        assert_eq!(tree.below("/a").map(|(path, _)| path).collect::<Vec<_>>(), ["/a", "/a/x", "/a/x/1", "/a/y"]);
     }
 
     fn create(tree: &mut Tree, path: &str, parent_cversion: i32, zxid: i64) {

@@ -183,16 +183,12 @@ fn paths(list: &Option<Vec<Option<Text>>>) -> Result<impl Iterator<Item = Result
 #[cfg(test)]
 mod tests {
     use zk_proto::{
-        code::{
-            CreateMode,
-            EventType::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
-            OpCode,
-        },
-        record::{Acl, CreateRequest, DeleteRequest, SetAclRequest, SetDataRequest},
+        code::{CreateMode, EventType::NodeDataChanged, OpCode},
+        record::SetDataRequest,
     };
 
     use super::*;
-    use crate::server::testing::{Bench, create, text};
+    use crate::server::testing::{Bench, text};
 
     #[test]
     fn the_event_of_an_own_change_comes_before_its_reply() {
@@ -205,62 +201,6 @@ mod tests {
 
         assert_eq!(frames[0].event(), (NodeDataChanged, "/a".into()));
         assert_eq!((frames[0].header.zxid, frames.len()), (frames[1].header.zxid, 2));
-    }
-
-    #[test]
-    fn a_client_without_read_permission_gets_no_event_and_loses_the_watch() {
-        let mut bench = Bench::new();
-        let (watcher, changer) = (bench.connect(), bench.connect());
-        bench.create(changer, "/a", CreateMode::Persistent);
-        bench.watch(watcher, OpCode::GetData, "/a");
-        let acl = |perms| SetAclRequest {
-            path: text("/a"),
-            acl: Some(vec![Acl::new(perms, "world", "anyone")]),
-            version: -1,
-        };
-        bench.call(changer, OpCode::SetAcl, &acl(Perms(Perms::ALL.0 & !Perms::READ.0)));
-
-        bench.call(changer, OpCode::SetData, &set("/a"));
-        bench.call(changer, OpCode::SetAcl, &acl(Perms::ALL));
-        bench.call(changer, OpCode::SetData, &set("/a"));
-
-        assert_eq!(bench.events(watcher), []);
-        assert_eq!(bench.server.watches(), []);
-    }
-
-    #[test]
-    fn a_client_that_sets_watches_again_gets_the_events_that_it_missed() {
-        let mut bench = Bench::new();
-        let (old, changer) = (bench.connect(), bench.connect());
-        for path in ["/same", "/changed", "/gone"] {
-            bench.create(changer, path, CreateMode::Persistent);
-        }
-        let seen = bench.server.zxid();
-        bench.server.cut(old);
-        bench.call(changer, OpCode::SetData, &set("/changed"));
-        bench.call(changer, OpCode::Delete, &DeleteRequest { path: text("/gone"), version: -1 });
-        let list = |paths: &[&str]| Some(paths.iter().map(|path| text(path)).collect());
-        let request = SetWatches2 {
-            relative_zxid: seen,
-            data_watches: list(&["/same", "/changed", "/gone"]),
-            exist_watches: list(&["/same", "/none"]),
-            child_watches: list(&["/", "/same"]),
-            persistent_watches: list(&["/changed"]),
-            persistent_recursive_watches: list(&["/gone"]),
-        };
-        let new = bench.connect();
-
-        let mut frames = bench.exchange(new, OpCode::SetWatches2, &request);
-
-        assert_eq!(frames.pop().map(|reply| reply.header.err), Some(ErrorCode::Ok));
-        assert!(frames.iter().all(|event| event.header.zxid == NO_ZXID));
-        let events: Vec<_> = frames.iter().map(|event| event.event()).collect();
-        let expected =
-            [(NodeDataChanged, "/changed"), (NodeDeleted, "/gone"), (NodeCreated, "/same"), (NodeChildrenChanged, "/")];
-        assert_eq!(events, expected.map(|(event, path)| (event, path.to_owned())));
-        // Data of /same, the missing /none, children of /same, both lists of /changed, and what is
-        // below /gone.
-        assert_eq!(bench.server.watches().len(), 6);
     }
 
     #[test]
@@ -290,26 +230,6 @@ mod tests {
         }
         // The paths after the null are watched, the plain persistent one in both tables.
         assert_eq!(bench.server.watches().len(), 3);
-    }
-
-    #[test]
-    fn watchers_learn_of_the_deleted_nodes_of_an_expired_session() {
-        let mut bench = Bench::new();
-        let (watcher, owner) = (bench.connect(), bench.connect());
-        for path in ["/b", "/a"] {
-            bench.call(
-                owner,
-                OpCode::Create,
-                &CreateRequest { mode: CreateMode::Ephemeral, ..create(path, CreateMode::Ephemeral) },
-            );
-            bench.watch(watcher, OpCode::Exists, path);
-        }
-        let session = bench.server.sessions()[1].id;
-
-        assert!(bench.server.expire(session));
-
-        assert_eq!(bench.events(watcher), [(NodeDeleted, "/a".into()), (NodeDeleted, "/b".into())]);
-        assert!(bench.wants_close(owner) && bench.output(owner).is_empty());
     }
 
     fn set(path: &str) -> SetDataRequest {

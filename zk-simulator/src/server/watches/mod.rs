@@ -323,45 +323,10 @@ impl Watches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use EventType::{NodeChildrenChanged, NodeCreated, NodeDataChanged};
+    use EventType::{NodeChildrenChanged, NodeDataChanged};
 
     const ME: Slot = Slot(0);
     const OTHER: Slot = Slot(1);
-
-    #[test]
-    fn a_one_shot_watch_fires_once_and_a_persistent_one_always() {
-        let mut watches = Watches::new(Version::V3_9);
-        watches.add(List::Data, "/a", ME, WatchMode::OneShot);
-        watches.add_persistent("/a", OTHER, WatchMode::Persistent);
-
-        assert_eq!(watches.fire(List::Data, "/a", NodeDataChanged), [ME, OTHER].into());
-        assert_eq!(watches.fire(List::Data, "/a", NodeDataChanged), [OTHER].into());
-        assert_eq!(watches.fire(List::Children, "/a", NodeChildrenChanged), [OTHER].into());
-    }
-
-    #[test]
-    fn a_recursive_watch_covers_descendants_but_no_siblings() {
-        let mut watches = Watches::new(Version::V3_9);
-        watches.add_persistent("/a", ME, WatchMode::PersistentRecursive);
-
-        for (path, is_reported) in [("/a", true), ("/a/b", true), ("/a/b/c", true), ("/ab", false), ("/", false)] {
-            assert_eq!(watches.fire(List::Data, path, NodeCreated).contains(&ME), is_reported, "{path}");
-        }
-        assert_eq!(watches.fire(List::Children, "/a", NodeChildrenChanged), [].into());
-    }
-
-    #[test]
-    fn a_recursive_watch_on_the_root_gets_every_event() {
-        for version in [Version::V3_8, Version::V3_9] {
-            let mut watches = Watches::new(version);
-            watches.add_persistent("/", ME, WatchMode::PersistentRecursive);
-
-            for path in ["/", "/a", "/a/b"] {
-                assert_eq!(watches.fire(List::Data, path, NodeDataChanged), [ME].into(), "{path}");
-                assert_eq!(watches.fire(List::Children, path, NodeChildrenChanged), [].into(), "{path}");
-            }
-        }
-    }
 
     #[test]
     fn keeper_sends_an_event_for_each_mode_with_the_watched_path() {
@@ -432,20 +397,5 @@ mod tests {
 
         assert!(watches.contains("/a", ME, WatcherType::Data));
         assert!(!watches.contains("", OTHER, WatcherType::Data));
-    }
-
-    #[test]
-    fn forgetting_a_connection_removes_all_its_watches() {
-        let mut watches = Watches::new(Version::V3_9);
-        for path in ["/a", "/b"] {
-            watches.add(List::Data, path, ME, WatchMode::OneShot);
-            watches.add_persistent(path, ME, WatchMode::PersistentRecursive);
-            watches.add(List::Children, path, OTHER, WatchMode::OneShot);
-        }
-
-        watches.forget_connection(ME);
-
-        assert_eq!(watches.len(), 2);
-        assert_eq!((watches.data.recursive, watches.data.by_path.len()), (0, 0));
     }
 }

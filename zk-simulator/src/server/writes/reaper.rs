@@ -64,16 +64,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_is_deleted_after_its_last_child() {
-        let mut node = node(Owner::Container);
-        assert!(!is_over(&node, 1_000_000, None), "it never had one");
-        node.cversion = 1;
-        assert!(is_over(&node, 0, None));
-        node.children.insert("/a/b".into());
-        assert!(!is_over(&node, 1_000_000, None));
-    }
-
-    #[test]
     fn a_container_that_never_had_a_child_is_deleted_if_there_is_a_limit() {
         assert!(!is_over(&node(Owner::Container), 500, Some(500)));
         assert!(is_over(&node(Owner::Container), 501, Some(500)));

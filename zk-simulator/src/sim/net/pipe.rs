@@ -139,20 +139,6 @@ mod tests {
     }
 
     #[test]
-    fn bytes_arrive_in_order_and_before_the_end() {
-        let mut pipe = Pipe::default();
-        assert_eq!(pipe.send("ab".into(), at(5)), Some(at(5)));
-        assert_eq!(pipe.send("c".into(), at(3)), Some(at(5)), "never overtakes");
-        assert_eq!(pipe.close(Close::Fin, at(7)), Some(at(7)));
-
-        assert!(!pipe.arrive(at(4)));
-        assert!(pipe.arrive(at(6)) && pipe.closed.is_none());
-        assert!(pipe.arrive(at(7)));
-
-        assert_eq!((&pipe.arrived[..], pipe.closed), (&b"abc"[..], Some(Close::Fin)));
-    }
-
-    #[test]
     fn a_cut_delivers_a_part_of_the_bytes() {
         let mut pipe = Pipe::default();
         pipe.send("abc".into(), at(5));

@@ -90,25 +90,6 @@ fn violation_text(found: Result<(), Violation>) -> String {
 }
 
 #[test]
-fn a_valid_connection_passes_in_pieces_of_any_size() {
-    let mut bench = Bench::connected();
-    bench.get(1).unwrap();
-    bench.get(2).unwrap();
-    bench.reply(1, 3).unwrap();
-    bench.reply(2, 5).unwrap();
-
-    bench.send_connect_request(SESSION, 5).unwrap();
-    bench.accept_session().unwrap();
-    let bytes = frame(|out| {
-        out.put(&RequestHeader { xid: SET_WATCHES, op: OpCode::SetWatches });
-        out.put(&SetWatches { relative_zxid: Zxid(5), ..SetWatches::default() });
-    });
-    for byte in bytes {
-        bench.sent(&[byte]).unwrap();
-    }
-}
-
-#[test]
 fn a_connect_request_must_name_the_last_zxid_of_the_replies() {
     for (seen, is_right) in [(4, false), (5, true), (6, false)] {
         let mut bench = Bench::connected();

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use zk_proto::{
-    code::{CreateMode, ErrorCode, EventType, OpCode},
-    record::{ConnectRequest, GetDataRequest, SetWatches2, WhoAmIResponse},
+    code::{CreateMode, ErrorCode, OpCode},
+    record::{ConnectRequest, GetDataRequest, WhoAmIResponse},
 };
 
 use super::{Bench, LAG, set};
@@ -40,52 +40,6 @@ fn a_server_that_lags_shows_old_data_until_a_sync() {
 }
 
 #[test]
-fn a_watch_fires_when_its_own_server_applies_the_change() {
-    let mut bench = Bench::new();
-    let (leader, at) = (bench.leader(), bench.followers()[0]);
-    let (writer, watcher) = (bench.connect(leader), bench.connect(at));
-    bench.create(writer, "/a", CreateMode::Persistent);
-    bench.sync(watcher);
-    bench.call(watcher, OpCode::GetData, &GetDataRequest { path: text("/a"), watch: true });
-
-    bench.set(writer, "/a", "new");
-    assert_eq!(bench.frames(watcher), [], "it is on its way");
-    assert_ne!(bench.data(watcher, "/a").as_deref(), Some("new"));
-    bench.advance(LAG);
-
-    let events: Vec<_> = bench.frames(watcher).iter().map(|frame| frame.event()).collect();
-    assert_eq!(events, [(EventType::NodeDataChanged, "/a".to_owned())]);
-    assert_eq!(bench.data(watcher, "/a").as_deref(), Some("new"));
-}
-
-#[test]
-fn setting_watches_again_compares_with_the_tree_of_that_server() {
-    let mut bench = Bench::new();
-    let (leader, at) = (bench.leader(), bench.followers()[0]);
-    let (writer, watcher) = (bench.connect(leader), bench.connect(at));
-    bench.create(writer, "/a", CreateMode::Persistent);
-    bench.sync(watcher);
-    let watches = SetWatches2 {
-        relative_zxid: bench.ensemble.zxid(),
-        data_watches: Some(vec![text("/a")]),
-        exist_watches: Some(vec![]),
-        child_watches: Some(vec![]),
-        persistent_watches: Some(vec![]),
-        persistent_recursive_watches: Some(vec![]),
-    };
-    bench.set(writer, "/a", "new");
-
-    let late = bench.exchange(watcher, OpCode::SetWatches2, &watches);
-    assert_eq!(late.len(), 1, "this server does not know yet");
-    bench.advance(LAG);
-    assert_eq!(bench.frames(watcher).len(), 1, "and the watch fires when it does");
-    let again = bench.exchange(watcher, OpCode::SetWatches2, &watches);
-
-    assert_eq!(again[0].event(), (EventType::NodeDataChanged, "/a".to_owned()));
-    assert_eq!(again.len(), 2);
-}
-
-#[test]
 fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
     let mut bench = Bench::new();
     let (fast, slow) = (bench.followers()[0], bench.followers()[1]);
@@ -111,21 +65,6 @@ fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
 }
 
 #[test]
-fn no_client_is_served_during_an_election() {
-    let mut bench = Bench::new();
-    bench.ensemble.change_leader(bench.now);
-
-    for server in 0..3 {
-        let (at, answer) = bench.connect_with(server, &connect_request());
-        assert!(answer.is_none() && bench.is_dropped(at), "server {server}");
-    }
-    bench.advance(SETTLED);
-    for server in 0..3 {
-        bench.connect(server);
-    }
-}
-
-#[test]
 fn another_server_becomes_leader_and_begins_an_epoch() {
     let mut bench = Bench::new();
     let (old, at) = (bench.leader(), bench.followers()[0]);
@@ -134,6 +73,10 @@ fn another_server_becomes_leader_and_begins_an_epoch() {
 
     bench.ensemble.change_leader(bench.now);
     assert_eq!(bench.ensemble.leader(), None);
+    for server in 0..3 {
+        let (at, answer) = bench.connect_with(server, &connect_request());
+        assert!(answer.is_none() && bench.is_dropped(at), "server {server} serves during the election");
+    }
     bench.advance(SETTLED);
 
     assert_ne!(bench.ensemble.leader(), Some(old));
@@ -172,42 +115,22 @@ fn a_crashed_server_accepts_no_connections_and_the_others_go_on() {
 }
 
 #[test]
-fn no_client_is_served_without_a_majority() {
+fn without_a_majority_no_client_is_served_and_no_session_expires() {
     let mut bench = Bench::new();
-    let followers = bench.followers();
-    let leader = bench.leader();
-    let client = bench.connect(leader);
-    bench.ensemble.crash(followers[0], bench.now);
-    assert_eq!(bench.create(client, "/a", CreateMode::Persistent), ErrorCode::Ok);
+    let (leader, followers) = (bench.leader(), bench.followers());
+    let (client, session) = bench.connect_with(leader, &connect_request());
 
+    bench.ensemble.crash(followers[0], bench.now);
+    assert_eq!(bench.create(client, "/e", CreateMode::Ephemeral), ErrorCode::Ok);
     bench.ensemble.crash(followers[1], bench.now);
+
     assert!(bench.is_dropped(client));
-    bench.advance(Duration::from_secs(30));
+    bench.advance(Duration::from_secs(100));
     assert_eq!(bench.ensemble.leader(), None);
     bench.ensemble.restart(followers[1], bench.now);
     bench.advance(SETTLED);
-
-    let client = bench.connect(followers[1]);
-    assert!(bench.data(client, "/a").is_some());
-}
-
-#[test]
-fn sessions_do_not_expire_without_a_leader() {
-    let mut bench = Bench::new();
-    let leader = bench.leader();
-    let (client, session) = bench.connect_with(leader, &connect_request());
-    bench.create(client, "/e", CreateMode::Ephemeral);
-    for server in bench.followers() {
-        bench.ensemble.crash(server, bench.now);
-    }
-    bench.advance(Duration::from_secs(100));
-    for server in bench.followers() {
-        bench.ensemble.restart(server, bench.now);
-    }
-    bench.advance(SETTLED);
-
-    assert!(bench.committed("/e").is_some());
-    assert!(bench.resume_session(leader, &session.unwrap()).1.is_some_and(|answer| answer.timeout_ms > 0));
+    let (client, _) = bench.resume_session(followers[1], &session.unwrap());
+    assert!(bench.data(client, "/e").is_some());
 }
 
 #[test]

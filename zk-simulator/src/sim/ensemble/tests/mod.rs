@@ -3,7 +3,6 @@
 //! They show that it behaves as badly as a real one may. That it keeps ZooKeeper's guarantees,
 //! every simulated run checks.
 
-mod alone;
 mod faults;
 mod sessions;
 

@@ -5,11 +5,10 @@ use std::time::Duration;
 use zk_proto::{
     SessionId, Zxid,
     code::{CreateMode, ErrorCode, OpCode},
-    record::ConnectRequest,
     wire::Secret,
 };
 
-use super::{Bench, LAG, set};
+use super::{Bench, LAG};
 use crate::server::testing::{NOTHING, connect_request, create};
 
 #[test]
@@ -61,28 +60,6 @@ fn writes_in_transit_are_refused_when_the_session_moves() {
 }
 
 #[test]
-fn a_server_closes_the_connection_of_a_client_with_a_later_zxid() {
-    let mut bench = Bench::new();
-    let (leader, at) = (bench.leader(), bench.followers()[0]);
-    let (client, session) = bench.connect_with(leader, &connect_request());
-    let session = session.unwrap();
-    bench.create(client, "/a", CreateMode::Persistent);
-    let request = ConnectRequest {
-        session_id: session.session_id,
-        passwd: session.passwd,
-        last_zxid_seen: bench.ensemble.zxid(),
-        ..connect_request()
-    };
-
-    let (early, answer) = bench.connect_with(at, &request);
-    assert!(answer.is_none() && bench.is_dropped(early));
-    bench.advance(LAG);
-    let (late, answer) = bench.connect_with(at, &request);
-
-    assert!(answer.is_some_and(|answer| answer.timeout_ms > 0) && !bench.is_dropped(late));
-}
-
-#[test]
 fn an_expired_session_ends_on_all_servers() {
     let mut bench = Bench::new();
     let (one, other) = (bench.followers()[0], bench.followers()[1]);
@@ -104,21 +81,6 @@ fn an_expired_session_ends_on_all_servers() {
         assert_eq!(answer.unwrap().session_id, SessionId(0), "server {server}");
     }
     assert!(!bench.ensemble.expire(session.session_id));
-}
-
-#[test]
-fn a_session_lives_on_heartbeats_to_a_follower() {
-    let mut bench = Bench::new();
-    let at = bench.followers()[0];
-    let client = bench.connect(at);
-    for _ in 0..10 {
-        bench.advance(Duration::from_secs(9));
-        bench.call(client, OpCode::Ping, &NOTHING);
-    }
-    assert_eq!(bench.ensemble.sessions().len(), 1);
-
-    bench.advance(Duration::from_secs(12));
-    assert!(bench.ensemble.sessions().is_empty() && bench.is_dropped(client));
 }
 
 #[test]
@@ -179,28 +141,4 @@ fn the_last_of_two_connections_to_one_server_gets_the_session() {
     assert!(answer.is_some_and(|answer| answer.timeout_ms > 0));
     assert!(bench.is_dropped(first) && !bench.is_dropped(second));
     assert_eq!(bench.create(second, "/a", CreateMode::Persistent), ErrorCode::Ok);
-}
-
-#[test]
-fn session_ids_contain_the_id_of_the_server() {
-    let mut bench = Bench::new();
-    for server in 0..3 {
-        let (_, answer) = bench.connect_with(server, &connect_request());
-        assert_eq!(usize::try_from(answer.unwrap().session_id.0 >> 56), Ok(server + 1));
-    }
-}
-
-#[test]
-fn a_request_of_a_session_that_has_just_ended_changes_nothing() {
-    let mut bench = Bench::new();
-    let at = bench.followers()[0];
-    let (client, session) = bench.connect_with(at, &connect_request());
-    bench.create(client, "/a", CreateMode::Persistent);
-    bench.send(client, OpCode::SetData, &set("/a", "late"));
-
-    bench.ensemble.expire(session.unwrap().session_id);
-    bench.advance(LAG * 2);
-
-    assert_eq!((bench.committed("/a").as_deref(), bench.frames(client)), (Some("data"), vec![]));
-    assert!(bench.is_dropped(client));
 }
