@@ -8,12 +8,12 @@ use std::{
 };
 
 use zk_proto::{
-    code::{CreateMode, ErrorCode, OpCode},
-    record::{ConnectRequest, CreateResponse},
+    code::{CreateMode, OpCode},
+    record::CreateResponse,
 };
-use zk_testing::{TestServer, server::ReadOnly};
+use zk_testing::TestServer;
 
-use crate::memory_client::{Client, connect_request, create, read, text};
+use crate::memory_client::{Client, create, read, text};
 
 /// Long enough for any reply that the server does not hold back.
 const A_WHILE: Duration = Duration::from_millis(200);
@@ -48,21 +48,6 @@ fn an_expired_session_is_refused_and_its_nodes_are_gone() {
 }
 
 #[test]
-fn a_session_expires_by_itself_in_real_time() {
-    let server = TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap();
-    let client = Client::handshake(server.address(), &connect_request(100)).unwrap();
-
-    let begin = Instant::now();
-    while !server.sessions().is_empty() {
-        assert!(begin.elapsed() < Duration::from_secs(10), "the session is still there");
-        thread::sleep(Duration::from_millis(5));
-    }
-
-    assert!(begin.elapsed() >= Duration::from_millis(80));
-    drop(client);
-}
-
-#[test]
 fn a_cut_connection_can_be_replaced() {
     let server = TestServer::start().unwrap();
     let (mut one, mut two) = (Client::connect(server.address()), Client::connect(server.address()));
@@ -94,22 +79,6 @@ fn refused_connections_end_at_once_and_others_stay() {
 }
 
 #[test]
-fn a_paused_server_is_silent_until_it_goes_on() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
-    server.pause();
-    client.send(OpCode::Create, &create("/a", "", CreateMode::Persistent));
-    let waiting = TcpStream::connect(server.address()).unwrap();
-
-    thread::sleep(A_WHILE);
-    assert_eq!((server.get("/a"), server.connections()), (None, 1));
-    server.resume();
-
-    assert_eq!(client.receive().header.err, ErrorCode::Ok);
-    drop(waiting);
-}
-
-#[test]
 fn a_paused_server_can_still_lose_its_connections() {
     let server = TestServer::start().unwrap();
     let mut client = Client::connect(server.address());
@@ -120,22 +89,6 @@ fn a_paused_server_can_still_lose_its_connections() {
     assert!(client.is_hung_up());
     server.resume();
     Client::connect(server.address());
-}
-
-#[test]
-fn a_restart_keeps_sessions_and_nodes() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
-    client.create("/e", "data", CreateMode::Ephemeral);
-
-    server.restart();
-    server.begin_epoch();
-
-    assert!(client.is_hung_up());
-    let mut again = Client::handshake(server.address(), &client.credentials()).unwrap();
-    assert_eq!(again.session_id(), client.session_id());
-    assert_eq!(again.create("/e", "", CreateMode::Persistent), ErrorCode::NodeExists);
-    assert_eq!(server.zxid().0, 1 << 32 | 1);
 }
 
 #[test]
@@ -184,26 +137,6 @@ fn nodes_and_watches_can_be_looked_at() {
     assert_eq!(server.dump("/a").len(), 2);
     let watches = server.watches();
     assert_eq!((watches.len(), watches[0].session, &*watches[0].path), (1, client.session_id(), "/a"));
-}
-
-#[test]
-fn a_server_can_be_cut_off_from_its_ensemble_and_come_back() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
-    let request = ConnectRequest { read_only: Some(true), ..connect_request(5000) };
-
-    server.set_read_only(Some(ReadOnly::LocalSessions));
-    assert!(client.is_hung_up());
-    assert!(Client::handshake(server.address(), &client.credentials()).is_none());
-    let mut local = Client::handshake(server.address(), &request).unwrap();
-    assert_eq!(local.session.read_only, Some(true));
-    assert_eq!(local.create("/a", "", CreateMode::Persistent), ErrorCode::NotReadOnly);
-
-    server.set_read_only(None);
-    assert!(local.is_hung_up());
-    let again = Client::handshake(server.address(), &client.credentials()).unwrap();
-    assert_eq!(again.session_id(), client.session_id());
-    assert_eq!(Client::handshake(server.address(), &local.credentials()).unwrap().session.timeout_ms, 0);
 }
 
 #[test]

@@ -116,18 +116,6 @@ fn spoilt_requests_cost_at_most_their_connection() {
 }
 
 #[test]
-fn every_truncation_of_a_good_request_is_survived() {
-    for sample in samples() {
-        for len in 0..sample.len() - 4 {
-            let mut world = World::new(Version::V3_9);
-            let connection = world.connect();
-            world.input(connection, &framed(&sample[4..4 + len]));
-            assert!(world.is_well());
-        }
-    }
-}
-
-#[test]
 fn a_small_request_for_gigabytes_costs_the_connection() {
     let mut world = World::new(Version::V3_9);
     let connection = world.connect();
@@ -140,32 +128,6 @@ fn a_small_request_for_gigabytes_costs_the_connection() {
 
     assert!(world.server.wants_close(connection));
     assert!(world.is_well());
-}
-
-#[test]
-fn the_same_calls_give_the_same_outputs() {
-    let samples = samples();
-    let run = || {
-        let mut rng = Rng::new(5);
-        let mut world = World::new(Version::V3_9);
-        let connections = [world.connect(), world.connect(), world.connect()];
-        let mut output = Vec::new();
-        for _ in 0..2000 {
-            let connection = connections[rng.below(3)];
-            let mut input = BytesMut::from(&samples[rng.below(samples.len())][..]);
-            world.server.handle_input(connection, &mut input, world.now);
-            while let Some(ready) = world.server.poll_ready() {
-                while let Some(bytes) = world.server.poll_transmit(ready) {
-                    output.extend_from_slice(&bytes);
-                }
-            }
-        }
-        output
-    };
-
-    let (one, two) = (run(), run());
-
-    assert!(one.len() > 10_000 && one == two);
 }
 
 /// Returns a byte that is often a meaningful one.

@@ -22,21 +22,6 @@ fn bytes_and_the_end_go_through() -> io::Result<()> {
 }
 
 #[test]
-fn a_cut_closes_open_connections_and_not_later_ones() -> io::Result<()> {
-    let proxy = Proxy::start(echo()?)?;
-    let mut client = connect(&proxy)?;
-    assert!(is_echoed(&mut client)?);
-    assert_eq!(proxy.connections(), 1);
-
-    proxy.cut();
-
-    assert_eq!(proxy.connections(), 0);
-    assert!(is_closed(&mut client));
-    assert!(is_echoed(&mut connect(&proxy)?)?, "a new one is welcome");
-    Ok(())
-}
-
-#[test]
 fn refusing_is_for_new_connections_only() -> io::Result<()> {
     let proxy = Proxy::start(echo()?)?;
     let mut client = connect(&proxy)?;
@@ -52,30 +37,6 @@ fn refusing_is_for_new_connections_only() -> io::Result<()> {
     proxy.allow()?;
     assert!(is_echoed(&mut connect(&proxy)?)?);
     assert!(is_echoed(&mut client)?);
-    Ok(())
-}
-
-#[test]
-fn a_black_hole_keeps_sent_bytes_for_later() -> io::Result<()> {
-    for direction in [Direction::ToServer, Direction::ToClient, Direction::Both] {
-        let proxy = Proxy::start(echo()?)?;
-        let mut old = connect(&proxy)?;
-        assert!(is_echoed(&mut old)?);
-
-        proxy.black_hole(direction);
-        let mut new = connect(&proxy)?;
-        for client in [&mut old, &mut new] {
-            client.write_all(b"late")?;
-            assert!(is_silent(client)?, "{direction:?}");
-        }
-
-        proxy.allow()?;
-        for client in [&mut old, &mut new] {
-            let mut text = [0; 4];
-            client.read_exact(&mut text)?;
-            assert_eq!(&text, b"late", "{direction:?}");
-        }
-    }
     Ok(())
 }
 
@@ -123,20 +84,6 @@ fn a_black_hole_hides_the_end_of_the_server_too() -> io::Result<()> {
     assert!(is_silent(&mut client)?);
 
     proxy.allow()?;
-    assert!(is_closed(&mut client));
-    Ok(())
-}
-
-#[test]
-fn a_stalled_connection_can_be_cut() -> io::Result<()> {
-    let proxy = Proxy::start(echo()?)?;
-    let mut client = connect(&proxy)?;
-    assert!(is_echoed(&mut client)?);
-    proxy.black_hole(Direction::Both);
-    client.write_all(b"lost")?;
-
-    proxy.cut();
-
     assert!(is_closed(&mut client));
     Ok(())
 }

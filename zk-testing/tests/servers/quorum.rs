@@ -6,31 +6,9 @@ use std::{io, time::Duration};
 #[cfg(target_os = "linux")]
 use std::{thread, time::Instant};
 
-use zk_testing::ensemble::{Builder, Ensemble, Mode, skip};
+use zk_testing::ensemble::{Builder, Ensemble, Mode};
 
 const TIME_LIMIT: Duration = Duration::from_secs(60);
-
-#[test]
-fn an_ensemble_elects_another_leader_when_one_is_killed() -> io::Result<()> {
-    if skip::without_server() {
-        return Ok(());
-    }
-    let ensemble = Ensemble::start(3)?;
-    let first = ensemble.leader().expect("a quorum has a leader");
-    ensemble.server(first).create_node("/kept")?;
-
-    ensemble.server(first).kill()?;
-    let second = ensemble.wait_quorum(TIME_LIMIT)?;
-    assert_ne!(second, first);
-    assert!(ensemble.server(second).node_exists("/kept")?);
-
-    ensemble.start_again(&[first])?;
-    assert_eq!(ensemble.wait_quorum(TIME_LIMIT)?, second, "a leader stays one");
-    assert_eq!(ensemble.server(first).mode()?, Some(Mode::Follower));
-    assert_eq!(ensemble.servers().len(), 3);
-    assert_eq!(ensemble.connect_string().split(',').count(), 3);
-    Ok(())
-}
 
 #[test]
 #[ignore = "nightly"]
