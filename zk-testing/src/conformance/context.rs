@@ -265,6 +265,13 @@ impl TestContext {
         }
     }
 
+    /// Starts a [`test_server`](Self::test_server), and connects a client to it.
+    pub(super) async fn test_server_and_client(&self) -> (TestServer, Client) {
+        let server = self.test_server();
+        let client = self.connect(&server.connect_string()).await;
+        (server, client)
+    }
+
     /// Runs a future beside the scenario.
     pub fn spawn<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Spawned<T> {
         let (spawned, task) = Spawned::new(future);

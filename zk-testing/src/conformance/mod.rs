@@ -99,6 +99,6 @@ pub use crate::renamed::{Bend, Bent, Ground};
 
 use need::Need;
 use waiting::{
-    EVENT_TIMEOUT, child_names, error_code, in_time, is_connected, is_suspended, next_event, poll_once,
+    EVENT_TIMEOUT, child_names, error_code, follow_until, in_time, is_connected, is_suspended, next_event, poll_once,
     received_events, wait_for_resume, wait_for_state, wait_until,
 };

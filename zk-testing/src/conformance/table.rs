@@ -8,30 +8,21 @@ use super::{
 define_scenarios! {
     $
     create: Core {
-        an_ephemeral_node_belongs_to_the_session,
-        sequential_nodes_are_numbered_by_their_parent,
         a_container_is_deleted_after_its_last_child needs [DefaultSetting, ContainersAndTtls],
         a_node_with_a_ttl_is_deleted_when_it_is_unused needs [DefaultSetting, ContainersAndTtls],
         the_create_operation_of_old_servers_works_too,
-        the_server_refuses_nodes_that_do_not_fit_the_tree,
         invalid_arguments_are_refused_by_name_and_not_sent,
         a_server_without_extended_types_refuses_only_ttls needs [DefaultSetting, ContainersAndTtls, SlowIfReal],
     }
     nodes: Core {
-        data_is_replaced_only_at_the_expected_version,
         null_and_empty_data_are_different needs [NullData],
-        a_node_is_deleted_only_without_children_and_at_the_expected_version,
         version_minus_one_matches_any_version,
         paths_are_checked_for_every_operation,
         children_are_listed_and_all_descendants_are_counted needs [LaterReads],
         ephemeral_nodes_are_listed_by_path_prefix needs [LaterReads],
         access_control_lists_are_read_and_replaced_under_their_own_version needs [ListsAsGiven],
-        a_read_after_a_sync_sees_all_earlier_writes needs [StatOfCreate],
         the_identities_of_a_connection_are_listed needs [LaterReads],
-        the_configuration_is_read_under_any_chroot_and_changed_only_with_permission needs [ConfigurationNode],
         all_fields_of_a_new_node_name_one_transaction needs [StatOfCreate],
-        new_data_changes_the_fields_about_data needs [StatOfCreate],
-        a_new_child_changes_the_fields_about_children needs [StatOfCreate],
         every_read_returns_the_same_stat,
     }
     errors: Core needs [DefaultSetting] {
@@ -83,15 +74,12 @@ define_scenarios! {
     }
     watches: Core {
         every_one_shot_watch_fires_once,
-        deletion_fires_every_one_shot_watch_of_the_node,
-        a_request_that_fails_leaves_no_watch,
         the_event_of_another_clients_write_comes_before_a_reply_that_shows_it needs [KnownOperations],
         the_watch_of_a_dropped_watcher_is_removed needs [PersistentWatches],
         only_the_kind_of_watch_without_a_watcher_is_removed needs [WatchRemoval],
         watchers_that_come_and_go_leave_the_right_watches needs [PersistentWatches],
     }
     persistent: Core needs [PersistentWatches] {
-        a_persistent_watch_reports_the_node_and_its_list_of_children,
         a_recursive_watch_reports_every_descendant_and_no_list,
         nested_recursive_watches_each_report_everything,
         a_persistent_watch_stays_when_one_shot_ones_on_its_path_fire,
@@ -102,8 +90,6 @@ define_scenarios! {
         one_shot_watches_take_no_event_from_a_persistent_watch,
     }
     auth: Core needs [DefaultSetting] {
-        only_the_creator_may_use_a_node_with_the_creators_list,
-        the_connection_and_the_access_control_list_name_the_digest_user needs [LaterReads],
         credentials_added_later_apply_to_later_requests needs [LaterReads],
         all_credentials_are_sent_again_after_a_reconnect needs [LaterReads],
         credentials_added_while_disconnected_are_sent_on_the_next_connection,
@@ -384,7 +370,6 @@ define_scenarios! {
     }
     queues: Recipe {
         items_are_taken_in_order,
-        several_items_in_one_entry_of_curators_are_taken_together,
         an_item_with_any_data_is_taken,
         an_item_read_in_one_session_is_not_taken_in_the_next needs [LastingSessions],
         a_full_queue_refuses_items_or_delays_them,

@@ -110,6 +110,21 @@ pub(super) fn wait_until(is_met: impl Fn() -> bool) -> impl Future<Output = ()> 
     })
 }
 
+/// Follows the views of a recipe from `view` on, and returns the first that meets a condition.
+#[track_caller]
+pub(super) fn follow_until<V>(
+    mut view: V,
+    changed: impl AsyncFn(&V) -> V,
+    mut is_met: impl FnMut(&V) -> bool,
+) -> impl Future<Output = V> {
+    in_time(async move {
+        while !is_met(&view) {
+            view = changed(&view).await;
+        }
+        view
+    })
+}
+
 /// Returns the current names of a node's children, sorted. Returns none if the node is a container
 /// that the server has deleted.
 pub(super) async fn child_names(client: &Client, path: &str) -> Vec<String> {

@@ -244,8 +244,7 @@ pub async fn a_tree_is_followed_on_a_server_without_persistent_watches(context: 
 
 pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
     for count in [200, 2_000] {
-        let server = context.test_server();
-        let client = context.connect(&server.address().to_string()).await;
+        let (_server, client) = context.test_server_and_client().await;
         let parent = format!("/{count}");
         client.create(&parent, b"").await.unwrap();
         let paths: Vec<String> = (0..count).map(|number| format!("{parent}/{number}")).collect();
@@ -318,8 +317,7 @@ async fn create_tree(client: &Client) -> usize {
 
 /// CURATOR-690: with a counter of 16 bits, caches of larger trees were never complete.
 pub async fn more_nodes_than_16_bits_count_are_read_and_followed(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.address().to_string()).await;
+    let (_server, client) = context.test_server_and_client().await;
     let count = create_tree(&client).await;
     assert!(count > 1 << 16, "{count}");
     let session = client.session();

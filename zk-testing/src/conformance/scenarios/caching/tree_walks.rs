@@ -132,8 +132,7 @@ async fn create_wide_tree(client: &Client, nodes: usize, children: usize) -> usi
 }
 
 pub async fn a_walk_survives_lost_connections_and_sessions(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.address().to_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     let count = create_wide_tree(&client, 30, 100).await;
 
     for children_first in [false, true] {
@@ -158,8 +157,7 @@ pub async fn a_walk_survives_lost_connections_and_sessions(context: TestContext)
 }
 
 pub async fn requests_refused_by_a_busy_server_are_retried(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.address().to_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     let count = create_wide_tree(&client, 2, 3).await;
     for op in [OpCode::GetData, OpCode::GetChildren, OpCode::MultiRead] {
         server.throttle_request(op);

@@ -29,17 +29,17 @@ use crate::{
 };
 
 /// One watch of each kind on `/node`, and one on its absence on `/missing`.
-struct Watches {
+pub(crate) struct Watches {
     data: Watcher,
     exists: Watcher,
     absent: Watcher,
     list: Watcher,
-    persistent: Watcher,
-    tree: Watcher,
+    pub(crate) persistent: Watcher,
+    pub(crate) tree: Watcher,
 }
 
 impl Watches {
-    async fn set(client: &Client) -> Self {
+    pub(crate) async fn set(client: &Client) -> Self {
         Self {
             data: client.get_data("/node").watch().await.unwrap().2,
             exists: client.exists("/node").watch().await.unwrap().1,
@@ -48,6 +48,21 @@ impl Watches {
             persistent: client.add_watch("/kept", Persistent).await.unwrap(),
             tree: client.add_watch("/tree", PersistentRecursive).await.unwrap(),
         }
+    }
+
+    /// Changes each watched node, and waits for its event.
+    pub(crate) async fn assert_all_fire(&mut self, other: &Client) {
+        other.set_data("/node", b"").await.unwrap();
+        other.create("/node/child", b"").await.unwrap();
+        other.create("/missing", b"").await.unwrap();
+        other.set_data("/kept", b"").await.unwrap();
+        other.create("/tree/child", b"").await.unwrap();
+        assert_eq!(next_event(&mut self.data).await, (NodeDataChanged, "/node".to_string()));
+        assert_eq!(next_event(&mut self.exists).await, (NodeDataChanged, "/node".to_string()));
+        assert_eq!(next_event(&mut self.absent).await, (NodeCreated, "/missing".to_string()));
+        assert_eq!(next_event(&mut self.list).await, (NodeChildrenChanged, "/node".to_string()));
+        assert_eq!(next_event(&mut self.persistent).await, (NodeDataChanged, "/kept".to_string()));
+        assert_eq!(next_event(&mut self.tree).await, (NodeCreated, "/tree/child".to_string()));
     }
 }
 
@@ -72,17 +87,7 @@ pub async fn watches_are_set_again_and_stay_silent_without_missed_changes(contex
     assert_eq!(received_events(&mut watches.persistent), [(Resync, "/kept".to_string())]);
     assert_eq!(received_events(&mut watches.tree), [(Resync, "/tree".to_string())]);
 
-    other.set_data("/node", b"").await.unwrap();
-    other.create("/node/child", b"").await.unwrap();
-    other.create("/missing", b"").await.unwrap();
-    other.set_data("/kept", b"").await.unwrap();
-    other.create("/tree/child", b"").await.unwrap();
-    assert_eq!(next_event(&mut watches.data).await, (NodeDataChanged, "/node".to_string()));
-    assert_eq!(next_event(&mut watches.exists).await, (NodeDataChanged, "/node".to_string()));
-    assert_eq!(next_event(&mut watches.absent).await, (NodeCreated, "/missing".to_string()));
-    assert_eq!(next_event(&mut watches.list).await, (NodeChildrenChanged, "/node".to_string()));
-    assert_eq!(next_event(&mut watches.persistent).await, (NodeDataChanged, "/kept".to_string()));
-    assert_eq!(next_event(&mut watches.tree).await, (NodeCreated, "/tree/child".to_string()));
+    watches.assert_all_fire(&other).await;
 }
 
 pub async fn missed_changes_are_reported_after_a_reconnect(context: TestContext) {
@@ -262,8 +267,7 @@ pub async fn a_session_survives_repeated_cuts(context: TestContext) {
 }
 
 pub async fn the_next_reply_reveals_a_lost_one_and_the_connection_is_closed(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.connect_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     let session = client.session();
     let mut states = client.states();
 
@@ -280,8 +284,7 @@ pub async fn the_next_reply_reveals_a_lost_one_and_the_connection_is_closed(cont
 }
 
 pub async fn a_session_continues_under_a_new_leader(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.connect_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     let (_, before) = client.create("/before", b"").ephemeral().await.unwrap();
     let mut states = client.states();
 

@@ -18,8 +18,7 @@ async fn create_near_last_number(server: &TestServer, client: &Client, path: &st
 }
 
 pub async fn a_holder_learns_how_many_numbers_are_left(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.connect_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     let lock = Lock::new(&client, "/lock").unwrap();
     let held = in_time(lock.acquire()).await.unwrap();
     assert_eq!(held.remaining_sequence(), i32::MAX.unsigned_abs());
@@ -45,8 +44,7 @@ pub async fn a_holder_learns_how_many_numbers_are_left(context: TestContext) {
 }
 
 pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.connect_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     create_near_last_number(&server, &client, "/lock", 1).await;
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut held = in_time(lock.acquire()).await.unwrap();
@@ -79,8 +77,7 @@ pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestC
 }
 
 pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.connect_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     create_near_last_number(&server, &client, "/lock", 0).await;
     let lock = RwLock::new(&client, "/lock").unwrap();
     let writer = in_time(lock.write()).await.unwrap();
@@ -101,8 +98,7 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
 }
 
 pub async fn only_a_queue_with_its_own_names_works_without_numbers(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.connect_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     create_near_last_number(&server, &client, "/ceiling", 0).await;
     let queue = Queue::new(&client, "/ceiling").unwrap();
     let simple = queue.clone().layout(QueueLayout::Simple);

@@ -21,7 +21,7 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, error_code, in_time, poll_once};
+use crate::conformance::{TestContext, error_code, follow_until, in_time, poll_once};
 
 fn stand(client: &Client, path: &str, id: &str) -> Candidate {
     LeaderLatch::new(client, path).unwrap().data(id.as_bytes()).campaign()
@@ -42,11 +42,7 @@ async fn wait_for_candidates(latch: &LeaderLatch, count: usize) -> Vec<String> {
 }
 
 async fn wait_until_observed(observation: &Observation, is_it: impl Fn(&Observed) -> bool) -> Observed {
-    let mut now = observation.now();
-    while !is_it(&now) {
-        now = in_time(observation.changed(&now)).await;
-    }
-    now
+    follow_until(observation.now(), async |now| observation.changed(now).await, is_it).await
 }
 
 async fn wait_for_leader(observation: &Observation, id: &str) {

@@ -2,31 +2,25 @@
 
 use std::time::Duration;
 
-use zk_proto::{
-    code::AddWatchMode::{Persistent, PersistentRecursive},
-    session::{
-        DisconnectReason, State,
-        WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, Resync},
-    },
+use zk_proto::session::{
+    DisconnectReason, State,
+    WatchedEventKind::{NodeCreated, Resync},
 };
 
 use crate::conformance::{
-    TestContext, in_time, is_connected, is_suspended, next_event, received_events, wait_for_state, wait_until,
+    TestContext, in_time, is_connected, is_suspended, next_event, received_events, scenarios::reconnect::Watches,
+    wait_for_state, wait_until,
 };
 
 pub async fn a_session_with_its_watches_survives_a_restarted_server(context: TestContext) {
     let server = context.server();
     let client = context.connect(&server.connect_string()).await;
     let session = client.session();
-    for path in ["/data", "/list", "/kept", "/tree"] {
+    for path in ["/node", "/kept", "/tree"] {
         client.create(path, b"").await.unwrap();
     }
     let (_, stat) = client.create("/own", b"").ephemeral().await.unwrap();
-    let (_, _, mut data) = client.get_data("/data").watch().await.unwrap();
-    let (_, mut absent) = client.exists("/absent").watch().await.unwrap();
-    let (_, _, mut list) = client.get_children("/list").watch().await.unwrap();
-    let mut persistent = client.add_watch("/kept", Persistent).await.unwrap();
-    let mut tree = client.add_watch("/tree", PersistentRecursive).await.unwrap();
+    let mut watches = Watches::set(&client).await;
 
     for _ in 0..2 {
         let mut states = client.states();
@@ -40,19 +34,10 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
     assert_eq!(client.session(), session);
     assert_eq!(client.exists("/own").await.unwrap(), Some(stat));
     assert_eq!(client.get_ephemerals("/").await.unwrap(), ["/own"]);
-    assert_eq!(next_event(&mut persistent).await, (Resync, "/kept".to_string()));
-    assert_eq!(next_event(&mut tree).await, (Resync, "/tree".to_string()));
+    assert_eq!(next_event(&mut watches.persistent).await, (Resync, "/kept".to_string()));
+    assert_eq!(next_event(&mut watches.tree).await, (Resync, "/tree".to_string()));
     let other = context.connect(&server.connect_string()).await;
-    other.set_data("/data", b"").await.unwrap();
-    other.create("/absent", b"").await.unwrap();
-    other.create("/list/child", b"").await.unwrap();
-    other.set_data("/kept", b"").await.unwrap();
-    other.create("/tree/child", b"").await.unwrap();
-    assert_eq!(next_event(&mut data).await, (NodeDataChanged, "/data".to_string()));
-    assert_eq!(next_event(&mut absent).await, (NodeCreated, "/absent".to_string()));
-    assert_eq!(next_event(&mut list).await, (NodeChildrenChanged, "/list".to_string()));
-    assert_eq!(next_event(&mut persistent).await, (NodeDataChanged, "/kept".to_string()));
-    assert_eq!(next_event(&mut tree).await, (NodeCreated, "/tree/child".to_string()));
+    watches.assert_all_fire(&other).await;
 }
 
 pub async fn a_paused_server_is_noticed_and_its_session_continues(context: TestContext) {

@@ -117,8 +117,7 @@ pub async fn the_search_for_a_writable_server_finds_it_beside_the_present_one(co
 }
 
 pub async fn a_server_cut_off_from_its_quorum_serves_readers_only(context: TestContext) {
-    let server = context.test_server();
-    let writer = context.connect(&server.connect_string()).await;
+    let (server, writer) = context.test_server_and_client().await;
     writer.create("/node", b"data").await.unwrap();
     let mut states = writer.states();
     server.set_read_only(Some(ReadOnly::LocalSessions));

@@ -13,7 +13,7 @@ use zk_proto::{
 };
 
 use crate::{
-    conformance::{TestContext, child_names, in_time, next_event, pause, received_events},
+    conformance::{TestContext, child_names, follow_until, in_time, next_event, pause, received_events},
     ensemble::Direction,
 };
 
@@ -24,14 +24,7 @@ async fn wait_until_present(kept: &Kept) -> Presence {
 
 /// Waits until the state meets a condition.
 async fn wait_for_kept_state(kept: &Kept, is_met: impl Fn(&KeptState) -> bool) -> KeptState {
-    in_time(async {
-        let mut state = kept.state();
-        while !is_met(&state) {
-            state = kept.changed(&state).await;
-        }
-        state
-    })
-    .await
+    follow_until(kept.state(), async |state| kept.changed(state).await, is_met).await
 }
 
 /// Waits until the node was created again.

@@ -10,7 +10,7 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, in_time, poll_once};
+use crate::conformance::{TestContext, follow_until, in_time, poll_once};
 
 const PATH: &str = "/shared";
 const FIVE: [&str; 5] = ["p0", "p1", "p2", "p3", "p4"];
@@ -25,14 +25,7 @@ fn join(client: &Client, id: &str) -> Share {
 
 /// Waits until a share meets a condition.
 async fn wait_for_share(share: &Share, is_met: impl Fn(&ShareState) -> bool) -> ShareState {
-    in_time(async {
-        let mut state = share.state();
-        while !is_met(&state) {
-            state = share.changed(&state).await.unwrap();
-        }
-        state
-    })
-    .await
+    follow_until(share.state(), async |state| share.changed(state).await.unwrap(), is_met).await
 }
 
 async fn wait_for_members(share: &Share, ids: &[&str]) {

@@ -24,18 +24,12 @@ use zk_proto::{
     request::Op,
 };
 
-use crate::conformance::{TestContext, in_time, wait_until};
+use crate::conformance::{TestContext, follow_until, in_time, wait_until};
 
 /// Waits until the view meets a condition.
 async fn wait_for_view(directory: &ServiceDirectory, is_met: impl Fn(&ServiceView) -> bool) -> ServiceView {
-    in_time(async {
-        let mut view = directory.synced().await.unwrap();
-        while !is_met(&view) {
-            view = directory.changed(&view).await.unwrap();
-        }
-        view
-    })
-    .await
+    let synced = in_time(directory.synced()).await.unwrap();
+    follow_until(synced, async |view| directory.changed(view).await.unwrap(), is_met).await
 }
 
 async fn registered(registration: &ServiceRegistration) -> String {
@@ -218,13 +212,8 @@ pub async fn registering_waits_for_an_id_that_another_client_uses(context: TestC
     registered(&first).await;
     let second = Discovery::new(&other, "/base").unwrap().register(&instance("id1").port(81)).unwrap();
     let owner = client.session().unwrap();
-    in_time(async {
-        let mut state = second.state();
-        while state != (KeptState::Blocked { owner }) {
-            state = second.changed(&state).await;
-        }
-    })
-    .await;
+    let is_blocked = |state: &KeptState| *state == KeptState::Blocked { owner };
+    follow_until(second.state(), async |state| second.changed(state).await, is_blocked).await;
 
     drop(first);
 

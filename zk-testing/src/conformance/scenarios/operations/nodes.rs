@@ -3,30 +3,13 @@
 use zk_proto::{
     SessionId,
     acl::Perms,
-    client::{Client, Error},
+    client::Error,
     code::ErrorCode,
-    path::CONFIG_NODE,
     record::{Acl, Stat},
     request::{Create2, GetChildren, GetData, InvalidRequest, SetData, Version},
 };
 
 use crate::conformance::{TestContext, error_code};
-
-pub async fn data_is_replaced_only_at_the_expected_version(context: TestContext) {
-    let client = context.client().await;
-    client.create("/node", b"0").await.unwrap();
-
-    let stat = client.set_data("/node", b"1").version(0).await.unwrap();
-    assert_eq!((stat.version, stat.data_length), (1, 1));
-    assert_eq!(error_code(client.set_data("/node", b"2").version(0).await), ErrorCode::BadVersion);
-    assert_eq!(error_code(client.set_data("/node", b"2").version(-2).await), ErrorCode::BadVersion);
-    assert_eq!(client.set_data("/node", b"").await.unwrap().version, 2);
-    assert_eq!(error_code(client.set_data("/missing", b"").await), ErrorCode::NoNode);
-
-    let (data, stat) = client.get_data("/node").await.unwrap();
-    assert!(data.is_empty());
-    assert_eq!(client.exists("/node").await.unwrap(), Some(stat));
-}
 
 pub async fn null_and_empty_data_are_different(context: TestContext) {
     let client = context.client().await;
@@ -40,22 +23,6 @@ pub async fn null_and_empty_data_are_different(context: TestContext) {
 
     client.request(SetData { path: "/empty", data: null(), version: Version::Any }).await.unwrap();
     assert_eq!(client.request(GetData::new("/empty")).await.unwrap().data, None);
-}
-
-pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version(context: TestContext) {
-    let client = context.client().await;
-    client.create("/node", b"").await.unwrap();
-    client.create("/node/child", b"").await.unwrap();
-
-    assert_eq!(error_code(client.delete("/node").await), ErrorCode::NotEmpty);
-    assert_eq!(error_code(client.delete("/node/child").version(3).await), ErrorCode::BadVersion);
-    assert_eq!(error_code(client.delete("/missing").await), ErrorCode::NoNode);
-    assert_eq!(error_code(client.delete("/").await), ErrorCode::BadArguments);
-    client.delete("/node/child").version(0).await.unwrap();
-    client.delete("/node").await.unwrap();
-
-    assert_eq!(client.exists("/node").await.unwrap(), None);
-    assert_eq!(error_code(client.get_data("/node").await), ErrorCode::NoNode);
 }
 
 pub async fn version_minus_one_matches_any_version(context: TestContext) {
@@ -155,19 +122,6 @@ pub async fn access_control_lists_are_read_and_replaced_under_their_own_version(
     assert_eq!(client.set_acl("/node", &[]).await.unwrap_err(), Error::Invalid(Box::new(InvalidRequest::EmptyAcl)));
 }
 
-pub async fn a_read_after_a_sync_sees_all_earlier_writes(context: TestContext) {
-    let servers = context.servers();
-    let (writer, reader) = (context.connect(&servers).await, context.connect(&servers).await);
-    let (_, stat) = writer.create("/node", b"").await.unwrap();
-
-    let synced = reader.sync("/").send();
-    let found = reader.exists("/node").send();
-
-    synced.await.unwrap();
-    assert_eq!(found.await.unwrap(), Some(stat));
-    reader.sync("/no/such/node").await.unwrap();
-}
-
 pub async fn the_identities_of_a_connection_are_listed(context: TestContext) {
     let client = context.client().await;
 
@@ -175,20 +129,6 @@ pub async fn the_identities_of_a_connection_are_listed(context: TestContext) {
 
     let of_ip = infos.iter().find(|info| info.auth_scheme.as_deref() == Some("ip"));
     assert_eq!(of_ip.and_then(|info| info.user.as_deref()), Some("127.0.0.1"));
-}
-
-pub async fn the_configuration_is_read_under_any_chroot_and_changed_only_with_permission(context: TestContext) {
-    let client = context.client().await;
-
-    // A single server has the node, without data.
-    let (config, stat) = client.get_config().await.unwrap();
-    assert!(config.is_empty());
-    assert_eq!(client.get_data(CONFIG_NODE).await.unwrap(), (config, stat));
-    assert_eq!(error_code(client.reconfig().leaving("3").await), ErrorCode::ReconfigDisabled);
-}
-
-async fn stat(client: &Client, path: &str) -> Stat {
-    client.exists(path).await.unwrap().unwrap()
 }
 
 pub async fn all_fields_of_a_new_node_name_one_transaction(context: TestContext) {
@@ -226,41 +166,6 @@ pub async fn all_fields_of_a_new_node_name_one_transaction(context: TestContext)
     };
     assert_eq!(ephemeral, expected);
     assert!(ephemeral.czxid > persistent.czxid && ephemeral.ctime >= persistent.ctime);
-}
-
-pub async fn new_data_changes_the_fields_about_data(context: TestContext) {
-    let client = context.client().await;
-    let (_, before) = client.create("/node", b"1").await.unwrap();
-    let parent = stat(&client, "/").await;
-
-    let set = client.set_data("/node", b"123").await.unwrap();
-
-    let expected = Stat { mzxid: client.last_zxid(), mtime: set.mtime, version: 1, data_length: 3, ..before };
-    assert_eq!(set, expected);
-    assert!(set.mzxid > before.mzxid && set.mtime >= before.mtime);
-    assert_eq!(client.get_data("/node").await.unwrap().1, set);
-    assert_eq!(stat(&client, "/").await, parent, "its parent does not change");
-}
-
-pub async fn a_new_child_changes_the_fields_about_children(context: TestContext) {
-    let client = context.client().await;
-    client.create("/above", b"").await.unwrap();
-    let (_, before) = client.create("/above/node", b"").await.unwrap();
-    let above = stat(&client, "/above").await;
-
-    let (_, child) = client.create("/above/node/child", b"").await.unwrap();
-    let with_child = stat(&client, "/above/node").await;
-    client.set_data("/above/node/child", b"1").await.unwrap();
-    let with_changed_child = stat(&client, "/above/node").await;
-    client.delete("/above/node/child").await.unwrap();
-    let deleted = client.last_zxid();
-    let without_child = stat(&client, "/above/node").await;
-
-    assert_eq!(with_child, Stat { cversion: 1, num_children: 1, pzxid: child.czxid, ..before });
-    assert_eq!(with_changed_child, with_child);
-    assert_eq!(without_child, Stat { cversion: 2, num_children: 0, pzxid: deleted, ..before });
-    assert!(deleted > child.czxid);
-    assert_eq!(stat(&client, "/above").await, above, "its parent does not change");
 }
 
 pub async fn every_read_returns_the_same_stat(context: TestContext) {

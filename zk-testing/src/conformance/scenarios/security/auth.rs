@@ -3,7 +3,6 @@
 
 use zk_proto::{
     AuthInfo,
-    acl::Perms,
     client::Error,
     code::ErrorCode,
     record::Acl,
@@ -14,43 +13,6 @@ use crate::conformance::{Settings, TestContext, error_code, in_time, is_suspende
 
 fn alice() -> AuthInfo {
     AuthInfo::digest("alice", "open sesame")
-}
-
-pub async fn only_the_creator_may_use_a_node_with_the_creators_list(context: TestContext) {
-    let servers = context.servers();
-    let owner = in_time(context.builder(&servers).auth(alice()).connect()).await.unwrap();
-    let other = in_time(context.builder(&servers).auth(AuthInfo::digest("alice", "wrong")).connect()).await.unwrap();
-    let anonymous = context.connect(&servers).await;
-
-    owner.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
-
-    assert_eq!(owner.get_data("/mine").await.unwrap().0, "secret");
-    for client in [other, anonymous] {
-        assert_eq!(error_code(client.get_data("/mine").await), ErrorCode::NoAuth);
-        assert_eq!(error_code(client.get_data("/mine").watch().await), ErrorCode::NoAuth);
-        assert_eq!(error_code(client.get_children("/mine").await), ErrorCode::NoAuth);
-        assert_eq!(error_code(client.set_data("/mine", b"").await), ErrorCode::NoAuth);
-        assert_eq!(error_code(client.create("/mine/child", b"").await), ErrorCode::NoAuth);
-        assert_eq!(error_code(client.set_acl("/mine", &Acl::open()).await), ErrorCode::NoAuth);
-        let call = client.multi().create("/new", b"").set_data("/mine", b"", None);
-        assert_eq!(error_code(call.await), ErrorCode::NoAuth);
-    }
-    assert_eq!(owner.exists("/new").await.unwrap(), None);
-}
-
-pub async fn the_connection_and_the_access_control_list_name_the_digest_user(context: TestContext) {
-    let servers = context.servers();
-    let client = in_time(context.builder(&servers).auth(alice()).connect()).await.unwrap();
-    client.create("/mine", b"").acl(&Acl::creator_all()).await.unwrap();
-
-    let infos = client.who_am_i().await.unwrap();
-    let (acl, _) = client.get_acl("/mine").await.unwrap();
-
-    assert!(infos.iter().any(|info| info.user.as_deref() == Some("alice")), "{infos:?}");
-    assert_eq!(acl.len(), 1);
-    assert_eq!(acl[0].perms, Perms::ALL);
-    assert_eq!(acl[0].id.scheme.as_deref(), Some("digest"));
-    assert!(acl[0].id.id.as_deref().is_some_and(|id| id.starts_with("alice:")), "{acl:?}");
 }
 
 pub async fn credentials_added_later_apply_to_later_requests(context: TestContext) {

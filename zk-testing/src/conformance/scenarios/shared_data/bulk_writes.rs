@@ -83,8 +83,7 @@ pub async fn an_operation_that_fails_fails_alone(context: TestContext) {
 
 pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
     const NODES: u64 = 2_000;
-    let server = context.test_server();
-    let client = context.connect(&server.address().to_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     client.create("/few", b"").await.unwrap();
     for number in [0, 300, 999] {
         client.create(&format!("/few/{number}"), b"old").await.unwrap();
@@ -105,8 +104,7 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
 
 pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestContext) {
     const LIMIT: Duration = Duration::from_millis(500);
-    let server = context.test_server();
-    let client = context.connect(&server.address().to_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     server.delay_replies(LIMIT * 5 / 4);
 
     let ops = (0..1_500).map(|number| Op::create(format!("/{number}"), b""));
@@ -123,8 +121,7 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
 }
 
 pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.connect_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     for id in 0..30 {
         client.add_auth(AuthInfo::digest(&format!("{id:0200}"), "password")).await.unwrap();
     }
@@ -160,8 +157,7 @@ pub async fn writes_go_singly_after_a_transaction_has_cost_the_connection(contex
 }
 
 pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext) {
-    let server = context.test_server();
-    let client = context.connect(&server.connect_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     server.throttle_request(OpCode::Multi);
     let written = write(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
@@ -182,8 +178,7 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
 }
 
 pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them(context: TestContext) {
-    let server = context.test_server();
-    let root = context.connect(&server.connect_string()).await;
+    let (server, root) = context.test_server_and_client().await;
     root.create("/app", b"").await.unwrap();
     let client = root.chroot("/app").unwrap();
     let counted = || client.metrics().ephemeral_bytes;

@@ -9,7 +9,7 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, child_names, in_time, losing_replies, wait_until};
+use crate::conformance::{TestContext, child_names, follow_until, in_time, losing_replies, wait_until};
 
 type Strings = SharedMap<Utf8>;
 type View = SharedMapView<String>;
@@ -19,15 +19,8 @@ fn map(client: &Client, path: &str) -> Strings {
 }
 
 /// Waits until the map shows a view that meets a condition.
-async fn wait_for_view(map: &Strings, mut is_it: impl FnMut(&View) -> bool) -> View {
-    in_time(async {
-        let mut seen = map.current();
-        while !is_it(&seen) {
-            seen = map.changed(&seen).await.unwrap();
-        }
-        seen
-    })
-    .await
+async fn wait_for_view(map: &Strings, is_it: impl FnMut(&View) -> bool) -> View {
+    follow_until(map.current(), async |seen| map.changed(seen).await.unwrap(), is_it).await
 }
 
 /// Waits until the map shows these entries, and is not stale.

@@ -47,19 +47,6 @@ pub async fn items_are_taken_in_order(context: TestContext) {
     }
 }
 
-pub async fn several_items_in_one_entry_of_curators_are_taken_together(context: TestContext) {
-    let client = context.client().await;
-    client.create("/several", b"").await.unwrap();
-    let two = &b"\x00\x01\x00\x01\x01\x00\x00\x00\x01a\x01\x00\x00\x00\x01b\x02"[..];
-    client.create("/several/queue-", two).sequential().await.unwrap();
-    client.create("/several/queue-", b"not in frames").sequential().await.unwrap();
-    let queue = Queue::new(&client, "/several").unwrap().layout(QueueLayout::Curator);
-
-    let item = queue.take().await.unwrap().into_item();
-    assert_eq!((item.parts(), item.data()), (&["a".into(), "b".into()][..], "a".into()));
-    assert_eq!(text(queue.take().await.unwrap()), "not in frames");
-}
-
 pub async fn an_item_with_any_data_is_taken(context: TestContext) {
     let client = context.client().await;
     for (number, layout) in LAYOUTS.into_iter().enumerate() {

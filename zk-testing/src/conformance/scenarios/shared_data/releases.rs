@@ -7,21 +7,14 @@ use zk_proto::{
     recipes::{ConfigReleases, FollowedRelease, Outcome, RawSettings, Reason, ReleaseCodec, ReleaseView, Settings},
 };
 
-use crate::conformance::{TestContext, in_time, losing_replies, wait_until};
+use crate::conformance::{TestContext, follow_until, in_time, losing_replies, wait_until};
 
 /// Waits until a condition holds for the shown release.
 async fn wait_for_release<T: Send + Sync + 'static>(
     followed: &FollowedRelease<T>,
-    mut is_it: impl FnMut(&ReleaseView<T>) -> bool,
+    is_it: impl FnMut(&ReleaseView<T>) -> bool,
 ) -> ReleaseView<T> {
-    in_time(async {
-        let mut seen = followed.current();
-        while !is_it(&seen) {
-            seen = followed.changed(&seen).await.unwrap();
-        }
-        seen
-    })
-    .await
+    follow_until(followed.current(), async |seen| followed.changed(seen).await.unwrap(), is_it).await
 }
 
 fn raw(client: &Client, path: &str) -> ConfigReleases<RawSettings> {

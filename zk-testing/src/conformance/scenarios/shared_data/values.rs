@@ -5,21 +5,14 @@ use zk_proto::{
     recipes::{Count, Outcome, Raw, Reason, SharedCount, SharedValue, SharedView, Utf8, ValueCodec},
 };
 
-use crate::conformance::{TestContext, in_time, losing_replies, wait_until};
+use crate::conformance::{TestContext, follow_until, in_time, losing_replies, wait_until};
 
 /// Waits until a value is shown that meets a condition.
 async fn wait_for_value<C: ValueCodec>(
     shared: &SharedValue<C>,
-    mut is_it: impl FnMut(&SharedView<C::Value>) -> bool,
+    is_it: impl FnMut(&SharedView<C::Value>) -> bool,
 ) -> SharedView<C::Value> {
-    in_time(async {
-        let mut seen = shared.current();
-        while !is_it(&seen) {
-            seen = shared.changed(&seen).await.unwrap();
-        }
-        seen
-    })
-    .await
+    follow_until(shared.current(), async |seen| shared.changed(seen).await.unwrap(), is_it).await
 }
 
 fn has_value<T: PartialEq>(value: T) -> impl FnMut(&SharedView<T>) -> bool {

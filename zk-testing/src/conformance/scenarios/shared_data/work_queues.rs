@@ -234,8 +234,7 @@ pub async fn writes_of_a_worker_are_refused_when_its_claim_is_lost(context: Test
 
 pub async fn removing_by_id_does_not_list_a_long_queue_each_time(context: TestContext) {
     const ENTRIES: usize = 500;
-    let server = context.test_server();
-    let client = context.connect(&server.address().to_string()).await;
+    let (server, client) = context.test_server_and_client().await;
     let queue = IdQueue::new(&client, "/long").unwrap();
     for number in 0..ENTRIES {
         assert_eq!(in_time(queue.put(&number.to_string(), b"")).await.unwrap(), Put::Done);

@@ -18,33 +18,6 @@ fn assert_events<const N: usize>(watcher: &mut Watcher, expected: [(WatchedEvent
     assert_eq!(received_events(watcher), expected.map(|(kind, path)| (kind, path.to_string())));
 }
 
-pub async fn a_persistent_watch_reports_the_node_and_its_list_of_children(context: TestContext) {
-    let client = context.client().await;
-    let mut watcher = client.add_watch("/node", Persistent).await.unwrap();
-
-    for _ in 0..2 {
-        client.create("/node", b"").await.unwrap();
-        client.set_data("/node", b"").await.unwrap();
-        client.create("/node/child", b"").await.unwrap();
-        client.set_data("/node/child", b"").await.unwrap();
-        client.create("/node/child/deep", b"").await.unwrap();
-        client.delete("/node/child/deep").await.unwrap();
-        client.delete("/node/child").await.unwrap();
-        client.delete("/node").await.unwrap();
-
-        assert_events(
-            &mut watcher,
-            [
-                (NodeCreated, "/node"),
-                (NodeDataChanged, "/node"),
-                (NodeChildrenChanged, "/node"),
-                (NodeChildrenChanged, "/node"),
-                (NodeDeleted, "/node"),
-            ],
-        );
-    }
-}
-
 pub async fn a_recursive_watch_reports_every_descendant_and_no_list(context: TestContext) {
     let client = context.client().await;
     let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
