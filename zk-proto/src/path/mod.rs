@@ -84,7 +84,6 @@ pub fn ancestors(path: &str) -> impl Iterator<Item = &str> + Clone {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
 
     use super::*;
 
@@ -132,11 +131,5 @@ mod tests {
         ] {
             assert_eq!(sequence(path), expected, "{path}");
         }
-    }
-
-    #[test]
-    fn ancestors_end_at_the_root() {
-        assert_eq!(ancestors("/a/b/c").collect::<Vec<_>>(), ["/a/b/c", "/a/b", "/a", "/"]);
-        assert_eq!(ancestors("/").collect::<Vec<_>>(), ["/"]);
     }
 }

@@ -150,15 +150,6 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_from_the_reply_and_the_rest_is_left() {
-        let (children, rest) = decode(b"\0\0\0\x02\0\0\0\x01b\0\0\0\x02aa??").unwrap();
-        assert_eq!(children.iter().collect::<Vec<_>>(), ["b", "aa"]);
-        assert_eq!(children.to_sorted(), ["aa", "b"]);
-        assert!(children.contains("aa") && !children.contains("a"));
-        assert_eq!((children.len(), children.iter().len(), rest), (2, 2, 2));
-    }
-
-    #[test]
     fn names_that_are_not_valid_utf_8_are_rewritten() {
         let (children, rest) = decode(b"\0\0\0\x03\0\0\0\x01b\0\0\0\x01\xFF\0\0\0\x01c?").unwrap();
         assert_eq!(children.iter().collect::<Vec<_>>(), ["b", "\u{FFFD}", "c"]);

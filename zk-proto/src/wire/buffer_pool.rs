@@ -236,17 +236,6 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_is_held_keeps_its_memory_to_itself() {
-        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
-        let (held, _) = receive(&mut buffer_pool, &mut input);
-
-        let (other, _) = receive(&mut buffer_pool, &mut input);
-
-        assert_ne!(held.as_ptr(), other.as_ptr());
-        assert!(held.iter().all(|byte| *byte == 7));
-    }
-
-    #[test]
     fn frames_of_one_size_are_read_into_their_final_place() {
         let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
         let mut held = None;

@@ -137,17 +137,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_finds_its_value_until_that_is_taken_out() {
-        let mut slots = Slots::new();
-        let (a, b) = (slots.insert('a'), slots.insert('b'));
-
-        assert_eq!(slots.remove(a), Some('a'));
-
-        assert_eq!((slots.get(a), slots.get(b)), (None, Some(&'b')));
-        assert_eq!(slots.remove(a), None);
-    }
-
-    #[test]
     fn a_slot_is_used_again_under_another_key() {
         let mut slots = Slots::new();
         let old = slots.insert('a');

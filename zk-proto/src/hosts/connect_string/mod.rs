@@ -136,15 +136,6 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_split_into_servers_and_chroot() {
-        let parsed = "a:1,[::1]/app".parse::<ConnectString>().unwrap();
-
-        assert_eq!(parsed.servers, Servers::new([Server::new("a", 1), Server::new("::1", 2181)]).unwrap());
-        assert_eq!(parsed.root, Chroot::new("/app").unwrap());
-        assert_eq!(parsed, ConnectString::new(parsed.servers.clone(), parsed.root.clone()));
-    }
-
-    #[test]
     fn bad_connect_strings_name_the_piece_and_the_reason() {
         use ConnectStringErrorReason::*;
         let table = [

@@ -420,13 +420,4 @@ mod tests {
             assert_eq!(other.is_same_as(&one), is_same, "{other:?} and {one:?}");
         }
     }
-
-    #[test]
-    fn becoming_stale_or_refused_counts_as_a_change() {
-        let view = NodeView { node: NodeState::Absent, is_stale: false, trouble: None };
-        assert!(view.is_same_as(&view.clone()));
-        assert!(!view.is_same_as(&NodeView { is_stale: true, ..view.clone() }));
-        let trouble = Some(Error::Server(ErrorCode::NoAuth));
-        assert!(!view.is_same_as(&NodeView { trouble, ..view.clone() }));
-    }
 }

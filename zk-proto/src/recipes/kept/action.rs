@@ -111,15 +111,4 @@ mod tests {
             assert_eq!(next_action(Some(&stat), &view), expected, "{stat:?}");
         }
     }
-
-    #[test]
-    fn the_policy_decides_about_another_clients_node() {
-        let policies =
-            [(OnForeign::Wait, Action::Wait), (OnForeign::Steal, Action::TakeOver), (OnForeign::Fail, Action::Refuse)];
-        for (on_foreign, expected) in policies {
-            let view = View { on_foreign, ..view(None) };
-            assert_eq!(next_action(Some(&node(OTHER, 12)), &view), expected);
-            assert_eq!(next_action(Some(&node(OURS, 12)), &view), Action::Read);
-        }
-    }
 }

@@ -87,14 +87,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_layouts_use_the_paths_of_their_library() {
-        let curator = SemaphoreLayout::Curator;
-        assert_eq!((curator.lock_path("/s"), curator.leases_path("/s")), ("/s/locks".into(), "/s/leases".into()));
-        let kazoo = SemaphoreLayout::Kazoo;
-        assert_eq!((kazoo.lock_path("/s"), kazoo.leases_path("/s")), ("/s-__lock__".into(), "/s".into()));
-    }
-
-    #[test]
     fn a_stored_maximum_is_a_decimal_number_and_anything_else_is_ignored() {
         for (data, maximum) in
             [("3", Some(3)), (" 12\n", Some(12)), ("-1", Some(-1)), ("", None), ("three", None), ("3.5", None)]

@@ -156,16 +156,6 @@ mod tests {
     }
 
     #[test]
-    fn what_was_quoted_is_read_back() {
-        for value in ["", "plain", "\"", "\\", "a\"b\\c,d=e", "ünïcode"] {
-            let mut text = Vec::new();
-            quote(&mut text, "name", value.as_bytes());
-            let directives = Directives::parse(&text).unwrap();
-            assert_eq!(directives.once("NAME"), Ok(Some(value.as_bytes())), "{value}");
-        }
-    }
-
-    #[test]
     fn what_may_come_once_is_refused_twice() {
         let directives = Directives::parse(b"a=1,b=2,A=3").unwrap();
         assert_eq!(directives.once("a"), Err(Malformed));

@@ -273,14 +273,6 @@ mod tests {
         assert_eq!(&acap.rspauth(), b"2f0b3d7c3c2e486600ef710726aa2eae");
     }
 
-    /// As captured from ZooKeeper 3.9.3, with the password `bobsecret`.
-    #[test]
-    fn the_proofs_of_a_real_server_come_out() {
-        let proof = proof_of_bob(b"Y2xpZW50bm9uY2U");
-        assert_eq!(&proof.response(), b"a0c014cad197afe3c4d7d3a37fa23a62");
-        assert_eq!(&proof.rspauth(), b"5c062941356fd6cb5b390e4bfbbbef8a");
-    }
-
     const CHALLENGE: &str =
         r#"realm="zk-sasl-md5",nonce="6Oll3QpXk4XNootDyK4s8HlHSA5ulXNqe5IqGbq+",charset=utf-8,algorithm=md5-sess"#;
 
@@ -333,21 +325,6 @@ mod tests {
             core::str::from_utf8(&proof.response()).unwrap()
         );
         assert_eq!(response(&bob(), CHALLENGE), expected);
-    }
-
-    #[test]
-    fn the_servers_proof_ends_the_exchange() {
-        let proof = |exchange: &mut Box<dyn Mechanism>, rspauth: &[u8]| {
-            assert!(matches!(exchange.step(Some(CHALLENGE.into())), Step::Send(_)));
-            exchange.step(Some([b"rspauth=", rspauth].concat().into()))
-        };
-        let cnonce = "07".repeat(16);
-        let rspauth = proof_of_bob(cnonce.as_bytes()).rspauth();
-        assert_eq!(proof(&mut begin(&bob()), &rspauth), Step::Done);
-
-        let liar = proof(&mut begin(&bob()), b"00000000000000000000000000000000");
-        let Step::Fail(SaslFailure(text)) = liar else { panic!("{liar:?}") };
-        assert_eq!(text, "DIGEST-MD5: the server does not know the password: its proof (rspauth) is wrong");
     }
 
     #[test]

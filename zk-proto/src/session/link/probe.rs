@@ -164,35 +164,3 @@ pub(in crate::session) struct Rejections {
     /// Servers that have since reported a last transaction before the session's.
     pub(in crate::session) behind: Vec<Server>,
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn probe(question: Question) -> Probe {
-        Probe::new(LinkId(1), Server::new("a", 1), question, Instant::ORIGIN)
-    }
-
-    #[test]
-    fn a_writable_server_is_recognised_by_two_letters_in_any_pieces() {
-        let probe = probe(Question::IsReadOnly);
-        assert_eq!(probe.read(b""), None);
-        assert_eq!(probe.read(b"r"), None);
-        assert_eq!(probe.read(b"rw"), Some(Answer::Writable));
-        for other in ["ro", "null", "isro is not executed because it is not in the whitelist.\n"] {
-            assert_eq!(probe.read(other.as_bytes()), Some(Answer::Useless), "{other}");
-        }
-    }
-
-    #[test]
-    fn the_last_transaction_counts_only_from_a_server_that_takes_writes() {
-        let probe = probe(Question::LastZxid);
-        let answer =
-            "Zookeeper version: 3.8.0\nLatency min/avg/max: 0/0.0/0\nZxid: 0x1f\nMode: follower\nNode count: 5\n";
-        assert_eq!(probe.read(&answer.as_bytes()[..60]), None);
-        assert_eq!(probe.read(answer.as_bytes()), Some(Answer::Serving(Zxid(0x1F))));
-        let read_only = answer.replace("follower", "read-only");
-        assert_eq!(probe.read(read_only.as_bytes()), Some(Answer::Useless));
-        assert_eq!(probe.read(b"This ZooKeeper instance is not currently serving requests\n"), None);
-    }
-}

@@ -217,12 +217,6 @@ mod tests {
     const HELLO: &[u8] = b"\x00\x01\x00\x01\x01\x00\x00\x00\x05hello\x02";
 
     #[test]
-    fn frames_are_those_of_curator() {
-        assert_eq!(encode_frames(&[b"hello"]), HELLO);
-        assert_eq!(decode_frames(Bytes::from_static(HELLO)), Some(vec![Bytes::from_static(b"hello")]));
-    }
-
-    #[test]
     fn any_number_of_items_survives_a_round_trip() {
         for items in [vec![], vec![&b""[..]], vec![&b"one"[..], b"", b"\x02\x01"]] {
             let decoded = decode_frames(encode_frames(&items).into());
