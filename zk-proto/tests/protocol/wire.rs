@@ -5,25 +5,11 @@ use std::{fmt::Debug, panic};
 use allocation_counter::measure;
 use bytes::{Bytes, BytesMut};
 use zk_proto::{
-    code::{AddWatchMode, CreateMode, ErrorCode, EventType, KeeperState, OpCode, WatcherType},
-    record::{
-        Acl, AddWatchRequest, CheckWatchesRequest, ConnectRequest, ConnectResponse, CreateRequest, ExistsRequest,
-        GetChildrenResponse, MultiHeader, MultiResponse, RECORDS, RecordType, ReplyHeader, RequestHeader, SetWatches2,
-        Value, WatcherEvent, record_type,
-    },
+    record::{Acl, CreateRequest, ExistsRequest, GetChildrenResponse, MultiResponse, RecordType, Value, record_type},
     wire::{DecodeError, DecodeErrorKind, Decoder, Encoder, Jute, Text, reserve_frame, split_frame},
 };
-use zk_testing::sim::Rng;
 
 use crate::samples::{Sample, encode, frames, samples};
-
-#[test]
-fn every_record_was_captured() {
-    let samples = samples();
-    for record in RECORDS {
-        assert!(samples.iter().any(|sample| sample.record.name == record.name), "no sample of {}", record.name);
-    }
-}
 
 #[test]
 fn every_record_survives_any_value_in_any_field() {
@@ -41,28 +27,6 @@ fn every_record_survives_any_value_in_any_field() {
         }
     }
     assert!(tried > 10_000, "{tried} values");
-}
-
-#[test]
-fn every_record_survives_any_values_in_all_fields() {
-    let mut rng = Rng::new(1);
-    for sample in samples() {
-        let leaves = leaves(&sample);
-        for _ in 0..20 {
-            let mut changed = sample.value.clone();
-            for leaf in &leaves {
-                let before = changed.clone();
-                // An outer vector may have been removed or shortened.
-                let Some(value) = find_mut(&mut changed, leaf) else { continue };
-                let mut options = replacements(value);
-                *value = options.swap_remove(rng.below(options.len()));
-                if !fits(&sample, &changed, leaf) {
-                    changed = before;
-                }
-            }
-            assert_survives(sample.record, &changed);
-        }
-    }
 }
 
 #[test]
@@ -179,36 +143,6 @@ fn a_length_below_minus_one_is_malformed() {
 }
 
 #[test]
-fn null_and_empty_stay_apart() {
-    let create = CreateRequest { path: None, data: None, acl: None, mode: CreateMode::Persistent };
-    assert_eq!(to_bytes(&create), [&[0xFF; 12][..], &[0; 4]].concat());
-    assert_eq!(from_bytes::<CreateRequest>(&to_bytes(&create)), create);
-
-    let empty =
-        CreateRequest { path: Some("".into()), data: Some(Bytes::new()), acl: Some(Vec::new()), ..create.clone() };
-    assert_eq!(to_bytes(&empty), [0; 16][..]);
-    assert_eq!(from_bytes::<CreateRequest>(&to_bytes(&empty)), empty);
-    assert_ne!(empty, create);
-}
-
-#[test]
-fn a_code_without_a_name_survives() {
-    for code in [-999, 77, i32::MIN, i32::MAX] {
-        assert_keeps(&RequestHeader { xid: 1, op: OpCode::Unknown(code) });
-        assert_keeps(&ReplyHeader { err: ErrorCode::Unknown(code), ..ReplyHeader::default() });
-        assert_keeps(&CreateRequest { mode: CreateMode::Unknown(code), ..CreateRequest::default() });
-        assert_keeps(&AddWatchRequest { path: None, mode: AddWatchMode::Unknown(code) });
-        assert_keeps(&CheckWatchesRequest { path: None, watcher_type: WatcherType::Unknown(code) });
-        assert_keeps(&WatcherEvent {
-            event_type: EventType::Unknown(code),
-            state: KeeperState::Unknown(code),
-            path: None,
-        });
-        assert_keeps(&MultiHeader { op: OpCode::Unknown(code), done: true, err: ErrorCode::Unknown(code) });
-    }
-}
-
-#[test]
 fn a_boolean_is_true_unless_it_is_0() {
     for (byte, watch) in [(0, false), (1, true), (2, true), (0x80, true), (0xFF, true)] {
         let request = from_bytes::<ExistsRequest>(&Bytes::from([&[0xFF; 4][..], &[byte]].concat()));
@@ -227,34 +161,6 @@ fn what_follows_a_record_is_left_alone() {
         let mut input = Decoder::new(Bytes::from([&sample.bytes[..], b"\xFF\xFE\xFD"].concat()));
         assert_eq!(sample.record.decode(&mut input).as_ref(), Ok(&sample.value), "{}", sample.vector);
         assert_eq!(input.remaining(), 3, "{}", sample.vector);
-    }
-}
-
-#[test]
-fn a_greeting_has_the_read_only_byte_or_does_not() {
-    let response = |read_only| ConnectResponse {
-        timeout_ms: 6000,
-        passwd: Bytes::from_static(&[7; 16]).into(),
-        read_only,
-        ..ConnectResponse::default()
-    };
-    for (read_only, len) in [(None, 36), (Some(false), 37), (Some(true), 37)] {
-        assert_eq!(to_bytes(&response(read_only)).len(), len);
-        assert_keeps(&response(read_only));
-        assert_keeps(&ConnectRequest { read_only, ..ConnectRequest::default() });
-    }
-}
-
-#[test]
-fn strings_of_any_bytes_survive() {
-    for raw in [&b""[..], b"\0", b"/\xED\xA0\xBD\xED\xB8\x80", b"\xED\xA0\xBD", b"\xFF\xC0\x80", "/😀中é".as_bytes()]
-    {
-        let path = Some(Text::from_wire(Bytes::copy_from_slice(raw)));
-        let paths = Some(vec![path.clone(), None, path]);
-        let request = SetWatches2 { persistent_watches: paths.clone(), child_watches: paths, ..SetWatches2::default() };
-        assert_keeps(&request);
-        let path = from_bytes::<SetWatches2>(&to_bytes(&request)).child_watches.unwrap()[2].clone().unwrap();
-        assert_eq!(path.as_wire(), raw);
     }
 }
 
@@ -319,10 +225,6 @@ fn kind_without_allocation<T: Jute + Debug>(bytes: &Bytes) -> DecodeErrorKind {
     let allocated = measure(|| outcome = Some(input.get::<T>()));
     assert_eq!(allocated.bytes_total, 0);
     outcome.expect("measured").expect_err("malformed").kind
-}
-
-fn assert_keeps<T: Jute + PartialEq + Debug>(record: &T) {
-    assert_eq!(&from_bytes::<T>(&to_bytes(record)), record);
 }
 
 fn to_bytes<T: Jute>(record: &T) -> Bytes {

@@ -2,13 +2,13 @@
 
 use zk_proto::{
     Chroot,
-    code::{AddWatchMode, EventType, OpCode},
+    code::{AddWatchMode, ErrorCode, EventType, OpCode},
     record::CreateResponse,
-    request::{AddWatch, Create, Create2, GetChildren, GetConfig, GetData, Watched},
+    request::{AddWatch, Create, Create2, GetConfig, GetData, Watched},
     session::{Event, SubmitOptions},
 };
 
-use crate::session::support::{Handshake, Pair, event, paths_of, record, settings, stat};
+use crate::session::support::{Handshake, Pair, event, frame, paths_of, record, reply, settings_with, stat};
 
 #[test]
 fn the_configured_chroot_is_added_to_every_path_and_removed_from_replies() {
@@ -21,16 +21,6 @@ fn the_configured_chroot_is_added_to_every_path_and_removed_from_replies() {
 
     let Some(Event::Reply { result: Ok(reply), .. }) = pair.event() else { panic!("a good reply") };
     assert_eq!(reply.decode::<Create<'_>>().unwrap(), "/x");
-}
-
-#[test]
-fn a_watch_on_the_root_itself_is_on_the_chroot() {
-    let mut pair = below("/app");
-    set(&mut pair, &GetChildren::new("/"), "w", None);
-
-    pair.send(&event(EventType::NodeChildrenChanged, "/app", 7));
-
-    assert_eq!(pair.reported(), ["w: NodeChildrenChanged /"]);
 }
 
 #[test]
@@ -96,22 +86,15 @@ fn a_path_that_is_no_text_never_panics() {
     // A character beyond U+FFFF as Java encodes it, and bytes that are not text.
     for tail in [&b"\xED\xA0\xBD\xED\xB8\x80"[..], b"\xFF\xFE", b"\xE2\x82"] {
         let path = [b"/app/", tail].concat();
-        let mut frame =
-            crate::session::support::reply(-1, 7, zk_proto::code::ErrorCode::Ok, &[0, 0, 0, 1, 0, 0, 0, 3]).to_vec();
-        frame.extend_from_slice(&(path.len() as u32).to_be_bytes());
-        frame.extend_from_slice(&path);
-        let len = frame.len() as u32 - 4;
-        frame[..4].copy_from_slice(&len.to_be_bytes());
-        pair.send(&frame);
+        let body = [&[0, 0, 0, 1, 0, 0, 0, 3][..], &frame(&path)].concat();
+        pair.send(&reply(-1, 7, ErrorCode::Ok, &body));
     }
     assert_eq!(pair.reported(), ["w: NodeCreated /😀", "w: NodeCreated /\u{FFFD}\u{FFFD}", "w: NodeCreated /\u{FFFD}"]);
 }
 
 /// Returns a session with a chroot.
 fn below(root: &str) -> Pair {
-    let mut config = settings();
-    config.root = Chroot::new(root).unwrap();
-    let mut pair = Pair::new(config);
+    let mut pair = Pair::new(settings_with(|config| config.root = Chroot::new(root).unwrap()));
     pair.connect(&Handshake::default());
     pair.reported();
     pair

@@ -46,8 +46,8 @@ fn expiry_fails_every_open_request_once_and_is_reported_last() {
 #[test]
 fn an_ended_session_accepts_no_request() {
     let mut pair = Pair::connected();
-    pair.cut();
-    pair.connect(&Handshake::refused());
+    pair.expire();
+    assert_eq!((pair.session().valid_until(), pair.session().poll_timeout()), (None, None));
     let over = SubmitErrorKind::Ended(End::Expired);
 
     let refused = pair.submit_with(&GetData::new("/a"), 'a', SubmitOptions::default()).unwrap_err();
@@ -105,8 +105,7 @@ fn a_successor_that_expires_before_it_was_up_backs_off() {
     let mut pair = Pair::connected();
     let mut pauses = Vec::new();
     for _ in 0..5 {
-        pair.cut();
-        pair.connect(&Handshake::refused());
+        pair.expire();
         assert!(pair.app(|session| session.renew()));
         let before = pair.now;
         pair.dial();
@@ -120,9 +119,7 @@ fn a_successor_that_expires_before_it_was_up_backs_off() {
 
 #[test]
 fn a_pinned_request_is_refused_in_another_session_and_fails_unsent_when_that_begins() {
-    let mut config = settings();
-    config.read_only = true;
-    let mut pair = Pair::new(config);
+    let mut pair = Pair::new(settings_with(|config| config.read_only = true));
     pair.connect(&Handshake::read_only());
     let pinned = |session| SubmitOptions { pin: Some(SessionId(session)), ..SubmitOptions::default() };
     let refused = pair.submit_with(&GetData::new("/a"), 'x', pinned(0xBAD)).unwrap_err();
@@ -155,6 +152,9 @@ fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
     pair.reported();
     pair.submit(&GetData::new("/a"), 'a');
     pair.app(|session| session.close());
+    // Neither a second call nor a new list of servers changes that.
+    pair.app(|session| session.close());
+    pair.app(|session| session.set_servers(servers("b,c")));
     let refused = pair.submit_with(&GetData::new("/b"), 'b', SubmitOptions::default()).unwrap_err();
     assert_eq!(refused.reason, SubmitErrorKind::Ended(End::Closed));
 
@@ -203,14 +203,6 @@ fn a_link_that_is_lost_while_closing_ends_the_session() {
 }
 
 #[test]
-fn closing_twice_closes_once() {
-    let mut pair = Pair::connected();
-    pair.app(|session| session.close());
-    pair.app(|session| session.close());
-    assert_eq!(pair.ops(), [OpCode::CloseSession]);
-}
-
-#[test]
 fn without_a_link_that_is_up_closing_ends_the_session_at_once() {
     let phases: [(&str, Act); 3] = [
         ("offline", |_| ()),
@@ -221,9 +213,7 @@ fn without_a_link_that_is_up_closing_ends_the_session_at_once() {
         }),
     ];
     for (phase, enter) in phases {
-        let mut config = settings();
-        config.auth.push(AuthInfo::digest("x", "y"));
-        let mut pair = Pair::new(config);
+        let mut pair = Pair::new(settings_with(|config| config.auth.push(AuthInfo::digest("x", "y"))));
         enter(&mut pair);
         pair.submit(&GetData::new("/a"), 'a');
 
@@ -237,9 +227,7 @@ fn without_a_link_that_is_up_closing_ends_the_session_at_once() {
 #[test]
 fn closing_during_the_handshake_tells_the_server_as_soon_as_possible() {
     for accepted in [false, true] {
-        let mut config = settings();
-        config.auth.push(AuthInfo::digest("x", "y"));
-        let mut pair = Pair::new(config);
+        let mut pair = Pair::new(settings_with(|config| config.auth.push(AuthInfo::digest("x", "y"))));
         pair.submit(&GetData::new("/a"), 'a');
         pair.knock();
         if accepted {
@@ -270,17 +258,6 @@ fn closing_during_the_handshake_ends_at_its_time_limit() {
     pair.app(|session| session.close());
     pair.tick();
     pair.pass(2 * SECOND);
-    assert_eq!(pair.reported(), ["Ended(Closed)"]);
-}
-
-#[test]
-fn a_new_list_of_servers_does_not_keep_a_session_from_closing_in_order() {
-    let mut pair = Pair::connected();
-    pair.app(|session| session.close());
-    pair.app(|session| session.set_servers(servers("b,c")));
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::CloseSession);
-    pair.answer(&asked, &[]);
     assert_eq!(pair.reported(), ["Ended(Closed)"]);
 }
 

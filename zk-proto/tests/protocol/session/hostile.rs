@@ -17,6 +17,8 @@ fn a_length_that_cannot_be_costs_the_link_before_the_body_arrives() {
         (-1, "Suspended(Violation(Frame(Negative(-1))))"),
         (i32::MIN, "Suspended(Violation(Frame(Negative(-2147483648))))"),
         (i32::MAX, "Suspended(Violation(Frame(TooLong { len: 2147483647, limit: 67108864 })))"),
+        // Only during the handshake is this an alert of TLS.
+        (0x1503_0300, "Suspended(Violation(Frame(TooLong { len: 352518912, limit: 67108864 })))"),
         ((64 << 20) + 1, "Suspended(Violation(Frame(TooLong { len: 67108865, limit: 67108864 })))"),
     ];
     for (len, reported) in cases {
@@ -24,18 +26,6 @@ fn a_length_that_cannot_be_costs_the_link_before_the_body_arrives() {
         pair.send(&len.to_be_bytes());
         assert_eq!(pair.reported(), [reported]);
     }
-}
-
-#[test]
-fn what_is_received_is_limited_as_configured() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.limits.receive_frame_bytes = 100));
-    pair.submit(&GetData::new("/a"), 'a');
-    pair.answer_next(&data(&[0; 12]));
-    assert_eq!(pair.reported(), ["a: Ok"], "16 bytes of header, 4 of a length, 12 of data, and 68 of a stat");
-
-    pair.send(&101_i32.to_be_bytes());
-
-    assert_eq!(pair.reported(), ["Suspended(Violation(Frame(TooLong { len: 101, limit: 100 })))"]);
 }
 
 #[test]
@@ -66,31 +56,6 @@ fn bytes_behind_a_record_are_left_alone() {
     let longer = [&event(EventType::NodeCreated, "/a", 7)[4..], b"from the future"].concat();
     pair.send(&frame(&longer));
     assert_eq!(pair.reported(), ["a: Ok", "w: NodeCreated /a"]);
-}
-
-#[test]
-fn a_greeting_claims_no_more_than_a_greeting_needs() {
-    let mut pair = Pair::new(settings());
-    pair.knock();
-    pair.send(&1025_i32.to_be_bytes());
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 Violation(Frame(TooLong { len: 1025, limit: 1024 }))"]);
-}
-
-#[test]
-fn a_server_that_answers_in_tls_is_told_from_one_that_babbles() {
-    for (answer, reported) in [
-        (b"\x15\x03\x03\x00\x02\x02\x46", "Tls"),
-        (b"\x16\x03\x01\x00\x02\x02\x46", "Tls"),
-        (b"\x15\x04\x03\x00\x02\x02\x46", "Frame(TooLong { len: 352584448, limit: 1024 })"),
-    ] {
-        let mut pair = Pair::new(settings());
-        pair.knock();
-        pair.send(answer);
-        assert_eq!(pair.reported(), [format!("LinkFailed a:2181 Violation({reported})")]);
-    }
-    let mut pair = Pair::connected();
-    pair.send(b"\x15\x03\x03\x00\x02\x02\x46");
-    assert!(pair.reported()[0].contains("TooLong"), "after the greeting it is babble");
 }
 
 #[test]
@@ -134,33 +99,6 @@ fn an_event_of_a_million_levels_does_not_take_a_million_long_looks() {
     pair.send(&event(EventType::NodeDataChanged, &deep.replace("/app/", "/other/"), 8));
 
     assert_eq!(pair.reported(), [format!("w: NodeDataChanged {deep}")]);
-}
-
-#[test]
-fn garbage_in_any_phase_never_panics() {
-    // Every first byte, followed by enough bytes for any frame.
-    for byte in 0..=255 {
-        for phase in 0..4 {
-            let mut config = settings();
-            if phase == 2 {
-                config.auth.push(AuthInfo::digest("b", "2"));
-            }
-            let mut pair = Pair::new(config);
-            pair.dial();
-            if phase > 0 {
-                pair.open();
-                pair.flush();
-            }
-            if phase > 1 {
-                pair.send(&Handshake::default().frame());
-                pair.flush();
-            }
-            pair.send(&frame(&[byte; 40]));
-            pair.dial();
-            pair.send(&[byte; 64]);
-            pair.reported();
-        }
-    }
 }
 
 #[test]

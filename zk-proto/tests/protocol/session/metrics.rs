@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use zk_proto::{
-    Instant, SessionId, SessionTicket,
+    SessionId, SessionTicket,
     code::{ErrorCode, EventType, OpCode},
     metrics::{Metrics, OperationMetrics},
     request::{Exists, GetData, SetData, Version},
@@ -80,8 +80,7 @@ fn every_accepted_request_counts_once_however_it_ends() {
     // Bound to another session.
     let pinned = SubmitOptions { pin: pair.session().id(), ..SubmitOptions::default() };
     _ = pair.submit_with(&GetData::new("/e"), 'e', pinned);
-    pair.cut();
-    pair.connect(&Handshake::refused());
+    pair.expire();
 
     assert_eq!(outcomes(&mut pair, OpCode::GetData), [0, 0, 1, 2, 1, 1]);
     let metrics = metrics(&mut pair);
@@ -123,8 +122,7 @@ fn counters_go_on_with_the_session_that_follows() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
     pair.answer_next(&data(b""));
-    pair.cut();
-    pair.connect(&Handshake::refused());
+    pair.expire();
     pair.events();
     pair.pass(SECOND);
     let ended = metrics(&mut pair);
@@ -205,29 +203,18 @@ fn watches_and_their_events_are_counted() {
 }
 
 #[test]
-fn answers_at_the_limit_and_above_are_slow() {
-    let config = settings_with(|config| config.slow_request = Some(5 * MS));
-    let mut pair = Pair::connected_with(config);
-    for took in [4 * MS, 5 * MS, 6 * MS] {
-        pair.submit(&GetData::new("/a"), 'a');
-        let asked = pair.ask();
-        pair.pause(took);
-        pair.answer(&asked, &data(b""));
+fn answers_at_the_limit_and_above_are_slow_and_none_without_a_limit() {
+    for (limit, slow) in [(Some(5 * MS), 3), (None, 0)] {
+        let mut pair = Pair::connected_with(settings_with(|config| config.slow_request = limit));
+        for took in [4 * MS, 5 * MS, 6 * MS, 15 * SECOND] {
+            let asked = pair.send_read("/a", 'a');
+            pair.pause(took);
+            pair.answer(&asked, &data(b""));
+        }
+
+        let metrics = metrics(&mut pair);
+        assert_eq!((metrics.slow, of(&metrics, OpCode::GetData).latency.count()), (slow, 4));
     }
-    assert_eq!(metrics(&mut pair).slow, 2);
-}
-
-#[test]
-fn nothing_is_slow_without_a_limit() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.slow_request = None));
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
-    pair.pause(15 * SECOND);
-    pair.answer(&asked, &data(b""));
-
-    let metrics = metrics(&mut pair);
-    assert_eq!((metrics.slow, of(&metrics, OpCode::GetData).latency.count()), (0, 1));
-    assert!(metrics.at > Instant::ORIGIN);
 }
 
 #[test]
@@ -236,8 +223,7 @@ fn the_report_of_a_loss_stays_after_the_reconnect_and_counts_time_from_the_loss(
     pair.cut();
     pair.dial();
     pair.pass(Duration::from_millis(100));
-    pair.cut();
-    pair.connect(&Handshake::default());
+    pair.reconnect();
 
     let report = format!("{:#}", pair.session().last_loss().expect("a connection was lost"));
 

@@ -74,8 +74,7 @@ fn an_answer_that_the_session_is_over_proves_nothing() {
         let before = valid(&pair);
         pair.pass(5 * SECOND);
         pair.submit(&GetData::new("/a"), 'a');
-        let asked = pair.ask();
-        pair.refuse(&asked, error);
+        pair.refuse_next(error);
         assert_eq!(valid(&pair), before, "{error}");
     }
 }
@@ -95,8 +94,7 @@ fn a_read_only_server_proves_nothing_of_a_session_of_the_whole_ensemble() {
 #[test]
 fn an_old_answer_does_not_take_back_what_a_newer_one_has_proved() {
     let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'a');
     pair.pass(10 * SECOND);
     pair.flush();
     let pinged = pair.now;
@@ -111,9 +109,7 @@ fn an_old_answer_does_not_take_back_what_a_newer_one_has_proved() {
 #[test]
 fn the_margin_can_be_chosen() {
     for (margin, valid_for) in [(0, 30), (10, 20), (60, 0)] {
-        let mut config = settings();
-        config.validity_margin = Some(margin * SECOND);
-        let pair = Pair::connected_with(config);
+        let pair = Pair::connected_with(settings_with(|config| config.validity_margin = Some(margin * SECOND)));
         assert_eq!(valid(&pair), pair.now + valid_for * SECOND);
     }
 }
@@ -162,9 +158,7 @@ fn an_outage_of_ten_timeouts_ends_no_session() {
 
 #[test]
 fn an_outage_ends_the_session_where_that_is_asked_for() {
-    let mut config = settings();
-    config.give_up_after = Some(40 * SECOND);
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.give_up_after = Some(40 * SECOND)));
     pair.pass(5 * SECOND);
     pair.cut();
     let lost = pair.now;
@@ -182,9 +176,7 @@ fn an_outage_ends_the_session_where_that_is_asked_for() {
 
 #[test]
 fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
-    let mut config = settings();
-    config.give_up_after = Some(40 * SECOND);
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.give_up_after = Some(40 * SECOND)));
     for _ in 0..5 {
         pair.cut();
         pair.pass(25 * SECOND);
@@ -214,14 +206,6 @@ fn time_that_goes_back_stands_still() {
 }
 
 #[test]
-fn an_ended_session_has_no_validity_and_no_deadline() {
-    let mut pair = Pair::connected();
-    pair.cut();
-    pair.connect(&Handshake::refused());
-    assert_eq!((pair.session().valid_until(), pair.session().poll_timeout()), (None, None));
-}
-
-#[test]
 fn the_timeout_in_force_is_what_counts_and_not_the_one_asked_for() {
     let mut pair = Pair::new(settings_with(|config| config.session_timeout = 300 * SECOND));
     pair.connect(&Handshake { timeout_ms: 4_000, ..Handshake::default() });
@@ -240,8 +224,7 @@ fn a_server_that_got_no_result_from_its_leader_confirms_nothing() {
         pair.pass(SECOND);
         pair.submit(&GetData::new("/a"), 'a');
 
-        let asked = pair.ask();
-        pair.refuse(&asked, code);
+        pair.refuse_next(code);
 
         assert!(matches!(pair.session().state(), State::Suspended { .. }), "{code}");
         assert_eq!(valid(&pair), before);

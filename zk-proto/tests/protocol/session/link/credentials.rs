@@ -9,7 +9,7 @@ use zk_proto::{
     session::{AuthFailure, SubmitErrorKind},
 };
 
-use crate::session::support::{Handshake, Pair, ReceivedRequest, data, reply, settings};
+use crate::session::support::{Handshake, Pair, ReceivedRequest, data, reply, settings, settings_with};
 
 /// Returns the answer of a server that accepts credentials.
 pub(super) fn accepted() -> Bytes {
@@ -18,9 +18,8 @@ pub(super) fn accepted() -> Bytes {
 
 #[test]
 fn credentials_are_sent_in_order_before_any_request() {
-    let mut config = settings();
-    config.auth = vec![AuthInfo::digest("a", "1"), AuthInfo::new("ip", b"")];
-    let mut pair = Pair::new(config);
+    let mut pair =
+        Pair::new(settings_with(|config| config.auth = vec![AuthInfo::digest("a", "1"), AuthInfo::new("ip", b"")]));
     pair.submit(&GetData::new("/a"), 'a');
     pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
     pair.connect(&Handshake::default());
@@ -174,9 +173,7 @@ fn credentials_may_fill_a_frame_to_the_last_byte() {
 
 #[test]
 fn known_credentials_count_as_accepted_only_when_the_next_server_has_answered() {
-    let mut config = settings();
-    config.auth.push(AuthInfo::digest("b", "2"));
-    let mut pair = Pair::new(config);
+    let mut pair = Pair::new(settings_with(|config| config.auth.push(AuthInfo::digest("b", "2"))));
     pair.connect(&Handshake::default());
     pair.flush();
 

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use zk_proto::{
-    Machine, SessionId, Wants, Zxid,
+    SessionId, Zxid,
     code::{ErrorCode, OpCode},
     request::GetData,
-    session::End,
 };
 
-use crate::session::support::{Handshake, Pair, frame, reply, settings};
+use crate::session::support::{Handshake, Pair, frame, reply, settings, settings_with};
 
 #[test]
 fn the_first_greeting_asks_for_a_new_session_with_a_password_of_sixteen_zero_bytes() {
@@ -53,108 +52,62 @@ fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() 
 }
 
 #[test]
-fn a_server_may_greet_with_or_without_the_read_only_byte() {
-    for read_only in [Some(false), None] {
-        let handshake = Handshake { read_only, ..Handshake::default() };
+fn a_bare_error_header_or_another_protocol_version_is_no_expiry() {
+    for (response, reason) in [
+        (reply(0, 5, ErrorCode::NotReadOnly, &[]), "ReadOnly"),
+        (Handshake { protocol_version: 42, ..Handshake::refused() }.frame(), "ProtocolVersion(42)"),
+    ] {
+        let mut pair = Pair::connected();
+        pair.cut();
+        pair.knock();
+
+        pair.send(&response);
+
+        assert_eq!(pair.reported(), ["Suspended(Hangup)", &format!("LinkFailed a:2181 TurnedAway({reason})")]);
+        assert_eq!(pair.connect(&Handshake::default()).session_id, SessionId(0x5E55));
+        assert_eq!(pair.reported(), ["Connected resumed"]);
+    }
+}
+
+#[test]
+fn after_a_refusal_or_an_invalid_response_a_new_session_is_asked_for_again() {
+    let table: [(&[u8], &str); 7] = [
+        (&reply(0, 5, ErrorCode::ThrottledOp, &[]), "TurnedAway(Error(ThrottledOp))"),
+        (&Handshake::refused().frame(), "TurnedAway(NoSession)"),
+        (&Handshake::read_only().frame(), "TurnedAway(ReadOnly)"),
+        (&1025_i32.to_be_bytes(), "Violation(Frame(TooLong { len: 1025, limit: 1024 }))"),
+        (b"\x15\x03\x03\x00\x02\x02\x46", "Violation(Tls)"),
+        (b"\x16\x03\x01\x00\x02\x02\x46", "Violation(Tls)"),
+        (b"\x15\x04\x03\x00\x02\x02\x46", "Violation(Frame(TooLong { len: 352584448, limit: 1024 }))"),
+    ];
+    for (response, cause) in table {
         let mut pair = Pair::new(settings());
+        pair.knock();
 
-        pair.connect(&handshake);
+        pair.send(response);
 
-        assert_eq!(handshake.frame().len(), if read_only.is_some() { 41 } else { 40 });
+        assert_eq!(pair.reported(), [format!("LinkFailed a:2181 {cause}")]);
+        pair.connect(&Handshake::default());
         assert_eq!(pair.reported(), ["Connected new"]);
     }
 }
 
 #[test]
-fn nothing_follows_the_greeting_until_it_is_answered() {
-    let mut pair = Pair::new(settings());
-    pair.submit(&GetData::new("/a"), 'a');
-
-    pair.knock();
-    assert_eq!(pair.next_frame(), None);
-
-    pair.send(&Handshake::default().frame());
-    assert_eq!(pair.ask().path(), "/a");
-}
-
-#[test]
-fn a_bare_error_header_is_a_read_only_server_and_not_an_expired_session() {
-    let mut pair = Pair::connected();
-    pair.cut();
-    pair.knock();
-
-    pair.send(&reply(0, 5, ErrorCode::NotReadOnly, &[]));
-
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "LinkFailed a:2181 TurnedAway(ReadOnly)"]);
-    let handshake = pair.connect(&Handshake::default());
-    assert_eq!(handshake.session_id, SessionId(0x5E55));
-    assert_eq!(pair.reported(), ["Connected resumed"]);
-}
-
-#[test]
-fn another_bare_error_header_turns_away_too() {
-    let mut pair = Pair::new(settings());
-    pair.knock();
-
-    pair.send(&reply(0, 5, ErrorCode::ThrottledOp, &[]));
-
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 TurnedAway(Error(ThrottledOp))"]);
-}
-
-#[test]
-fn a_session_that_a_server_refuses_has_expired() {
-    let mut pair = Pair::connected();
-    pair.cut();
-
-    pair.connect(&Handshake::refused());
-
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Expired)"]);
-    assert_eq!(pair.session().wants(), Wants::Nothing(End::Expired));
-}
-
-#[test]
-fn a_new_session_that_a_server_refuses_is_asked_for_elsewhere() {
-    let mut pair = Pair::new(settings());
-
-    pair.connect(&Handshake::refused());
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 TurnedAway(NoSession)"]);
-
-    pair.connect(&Handshake::default());
-    assert_eq!(pair.reported(), ["Connected new"]);
-}
-
-#[test]
 fn another_session_than_asked_for_is_an_expiry() {
-    let mut pair = Pair::connected();
-    pair.cut();
+    // ClickHouse Keeper leaves the flag out, and never resumes a session.
+    for read_only in [Some(false), None] {
+        let mut pair = Pair::connected();
+        pair.cut();
 
-    pair.connect(&Handshake { session: 0xBAD, ..Handshake::default() });
+        pair.connect(&Handshake { session: 0xBAD, password: [0; 16], read_only, ..Handshake::default() });
 
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Expired)"]);
+        assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Expired)"]);
+    }
 }
 
 #[test]
-fn a_server_of_another_protocol_is_left_and_the_session_is_not_over() {
-    let busy = Handshake { protocol_version: 42, ..Handshake::refused() };
-    let mut pair = Pair::connected();
-    pair.cut();
-
-    pair.connect(&busy);
-
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "LinkFailed a:2181 TurnedAway(ProtocolVersion(42))"]);
-    pair.connect(&Handshake::default());
-    assert_eq!(pair.reported(), ["Connected resumed"]);
-}
-
-#[test]
-fn a_read_only_server_is_left_unless_it_will_do() {
-    let mut pair = Pair::new(settings());
-    pair.connect(&Handshake::read_only());
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 TurnedAway(ReadOnly)"]);
-
-    let mut config = settings();
-    config.read_only = true;
-    let mut pair = Pair::new(config);
+fn a_client_can_ask_for_a_read_only_server() {
+    let mut pair = Pair::new(settings_with(|config| config.read_only = true));
     let asked = pair.connect(&Handshake::read_only());
     assert_eq!(asked.read_only, Some(true));
     assert_eq!(pair.reported(), ["Connected new read-only"]);

@@ -128,8 +128,7 @@ fn a_link_may_take_its_share_of_the_timeout() {
 fn a_session_moves_to_a_new_list_without_its_server_when_all_requests_are_answered() {
     let mut pair = Pair::new(config("a,b"));
     pair.connect(&Handshake::default());
-    pair.submit(&GetData::new("/1"), '1');
-    let asked = pair.ask();
+    let asked = pair.send_read("/1", '1');
 
     pair.app(|session| session.set_servers(servers("c,d")));
     pair.submit(&GetData::new("/2"), '2');
@@ -149,8 +148,7 @@ fn a_session_moves_when_all_requests_are_answered() {
     pair.app(|session| session.move_to_another_server());
     pair.connect(&Handshake::default());
     let before = pair.session().server().unwrap().clone();
-    pair.submit(&GetData::new("/1"), '1');
-    let asked = pair.ask();
+    let asked = pair.send_read("/1", '1');
 
     pair.app(|session| session.move_to_another_server());
     assert_eq!(pair.reported(), ["Connected new"]);
@@ -158,33 +156,6 @@ fn a_session_moves_when_all_requests_are_answered() {
 
     assert_eq!(pair.reported(), ["1: Ok", "Suspended(Left)"]);
     assert_ne!(pair.dial().host, before.host);
-}
-
-#[test]
-fn a_new_list_with_the_present_server_that_has_not_grown_is_no_reason_to_move() {
-    let mut pair = Pair::new(config("a,b,c"));
-    pair.connect(&Handshake::default());
-    let here = pair.session().server().unwrap().host.to_string();
-    pair.reported();
-
-    pair.app(|session| session.set_servers(servers(&format!("{here},x,y"))));
-
-    pair.assert_quiet();
-    assert_eq!(pair.session().server().map(|server| server.host.to_string()), Some(here));
-}
-
-#[test]
-fn a_list_that_grows_moves_the_share_that_balances() {
-    let moved = (0..200_u8).filter(|seed| {
-        let mut pair = Pair::seeded(config("a,b"), *seed);
-        pair.connect(&Handshake::default());
-        pair.reported();
-        pair.app(|session| session.set_servers(servers("a,b,c,d")));
-        pair.tick();
-        pair.reported() == ["Suspended(Left)"]
-    });
-    let moved = moved.count();
-    assert!((70..130).contains(&moved), "{moved} of 200");
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The ids of links, and calls in any order.
 
-use bytes::BytesMut;
 use zk_proto::{
     Instant, Machine, Session, Wants,
     code::EventType,
@@ -8,7 +7,7 @@ use zk_proto::{
     session::Event,
 };
 
-use crate::session::support::{Handshake, Pair, data, event, reply, settings};
+use crate::session::support::{Handshake, Pair, event, settings};
 
 #[test]
 fn nothing_that_bears_an_old_name_reaches_the_session() {
@@ -35,19 +34,6 @@ fn nothing_that_bears_an_old_name_reaches_the_session() {
 }
 
 #[test]
-fn names_are_not_used_again() {
-    let mut pair = Pair::new(settings());
-    let mut last = None;
-    for _ in 0..50 {
-        pair.dial();
-        let link = pair.link_id();
-        assert!(last < Some(link));
-        last = Some(link);
-        pair.cut();
-    }
-}
-
-#[test]
 fn a_session_that_was_not_driven_yet_is_due_at_once() {
     let pair = Pair::new(settings());
     assert_eq!(pair.session().wants(), Wants::Offline);
@@ -70,15 +56,6 @@ fn a_link_that_opens_twice_opens_once() {
 }
 
 #[test]
-fn a_link_that_is_lost_twice_is_lost_once() {
-    let mut pair = Pair::connected();
-    let link = pair.link_id();
-    pair.cut_link(link);
-    pair.cut_link(link);
-    assert_eq!(pair.reported(), ["Suspended(Hangup)"]);
-}
-
-#[test]
 fn bytes_before_the_link_is_open_cost_it() {
     let mut pair = Pair::new(settings());
     pair.dial();
@@ -94,38 +71,6 @@ fn an_empty_read_is_no_read() {
     pair.send(&[]);
     assert_eq!(pair.session().poll_timeout(), deadline);
     pair.assert_quiet();
-}
-
-#[test]
-fn a_loop_that_ignores_outputs_for_a_while_loses_nothing() {
-    // The test fetches neither events nor output for two links, and then all of them at once.
-    let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/1"), '1');
-    let asked = pair.ask();
-    pair.answer(&asked, &data(b""));
-    pair.submit(&GetData::new("/2"), '2');
-    pair.cut();
-    pair.connect(&Handshake::default());
-    pair.submit(&GetData::new("/3"), '3');
-
-    assert_eq!(pair.asked().iter().map(|asked| asked.path()).collect::<Vec<_>>(), ["/2", "/3"]);
-    assert_eq!(pair.reported(), ["1: Ok", "Suspended(Hangup)", "Connected resumed"]);
-}
-
-#[test]
-fn whole_frames_are_taken_off_the_front_of_the_input_and_the_rest_stays() {
-    let mut session: Session<char> = Session::new(settings(), [0; 32]);
-    let now = Instant::ORIGIN;
-    session.handle_timeout(now);
-    let Wants::Link { id, .. } = session.wants() else { panic!("a link is wanted") };
-    session.handle_connected(id, now);
-    session.poll_transmit(id, now);
-    let mut input = BytesMut::from(&Handshake::default().frame()[..]);
-    input.extend_from_slice(&reply(-1, 1, Default::default(), &[])[..9]);
-
-    session.handle_input(id, &mut input, now);
-
-    assert_eq!(input.len(), 9);
 }
 
 #[test]

@@ -45,8 +45,7 @@ fn a_local_session_returns_to_its_server_with_its_watches() {
     for (leave, expected) in [(ask_to_move as Act, None), (Pair::cut, Some("server-closed"))] {
         let (mut pair, home) = settled();
         pair.watch(&Exists::new("/config"), 'e', "w");
-        let asked = pair.ask();
-        pair.refuse(&asked, zk_proto::code::ErrorCode::NoNode);
+        pair.refuse_next(zk_proto::code::ErrorCode::NoNode);
         leave(&mut pair);
 
         refuse_elsewhere(&mut pair, &home);
@@ -135,8 +134,7 @@ fn refused_by_the_preferred_server() -> Pair {
     config.preferred = Some(Preference::new(|server| &*server.host == "c"));
     let mut pair = Pair::new(config);
     pair.dial();
-    pair.cut();
-    pair.connect(&Handshake::default());
+    pair.reconnect();
     let (probe, _) = next_probe(&mut pair);
     pair.open_link(probe);
     pair.flush_once(probe);

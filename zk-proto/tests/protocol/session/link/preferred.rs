@@ -18,8 +18,7 @@ fn prefers(list: &str, preferred: &'static str) -> Config {
 fn away() -> Pair {
     let mut pair = Pair::new(prefers("a,b,c", "c"));
     assert_eq!(&*pair.dial().host, "c");
-    pair.cut();
-    pair.connect(&Handshake::default());
+    pair.reconnect();
     assert_ne!(&*pair.session().server().unwrap().host, "c");
     pair.reported();
     pair

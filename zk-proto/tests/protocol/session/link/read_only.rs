@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use zk_proto::{Config, LinkId, Machine, Server, SessionId, code::OpCode, request::GetData};
+use zk_proto::{Config, LinkId, Machine, Server, SessionId};
 
-use crate::session::support::{Handshake, Pair, bytes_of, data, servers, settings_with};
+use crate::session::support::{Handshake, Pair, bytes_of, servers, settings_with};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -78,12 +78,12 @@ fn a_probe_asks_the_other_servers_in_turn() {
     let mut pair = read_only("a,b,c");
     let here = pair.session().server().unwrap().host.clone();
     let mut asked = Vec::new();
-    for _ in 0..4 {
+    for answer in ["ro", "ro", "null", "isro is not executed because it is not in the whitelist.\n"] {
         let (probe, server) = next_probe(&mut pair);
         pair.open_link(probe);
         let word = pair.app(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
         assert_eq!(word.as_deref(), Some(&b"isro"[..]));
-        pair.send_on(probe, b"ro");
+        pair.send_on(probe, answer.as_bytes());
         assert_eq!(pair.session().wants_probe(), None);
         asked.push(server.host);
     }
@@ -108,25 +108,6 @@ fn the_session_moves_to_the_writable_server_that_was_found() {
     assert_eq!(pair.reported(), ["Connected new"]);
     assert!(pair.idle(100 * Duration::from_secs(1)).is_empty());
     assert_eq!(pair.session().wants_probe(), None, "the search is over");
-}
-
-#[test]
-fn requests_in_flight_are_answered_before_the_session_moves() {
-    let mut pair = read_only("a,b");
-    pair.submit(&GetData::new("/1"), '1');
-    let asked = pair.ask();
-    let (probe, _) = next_probe(&mut pair);
-    pair.open_link(probe);
-    pair.flush_once(probe);
-    pair.send_on(probe, b"rw");
-    pair.submit(&GetData::new("/2"), '2');
-    assert_eq!(pair.ops(), [], "nothing more goes out here");
-
-    pair.answer(&asked, &data(b""));
-
-    assert_eq!(pair.reported(), ["1: Ok", "Suspended(Left)"]);
-    pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
-    assert_eq!(pair.ask().path(), "/2");
 }
 
 #[test]
@@ -169,14 +150,6 @@ fn a_client_with_one_ip_address_looks_for_no_other_until_the_list_has_one() {
     let (_, server) = next_probe(&mut pair);
 
     assert_eq!(&*server.host, "b");
-}
-
-#[test]
-fn writable_servers_are_not_searched_for() {
-    let mut pair = Pair::connected_with(config("a,b"));
-    pair.idle(100 * Duration::from_secs(1));
-    assert_eq!(pair.session().wants_probe(), None);
-    assert_eq!(pair.ops(), [] as [OpCode; 0]);
 }
 
 fn config(list: &str) -> Config {

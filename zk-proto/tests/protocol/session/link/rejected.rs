@@ -31,17 +31,14 @@ fn a_session_that_every_server_is_behind_of_is_rejected() {
 }
 
 #[test]
-fn servers_without_a_quorum_never_end_it() {
-    let mut pair = ahead("a,b,c");
-    let words = "This ZooKeeper instance is not currently serving requests\n";
-    assert_eq!(close_each_handshake(&mut pair, 500, |_| Some(words)).0, None);
-}
-
-#[test]
-fn servers_that_do_not_answer_the_question_never_end_it() {
-    for words in [None, Some("srvr is not executed because it is not in the whitelist.\n")] {
-        let mut pair = ahead("a,b");
-        assert_eq!(close_each_handshake(&mut pair, 300, |_| words).0, None);
+fn servers_without_a_quorum_or_an_answer_never_end_it() {
+    for (list, words) in [
+        ("a,b,c", Some("This ZooKeeper instance is not currently serving requests\n")),
+        ("a", Some("Zxid: 0x1f\nMode: read-only\n")),
+        ("a,b", Some("srvr is not executed because it is not in the whitelist.\n")),
+        ("a,b", None),
+    ] {
+        assert_eq!(close_each_handshake(&mut ahead(list), 500, |_| words).0, None, "{words:?}");
     }
 }
 
@@ -53,12 +50,6 @@ fn one_server_that_is_not_behind_keeps_the_session() {
         let words = |host: &str| Some(if host == "b" { not_behind } else { SERVING });
         assert_eq!(close_each_handshake(&mut pair, 300, words).0, None);
     }
-}
-
-#[test]
-fn a_read_only_server_may_be_behind() {
-    let mut pair = ahead("a");
-    assert_eq!(close_each_handshake(&mut pair, 300, |_| Some("Zxid: 0x1f\nMode: read-only\n")).0, None);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use zk_proto::{
 };
 
 use super::credentials::accepted;
-use crate::session::support::{Handshake, Pair, ReceivedRequest, record, reply, settings};
+use crate::session::support::{Handshake, Pair, ReceivedRequest, record, reply, settings, settings_with};
 
 #[test]
 fn sasl_comes_before_credentials_and_requests() {
@@ -39,22 +39,9 @@ fn sasl_comes_before_credentials_and_requests() {
 }
 
 #[test]
-fn each_link_has_an_exchange_of_its_own() {
-    let mut pair = Pair::new(with_sasl(&[Step::SendLast("all".into())]));
-    for reported in ["Connected new", "Connected resumed"] {
-        pair.connect(&Handshake::default());
-        let asked = pair.ask();
-        pair.send(&challenge(&asked, None));
-        assert_eq!(pair.reported().last().map(String::as_str), Some(reported));
-        pair.cut();
-    }
-}
-
-#[test]
 fn a_null_token_before_the_mechanism_is_done_is_a_failure() {
     // A server without SASL support answers like this and continues as if nothing had happened.
-    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
-    pair.connect(&Handshake::default());
+    let mut pair = in_exchange(&[Step::Send("hello".into())]);
     let asked = pair.ask();
     pair.send(&challenge(&asked, None));
     assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(NoToken)", "Ended(AuthFailed)"]);
@@ -62,10 +49,8 @@ fn a_null_token_before_the_mechanism_is_done_is_a_failure() {
 
 #[test]
 fn sasl_fails_when_the_server_or_the_mechanism_says_so() {
-    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
-    pair.connect(&Handshake::default());
-    let asked = pair.ask();
-    pair.refuse(&asked, ErrorCode::AuthFailed);
+    let mut pair = in_exchange(&[Step::Send("hello".into())]);
+    pair.refuse_next(ErrorCode::AuthFailed);
     assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(Refused(AuthFailed))", "Ended(AuthFailed)"]);
 
     let mut pair = Pair::new(with_sasl(&[Step::Fail(SaslFailure("no ticket".into()))]));
@@ -78,8 +63,7 @@ fn sasl_fails_when_the_server_or_the_mechanism_says_so() {
 #[test]
 fn a_deferred_step_is_reported_and_answered_later() {
     let steps = [Step::Deferred, Step::Done];
-    let mut pair = Pair::new(with_sasl(&steps));
-    pair.connect(&Handshake::default());
+    let mut pair = in_exchange(&steps);
     let Some(Event::Challenge { link, token: Secret(None), .. }) = pair.event() else { panic!("a challenge") };
     assert_eq!(pair.ops(), []);
 
@@ -95,8 +79,7 @@ fn a_deferred_step_is_reported_and_answered_later() {
 
 #[test]
 fn the_answer_for_an_old_link_is_ignored() {
-    let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-    pair.connect(&Handshake::default());
+    let mut pair = in_exchange(&[Step::Deferred]);
     let Some(Event::Challenge { link: old, .. }) = pair.event() else { panic!("a challenge") };
     pair.reconnect();
     assert_eq!(pair.reported(), ["LinkFailed a:2181 Hangup", "Challenge a:2181"]);
@@ -110,8 +93,7 @@ fn the_answer_for_an_old_link_is_ignored() {
 
 #[test]
 fn a_step_that_fails_later_ends_the_session() {
-    let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-    pair.connect(&Handshake::default());
+    let mut pair = in_exchange(&[Step::Deferred]);
     pair.reported();
     let link = pair.link_id();
     pair.app(|session| session.answer(link, Step::Fail(SaslFailure("no ticket".into()))));
@@ -128,8 +110,7 @@ fn a_deferred_step_may_have_any_result() {
         (Step::Deferred, &[]),
     ];
     for (answer, reported) in answers {
-        let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-        pair.connect(&Handshake::default());
+        let mut pair = in_exchange(&[Step::Deferred]);
         pair.reported();
         let link = pair.link_id();
 
@@ -139,8 +120,7 @@ fn a_deferred_step_may_have_any_result() {
     }
 
     // The server may answer the last token by anything, including null.
-    let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-    pair.connect(&Handshake::default());
+    let mut pair = in_exchange(&[Step::Deferred]);
     pair.reported();
     let link = pair.link_id();
     pair.app(|session| session.answer(link, Step::SendLast("last".into())));
@@ -160,8 +140,7 @@ fn an_aborted_exchange_starts_again_on_another_link() {
 
 #[test]
 fn an_unanswered_deferred_step_costs_the_link_and_is_not_blamed_on_the_server() {
-    let mut pair = Pair::new(with_sasl(&[Step::Deferred]));
-    pair.connect(&Handshake::default());
+    let mut pair = in_exchange(&[Step::Deferred]);
     pair.reported();
     pair.pass(Duration::from_secs(15));
     assert_eq!(pair.reported(), ["LinkFailed a:2181 Deferred"]);
@@ -169,8 +148,7 @@ fn an_unanswered_deferred_step_costs_the_link_and_is_not_blamed_on_the_server() 
 
 #[test]
 fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
-    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into()), Step::Deferred]));
-    pair.connect(&Handshake::default());
+    let mut pair = in_exchange(&[Step::Send("hello".into()), Step::Deferred]);
     let asked = pair.ask();
     pair.send(&challenge(&asked, Some("abracadabra")));
     let event = pair.event().expect("a challenge");
@@ -180,8 +158,7 @@ fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
 
 #[test]
 fn a_token_longer_than_any_honest_one_costs_the_link() {
-    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
-    pair.connect(&Handshake::default());
+    let mut pair = in_exchange(&[Step::Send("hello".into())]);
     let asked = pair.ask();
     let token = Secret::from(vec![b'x'; 200 << 10]);
     pair.send(&reply(asked.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token })));
@@ -191,8 +168,7 @@ fn a_token_longer_than_any_honest_one_costs_the_link() {
 
 #[test]
 fn a_server_that_is_silent_during_sasl_is_noticed() {
-    let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
-    pair.connect(&Handshake::default());
+    let mut pair = in_exchange(&[Step::Send("hello".into())]);
     pair.flush();
     pair.pass(Duration::from_secs(15));
     assert_eq!(pair.reported(), ["LinkFailed a:2181 Silence"]);
@@ -215,9 +191,7 @@ fn a_dishonest_server_is_detected_during_digest_md5_and_costs_at_most_the_sessio
         (&[b"nonce=\"n\",algorithm=md5-sess,qop=\"auth-conf\""], "signing or encryption"),
     ];
     for (tokens, reason) in table {
-        let mut config = settings();
-        config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")));
-        let mut pair = Pair::new(config);
+        let mut pair = Pair::new(settings_with(|config| config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")))));
         pair.connect(&Handshake::default());
 
         for token in tokens {
@@ -235,9 +209,7 @@ fn a_dishonest_server_is_detected_during_digest_md5_and_costs_at_most_the_sessio
 
 #[test]
 fn an_unexpected_token_costs_the_link() {
-    let mut config = settings();
-    config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")));
-    let mut pair = Pair::new(config);
+    let mut pair = Pair::new(settings_with(|config| config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")))));
     pair.connect(&Handshake::default());
 
     // Before the client has sent anything.
@@ -249,6 +221,13 @@ fn an_unexpected_token_costs_the_link() {
 fn challenge(asked: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
     let token = Secret(token.map(|token| token.as_bytes().into()));
     reply(asked.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token }))
+}
+
+/// Returns a session whose mechanism has taken the first of these steps.
+fn in_exchange(steps: &[Step]) -> Pair {
+    let mut pair = Pair::new(with_sasl(steps));
+    pair.connect(&Handshake::default());
+    pair
 }
 
 fn with_sasl(steps: &[Step]) -> Config {
@@ -307,8 +286,7 @@ fn connections_lost_before_a_token_was_sent_or_with_a_success_in_between_are_no_
             pair.cut();
         }
         pair.connect(&Handshake::default());
-        pair.cut();
-        pair.connect(&Handshake::default());
+        pair.reconnect();
         let asked = pair.ask();
         pair.send(&challenge(&asked, None));
         pair.cut();

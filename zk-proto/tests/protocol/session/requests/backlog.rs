@@ -13,7 +13,7 @@ use zk_proto::{
     wire::{DecodeError, Decoder, Encoder},
 };
 
-use crate::session::support::{Act, Handshake, Pair, data, reply, settings};
+use crate::session::support::{Act, Handshake, Pair, data, reply, settings, settings_with};
 
 #[test]
 fn queued_requests_survive_lost_links_and_keep_their_order() {
@@ -24,8 +24,7 @@ fn queued_requests_survive_lost_links_and_keep_their_order() {
     pair.cut();
     pair.submit(&GetData::new("/3"), '3');
     pair.knock();
-    pair.cut();
-    pair.connect(&Handshake::default());
+    pair.reconnect();
     pair.submit(&GetData::new("/4"), '4');
     pair.reconnect();
 
@@ -75,9 +74,7 @@ fn a_request_can_be_withdrawn_until_it_is_sent() {
 
 #[test]
 fn as_many_requests_wait_as_the_limit_allows() {
-    let mut config = settings();
-    config.limits.backlog_requests = 3;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.backlog_requests = 3));
     let ids: Vec<_> = ['1', '2', '3'].into_iter().map(|tag| pair.submit(&GetData::new("/a"), tag)).collect();
 
     assert_full(&mut pair);
@@ -91,9 +88,7 @@ fn as_many_requests_wait_as_the_limit_allows() {
 
 #[test]
 fn as_many_bytes_wait_as_the_limit_allows_and_one_request_always_does() {
-    let mut config = settings();
-    config.limits.backlog_bytes = 1000;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.backlog_bytes = 1000));
     let large = vec![0; 5000];
     let first = pair.submit(&SetData { path: "/a", data: (&large).into(), version: Version::Any }, '1');
     assert_full(&mut pair);
@@ -142,9 +137,7 @@ fn a_path_that_could_not_be_watched_again_is_refused() {
 
 #[test]
 fn no_more_requests_are_unanswered_than_the_limit_allows() {
-    let mut config = settings();
-    config.limits.in_flight_requests = 3;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.in_flight_requests = 3));
     (0..5).for_each(|_| _ = pair.submit(&GetData::new("/a"), 'a'));
 
     let asked = pair.asked();
@@ -157,9 +150,7 @@ fn no_more_requests_are_unanswered_than_the_limit_allows() {
 
 #[test]
 fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
-    let mut config = settings();
-    config.limits.helping_bytes = 10_000;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.helping_bytes = 10_000));
     // First both kinds alternately, then only those with a payload that is not copied.
     for shared in [&[false, true].repeat(20)[..], &[true; 20]].concat() {
         let data = if shared { vec![0; 5000].into() } else { (&[0; 100]).into() };

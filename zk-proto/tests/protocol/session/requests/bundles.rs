@@ -136,15 +136,6 @@ fn each_read_of_a_bundle_gets_its_own_result() {
 }
 
 #[test]
-fn a_read_that_waits_for_nothing_is_sent_as_it_is() {
-    let mut pair = known();
-    for tag in ['a', 'b'] {
-        read(&mut pair, &tag.to_string());
-        assert_eq!(shape(&pair.asked()), [tag.to_string()]);
-    }
-}
-
-#[test]
 fn only_plain_reads_that_follow_each_other_share_a_frame() {
     let mut pair = known();
     read(&mut pair, "ab");
@@ -432,8 +423,7 @@ fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
 fn an_error_of_the_whole_request_is_that_of_each_read() {
     let mut pair = known();
     read(&mut pair, "ab");
-    let asked = pair.ask();
-    pair.refuse(&asked, ErrorCode::ThrottledOp);
+    pair.refuse_next(ErrorCode::ThrottledOp);
     assert_eq!(pair.reported(), ["a: Server(ThrottledOp)", "b: Server(ThrottledOp)"]);
 }
 
@@ -536,19 +526,12 @@ fn a_request_that_is_refused_as_too_large_leaves_the_queue_intact() {
 
 #[test]
 fn a_bundle_behind_other_requests_keeps_to_the_limit_of_requests_in_flight() {
-    let mut pair = known_with(|config| config.limits.in_flight_requests = 4);
-    write(&mut pair, 'w');
-    read(&mut pair, "abcdef");
+    for (limit, expected) in [(4, "(abc)"), (2, "a")] {
+        let mut pair = known_with(|config| config.limits.in_flight_requests = limit);
+        write(&mut pair, 'w');
+        read(&mut pair, "abcdef");
 
-    assert_eq!(shape(&pair.asked()), ["=", "(abc)"]);
-}
-
-#[test]
-fn the_last_place_in_flight_goes_to_a_single_read() {
-    let mut pair = known_with(|config| config.limits.in_flight_requests = 2);
-    write(&mut pair, 'w');
-    read(&mut pair, "abc");
-
-    assert_eq!(shape(&pair.asked()), ["=", "a"]);
-    assert!(!pair.session().has_output());
+        assert_eq!(shape(&pair.asked()), ["=", expected]);
+        assert!(!pair.session().has_output());
+    }
 }

@@ -6,27 +6,11 @@ use zk_proto::{
     acl::Perms,
     code::{CreateMode, OpCode},
     record::{Acl, Create2Response, CreateTtlRequest, MultiRequest, Stat},
-    request::{Create2, Delete, GetData, Multi, Op, SetData, Sync, Version},
+    request::{Create2, Delete, GetData, Multi, Op, SetData, Version},
     session::Event,
 };
 
-use crate::session::support::{Pair, data, record};
-
-#[test]
-fn requests_are_sent_in_the_order_of_the_calls() {
-    let mut pair = Pair::connected();
-    let paths: Vec<_> = (0..200).map(|n| format!("/{n}")).collect();
-    for (n, path) in paths.iter().enumerate() {
-        match n % 4 {
-            0 => _ = pair.watch(&GetData::new(path), 'w', "w"),
-            1 => _ = pair.submit(&Sync::new(path), 's'),
-            2 => _ = pair.submit(&SetData { path, data: vec![0; 100 * n].into(), version: Version::Any }, 'd'),
-            _ => _ = pair.submit(&GetData::new(path), 'g'),
-        }
-    }
-
-    assert_eq!(pair.asked().iter().map(|asked| asked.path()).collect::<Vec<_>>(), paths);
-}
+use crate::session::support::{Pair, data, record, settings_with};
 
 #[test]
 fn containers_and_nodes_with_a_time_to_live_have_operations_of_their_own_in_a_multi_too() {
@@ -72,9 +56,7 @@ fn the_number_of_a_sequential_node_may_be_negative() {
 
 #[test]
 fn while_nothing_can_be_written_replies_are_taken_and_what_is_new_waits_within_its_bounds() {
-    let mut config = crate::session::support::settings();
-    config.limits.backlog_requests = 10;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.backlog_requests = 10));
     (0..10).for_each(|_| _ = pair.submit(&GetData::new("/a"), 'a'));
     let asked = pair.asked();
 

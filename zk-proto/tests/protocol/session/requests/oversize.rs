@@ -9,7 +9,7 @@ use zk_proto::{
     session::{RequestError, SubmitOptions},
 };
 
-use crate::session::support::{Handshake, Pair, data, event, reply, settings_with, stat};
+use crate::session::support::{Pair, data, event, reply, settings_with, stat};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -55,8 +55,7 @@ fn a_reply_of_exactly_the_limit_is_taken() {
 #[test]
 fn a_reply_that_is_thrown_away_takes_no_memory_and_its_request_fails_at_once() {
     let mut pair = narrow();
-    pair.submit(&GetData::new("/large"), 'l');
-    let asked = pair.ask();
+    let asked = pair.send_read("/large", 'l');
     let large = reply(asked.xid, 200, ErrorCode::Ok, &data(&[7; 100_000]));
 
     pair.send(&large[..19]);
@@ -76,8 +75,7 @@ fn a_reply_that_is_thrown_away_takes_no_memory_and_its_request_fails_at_once() {
 #[test]
 fn requests_and_heartbeats_go_on_while_a_reply_is_thrown_away() {
     let mut pair = narrow();
-    pair.submit(&GetData::new("/large"), 'l');
-    let asked = pair.ask();
+    let asked = pair.send_read("/large", 'l');
     let large = reply(asked.xid, 200, ErrorCode::Ok, &data(&[7; 200_000]));
     for piece in large.chunks(20_000) {
         pair.send(piece);
@@ -94,8 +92,7 @@ fn requests_and_heartbeats_go_on_while_a_reply_is_thrown_away() {
 #[test]
 fn the_link_stays_after_the_last_piece_of_a_reply_that_was_thrown_away() {
     let mut pair = narrow();
-    pair.submit(&GetData::new("/large"), 'l');
-    let asked = pair.ask();
+    let asked = pair.send_read("/large", 'l');
     let large = reply(asked.xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
     large.chunks(1000).for_each(|piece| pair.send(piece));
 
@@ -108,8 +105,7 @@ fn the_link_stays_after_the_last_piece_of_a_reply_that_was_thrown_away() {
 fn a_reply_that_makes_no_progress_costs_the_link() {
     for len in [200_000_i32, 1 << 28] {
         let mut pair = narrow();
-        pair.submit(&GetData::new("/large"), 'l');
-        let asked = pair.ask();
+        let asked = pair.send_read("/large", 'l');
         let mut head = reply(asked.xid, 200, ErrorCode::Ok, &[0; 4]).to_vec();
         head[..4].copy_from_slice(&len.to_be_bytes());
         pair.send(&head);
@@ -132,33 +128,17 @@ fn a_reply_that_makes_no_progress_costs_the_link() {
 }
 
 #[test]
-fn a_length_that_no_reply_has_costs_the_link_at_once() {
-    for head in [*b"HTTP", [22, 3, 3, 0], i32::MAX.to_be_bytes()] {
-        let mut pair = narrow();
-        pair.submit(&GetData::new("/a"), 'a');
-        pair.flush();
-
-        pair.send(&head);
-
-        let reported = pair.reported();
-        assert!(
-            reported[0] == "a: Lost" && reported[1].starts_with("Suspended(Violation(Frame(TooLong"),
-            "{reported:?}"
-        );
-    }
-}
-
-#[test]
 fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
     let notification = event(EventType::NodeDataChanged, &format!("/{}", "x".repeat(100)), 7);
     let ping = reply(-2, 7, ErrorCode::Ok, &[0; 100]);
     let other = reply(77, 7, ErrorCode::Ok, &[0; 100]);
-    for frame in [notification, ping, other] {
+    // No reply has the last three lengths, so the session waits for no header.
+    for frame in [&notification[..], &ping, &other, b"HTTP", &[22, 3, 3, 0], &i32::MAX.to_be_bytes()] {
         let mut pair = narrow();
         pair.submit(&GetData::new("/a"), 'a');
         pair.flush();
 
-        pair.send(&frame);
+        pair.send(frame);
 
         let reported = pair.reported();
         assert!(
@@ -185,8 +165,7 @@ fn a_large_answer_to_a_request_of_the_sessions_own_breaks_the_protocol() {
 #[test]
 fn an_error_with_a_large_body_is_that_error() {
     let mut pair = narrow();
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'a');
     pair.send(&reply(asked.xid, 7, ErrorCode::NoAuth, &[0; 5000]));
     assert_eq!((pair.reported(), pair.left_over()), (vec!["a: Server(NoAuth)".to_owned()], 0));
 }
@@ -236,8 +215,7 @@ fn a_link_lost_while_a_reply_is_thrown_away_reports_its_request_once() {
     let large = reply(asked[0].xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
     pair.send(&large[..3000]);
 
-    pair.cut();
-    pair.connect(&Handshake::default());
+    pair.reconnect();
 
     let reported =
         ["l: ReplyTooLarge { bytes: 5088, limit: 100 }", "s: Lost", "Suspended(Hangup)", "Connected resumed"];

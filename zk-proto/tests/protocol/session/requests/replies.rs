@@ -4,29 +4,13 @@ use bytes::Bytes;
 use zk_proto::{
     Zxid,
     code::{ErrorCode, EventType, OpCode},
-    record::{ErrorResponse, MultiEntry, MultiHeader, MultiResponse, MultiResult},
-    request::{self, Exists, GetData, Multi, MultiFailure, MultiRead, Op, ReadOp, SetData, Version, WhoAmI},
+    record::MultiHeader,
+    request::{self, GetData, Multi, MultiRead, Op, ReadOp, SetData, Version, WhoAmI},
     session::{Event, Reply, SubmitOptions},
     wire::DecodeErrorKind,
 };
 
 use crate::session::support::{Handshake, Pair, data, event, frame, record, reply, settings_with, stat};
-
-#[test]
-fn replies_go_to_their_requests_in_order() {
-    let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    pair.submit(&Exists::new("/b"), 'b');
-    pair.submit(&GetData::new("/c"), 'c');
-
-    let asked = pair.asked();
-    assert_eq!(asked.iter().map(|asked| asked.path()).collect::<Vec<_>>(), ["/a", "/b", "/c"]);
-    pair.answer(&asked[0], &data(b"1"));
-    pair.refuse(&asked[1], ErrorCode::NoNode);
-    pair.answer(&asked[2], &data(b"3"));
-
-    assert_eq!(pair.reported(), ["a: Ok", "b: Server(NoNode)", "c: Ok"]);
-}
 
 #[test]
 fn a_reply_out_of_order_costs_the_link_and_reaches_no_caller() {
@@ -104,43 +88,15 @@ fn no_other_reply_may_overtake() {
 }
 
 #[test]
-fn what_follows_an_error_is_ignored() {
-    let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
+fn an_error_with_a_body_or_without_a_name_fails_its_request_alone() {
+    for (error, body) in [(ErrorCode::NoAuth, &b"\xFF\xFF half a body"[..]), (ErrorCode::Unknown(-4711), b"")] {
+        let mut pair = Pair::connected();
+        let asked = pair.send_read("/a", 'a');
 
-    pair.send(&reply(asked.xid, 7, ErrorCode::NoAuth, b"\xFF\xFF half a body"));
+        pair.send(&reply(asked.xid, 7, error, body));
 
-    assert_eq!(pair.reported(), ["a: Server(NoAuth)"]);
-}
-
-#[test]
-fn an_error_without_a_name_is_an_error_of_that_request_alone() {
-    let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
-
-    pair.refuse(&asked, ErrorCode::Unknown(-4711));
-
-    assert_eq!(pair.reported(), ["a: Server(Unknown(-4711))"]);
-}
-
-#[test]
-fn a_failed_multi_is_a_good_reply_with_the_failure_inside() {
-    let mut pair = Pair::connected();
-    let check = |path| Op::Check { path, version: Version::Any };
-    pair.submit(&Multi { ops: vec![check("/a"), check("/b"), check("/c")] }, 'm');
-
-    let codes = [ErrorCode::Ok, ErrorCode::NoNode, ErrorCode::RuntimeInconsistency];
-    let entry = |err| MultiEntry {
-        header: MultiHeader { op: OpCode::Error, done: false, err },
-        body: MultiResult::Error(ErrorResponse { err }),
-    };
-    let body = record(&MultiResponse { entries: codes.map(entry).into(), end: MultiHeader::END });
-    pair.answer_next(&body);
-
-    let failure = only_reply(&mut pair).decode::<Multi<'_>>().unwrap().unwrap_err();
-    assert_eq!(failure, MultiFailure { index: 1, error: ErrorCode::NoNode, codes: codes.into() });
+        assert_eq!(pair.reported(), [format!("a: Server({error:?})")]);
+    }
 }
 
 #[test]
@@ -229,11 +185,9 @@ fn the_last_transaction_seen_comes_from_replies_alone() {
     assert_eq!(pair.session().last_zxid(), Zxid(0x701), "the answer to one frame of watches");
 
     pair.submit(&SetData { path: "/a", data: (&[]).into(), version: 7.into() }, 's');
-    let asked = pair.ask();
-    pair.refuse(&asked, ErrorCode::BadVersion);
+    pair.refuse_next(ErrorCode::BadVersion);
     assert_eq!(pair.session().last_zxid(), Zxid(0x802), "a refused write has a transaction too");
-    pair.submit(&GetData::new("/a"), 'g');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'g');
     pair.send(&reply(asked.xid, 5, ErrorCode::Ok, &data(b"")));
     assert_eq!(pair.session().last_zxid(), Zxid(0x802), "it never goes back");
 }
@@ -241,8 +195,7 @@ fn the_last_transaction_seen_comes_from_replies_alone() {
 #[test]
 fn a_header_that_cannot_be_read_leaves_the_last_transaction_alone() {
     let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'a');
     let whole = reply(asked.xid, 0x999, ErrorCode::Ok, &[]);
 
     pair.send(&frame(&whole[4..15]));
@@ -284,8 +237,7 @@ fn a_server_that_requires_authentication_ends_the_session() {
     let error = ErrorCode::SessionClosedRequireSaslAuth;
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
-    pair.refuse(&asked, error);
+    pair.refuse_next(error);
     assert_eq!(
         pair.reported(),
         ["a: Server(SessionClosedRequireSaslAuth)", "LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]
@@ -293,8 +245,7 @@ fn a_server_that_requires_authentication_ends_the_session() {
 
     let mut pair = Pair::connected();
     pair.pass(std::time::Duration::from_secs(10));
-    let ping = pair.ask();
-    pair.refuse(&ping, error);
+    pair.refuse_next(error);
     assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);
 }
 

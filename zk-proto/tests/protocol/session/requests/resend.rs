@@ -5,7 +5,7 @@ use zk_proto::{
     session::SubmitErrorKind,
 };
 
-use crate::session::support::{Handshake, Pair, data, resent, settings};
+use crate::session::support::{Handshake, Pair, data, resent, settings_with};
 
 #[test]
 fn reads_to_send_again_go_first_in_their_old_order_with_their_old_frames() {
@@ -60,9 +60,7 @@ fn a_read_is_not_sent_again_after_its_reply_has_broken_two_links() {
 
 #[test]
 fn frames_that_are_kept_count_against_the_backlog_until_they_are_answered() {
-    let mut config = settings();
-    config.limits.backlog_bytes = 100;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.backlog_bytes = 100));
     let path = format!("/{}", "x".repeat(80));
     pair.submit_with(&GetData::new(&path), '1', resent()).unwrap();
     let asked = pair.ask();
@@ -92,15 +90,12 @@ fn a_read_that_is_to_be_sent_again_cannot_be_taken_back() {
 
 #[test]
 fn a_read_that_waits_to_be_sent_again_ends_once_with_the_session_and_its_bytes_are_given_back() {
-    let mut config = settings();
-    config.limits.backlog_bytes = 100;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.backlog_bytes = 100));
     let path = format!("/{}", "x".repeat(70));
     pair.submit_with(&GetData::new(&path), '1', resent()).unwrap();
     pair.flush();
-    pair.cut();
 
-    pair.connect(&Handshake::refused());
+    pair.expire();
 
     let reported = ["Suspended(Hangup)", "1: Ended { end: Expired, sent: Perhaps }", "Ended(Expired)"];
     assert_eq!(pair.reported(), reported);
@@ -112,9 +107,7 @@ fn a_read_that_waits_to_be_sent_again_ends_once_with_the_session_and_its_bytes_a
 
 #[test]
 fn a_read_is_not_sent_again_in_another_session() {
-    let mut config = settings();
-    config.read_only = true;
-    let mut pair = Pair::new(config);
+    let mut pair = Pair::new(settings_with(|config| config.read_only = true));
     pair.connect(&Handshake::read_only());
     pair.submit_with(&GetData::new("/1"), '1', resent()).unwrap();
     pair.flush();

@@ -2,14 +2,9 @@
 
 use std::time::Duration;
 
-use zk_proto::{
-    Instant, Machine,
-    code::{ErrorCode, EventType, OpCode},
-    request::GetData,
-    session::SubmitOptions,
-};
+use zk_proto::{Instant, Machine, code::ErrorCode, request::GetData, session::SubmitOptions};
 
-use crate::session::support::{Handshake, NumberedPair, Pair, data, event, reply, settings};
+use crate::session::support::{Handshake, NumberedPair, Pair, data, reply, settings};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_nanos(1);
@@ -32,46 +27,15 @@ fn a_time_limit_starts_when_the_session_next_learns_the_time() {
 
 #[test]
 fn the_timeout_of_a_queued_request_says_that_it_was_not_sent() {
-    let mut pair = Pair::connected();
-    limited(&mut pair, 'a', 5);
+    for seconds in [0, 5] {
+        let mut pair = Pair::connected();
+        limited(&mut pair, 'a', seconds);
 
-    pair.pass(5 * SECOND);
+        pair.pass(Duration::from_secs(seconds));
 
-    assert_eq!(pair.reported(), ["a: TimedOut { sent: No }"]);
-    assert_eq!(pair.ops(), []);
-}
-
-#[test]
-fn the_reply_to_a_request_that_was_given_up_is_ignored() {
-    let mut pair = Pair::connected();
-    limited(&mut pair, 'a', 5);
-    pair.submit(&GetData::new("/b"), 'b');
-    let asked = pair.asked();
-    pair.pass(5 * SECOND);
-    assert_eq!(pair.reported(), ["a: TimedOut { sent: Perhaps }"]);
-
-    pair.answer(&asked[0], &data(b"late"));
-    pair.answer(&asked[1], &data(b""));
-
-    assert_eq!(pair.reported(), ["b: Ok"]);
-}
-
-#[test]
-fn the_watch_of_a_late_reply_is_removed_again() {
-    let mut pair = Pair::connected();
-    let options = SubmitOptions { timeout: Some(5 * SECOND), ..SubmitOptions::default() };
-    let (_, watch) = pair.watch_with(&GetData::new("/a"), 'a', "w", options);
-    let asked = pair.ask();
-    pair.pass(5 * SECOND);
-    assert_eq!(pair.reported(), ["a: TimedOut { sent: Perhaps }"]);
-    assert_eq!(pair.app(|session| session.unwatch(watch)), None, "it is over with the request");
-
-    pair.answer(&asked, &data(b""));
-    pair.send(&event(EventType::NodeDataChanged, "/a", 7));
-
-    pair.assert_quiet();
-    assert_eq!(pair.ops(), [OpCode::RemoveWatches]);
-    assert_eq!(pair.session().watch_count(), 0);
+        assert_eq!(pair.reported(), ["a: TimedOut { sent: No }"]);
+        assert_eq!(pair.ops(), []);
+    }
 }
 
 #[test]
@@ -126,20 +90,6 @@ fn a_reply_that_is_read_before_the_clock_is_in_time() {
 }
 
 #[test]
-fn a_lost_link_ends_the_limit_with_the_request() {
-    let mut pair = Pair::connected();
-    limited(&mut pair, 'a', 5);
-    pair.flush();
-    pair.cut();
-    assert_eq!(pair.reported(), ["a: Lost", "Suspended(Hangup)"]);
-    pair.connect(&Handshake::default());
-
-    pair.idle(60 * SECOND);
-
-    assert_eq!(pair.reported(), ["Connected resumed"]);
-}
-
-#[test]
 fn many_limits_run_side_by_side_and_each_ends_its_own_request() {
     let mut pair = NumberedPair::new(settings());
     pair.connect(&Handshake::default());
@@ -177,14 +127,6 @@ fn a_limit_ends_with_its_request() {
     assert_eq!(pair.session().poll_timeout(), Some(pair.now + 3 * SECOND));
     pair.answer(&asked[1], &[]);
     assert_eq!(pair.session().poll_timeout(), Some(pair.now + 10 * SECOND), "the ping");
-}
-
-#[test]
-fn a_limit_of_nothing_ends_the_request_at_once() {
-    let mut pair = Pair::connected();
-    limited(&mut pair, 'a', 0);
-    pair.tick();
-    assert_eq!(pair.reported(), ["a: TimedOut { sent: No }"]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use zk_proto::{
     Config, Instant, LinkId, Machine, Server, Servers, Session, Wants,
     code::{ErrorCode, OpCode},
     record::ConnectRequest,
-    request::{Request, Watched},
+    request::{GetData, Request, Watched},
     session::{Event, RequestId, State, SubmitError, SubmitOptions, WatchId},
     wire::{Decoder, split_frame},
 };
@@ -323,6 +323,12 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         asked.remove(0)
     }
 
+    /// Submits a read, and returns it as the server receives it.
+    pub(crate) fn send_read(&mut self, path: &str, tag: T) -> ReceivedRequest {
+        self.submit(&GetData::new(path), tag);
+        self.ask()
+    }
+
     /// Returns the operations of the requests.
     pub(crate) fn ops(&mut self) -> Vec<OpCode> {
         ops(&self.asked())
@@ -352,6 +358,17 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.answer(&asked, body);
     }
 
+    /// Answers the only request with an error.
+    pub(crate) fn refuse_next(&mut self, error: ErrorCode) {
+        let asked = self.ask();
+        self.refuse(&asked, error);
+    }
+
+    pub(crate) fn refuse_next_as_unknown(&mut self) {
+        let asked = self.ask();
+        self.refuse_unknown(&asked);
+    }
+
     pub(crate) fn pong(&mut self) {
         self.send(&reply(-2, self.zxid, ErrorCode::Ok, &[]));
     }
@@ -379,6 +396,12 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     pub(crate) fn reconnect(&mut self) -> ConnectRequest {
         self.cut();
         self.connect(&Handshake::default())
+    }
+
+    /// Ends the link, and refuses the session on the next one.
+    pub(crate) fn expire(&mut self) {
+        self.cut();
+        self.connect(&Handshake::refused());
     }
 
     /// Asserts that both sessions have given the same result.

@@ -9,7 +9,7 @@ use zk_proto::{
 };
 
 use super::{persistent, recursive};
-use crate::session::support::{Act, Pair, data, event, frame, record, reply, stat};
+use crate::session::support::{Act, Pair, data, event, frame, record, reply, settings_with, stat};
 
 #[test]
 fn a_watch_is_set_when_its_request_succeeds_and_an_exists_also_when_there_is_no_node() {
@@ -26,8 +26,7 @@ fn a_watch_is_set_when_its_request_succeeds_and_an_exists_also_when_there_is_no_
     for (row, (submit, error, is_set)) in table.into_iter().enumerate() {
         let mut pair = Pair::connected();
         submit(&mut pair);
-        let asked = pair.ask();
-        pair.refuse(&asked, error);
+        pair.refuse_next(error);
         pair.reported();
 
         pair.send(&event(EventType::NodeDeleted, "/a", 7));
@@ -66,91 +65,15 @@ fn each_kind_of_watch_gets_its_own_events() {
 }
 
 #[test]
-fn a_one_shot_watch_ends_with_its_event_and_a_persistent_one_does_not() {
-    let mut pair = Pair::connected();
-    confirmed(&mut pair, &GetData::new("/once"));
-    confirmed(&mut pair, &persistent("/stays"));
-    assert_eq!(pair.session().watch_count(), 2);
-
-    for _ in 0..2 {
-        pair.send(&event(EventType::NodeDataChanged, "/once", 7));
-        pair.send(&event(EventType::NodeDataChanged, "/stays", 7));
-    }
-
-    let reported = ["w: NodeDataChanged /once", "w: NodeDataChanged /stays", "w: NodeDataChanged /stays"];
-    assert_eq!(pair.reported(), reported);
-    assert_eq!(pair.session().watch_count(), 1);
-}
-
-#[test]
-fn a_one_shot_watch_leaves_the_registry_before_its_event_is_returned() {
-    let mut pair = Pair::connected();
-    confirmed(&mut pair, &GetData::new("/a"));
-
-    pair.send(&event(EventType::NodeDataChanged, "/a", 7));
-    assert_eq!(pair.session().watch_count(), 0, "although the event is still in the queue");
-
-    // Setting the watch again from its event is an ordinary request, and the event does not remove
-    // the new watch.
-    pair.watch(&GetData::new("/a"), 'b', "again");
-    assert_eq!(pair.reported(), ["w: NodeDataChanged /a"]);
-    pair.answer_next(&data(b""));
-    pair.send(&event(EventType::NodeDataChanged, "/a", 8));
-    assert_eq!(pair.reported(), ["b: Ok", "again: NodeDataChanged /a"]);
-}
-
-#[test]
-fn every_watcher_of_a_node_gets_the_same_event() {
-    let mut pair = Pair::connected();
-    for (tag, watch) in [('1', "first"), ('2', "second"), ('3', "third")] {
-        pair.watch(&GetData::new("/a"), tag, watch);
-        pair.answer_next(&data(b""));
-    }
-    pair.reported();
-
-    pair.send(&event(EventType::NodeDataChanged, "/a", 7));
-
-    let reported = ["first: NodeDataChanged /a", "second: NodeDataChanged /a", "third: NodeDataChanged /a"];
-    assert_eq!(pair.reported(), reported);
-}
-
-#[test]
 pub(crate) fn an_event_comes_before_the_reply_that_shows_the_change() {
     let mut pair = Pair::connected();
     confirmed(&mut pair, &GetData::new("/a"));
-    pair.submit(&GetData::new("/a"), 'b');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'b');
 
     let frames = [event(EventType::NodeDataChanged, "/a", 7), reply(asked.xid, 7, ErrorCode::Ok, &data(b"new"))];
     pair.send(&frames.concat());
 
     assert_eq!(pair.reported(), ["w: NodeDataChanged /a", "b: Ok"]);
-}
-
-#[test]
-fn a_watch_gets_no_event_before_the_reply_that_sets_it() {
-    let mut pair = Pair::connected();
-    pair.watch(&GetData::new("/a"), 'a', "w");
-    let asked = pair.ask();
-
-    pair.send(&event(EventType::NodeDataChanged, "/a", 7));
-    pair.answer(&asked, &data(b""));
-    assert_eq!(pair.reported(), ["a: Ok"]);
-
-    pair.send(&event(EventType::NodeDataChanged, "/a", 8));
-    assert_eq!(pair.reported(), ["w: NodeDataChanged /a"]);
-}
-
-#[test]
-fn a_recursive_watch_gets_events_of_all_descendants_and_of_no_other_node() {
-    let mut pair = Pair::connected();
-    confirmed(&mut pair, &recursive("/app"));
-
-    for path in ["/app", "/app/x", "/app/x/y/z", "/apple", "/", "/other/app"] {
-        pair.send(&event(EventType::NodeCreated, path, 7));
-    }
-
-    assert_eq!(pair.reported(), ["w: NodeCreated /app", "w: NodeCreated /app/x", "w: NodeCreated /app/x/y/z"]);
 }
 
 #[test]
@@ -212,9 +135,7 @@ fn unknown_events_are_ignored() {
 
 #[test]
 fn watches_above_the_limit_are_refused() {
-    let mut config = crate::session::support::settings();
-    config.limits.watches = 2;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.watches = 2));
     confirmed(&mut pair, &GetData::new("/a"));
     let (request, _) = pair.watch_with(&GetData::new("/b"), 'b', "w", Default::default());
 

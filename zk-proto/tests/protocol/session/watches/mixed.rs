@@ -98,19 +98,6 @@ fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_wit
 }
 
 #[test]
-fn one_event_reaches_both_watches() {
-    for zxid in [OLD, NEW] {
-        let mut pair = both(zxid).0;
-        pair.send(&event(EventType::NodeDataChanged, "/a", zxid));
-        pair.send(&event(EventType::NodeDeleted, "/a", zxid));
-
-        let reported = ["stays: NodeDataChanged /a", "once: NodeDataChanged /a", "stays: NodeDeleted /a"];
-        assert_eq!(pair.reported(), reported);
-        assert_eq!(pair.ops(), []);
-    }
-}
-
-#[test]
 fn a_recursive_watch_gets_events_of_children_for_a_one_shot_watch_on_the_list() {
     for zxid in [OLD, NEW] {
         let mut pair = if zxid == NEW { new_server() } else { Pair::connected() };

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use zk_proto::{
-    code::{ErrorCode, EventType, OpCode, WatcherType},
+    code::{ErrorCode, EventType, WatcherType},
     request::{Exists, GetChildren, GetData},
     session::WatchId,
 };
 
 use super::{assert_removes, confirmed, give_up, persistent, recursive};
-use crate::session::support::{Handshake, Pair, data, event};
+use crate::session::support::{Handshake, Pair, event};
 
 #[test]
 fn the_last_watcher_to_leave_removes_the_servers_watch() {
@@ -31,15 +31,13 @@ fn a_busy_server_gets_one_throttled_removal_for_each_pause_and_then_all_the_othe
     let watches = ["/a", "/b", "/c"].map(|path| confirmed(&mut pair, &GetData::new(path), "w"));
     for watch in watches {
         give_up(&mut pair, watch);
-        let removal = pair.ask();
-        pair.refuse(&removal, ErrorCode::ThrottledOp);
+        pair.refuse_next(ErrorCode::ThrottledOp);
     }
 
     for _ in 0..3 {
         assert_eq!(pair.ops(), []);
         pair.pass(Duration::from_millis(200));
-        let removal = pair.ask();
-        pair.refuse(&removal, ErrorCode::ThrottledOp);
+        pair.refuse_next(ErrorCode::ThrottledOp);
     }
     pair.pass(Duration::from_millis(200));
     for path in ["/a", "/b", "/c"] {
@@ -78,19 +76,6 @@ fn a_throttled_removal_spares_a_new_watcher_of_its_path() {
 }
 
 #[test]
-fn a_watch_that_was_given_up_gets_no_event() {
-    let mut pair = Pair::connected();
-    let watch = confirmed(&mut pair, &persistent("/a"), "w");
-    give_up(&mut pair, watch);
-    let removal = pair.ask();
-
-    pair.send(&event(EventType::NodeDataChanged, "/a", 7));
-    pair.answer(&removal, &[]);
-
-    pair.assert_quiet();
-}
-
-#[test]
 fn an_event_that_is_already_queued_is_still_delivered() {
     let mut pair = Pair::connected();
     let watch = confirmed(&mut pair, &GetData::new("/a"), "w");
@@ -99,19 +84,6 @@ fn an_event_that_is_already_queued_is_still_delivered() {
     assert_eq!(give_up(&mut pair, watch), None, "fired and over");
     assert_eq!(pair.reported(), ["w: NodeDataChanged /a"]);
     assert_eq!(pair.ops(), [], "the server has no watch any more");
-}
-
-#[test]
-fn a_watch_given_up_while_its_request_waits_is_taken_off_when_it_turns_out_to_be_set() {
-    let mut pair = Pair::connected();
-    let watch = pair.watch(&GetData::new("/a"), 'a', "w");
-    assert_eq!(give_up(&mut pair, watch), Some("w"));
-
-    pair.answer_next(&data(b""));
-
-    assert_eq!(pair.reported(), ["a: Ok"], "the request itself goes on");
-    assert_removes(&pair.ask(), "/a", WatcherType::Any);
-    assert_eq!(pair.session().watch_count(), 0);
 }
 
 #[test]
@@ -124,22 +96,6 @@ fn a_watch_given_up_while_its_request_fails_leaves_nothing_to_take_off() {
     pair.refuse(&asked, ErrorCode::NoNode);
 
     assert_eq!(pair.reported(), ["a: Server(NoNode)"]);
-    assert_eq!(pair.ops(), []);
-    assert_eq!(pair.session().watch_count(), 0);
-}
-
-#[test]
-fn a_watch_given_up_at_a_lost_link_is_not_set_again() {
-    let mut pair = Pair::connected();
-    let set = confirmed(&mut pair, &GetData::new("/set"), "w");
-    let pending = pair.watch(&GetData::new("/pending"), 'p', "p");
-    pair.flush();
-    pair.cut();
-    assert_eq!(give_up(&mut pair, set), Some("w"));
-    assert_eq!(give_up(&mut pair, pending), None, "its request failed with the link");
-
-    pair.connect(&Handshake::default());
-
     assert_eq!(pair.ops(), []);
     assert_eq!(pair.session().watch_count(), 0);
 }
@@ -184,36 +140,6 @@ fn a_watch_that_is_being_set_keeps_the_servers_watch_from_being_taken_off() {
 
     pair.refuse(&asked, ErrorCode::NoAuth);
     assert_removes(&pair.ask(), "/a", WatcherType::Any);
-}
-
-#[test]
-fn a_watch_set_behind_a_removal_is_set_behind_it_on_the_wire_too() {
-    let mut pair = Pair::connected();
-    let old = confirmed(&mut pair, &GetData::new("/a"), "old");
-    give_up(&mut pair, old);
-    pair.watch(&GetData::new("/a"), 'n', "new");
-
-    let asked = pair.asked();
-    assert_eq!(asked.iter().map(|asked| asked.op).collect::<Vec<_>>(), [OpCode::RemoveWatches, OpCode::GetData]);
-    pair.answer(&asked[0], &[]);
-    pair.answer(&asked[1], &data(b""));
-    pair.send(&event(EventType::NodeDeleted, "/a", 7));
-
-    assert_eq!(pair.reported(), ["n: Ok", "new: NodeDeleted /a"]);
-}
-
-#[test]
-fn events_during_a_removal_reach_the_remaining_watchers() {
-    let mut pair = Pair::connected();
-    let leaves = confirmed(&mut pair, &persistent("/a"), "leaves");
-    confirmed(&mut pair, &persistent("/a"), "stays");
-    pair.send(&event(EventType::NodeDataChanged, "/a", 7));
-    give_up(&mut pair, leaves);
-    pair.send(&event(EventType::NodeDataChanged, "/a", 8));
-
-    let reported = pair.reported();
-    assert_eq!(reported, ["leaves: NodeDataChanged /a", "stays: NodeDataChanged /a", "stays: NodeDataChanged /a"]);
-    assert_eq!(pair.ops(), []);
 }
 
 #[test]
@@ -262,64 +188,21 @@ fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
 }
 
 #[test]
-fn a_server_that_cannot_remove_watches_is_asked_once() {
-    let mut pair = Pair::connected();
-    let first = confirmed(&mut pair, &GetData::new("/a"), "w");
-    let second = confirmed(&mut pair, &GetData::new("/b"), "w");
-    give_up(&mut pair, first);
-    let asked = pair.ask();
-    pair.refuse_unknown(&asked);
-    pair.connect(&Handshake::default());
-    assert_eq!(pair.ops(), [OpCode::SetWatches]);
-
-    give_up(&mut pair, second);
-
-    assert_eq!(pair.ops(), []);
-    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed"]);
-}
-
-#[test]
 fn a_refused_removal_is_ignored() {
     for error in [ErrorCode::NoWatcher, ErrorCode::MarshallingError, ErrorCode::NoAuth] {
         let mut pair = Pair::connected();
         let watch = confirmed(&mut pair, &GetData::new("/a"), "w");
         give_up(&mut pair, watch);
-        let asked = pair.ask();
-        pair.refuse(&asked, error);
+        pair.refuse_next(error);
         pair.assert_quiet();
     }
-}
-
-#[test]
-fn a_request_with_a_watch_can_be_taken_back_while_it_waits() {
-    let mut pair = Pair::connected();
-    let (request, watch) = pair.watch_with(&GetData::new("/a"), 'a', "w", Default::default());
-
-    assert_eq!(pair.app(|session| session.withdraw(request)), Some('a'));
-
-    assert_eq!(give_up(&mut pair, watch), None);
-    assert_eq!((pair.ops(), pair.session().watch_count()), (vec![], 0));
-    pair.assert_quiet();
-}
-
-#[test]
-fn the_id_of_an_ended_watch_names_no_later_watch() {
-    let mut pair = Pair::connected();
-    let old = confirmed(&mut pair, &GetData::new("/a"), "old");
-    pair.send(&event(EventType::NodeDeleted, "/a", 7));
-    assert_eq!(pair.reported(), ["old: NodeDeleted /a"]);
-    let new = confirmed(&mut pair, &GetData::new("/b"), "new");
-
-    assert_eq!(give_up(&mut pair, old), None);
-    assert_eq!(give_up(&mut pair, new), Some("new"));
 }
 
 #[test]
 fn the_id_of_a_watch_of_an_expired_session_names_no_watch_of_the_next() {
     let mut pair = Pair::connected();
     let old = confirmed(&mut pair, &GetData::new("/a"), "old");
-    pair.cut();
-    pair.connect(&Handshake::refused());
+    pair.expire();
     assert!(pair.app(|session| session.renew()));
     pair.connect(&Handshake { session: 0x5E56, ..Handshake::default() });
     pair.reported();

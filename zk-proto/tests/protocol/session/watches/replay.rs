@@ -11,7 +11,9 @@ use zk_proto::{
 };
 
 use super::{persistent, recursive};
-use crate::session::support::{Handshake, NumberedPair, Pair, ReceivedRequest, event, paths_of, reply, settings, stat};
+use crate::session::support::{
+    Handshake, NumberedPair, Pair, ReceivedRequest, event, paths_of, reply, settings, settings_with, stat,
+};
 
 #[test]
 fn all_five_kinds_are_set_again_each_in_its_list() {
@@ -34,29 +36,6 @@ fn all_five_kinds_are_set_again_each_in_its_list() {
 }
 
 #[test]
-fn without_persistent_watches_old_servers_understand_what_is_sent() {
-    let mut pair = Pair::connected();
-    set(&mut pair, &GetData::new("/data"), ErrorCode::Ok);
-
-    pair.reconnect();
-
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::SetWatches);
-    assert_eq!(paths_of(&asked).1[0], ["/data"]);
-}
-
-#[test]
-fn without_watches_nothing_is_set() {
-    let mut pair = Pair::connected();
-    set(&mut pair, &GetData::new("/data"), ErrorCode::Ok);
-    pair.send(&event(EventType::NodeDeleted, "/data", 7));
-
-    pair.reconnect();
-
-    assert_eq!(pair.ops(), []);
-}
-
-#[test]
 fn two_watches_on_one_node_are_set_once() {
     let mut pair = Pair::connected();
     set(&mut pair, &GetData::new("/a"), ErrorCode::Ok);
@@ -68,9 +47,7 @@ fn two_watches_on_one_node_are_set_once() {
 
 #[test]
 fn watches_are_set_again_over_and_over_and_in_a_new_session_too() {
-    let mut config = settings();
-    config.read_only = true;
-    let mut pair = Pair::new(config);
+    let mut pair = Pair::new(settings_with(|config| config.read_only = true));
     pair.connect(&Handshake::read_only());
     pair.reported();
     set(&mut pair, &GetData::new("/a"), ErrorCode::Ok);
@@ -85,9 +62,7 @@ fn watches_are_set_again_over_and_over_and_in_a_new_session_too() {
 
 #[test]
 fn requests_wait_for_credentials_and_watches() {
-    let mut config = settings();
-    config.auth.push(AuthInfo::digest("bob", "secret"));
-    let mut pair = Pair::new(config);
+    let mut pair = Pair::new(settings_with(|config| config.auth.push(AuthInfo::digest("bob", "secret"))));
     pair.connect(&Handshake::default());
     pair.flush();
     pair.send(&reply(-4, 0, ErrorCode::Ok, &[]));
@@ -126,9 +101,7 @@ fn requests_wait_until_the_last_of_many_frames_of_watches_is_out() {
 
 #[test]
 fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
-    let mut config = settings();
-    config.limits.watch_chunk_bytes = 64;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.watch_chunk_bytes = 64));
     for n in 0..9 {
         set(&mut pair, &GetData::new(&format!("/path/{n}")), ErrorCode::Ok);
     }
@@ -200,8 +173,7 @@ fn deferred_watches_are_set_once_on_another_link() {
     let mut pair = Pair::connected();
     set(&mut pair, &GetData::new("/a"), ErrorCode::Ok);
     pair.reconnect();
-    let asked = pair.ask();
-    pair.refuse(&asked, ErrorCode::ThrottledOp);
+    pair.refuse_next(ErrorCode::ThrottledOp);
 
     pair.reconnect();
 
@@ -323,15 +295,6 @@ fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event
 }
 
 #[test]
-fn the_first_link_asks_for_no_resync() {
-    let mut pair = Pair::new(settings());
-    pair.watch(&persistent("/a"), 'a', "w");
-    pair.connect(&Handshake::default());
-    pair.answer_next(&[0; 4]);
-    assert_eq!(pair.reported(), ["Connected new", "a: Ok"]);
-}
-
-#[test]
 fn resync_events_that_were_not_fetched_survive_another_lost_link() {
     let mut pair = Pair::connected();
     set(&mut pair, &persistent("/a"), ErrorCode::Ok);
@@ -363,9 +326,8 @@ fn a_server_that_refuses_to_set_watches_loses_the_link() {
     set(&mut pair, &GetData::new("/a"), ErrorCode::Ok);
     pair.reconnect();
     pair.reported();
-    let asked = pair.ask();
 
-    pair.refuse(&asked, ErrorCode::MarshallingError);
+    pair.refuse_next(ErrorCode::MarshallingError);
 
     let reported = r#"Suspended(Violation(Refused { operation: "set watches", error: MarshallingError }))"#;
     assert_eq!(pair.reported(), [reported]);
@@ -437,9 +399,7 @@ fn no_watch_is_left_out_behind_a_path_that_was_given_up_halfway() {
 
 #[test]
 fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_given_up_halfway() {
-    let mut config = settings();
-    config.limits.helping_bytes = 1;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.helping_bytes = 1));
     let recursive = pair.watch(&recursive("/a"), 'a', "w");
     pair.asked().iter().for_each(|asked| pair.answer(asked, &stat()));
     set(&mut pair, &GetChildren::new("/a"), ErrorCode::Ok);

@@ -67,8 +67,7 @@ fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_cl
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.app(zk_proto::Session::close);
     pair.tick();
-    let asked = pair.ask();
-    pair.refuse_unknown(&asked);
+    pair.refuse_next_as_unknown();
     pair.connect(&Handshake::default());
 
     let asked = pair.asked();
@@ -83,8 +82,7 @@ fn a_create_that_waits_to_go_again_has_not_been_sent() {
     let mut pair = Pair::connected();
     let limit = SubmitOptions { timeout: Some(Duration::from_secs(1)), ..SubmitOptions::default() };
     pair.submit_with(&Create2::new("/a", b""), 'a', limit).unwrap();
-    let asked = pair.ask();
-    pair.refuse_unknown(&asked);
+    pair.refuse_next_as_unknown();
 
     pair.pass(Duration::from_secs(2));
 

@@ -134,8 +134,7 @@ fn watches_are_removed_on_a_keeper_that_supports_it_and_on_no_other() {
 #[test]
 fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
     let mut pair = connected(&[]);
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'a');
     pair.pass(Duration::from_secs(10));
     assert_eq!(pair.ops(), [OpCode::Ping]);
 
@@ -148,15 +147,4 @@ fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
     assert_eq!(pair.ops(), [OpCode::CloseSession]);
     pair.cut();
     assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Closed)"]);
-}
-
-#[test]
-fn a_server_that_starts_another_session_ends_the_old_one() {
-    let mut pair = connected(&[]);
-    pair.cut();
-
-    let asked = pair.connect(&Handshake { session: 0x5E56, password: [0; 16], ..keeper() });
-
-    assert_eq!(asked.passwd.as_bytes().len(), 16, "anything else is refused");
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Expired)"]);
 }

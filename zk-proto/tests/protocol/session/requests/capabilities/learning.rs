@@ -135,8 +135,7 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
     pair.cut();
     pair.dial();
     // The server comes back with another release.
-    pair.cut();
-    pair.connect(&Handshake::default());
+    pair.reconnect();
     pair.reported();
 
     pair.submit(&set("/a"), 's');
@@ -183,8 +182,7 @@ fn what_one_server_does_not_support_is_still_asked_of_the_others() {
     let mut pair = Pair::connected_with(settings_with(|config| config.servers = servers("a,b")));
     let old = pair.session().server().cloned().unwrap();
     pair.submit(&Create2::new("/a", b""), 'a');
-    let asked = pair.ask();
-    pair.refuse_unknown(&asked);
+    pair.refuse_next_as_unknown();
 
     assert_eq!(pair.dial().host, old.host, "it can do it otherwise");
     pair.connect(&Handshake::default());
@@ -209,8 +207,7 @@ fn a_server_that_was_down_may_be_a_newer_one() {
     pair.cut();
     pair.dial();
 
-    pair.cut();
-    pair.connect(&Handshake::default());
+    pair.reconnect();
 
     pair.submit(&Create2::new("/a", b""), 'a');
     assert_eq!(pair.ops(), [OpCode::Create2]);

@@ -47,8 +47,7 @@ impl Pair {
 fn on_an_old_server(config: Config) -> Pair {
     let mut pair = Pair::connected_with(config);
     pair.submit(&Create2::new("/first", b""), 'f');
-    let asked = pair.ask();
-    pair.refuse_unknown(&asked);
+    pair.refuse_next_as_unknown();
     pair.connect(&Handshake::default());
     pair.answer_next(&path("/first"));
     assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed", "f: Ok"]);

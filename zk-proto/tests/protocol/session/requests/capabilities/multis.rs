@@ -56,9 +56,8 @@ fn a_multi_with_a_ttl_that_an_old_server_cannot_read_is_refused() {
     let create = Create2 { ttl, ..Create2::new("/a", b"1").mode(CreateMode::PersistentWithTtl) };
     let mut pair = Pair::connected();
     pair.submit(&Multi { ops: vec![Op::Create(create.clone())] }, 'm');
-    let asked = pair.ask();
 
-    pair.refuse(&asked, ErrorCode::MarshallingError);
+    pair.refuse_next(ErrorCode::MarshallingError);
 
     assert_eq!(pair.ops(), []);
     assert_eq!(pair.reported(), ["m: Server(Unimplemented)"]);
@@ -68,28 +67,16 @@ fn a_multi_with_a_ttl_that_an_old_server_cannot_read_is_refused() {
 }
 
 #[test]
-fn a_multi_of_old_operations_says_nothing_about_the_server() {
-    let ops = vec![Op::Check { path: "/a", version: Version::Any }];
-    let mut pair = Pair::connected();
-    pair.submit(&Multi { ops }, 'm');
-    let asked = pair.ask();
+fn an_unreadable_multi_of_old_operations_fails_and_says_nothing_about_the_server() {
+    for resend in [false, true] {
+        let ops = vec![Op::Check { path: "/a", version: Version::Any }];
+        let mut pair = Pair::connected();
+        pair.submit_with(&Multi { ops }, 'm', SubmitOptions { resend, ..SubmitOptions::default() }).unwrap();
 
-    pair.refuse(&asked, ErrorCode::MarshallingError);
+        pair.refuse_next(ErrorCode::MarshallingError);
 
-    assert_eq!(pair.reported(), ["m: Server(MarshallingError)"]);
-    pair.submit(&Create2::new("/b", b""), 'c');
-    assert_eq!(pair.ops(), [OpCode::Create2]);
-}
-
-#[test]
-fn a_multi_that_may_be_resent_fails_if_the_server_cannot_read_it() {
-    let mut pair = Pair::connected();
-    let options = SubmitOptions { resend: true, ..SubmitOptions::default() };
-    pair.submit_with(&Multi { ops: vec![Op::Check { path: "/a", version: Version::Any }] }, 'm', options).unwrap();
-    let asked = pair.ask();
-
-    pair.refuse(&asked, ErrorCode::MarshallingError);
-
-    assert_eq!(pair.ops(), []);
-    assert_eq!(pair.reported(), ["m: Server(MarshallingError)"]);
+        assert_eq!(pair.reported(), ["m: Server(MarshallingError)"]);
+        pair.submit(&Create2::new("/b", b""), 'c');
+        assert_eq!(pair.ops(), [OpCode::Create2]);
+    }
 }

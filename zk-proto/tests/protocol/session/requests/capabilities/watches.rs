@@ -24,12 +24,10 @@ fn persistent_watches_end_without_being_asked_for_where_the_server_is_known_to_l
     let mut pair = Pair::connected_with(settings_with(|config| config.servers = servers("a,b")));
     // One of the two servers is old.
     pair.submit(&WhoAmI, 'w');
-    let asked = pair.ask();
-    pair.refuse_unknown(&asked);
+    pair.refuse_next_as_unknown();
     pair.reconnect();
     pair.submit(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p');
-    let asked = pair.ask();
-    pair.refuse_unknown(&asked);
+    pair.refuse_next_as_unknown();
     pair.reconnect();
     pair.reconnect();
     pair.reported();
