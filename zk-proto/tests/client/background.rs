@@ -97,29 +97,19 @@ fn the_session_closes_as_soon_as_the_background_tasks_are_done() {
 
 #[test]
 fn without_a_link_background_tasks_get_no_time() {
-    let (mut world, client) = World::connected();
-    client.spawn(|background| async move { _ = background.delete("/mine").await });
-    world.turn();
-    world.cut();
+    for is_dropped_first in [false, true] {
+        let (mut world, client) = World::connected();
+        client.spawn(|background| async move { _ = background.delete("/mine").await });
+        world.turn();
+        let client = (!is_dropped_first).then_some(client);
+        world.turn();
 
-    drop(client);
-    world.turn();
+        world.cut();
+        drop(client);
+        world.turn();
 
-    assert_eq!(world.driver.wants(), Wants::Nothing(End::Closed));
-}
-
-#[test]
-fn a_link_lost_while_background_tasks_finish_ends_the_session() {
-    let (mut world, client) = World::connected();
-    client.spawn(|background| async move { _ = background.delete("/mine").await });
-    world.turn();
-    drop(client);
-    world.turn();
-
-    world.cut();
-    world.turn();
-
-    assert_eq!(world.driver.wants(), Wants::Nothing(End::Closed));
+        assert_eq!(world.driver.wants(), Wants::Nothing(End::Closed));
+    }
 }
 
 #[test]

@@ -2,13 +2,9 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    pin::pin,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, Mutex},
     task::{Context, Poll, Wake, Waker},
-    thread::{self, Thread},
+    thread,
 };
 
 use allocation_counter::measure;
@@ -182,23 +178,8 @@ fn after_a_waker_panics_the_others_are_still_called() {
     assert_eq!(good.result().map(|(data, _)| data), Ok("x".into()));
 }
 
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
 fn wait<F: IntoFuture>(future: F) -> F::Output {
-    let mut future = pin!(future.into_future());
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(output) => return output,
-            Poll::Pending => thread::park(),
-        }
-    }
+    smol::future::block_on(future.into_future())
 }
 
 const THREADS: usize = 4;
@@ -230,17 +211,7 @@ fn many_threads_share_a_client() {
     config.limits.backlog_requests = 8;
     config.limits.in_flight_requests = 4;
     let (mut world, client) = World::connected_with(Builder::from_config(config));
-    let finished = Arc::new(AtomicUsize::new(0));
-    let threads: Vec<_> = (0..THREADS)
-        .map(|_| {
-            let (client, finished) = (client.clone(), finished.clone());
-            thread::spawn(move || {
-                caller(&client);
-                finished.fetch_add(1, Ordering::SeqCst);
-            })
-        })
-        .collect();
-    drop(client);
+    let threads: Vec<_> = vec![client; THREADS].into_iter().map(|one| thread::spawn(move || caller(&one))).collect();
 
     let mut is_closed = false;
     while !is_closed {
@@ -268,5 +239,4 @@ fn many_threads_share_a_client() {
     }
 
     threads.into_iter().for_each(|thread| thread.join().unwrap());
-    assert_eq!(finished.load(Ordering::SeqCst), THREADS);
 }

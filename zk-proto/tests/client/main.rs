@@ -1,13 +1,14 @@
 //! Tests of the asynchronous client and its recipes in virtual time.
 //!
-//! A test uses one of three servers: in [`support`] it writes each reply itself, a [`scene`] has
-//! the server in memory, and the [`network`] has names and addresses that fail in many ways.
+//! All use one [`network`]. With [`support`], a test writes each reply itself. A [`scene`] runs a
+//! script on the server in memory, and [`drive`] has the library's own loop.
 
 mod auto_traits;
 mod background;
 mod callers_code;
 mod codecs;
 mod created_nodes;
+mod drive;
 mod every_recipe;
 mod network;
 mod recipes;
@@ -21,3 +22,4 @@ mod support;
 #[cfg(feature = "tracing")]
 mod tracing;
 mod watchers;
+mod withheld;

@@ -16,6 +16,7 @@ use zk_proto::{
     recipes::*,
     record::Acl,
 };
+use zk_testing::server::Version;
 
 use crate::{
     every_recipe::{coordination::term, data::settings},
@@ -305,7 +306,7 @@ async fn calls_without_writes(scene: Scene, refuse_writes: impl AsyncFnOnce(&Sce
 
 #[test]
 fn calls_that_need_no_write_succeed_on_a_read_only_server() {
-    run_unconnected(identity, |scene| calls_without_writes(scene, Scene::lose_quorum));
+    run_unconnected(Version::default(), identity, |scene| calls_without_writes(scene, Scene::lose_quorum));
 }
 
 #[test]
@@ -325,7 +326,7 @@ fn a_barrier_that_is_set_can_be_set_without_the_right_to_create_it() {
 
 #[test]
 fn a_barrier_lets_no_waiter_pass_on_the_word_of_a_read_only_server() {
-    run_unconnected(identity, async |scene| {
+    run_unconnected(Version::default(), identity, async |scene| {
         scene.lose_quorum().await;
         let barrier = Barrier::new(&scene.client, "/a").unwrap();
         let mut wait = Box::pin(barrier.wait());
@@ -360,7 +361,7 @@ async fn waiters_go_on(scene: Scene, admit_writes: impl AsyncFnOnce(&Scene)) {
 
 #[test]
 fn waiters_go_on_when_the_server_has_a_quorum_again() {
-    run_unconnected(identity, async |scene| {
+    run_unconnected(Version::default(), identity, async |scene| {
         scene.lose_quorum().await;
         waiters_go_on(scene, async |scene| scene.regain_quorum()).await;
     });

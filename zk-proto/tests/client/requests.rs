@@ -7,9 +7,9 @@ use bytes::Bytes;
 use zk_proto::{
     SessionId,
     client::{Builder, CallError, Client, Error, ResponseFuture},
-    code::{CreateMode, ErrorCode, OpCode},
-    record::{Acl, Create2Response, ExistsResponse, GetDataResponse, SetDataResponse, Stat},
-    request::{GetChildren2, GetData, InvalidRequest, Op},
+    code::{ErrorCode, OpCode},
+    record::{Acl, SetDataResponse, Stat},
+    request::{GetChildren2, Op},
     session::{End, Sent},
 };
 
@@ -19,60 +19,21 @@ use crate::{
 };
 
 #[test]
-fn requests_leave_in_the_order_of_the_calls_awaited_or_not() {
+fn requests_leave_in_the_order_of_the_calls_unless_they_are_dropped() {
     let (mut world, client) = World::connected();
+    world.task.take();
 
     let first = client.get_data("/1").send();
     let _second = Task::pending(client.get_data("/2"));
-    let third = client.set_data("/3", b"x").send();
+    client.set_data("/3", b"x").send().detach();
+    drop((client.get_data("/dropped").send(), Task::pending(client.get_data("/polled"))));
     let not_polled = client.get_data("/4");
     let fifth = client.exists("/5").send();
+    assert_eq!(world.task.take(), 1, "the driver is woken once while it sleeps");
     world.turn();
 
     assert_eq!(world.paths(), ["/1", "/2", "/3", "/5"]);
-    drop((first, third, not_polled, fifth));
-}
-
-#[test]
-fn the_driver_is_woken_once_while_it_sleeps() {
-    let (mut world, client) = World::connected();
-    world.turn();
-    world.task.take();
-
-    let requests = ["/a", "/b", "/c"].map(|path| client.get_data(path).send());
-
-    assert_eq!(world.task.take(), 1);
-    world.turn();
-    assert_eq!(world.paths(), ["/a", "/b", "/c"]);
-    drop(requests);
-}
-
-#[test]
-fn each_operation_returns_its_documented_type() {
-    let (mut world, client) = World::connected();
-
-    let mut created = Task::pending(client.create("/job-", b"").ephemeral().sequential());
-    world.turn();
-    assert_eq!(world.asked[0].op, OpCode::Create2);
-    let stat = Stat { version: 3, ..Stat::default() };
-    world.answer(&Create2Response { path: Some("/job-0000000007".into()), stat });
-    assert_eq!(created.result(), Ok(("/job-0000000007".into(), stat)));
-
-    let mut missing = Task::pending(client.exists("/a"));
-    world.turn();
-    world.refuse(ErrorCode::NoNode);
-    assert_eq!(missing.result(), Ok(None));
-
-    let mut found = Task::pending(client.exists("/a"));
-    world.turn();
-    world.answer(&ExistsResponse { stat });
-    assert_eq!(found.result(), Ok(Some(stat)));
-
-    let mut set = Task::pending(client.set_data("/a", b"x").version(2));
-    world.turn();
-    world.refuse(ErrorCode::BadVersion);
-    let error = set.result().unwrap_err();
-    assert_eq!((error.code(), error.is_certainly_not_applied()), (Some(ErrorCode::BadVersion), true));
+    drop((first, not_polled, fifth));
 }
 
 #[test]
@@ -88,52 +49,6 @@ fn a_malformed_reply_fails_only_its_own_request() {
     let error = bad.result().unwrap_err();
     assert!(matches!(error, Error::Malformed(_)) && !error.is_certainly_not_applied());
     assert!(good.result().is_ok());
-}
-
-#[test]
-fn paths_are_those_below_the_clients_root() {
-    let builder = Builder::new("h1/app").unwrap().limits(config().limits);
-    let (mut world, client) = World::connected_with(builder);
-    let jobs = client.chroot("/jobs").unwrap();
-
-    let requests = (client.get_data("/a").send(), jobs.get_data("/a").send(), jobs.get_data("/").send());
-    let _created = Task::pending(jobs.create("/b", b""));
-    world.turn();
-
-    assert_eq!(world.paths(), ["/app/a", "/app/jobs/a", "/app/jobs", "/app/jobs/b"]);
-    drop(requests);
-    world.asked.drain(..3).for_each(drop);
-    assert!(client.chroot("a").is_err());
-}
-
-#[test]
-fn an_invalid_request_fails_and_names_the_invalid_value() {
-    let (mut world, client) = World::connected();
-
-    let path = now(client.get_data("/a/").send()).unwrap_err();
-    let version = now(client.delete("/a").version(-1)).unwrap_err();
-    let ttl = now(client.create("/a", b"").ttl(Duration::ZERO)).unwrap_err();
-    let acl = now(client.create("/a", b"").acl(&[]).send()).unwrap_err();
-    let modes = now(client.create("/a", b"").container().sequential()).unwrap_err();
-    world.turn();
-
-    assert_eq!(path.to_string(), "invalid path \"/a/\": it ends with '/' at byte 2");
-    assert_eq!(version, Error::Invalid(Box::new(InvalidRequest::Version)));
-    assert_eq!(ttl, Error::Invalid(Box::new(InvalidRequest::Ttl(Duration::ZERO))));
-    assert_eq!(acl, Error::Invalid(Box::new(InvalidRequest::EmptyAcl)));
-    assert_eq!(modes, Error::Modes(CreateMode::Container, CreateMode::PersistentSequential));
-    assert!(world.asked.is_empty());
-}
-
-#[test]
-fn any_request_can_be_made_as_it_is() {
-    let (mut world, client) = World::connected();
-    let mut null = Task::pending(client.request(GetData::new("/a")));
-    world.turn();
-
-    world.answer(&GetDataResponse { data: None, stat: Stat::default() });
-
-    assert_eq!(null.result().unwrap().data, None);
 }
 
 fn message<T>(result: Result<T, CallError>) -> String {
@@ -176,19 +91,6 @@ fn the_error_of_a_multi_names_the_operation_that_failed() {
 }
 
 #[test]
-fn dropping_a_request_before_it_was_sent_withdraws_it() {
-    let (mut world, client) = World::connected();
-
-    let dropped = client.get_data("/dropped").send();
-    let polled = Task::pending(client.get_data("/polled"));
-    drop((dropped, polled));
-    let _kept = client.get_data("/kept").send();
-    world.turn();
-
-    assert_eq!(world.paths(), ["/kept"]);
-}
-
-#[test]
 fn dropping_a_request_in_flight_does_not_affect_the_others() {
     let (mut world, client) = World::connected();
     let dropped = Task::pending(client.get_data("/dropped"));
@@ -200,35 +102,6 @@ fn dropping_a_request_in_flight_does_not_affect_the_others() {
     world.answer(&data("kept"));
 
     assert_eq!(kept.result().unwrap().0, "kept");
-}
-
-#[test]
-fn a_detached_request_is_sent_all_the_same() {
-    let (mut world, client) = World::connected();
-
-    client.set_data("/a", b"x").send().detach();
-    world.turn();
-
-    assert_eq!(world.paths(), ["/a"]);
-    world.answer(&SetDataResponse { stat: Stat::default() });
-}
-
-#[test]
-fn a_lost_link_leaves_sent_requests_in_doubt_and_keeps_the_queued_ones() {
-    let (mut world, client) = World::connected();
-    let mut sent = Task::pending(client.set_data("/sent", b""));
-    world.turn();
-    let mut again = Task::pending(client.get_data("/again"));
-    world.turn();
-    let mut unsent = Task::pending(client.set_data("/unsent", b""));
-
-    world.cut();
-    world.connect(SESSION);
-
-    assert_eq!(sent.result(), Err(Error::Lost));
-    assert_eq!(world.paths(), ["/again", "/unsent"]);
-    world.answer(&data("x"));
-    assert!(again.result().is_ok() && unsent.is_pending());
 }
 
 #[test]
@@ -266,21 +139,6 @@ fn a_read_that_is_sent_again_keeps_its_time_limit() {
 }
 
 #[test]
-fn a_time_limit_says_whether_the_request_was_sent() {
-    let (mut world, client) = World::connected();
-    let mut sent = Task::pending(client.get_data("/sent").timeout(Duration::from_secs(1)));
-    world.turn();
-    world.advance(Duration::from_secs(1));
-    assert_eq!(sent.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
-
-    world.cut();
-    let mut unsent = Task::pending(client.get_data("/unsent").timeout(Duration::from_millis(1)));
-    world.turn();
-    world.advance(Duration::from_millis(1));
-    assert_eq!(unsent.result(), Err(Error::TimedOut { sent: Sent::No }));
-}
-
-#[test]
 fn a_pinned_request_fails_under_another_session() {
     let (mut world, client) = World::connected();
 
@@ -303,22 +161,6 @@ fn full() -> (World, Client, [ResponseFuture<(Bytes, Stat)>; 2]) {
     world.turn();
     let queued = client.get_data("/x").send();
     (world, client, [in_flight, queued])
-}
-
-#[test]
-fn in_a_full_session_send_fails_and_awaited_calls_wait() {
-    let (mut world, client, taken) = full();
-
-    let refused = now(client.get_data("/refused").send());
-    let mut waiting = Task::pending(client.get_data("/waiting"));
-    world.answer(&data("0"));
-
-    assert_eq!(refused, Err(Error::Full));
-    assert_eq!(waiting.wakes.take(), 1);
-    assert!(waiting.is_pending());
-    world.answer(&data("x"));
-    assert_eq!(world.paths(), ["/waiting"]);
-    drop(taken);
 }
 
 #[test]

@@ -1,14 +1,11 @@
 //! SASL through the client: steps that the application or the driver makes later.
 
-use std::{
-    future::poll_fn,
-    sync::{Arc, Mutex},
-    task::{Poll, Waker},
-};
+use std::sync::Arc;
 
+use smol::channel::{Receiver, Sender, unbounded};
 use zk_proto::{
     LinkId,
-    client::Builder,
+    client::{Builder, Client},
     code::OpCode,
     sasl::{Factory, Mechanism, SaslFailure, Step, Work},
     session::{AuthFailure, State},
@@ -64,23 +61,13 @@ fn a_sasl_step_may_fail() {
 }
 
 /// A mechanism with slow steps: each completes when the test signals it.
-#[derive(Clone, Debug, Default)]
-struct Slow(Arc<Mutex<DeferredStep>>);
+#[derive(Clone, Debug)]
+struct Slow(Receiver<Step>);
 
-#[derive(Debug, Default)]
-struct DeferredStep {
-    step: Option<Step>,
-    waker: Option<Waker>,
-}
-
-impl Slow {
-    fn ring(&self, step: Step) {
-        let mut deferred = self.0.lock().unwrap();
-        deferred.step = Some(step);
-        let waker = deferred.waker.take();
-        drop(deferred);
-        waker.expect("somebody waits").wake();
-    }
+fn with_slow_steps() -> (World, Client, Sender<Step>) {
+    let (steps, receiver) = unbounded();
+    let (world, client) = World::connected_with(Builder::from_config(config()).sasl(Arc::new(Slow(receiver))));
+    (world, client, steps)
 }
 
 impl Factory for Slow {
@@ -95,33 +82,22 @@ impl Mechanism for Slow {
     }
 
     fn deferred(&mut self) -> Option<Work> {
-        let deferred = self.0.clone();
-        Some(Box::pin(poll_fn(move |cx| {
-            let mut deferred = deferred.lock().unwrap();
-            match deferred.step.take() {
-                Some(step) => Poll::Ready(step),
-                None => {
-                    deferred.waker = Some(cx.waker().clone());
-                    Poll::Pending
-                }
-            }
-        })))
+        let steps = self.0.clone();
+        Some(Box::pin(async move { steps.recv().await.unwrap() }))
     }
 }
 
 #[test]
 fn a_mechanism_that_takes_time_is_awaited_by_the_driver() {
-    let slow = Slow::default();
-    let (mut world, client) = World::of(Builder::from_config(config()).sasl(Arc::new(slow.clone())));
-    world.connect(SESSION);
+    let (mut world, client, steps) = with_slow_steps();
     assert_eq!(world.ops(), []);
 
-    slow.ring(Step::Send("first".into()));
+    steps.try_send(Step::Send("first".into())).unwrap();
     world.turn();
     assert_eq!(world.ops(), [OpCode::Sasl]);
     world.answer(&zk_proto::record::SetSaslResponse { token: b"go on".to_vec().into() });
     world.turn();
-    slow.ring(Step::SendLast("last".into()));
+    steps.try_send(Step::SendLast("last".into())).unwrap();
     world.turn();
     assert_eq!(world.ops(), [OpCode::Sasl]);
     world.answer(&zk_proto::record::SetSaslResponse::default());
@@ -131,12 +107,10 @@ fn a_mechanism_that_takes_time_is_awaited_by_the_driver() {
 
 #[test]
 fn a_deferred_step_that_arrives_after_its_link_was_lost_is_ignored() {
-    let slow = Slow::default();
-    let (mut world, client) = World::of(Builder::from_config(config()).sasl(Arc::new(slow.clone())));
-    world.connect(SESSION);
+    let (mut world, client, steps) = with_slow_steps();
     world.cut();
 
-    slow.ring(Step::Fail(SaslFailure("too late".into())));
+    steps.try_send(Step::Fail(SaslFailure("too late".into()))).unwrap();
     world.turn();
 
     assert_eq!(client.state(), State::Connecting);

@@ -9,8 +9,8 @@ use std::{
 use zk_proto::{
     AuthInfo, Config, Machine, SessionId, Wants,
     client::{Builder, Client, DedicatedThread, Driver, Error, OnExpiry, Runtime},
-    code::{ErrorCode, OpCode},
-    session::{DisconnectReason, End, LossCause, Sent, State},
+    code::OpCode,
+    session::{End, LossCause, Sent, State},
 };
 
 use crate::support::{HeldDriver, Nothing, SESSION, TIMEOUT, Task, World, config, data, now};
@@ -19,35 +19,6 @@ const NEXT: SessionId = SessionId(0x99);
 
 fn ended(end: End, sent: Sent) -> Error {
     Error::Ended { end, sent }
-}
-
-#[test]
-fn connected_waits_for_the_first_session() {
-    let (mut world, client) = World::new();
-    let mut connected = Task::pending(client.connected());
-    assert_eq!((client.state(), client.session()), (State::Connecting, None));
-
-    world.connect(SESSION);
-
-    assert_eq!(connected.result(), Ok(()));
-    assert_eq!(now(client.connected()), Ok(()));
-    assert_eq!(client.session(), Some(SESSION));
-    assert!(client.valid_until().is_some() && client.session_ticket().is_some() && client.server().is_some());
-}
-
-#[test]
-fn the_stream_of_states_begins_with_the_current_one() {
-    let (mut world, client) = World::connected();
-    let mut states = client.states();
-    assert!(matches!(now(states.next()), Some(State::Connected { session: SESSION, resumed: false, .. })));
-    assert!(Task::new(states.next()).is_pending());
-
-    world.cut();
-    let suspended = now(states.next());
-    world.connect(SESSION);
-
-    assert!(matches!(suspended, Some(State::Suspended { cause: DisconnectReason::Hangup, .. })));
-    assert!(matches!(now(states.next()), Some(State::Connected { resumed: true, .. })));
 }
 
 #[test]
@@ -104,41 +75,6 @@ fn an_expired_session_is_followed_by_a_new_one() {
 }
 
 #[test]
-fn by_the_policy_end_an_expired_session_is_the_last() {
-    let builder = Builder::from_config(config()).on_expiry(OnExpiry::End);
-    let (mut world, client) = World::connected_with(builder);
-    let mut states = client.states();
-    now(states.next());
-
-    world.expire();
-
-    assert_eq!(world.driver.wants(), Wants::Nothing(End::Expired));
-    assert!(matches!(now(states.next()), Some(State::Suspended { .. })));
-    assert_eq!(now(states.next()), Some(State::Ended(End::Expired)));
-    assert_eq!(now(states.next()), None);
-    assert_eq!(now(client.get_data("/a")), Err(ended(End::Expired, Sent::No)));
-    assert_eq!(now(client.get_data("/a").send()), Err(ended(End::Expired, Sent::No)));
-    assert_eq!(now(client.connected()), Err(ended(End::Expired, Sent::No)));
-    assert_eq!(now(client.sleep(Duration::from_secs(1))), Err(ended(End::Expired, Sent::No)));
-    now(client.close());
-}
-
-#[test]
-fn refused_credentials_end_the_client_under_any_policy() {
-    let (mut world, client) = World::connected();
-    let mut added = Task::pending(client.add_auth(AuthInfo::digest("user", "password")));
-    let mut behind = Task::pending(client.get_data("/behind"));
-    world.turn();
-    assert_eq!(world.ops(), [OpCode::Auth, OpCode::GetData]);
-
-    world.refuse(ErrorCode::AuthFailed);
-
-    assert!(matches!(added.result(), Err(Error::Ended { end: End::AuthFailed, .. })));
-    assert_eq!(behind.result(), Err(ended(End::AuthFailed, Sent::Perhaps)));
-    assert_eq!(world.driver.wants(), Wants::Nothing(End::AuthFailed));
-}
-
-#[test]
 fn accepted_credentials_complete_their_request() {
     let (mut world, client) = World::connected();
     let mut added = Task::new(client.add_auth(AuthInfo::digest("user", "password")));
@@ -151,36 +87,6 @@ fn accepted_credentials_complete_their_request() {
     world.answer(&Nothing);
 
     assert_eq!(added.result(), Ok(()));
-}
-
-#[test]
-fn closing_sends_what_was_asked_for_and_then_tells_the_server() {
-    let (mut world, client) = World::connected();
-    let other = client.clone();
-    let mut before = Task::pending(client.get_data("/before"));
-
-    let mut closed = Task::pending(client.close());
-    assert_eq!(now(other.get_data("/after")), Err(ended(End::Closed, Sent::No)));
-    world.turn();
-
-    assert_eq!(world.ops(), [OpCode::GetData, OpCode::CloseSession]);
-    world.answer(&data("x"));
-    world.answer(&Nothing);
-    assert!(before.result().is_ok());
-    closed.result();
-    assert_eq!(world.driver.wants(), Wants::Nothing(End::Closed));
-}
-
-#[test]
-fn closing_takes_no_longer_than_its_time_limit() {
-    let (mut world, client) = World::connected();
-    let mut closed = Task::pending(client.close());
-    world.turn();
-
-    world.advance(Duration::from_secs(2));
-
-    closed.result();
-    assert_eq!(client.state(), State::Ended(End::Closed));
 }
 
 #[test]
@@ -241,26 +147,6 @@ fn an_unfinished_request_or_a_watcher_keeps_the_session_open() {
 }
 
 #[test]
-fn a_session_can_be_handed_over() {
-    let (mut world, client) = World::connected();
-    let mut unanswered = Task::pending(client.get_data("/a"));
-    world.turn();
-
-    let credentials = client.detach().unwrap();
-    world.turn();
-
-    assert_eq!(credentials.session, SESSION);
-    assert_eq!(world.ops(), [OpCode::GetData], "no closeSession");
-    assert_eq!(unanswered.result(), Err(ended(End::Closed, Sent::Perhaps)));
-    assert_eq!(client.detach(), None);
-    let (mut other, heir) = World::of(Builder::from_config(config()).resume(credentials));
-    other.dial();
-    assert_eq!(other.handshake.as_ref().map(|handshake| handshake.session_id), Some(SESSION));
-    other.accept_session(SESSION, TIMEOUT);
-    assert!(matches!(heir.state(), State::Connected { resumed: true, .. }));
-}
-
-#[test]
 fn no_caller_waits_for_ever_after_the_driver_was_dropped() {
     let (mut world, client) = World::connected();
     let mut request = Task::new(client.get_data("/a"));
@@ -310,16 +196,6 @@ fn failing_to_connect_names_the_cause_for_each_server() {
     }
     // No client is left, so the driver is done.
     assert!(matches!(driver.wants(), Wants::Nothing(End::Closed)));
-}
-
-#[test]
-fn the_list_of_servers_can_be_replaced() {
-    let (mut world, client) = World::connected();
-
-    client.set_servers("other".parse().unwrap());
-    world.turn();
-
-    assert_eq!(client.server().map(|server| server.to_string()), Some("other:2181".into()));
 }
 
 #[test]
@@ -380,9 +256,12 @@ fn times_convert_once_the_driver_has_an_origin() {
 }
 
 #[test]
-fn an_error_never_names_the_cause_of_another_client() {
+fn a_client_that_ends_with_its_session_never_names_the_cause_of_another() {
     let (mut world, client) = World::connected_with(Builder::from_config(config()).on_expiry(OnExpiry::End));
     world.expire();
+    assert_eq!(world.driver.wants(), Wants::Nothing(End::Expired));
+    assert_eq!(now(client.sleep(TIMEOUT)), Err(ended(End::Expired, Sent::No)));
+    now(client.close());
     let error = now(client.exists("/")).unwrap_err();
 
     let (mut stalled, other) = World::connected();

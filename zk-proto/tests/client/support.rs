@@ -17,14 +17,17 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use zk_proto::{
-    Config, Instant, LinkId, Machine, SessionId, Wants, Zxid,
+    Config, Instant, Machine, SessionId, Zxid,
     client::{Builder, Client, Driver, Runtime},
-    code::{ErrorCode, EventType, KeeperState, OpCode},
-    record::{ConnectRequest, ConnectResponse, GetDataResponse, ReplyHeader, RequestHeader, Stat, WatcherEvent},
+    code::{ErrorCode, EventType, OpCode},
+    record::{ConnectRequest, ConnectResponse, GetDataResponse, ReplyHeader, RequestHeader, Stat},
     wire::{Decoder, Encoder, Jute},
 };
+
+use crate::network::Link;
+pub(crate) use crate::network::io::TIMEOUT;
 
 /// A request as the server sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,16 +45,12 @@ pub(crate) struct World {
     pub(crate) now: Instant,
     /// The waker of the driver's task.
     pub(crate) task: Arc<Count>,
-    link: Option<LinkId>,
-    input: BytesMut,
-    output: BytesMut,
-    has_session: bool,
+    link: Link,
     pub(crate) handshake: Option<ConnectRequest>,
     pub(crate) asked: VecDeque<ReceivedRequest>,
 }
 
 pub(crate) const SESSION: SessionId = SessionId(0x77);
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(9);
 
 pub(crate) fn config() -> Config {
     Config::new("h1".parse().unwrap())
@@ -69,10 +68,7 @@ impl World {
             driver,
             now: Instant::from_nanos(1),
             task: Arc::default(),
-            link: None,
-            input: BytesMut::new(),
-            output: BytesMut::new(),
-            has_session: false,
+            link: Link::default(),
             handshake: None,
             asked: VecDeque::new(),
         };
@@ -118,7 +114,7 @@ impl World {
             passwd: vec![7; 16].into(),
             read_only: Some(false),
         };
-        self.frame(|out| out.put(&response));
+        self.link.connection.send(|out| out.put(&response));
         self.deliver();
         self.turn();
     }
@@ -126,14 +122,9 @@ impl World {
     /// Drives the client until nothing is left to do.
     pub(crate) fn turn(&mut self) {
         for _ in 0..1000 {
-            self.adopt();
-            if let Some(link) = self.link {
-                while let Some(transmit) = self.driver.poll_transmit(link, self.now) {
-                    let mut transmit = transmit;
-                    self.output.extend_from_slice(&transmit.copy_to_bytes(transmit.remaining()));
-                }
-                self.listen();
-            }
+            self.link.follow_wants(&mut self.driver, self.now);
+            self.link.transmit(&mut self.driver, self.now);
+            self.listen();
             if self.driver.poll_timeout().is_some_and(|deadline| deadline <= self.now) {
                 self.driver.handle_timeout(self.now);
                 assert!(self.driver.poll_timeout().is_none_or(|deadline| deadline > self.now));
@@ -141,36 +132,17 @@ impl World {
             }
             let waker = Waker::from(self.task.clone());
             if self.driver.poll_work(&mut Context::from_waker(&waker), self.now).is_pending() {
-                self.adopt();
+                self.link.follow_wants(&mut self.driver, self.now);
                 return;
             }
         }
         panic!("it never comes to rest");
     }
 
-    fn adopt(&mut self) {
-        let wanted = match self.driver.wants() {
-            Wants::Link { id, .. } => Some(id),
-            Wants::Offline | Wants::Nothing(_) => None,
-        };
-        if wanted != self.link {
-            self.link = wanted;
-            self.input = BytesMut::new();
-            self.output = BytesMut::new();
-            self.has_session = false;
-            if let Some(link) = wanted {
-                self.driver.handle_connected(link, self.now);
-            }
-        }
-    }
-
     /// Decodes the requests that have arrived at the server.
     fn listen(&mut self) {
-        while self.output.len() >= 4 {
-            let len = u32::from_be_bytes(self.output[..4].try_into().unwrap()) as usize;
-            let frame = self.output.split_to(len + 4).freeze().slice(4..);
-            if !self.has_session {
-                self.has_session = true;
+        while let Some((frame, is_request)) = self.link.connection.receive() {
+            if !is_request {
                 self.handshake = Some(Decoder::new(frame).get().unwrap());
                 continue;
             }
@@ -181,19 +153,9 @@ impl World {
         }
     }
 
-    /// Sends a frame to the client.
-    fn frame(&mut self, write: impl FnOnce(&mut Encoder<'_>)) {
-        let mut body = BytesMut::new();
-        write(&mut Encoder::new(&mut body));
-        self.input.extend_from_slice(&u32::try_from(body.len()).unwrap().to_be_bytes());
-        self.input.extend_from_slice(&body);
-    }
-
     /// Delivers everything that the server has sent, in one read.
     pub(crate) fn deliver(&mut self) {
-        if let Some(link) = self.link {
-            self.driver.handle_input(link, &mut self.input, self.now);
-        }
+        self.link.deliver(&mut self.driver, false, self.now);
     }
 
     /// Answers the oldest request with a record.
@@ -214,7 +176,7 @@ impl World {
 
     /// Writes a reply that is not delivered yet.
     pub(crate) fn write_reply(&mut self, xid: i32, err: ErrorCode, record: &impl Jute) {
-        self.frame(|out| {
+        self.link.connection.send(|out| {
             out.put(&ReplyHeader { xid, zxid: Zxid(100), err });
             out.put(record);
         });
@@ -222,10 +184,7 @@ impl World {
 
     /// Writes a watch event that is not delivered yet.
     pub(crate) fn write_event(&mut self, event_type: EventType, path: &str) {
-        self.frame(|out| {
-            out.put(&ReplyHeader { xid: -1, zxid: Zxid(-1), err: ErrorCode::Ok });
-            out.put(&WatcherEvent { event_type, state: KeeperState::SyncConnected, path: Some(path.into()) });
-        });
+        self.link.connection.send_event(event_type, path);
     }
 
     /// Sends a watch event.
@@ -237,9 +196,8 @@ impl World {
 
     /// Ends the link.
     pub(crate) fn cut(&mut self) {
-        let link = self.link.take().expect("there is a link to cut");
         self.asked.clear();
-        self.driver.handle_disconnected(link, self.now);
+        self.link.cut(&mut self.driver, self.now);
     }
 
     /// Lets the session expire, as the next server reports.

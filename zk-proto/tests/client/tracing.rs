@@ -131,8 +131,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
             ["INFO connected session=0x77 server=h1:2181 timeout_ms=9000 resumed=false read_only=false"]
         );
 
-        let mut read = Task::new(client.get_data("/secret/path"));
-        assert!(read.is_pending());
+        let mut read = Task::pending(client.get_data("/secret/path"));
         world.turn();
         world.now = world.now + Duration::from_millis(1_500);
         world.answer(&data("secret data"));
@@ -140,8 +139,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         drop(read);
         assert_eq!(listener.take(), ["WARN slow reply session=0x77 op=getData took_ms=1500"]);
 
-        let mut refused = Task::new(client.get_data("/none"));
-        assert!(refused.is_pending());
+        let mut refused = Task::pending(client.get_data("/none"));
         world.turn();
         world.refuse(ErrorCode::NoNode);
         assert!(refused.result().is_err());
@@ -149,8 +147,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         assert_eq!(listener.take(), [""; 0], "what goes as it should is not told");
 
         drop(client.exists("/secret/path").send());
-        let mut sent = Task::new(client.delete("/secret/path").send());
-        assert!(sent.is_pending());
+        let mut sent = Task::pending(client.delete("/secret/path").send());
         world.turn();
         world.cut();
         assert!(sent.result().is_err());

@@ -1,16 +1,19 @@
 //! Watchers.
 
-use std::{pin::Pin, task::Poll};
+use std::{
+    pin::Pin,
+    task::{Context, Poll, Waker},
+};
 
 use futures_core::Stream;
 use zk_proto::{
     SessionId,
     client::{Builder, Client, Error, WatchEnd, Watcher},
     code::{AddWatchMode, ErrorCode, EventType, OpCode},
-    record::{ErrorResponse, ExistsResponse, Stat},
+    record::ErrorResponse,
     session::{
         End,
-        WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
+        WatchedEventKind::{NodeDataChanged, NodeDeleted},
     },
 };
 
@@ -33,7 +36,7 @@ fn persistent(world: &mut World, client: &Client, path: &'static str) -> Watcher
 fn kinds(watcher: &mut Watcher) -> Vec<String> {
     let mut kinds = Vec::new();
     loop {
-        match Task::new(watcher.next()).poll() {
+        match Pin::new(&mut *watcher).poll_next(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Some(Ok(event))) => kinds.push(format!("{:?} {}", event.kind, event.path)),
             Poll::Ready(Some(Err(end))) => kinds.push(end.to_string()),
             Poll::Ready(None) => {
@@ -46,16 +49,17 @@ fn kinds(watcher: &mut Watcher) -> Vec<String> {
 }
 
 #[test]
-fn a_one_shot_watch_delivers_one_event() {
+fn a_one_shot_watch_delivers_one_event_also_after_a_cancelled_wait() {
     let (mut world, client) = World::connected();
     let mut watcher = one_shot(&mut world, &client, "/a");
-    let mut changed = Task::pending(watcher.changed());
+    let changed = Task::pending(watcher.changed());
 
     world.fire(EventType::NodeDataChanged, "/a");
-
-    let event = changed.result().unwrap();
-    assert_eq!((event.kind, event.path.as_str()), (NodeDataChanged, "/a"));
+    assert_eq!(changed.wakes.take(), 1);
     drop(changed);
+
+    let event = now(watcher.next()).unwrap().unwrap();
+    assert_eq!((event.kind, event.path.as_str()), (NodeDataChanged, "/a"));
     assert_eq!(now(watcher.changed()), Err(WatchEnd::Fired));
     assert_eq!(now(watcher.next()), None);
     drop(watcher);
@@ -76,53 +80,6 @@ fn an_event_that_arrives_before_the_watcher_is_polled_is_not_lost() {
 
     let (_, _, mut watcher) = task.result().unwrap();
     assert_eq!(now(watcher.changed()).unwrap().kind, NodeDeleted);
-}
-
-#[test]
-fn a_cancelled_wait_loses_nothing() {
-    let (mut world, client) = World::connected();
-    let mut watcher = one_shot(&mut world, &client, "/a");
-    let changed = Task::pending(watcher.changed());
-
-    world.fire(EventType::NodeDataChanged, "/a");
-    assert_eq!(changed.wakes.take(), 1);
-    drop(changed);
-
-    assert_eq!(now(watcher.next()).unwrap().unwrap().kind, NodeDataChanged);
-}
-
-#[test]
-fn an_exists_on_a_missing_node_leaves_a_watch() {
-    let (mut world, client) = World::connected();
-    let mut task = Task::pending(client.exists("/a").watch());
-    world.turn();
-    world.refuse(ErrorCode::NoNode);
-    let (stat, mut watcher) = task.result().unwrap();
-
-    world.fire(EventType::NodeCreated, "/a");
-
-    assert_eq!(stat, None);
-    assert_eq!(now(watcher.changed()).unwrap().kind, NodeCreated);
-
-    let mut task = Task::pending(client.exists("/b").watch());
-    world.turn();
-    world.answer(&ExistsResponse { stat: Stat::default() });
-    assert!(task.result().unwrap().0.is_some());
-}
-
-#[test]
-fn dropping_a_watcher_removes_the_watch_from_the_server() {
-    let (mut world, client) = World::connected();
-    let first = one_shot(&mut world, &client, "/a");
-    let second = one_shot(&mut world, &client, "/a");
-
-    drop(first);
-    world.turn();
-    assert!(world.asked.is_empty(), "the other one still listens");
-    drop(second);
-    world.turn();
-
-    assert_eq!((world.ops(), world.paths()), (vec![OpCode::RemoveWatches], vec!["/a"]));
 }
 
 #[test]
@@ -157,56 +114,6 @@ fn a_watched_request_that_is_dropped_leaves_no_watch() {
     world.turn();
     world.answer(&data("x"));
     assert_eq!((world.ops(), world.paths()), (vec![OpCode::RemoveWatches], vec!["/detached"]));
-}
-
-#[test]
-fn a_persistent_watch_delivers_every_event_in_order() {
-    let (mut world, client) = World::connected();
-    let mut watcher = persistent(&mut world, &client, "/a");
-
-    world.write_event(EventType::NodeCreated, "/a/b");
-    world.write_event(EventType::NodeDataChanged, "/a/b");
-    world.write_event(EventType::NodeDeleted, "/a/b");
-    world.deliver();
-
-    assert_eq!(kinds(&mut watcher), ["NodeCreated /a/b", "NodeDataChanged /a/b", "NodeDeleted /a/b"]);
-    drop(watcher);
-    world.turn();
-    assert_eq!(world.ops(), [OpCode::RemoveWatches]);
-}
-
-#[test]
-fn events_name_paths_as_the_watchs_owner_does() {
-    let (mut world, client) = World::connected();
-    let app = client.chroot("/app").unwrap();
-    let mut task = Task::pending(app.add_watch("/", AddWatchMode::PersistentRecursive));
-    world.turn();
-    assert_eq!(world.paths(), ["/app"]);
-    world.answer(&ErrorResponse { err: ErrorCode::Ok });
-    let mut watcher = task.result().unwrap();
-
-    world.fire(EventType::NodeDataChanged, "/app");
-    world.fire(EventType::NodeCreated, "/app/x");
-    world.fire(EventType::NodeCreated, "/apple");
-
-    assert_eq!(kinds(&mut watcher), ["NodeDataChanged /", "NodeCreated /x"]);
-}
-
-#[test]
-fn after_a_reconnect_a_persistent_watch_delivers_a_resync() {
-    let (mut world, client) = World::connected();
-    let mut watcher = persistent(&mut world, &client, "/a");
-    let mut one_shot = one_shot(&mut world, &client, "/b");
-
-    world.cut();
-    world.connect(SESSION);
-    assert_eq!(world.ops(), [OpCode::SetWatches2]);
-    world.answer(&Nothing);
-    world.fire(EventType::NodeDataChanged, "/b");
-    world.fire(EventType::NodeCreated, "/a/c");
-
-    assert_eq!(kinds(&mut watcher), ["Resync /a", "NodeCreated /a/c"]);
-    assert_eq!(now(one_shot.changed()).unwrap().kind, NodeDataChanged);
 }
 
 #[test]
@@ -262,19 +169,6 @@ fn every_watch_ends_with_its_session() {
     drop((fired, waiting, tree));
     world.turn();
     assert!(world.asked.is_empty(), "{:?}", world.asked);
-}
-
-#[test]
-fn a_watcher_is_a_stream() {
-    let (mut world, client) = World::connected();
-    let mut watcher = persistent(&mut world, &client, "/a");
-    world.fire(EventType::NodeChildrenChanged, "/a");
-    world.fire(EventType::NodeDeleted, "/a");
-
-    let mut stream = Task::new(std::future::poll_fn(|cx| Pin::new(&mut watcher).poll_next(cx)));
-
-    let Poll::Ready(Some(Ok(event))) = stream.poll() else { panic!("there is an event") };
-    assert!(matches!(event.kind, NodeDeleted | NodeChildrenChanged));
 }
 
 #[test]

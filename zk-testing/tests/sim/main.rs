@@ -3,5 +3,4 @@
 #[path = "../../examples/simulate/args.rs"]
 mod args;
 mod flags;
-mod withheld;
 mod worlds;

@@ -66,7 +66,7 @@ fn run_plan<F: Future<Output = ()>>(
     let checked = async |scene: Scene| {
         let (planned, session) = (plan.len(), scene.client.session());
         if let [(_, Fault::Lose(Loss::ReplyOfLateCommit))] = plan[..] {
-            scene.keep_history();
+            scene.server().keep_history();
         }
         scene.set_filter(move |position, _| plan.iter().find(|(at, _)| *at == position).map(|(_, fault)| *fault));
 

@@ -2,7 +2,7 @@
 //! down: nothing says held, leading or fresh when it is not, and no future waits for ever.
 //!
 //! [`list`] has an entry for each recipe, which describes it as one of the [`kinds`]. The test of
-//! an entry runs four tables: [`ends`], [`restores`], [`operators`] and [`faults`].
+//! an entry runs five tables: [`ends`], [`restores`], [`operators`], [`unseen`] and [`faults`].
 //!
 //! [`each_request`] is the engine of the last one. [`coordination`], [`data`] and [`queues`] have
 //! scripts for it with the calls that only one recipe has.
@@ -17,8 +17,10 @@ mod list;
 mod operators;
 mod queues;
 mod restores;
+mod unseen;
 
 fn check(name: &str, recipe: &kinds::Recipe) {
+    unseen::check(recipe);
     ends::check(recipe);
     restores::check(recipe);
     operators::check(recipe);

@@ -294,7 +294,7 @@ fn a_resumed_session_keeps_the_lock_that_it_has_inherited() {
     run(async |scene| {
         let lock = |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap();
         let guard = lock(&scene.client).acquire().await.unwrap();
-        let heir = scene.resume(&scene.client);
+        let heir = scene.new_client_with(|builder| builder.resume(scene.client.detach().unwrap()));
         assert!(lock(&heir).acquire_timeout(Duration::from_secs(1)).await.unwrap().is_none());
         scene.settle().await;
 

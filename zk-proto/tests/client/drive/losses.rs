@@ -45,11 +45,11 @@ fn config() -> Config {
 
 /// Closes the connection, lets a third of the session timeout pass, and returns the report.
 fn outage(world: &mut World) -> SessionReport {
-    world.net.connection(0).borrow_mut().is_closed_by_server = true;
+    world.net.socket(0).borrow_mut().is_closed_by_server = true;
     for _ in 0..TIMEOUT.as_millis() / 3 / STEP.as_millis() {
         world.advance(STEP);
     }
-    world.client().last_loss().unwrap()
+    world.client.last_loss().unwrap()
 }
 
 /// Returns the error of a `connect` that may take three seconds.
@@ -100,9 +100,9 @@ fn a_balancer_that_closed_connections_for_most_of_the_timeout_is_no_election() {
     world.net.set(&ADDRESSES, Listener::Answering);
     world.connect();
 
-    let report = world.client().last_loss().unwrap();
+    let report = world.client.last_loss().unwrap();
     assert_eq!((report.cause.name(), report.is_certain), ("handshakes-closed", false), "{report:#}");
-    let metrics = world.client().metrics();
+    let metrics = world.client.metrics();
     assert_eq!(world.net.dialled().len() as u64, metrics.dials + 1, "one question for the whole outage");
 }
 
@@ -121,7 +121,7 @@ fn the_error_that_ends_a_connection_reaches_the_report() {
         world.advance(STEP);
         world.connect();
 
-        let report = world.client().last_loss().unwrap();
+        let report = world.client.last_loss().unwrap();
         assert_eq!((report.cause.name(), report.is_certain), (cause, is_certain), "{report:#}");
         assert_eq!(report.error.as_deref(), Some(error));
         assert!(report.timeline[0].text.contains(error), "{report:#}");

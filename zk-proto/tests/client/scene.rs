@@ -1,11 +1,10 @@
 //! Clients and the server in memory, in virtual time. A filter between the first client and the
 //! server refuses requests, and loses requests, replies and sessions.
 
-mod link;
-
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, RefCell, RefMut},
     collections::BTreeMap,
+    mem,
     pin::pin,
     rc::Rc,
     sync::Arc,
@@ -16,50 +15,22 @@ use std::{
 use bytes::Bytes;
 use smol::{LocalExecutor, Task};
 use zk_proto::{
-    Config, Instant, Machine, Zxid,
-    client::{Builder, Client},
+    Config, Instant, Machine, Wants, Zxid,
+    client::{Builder, Client, Driver},
     code::{ErrorCode, OpCode},
-    record::{Acl, MultiRequest, RequestHeader},
+    record::Acl,
     session::State,
-    wire::Decoder,
 };
-use zk_testing::server::{Options, ReadOnly};
+use zk_testing::server::{Options, ReadOnly, Version};
 
-pub(crate) use self::link::Backup;
-use self::link::{JournaledServer, Process};
-use crate::support::Count;
+pub(crate) use crate::network::server::{Backup, Fault, Loss, Request};
+use crate::{
+    network::{Link, server::JournaledServer},
+    support::Count,
+};
 
 /// A script that takes longer hangs.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
-
-/// A request of the first client.
-#[derive(Clone, Debug)]
-pub(crate) struct Request {
-    pub(crate) op: OpCode,
-    /// The operations of a multi.
-    pub(crate) entries: Vec<OpCode>,
-}
-
-/// What happens to a request instead of its reply.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Fault {
-    Refuse(ErrorCode),
-    /// This operation of a multi fails.
-    RefuseEntry(usize, ErrorCode),
-    /// The connection breaks.
-    Lose(Loss),
-}
-
-/// What is lost with a connection.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Loss {
-    Request,
-    Reply,
-    /// The client's next server applies the write only when the client syncs or writes.
-    ReplyOfLateCommit,
-    RequestAndSession,
-    ReplyAndSession,
-}
 
 /// Decides on a request by its position among all requests of the first client.
 type Filter = Box<dyn FnMut(usize, &Request) -> Option<Fault>>;
@@ -91,6 +62,10 @@ struct Shared {
 }
 
 impl Scene {
+    pub(crate) fn server(&self) -> RefMut<'_, JournaledServer> {
+        self.shared.server.borrow_mut()
+    }
+
     pub(crate) fn set_filter(&self, filter: impl FnMut(usize, &Request) -> Option<Fault> + 'static) {
         *self.shared.filter.borrow_mut() = Box::new(filter);
     }
@@ -164,9 +139,8 @@ impl Scene {
         self.shared.add_process(|builder| builder)
     }
 
-    /// Passes a client's session to a new one.
-    pub(crate) fn resume(&self, client: &Client) -> Client {
-        self.shared.add_process(|builder| builder.resume(client.detach().unwrap()))
+    pub(crate) fn new_client_with(&self, configure: impl FnOnce(Builder) -> Builder) -> Client {
+        self.shared.add_process(configure)
     }
 
     /// Drops the first client's driver.
@@ -176,21 +150,16 @@ impl Scene {
     }
 
     pub(crate) fn expire(&self, client: &Client) {
-        self.shared.server.borrow_mut().expire(client.session().unwrap());
-    }
-
-    /// Makes the server keep what it needs for [`Loss::ReplyOfLateCommit`].
-    pub(crate) fn keep_history(&self) {
-        self.shared.server.borrow_mut().keep_history();
+        self.server().expire(client.session().unwrap());
     }
 
     pub(crate) fn backup(&self) -> Backup {
-        self.shared.server.borrow().backup()
+        self.server().backup()
     }
 
     /// Restores the server. Until [`admit_all`](Self::admit_all), only new clients reach it.
     pub(crate) fn restore(&self, backup: Backup, has_new_epoch: bool) {
-        let mut server = self.shared.server.borrow_mut();
+        let mut server = self.server();
         server.restore(backup, self.shared.now.get());
         if has_new_epoch {
             server.begin_epoch();
@@ -205,49 +174,49 @@ impl Scene {
 
     /// Sets the number of a node's next sequential child.
     pub(crate) fn set_sequence(&self, path: &'static str, next: i32) {
-        assert!(self.shared.server.borrow_mut().apply(move |server| server.set_sequence(path, next)));
+        assert!(self.server().apply(move |server| server.set_sequence(path, next)));
     }
 
     pub(crate) fn zxid(&self) -> Zxid {
-        self.shared.server.borrow().zxid()
+        self.server().zxid()
     }
 
     /// Returns the transaction that created a node, as the server has it.
     pub(crate) fn created(&self, path: &str) -> Option<Zxid> {
-        self.shared.server.borrow().node(path).map(|node| node.stat.czxid)
+        self.server().node(path).map(|node| node.stat.czxid)
     }
 
     /// Cuts the server off from its ensemble, and gives the first client a session there. It must
     /// not have had one yet, because a read-only server resumes no session of the ensemble.
     pub(crate) async fn lose_quorum(&self) {
-        self.shared.server.borrow_mut().set_read_only(Some(ReadOnly::LocalSessions), self.shared.now.get());
+        self.server().set_read_only(Some(ReadOnly::LocalSessions), self.shared.now.get());
         self.connect().await;
         assert!(matches!(self.client.state(), State::Connected { read_only: true, .. }));
     }
 
     pub(crate) fn regain_quorum(&self) {
-        self.shared.server.borrow_mut().set_read_only(None, self.shared.now.get());
+        self.server().set_read_only(None, self.shared.now.get());
     }
 
     /// Lets the first client connect, and waits for that.
-    async fn connect(&self) {
+    pub(crate) async fn connect(&self) {
         self.shared.is_cut_off.set(false);
         self.client.connected().await.unwrap();
     }
 
     /// Returns the names of a node's children, as the server has them.
     pub(crate) fn children(&self, path: &str) -> Vec<String> {
-        self.shared.server.borrow().children(path).unwrap_or_default()
+        self.server().children(path).unwrap_or_default()
     }
 
     /// Returns a node's data, as the server has it.
     pub(crate) fn data(&self, path: &str) -> Option<Bytes> {
-        self.shared.server.borrow().node(path).map(|node| node.data.unwrap_or_default())
+        self.server().node(path).map(|node| node.data.unwrap_or_default())
     }
 
     /// Returns all nodes but the server's own with their access control lists.
     pub(crate) fn acls(&self) -> BTreeMap<String, Vec<Acl>> {
-        let nodes = self.shared.server.borrow().dump("/").into_iter();
+        let nodes = self.server().dump("/").into_iter();
         let nodes = nodes.filter(|node| node.path != "/" && !node.path.starts_with("/zookeeper"));
         nodes.map(|node| (node.path, node.acl)).collect()
     }
@@ -261,7 +230,7 @@ impl Scene {
 
     /// Returns the paths of all ephemeral nodes.
     pub(crate) fn ephemerals(&self) -> Vec<String> {
-        self.shared.server.borrow().sessions().into_iter().flat_map(|session| session.ephemerals).collect()
+        self.server().sessions().into_iter().flat_map(|session| session.ephemerals).collect()
     }
 }
 
@@ -289,7 +258,7 @@ pub(crate) fn run_with<F: Future>(
     configure: impl FnOnce(Builder) -> Builder,
     script: impl FnOnce(Scene) -> F,
 ) -> F::Output {
-    run_unconnected(configure, async |scene| {
+    run_unconnected(Version::default(), configure, async |scene| {
         scene.connect().await;
         script(scene).await
     })
@@ -297,10 +266,12 @@ pub(crate) fn run_with<F: Future>(
 
 /// As [`run_with`], but the first client connects only when the script lets it.
 pub(crate) fn run_unconnected<F: Future>(
+    version: Version,
     configure: impl FnOnce(Builder) -> Builder,
     script: impl FnOnce(Scene) -> F,
 ) -> F::Output {
     let mut options = Options::default();
+    options.version = version;
     options.enforce_quota = true;
     options.container_check_interval = Duration::from_secs(10);
     let shared = Rc::new(Shared {
@@ -357,23 +328,58 @@ impl Shared {
         let builder = Builder::from_config(config).session_timeout(Duration::from_secs(60)).read_only();
         let mut processes = self.processes.borrow_mut();
         let (client, driver) = configure(builder).build([u8::try_from(processes.len() + 1).unwrap(); 32]);
-        processes.push(Process::new(driver));
+        processes.push(Process { driver: Some(driver), link: Link::default() });
         client
     }
 
-    /// Notes a request, and returns the fault that it meets, with the request and its number.
-    fn fault(&self, frame: &Bytes) -> Option<(Fault, i32, Request)> {
-        let mut decoder = Decoder::new(frame.clone());
-        let RequestHeader { xid, op } = decoder.get().unwrap();
-        if matches!(op, OpCode::Ping | OpCode::CloseSession) {
-            return None;
-        }
-        let multi: MultiRequest = if op == OpCode::Multi { decoder.get().unwrap() } else { MultiRequest::default() };
-        let request = Request { op, entries: multi.entries.iter().map(|entry| entry.header.op).collect() };
+    /// Notes a request, and returns the fault that it meets.
+    fn fault(&self, request: &Request) -> Option<Fault> {
         let position = self.requests.borrow().len();
         self.requests.borrow_mut().push(request.clone());
-        let fault = self.filter.borrow_mut()(position, &request)?;
+        let fault = self.filter.borrow_mut()(position, request)?;
         self.faults.borrow_mut().push((position, fault));
-        Some((fault, xid, request))
+        Some(fault)
+    }
+}
+
+/// A client's driver, and its connection.
+struct Process {
+    driver: Option<Driver>,
+    link: Link,
+}
+
+impl Process {
+    /// Returns the driver unless it has ended. The process keeps it then, as a user's loop may.
+    fn running(&mut self) -> Option<&mut Driver> {
+        self.driver.as_mut().filter(|driver| !matches!(driver.wants(), Wants::Nothing(_)))
+    }
+
+    /// Does what is due. Returns whether there was anything.
+    fn turn(&mut self, index: usize, shared: &Shared, cx: &mut Context<'_>) -> bool {
+        let (server, link, now) = (&mut *shared.server.borrow_mut(), &mut self.link, shared.now.get());
+        let Some(driver) = &mut self.driver else {
+            server.close(mem::take(&mut link.connection));
+            return link.id.take().is_some();
+        };
+        let mut is_busy = driver.poll_timeout().is_some_and(|deadline| deadline <= now);
+        if is_busy {
+            driver.handle_timeout(now);
+        }
+        if let Some(former) = link.follow_wants(driver, now) {
+            server.close(former);
+            is_busy = true;
+        }
+        if link.id.is_some() {
+            is_busy |= link.transmit(driver, now);
+            let is_cut_off = index == 0 && shared.is_cut_off.get() || index < shared.excluded.get();
+            let filter = |request: &Request| if index == 0 { shared.fault(request) } else { None };
+            let is_open = !is_cut_off && server.serve(&mut link.connection, filter, now);
+            is_busy |= link.deliver(driver, is_open && shared.delivers_singly.get(), now);
+            if !is_open {
+                server.close(link.cut(driver, now));
+                is_busy = true;
+            }
+        }
+        driver.poll_work(cx, now).is_ready() || is_busy
     }
 }

@@ -12,10 +12,16 @@ fn config() -> Config {
     format!("dns-srv://{NAME}/app").parse::<ConnectString>().unwrap().into()
 }
 
+/// Sets the servers that the records list.
+fn list(world: &World, servers: &str) {
+    let servers = servers.split_whitespace().map(|server| server.parse().unwrap());
+    world.net.state().services.insert(NAME.to_owned(), servers.collect());
+}
+
 /// Starts a client while the records list these servers.
 fn listing(servers: &str) -> World {
     let mut world = World::new(three_hosts(), config());
-    world.net.set_service(NAME, Some(servers));
+    list(&world, servers);
     world.run();
     world
 }
@@ -30,23 +36,23 @@ fn the_servers_of_the_records_are_dialled_at_once() {
     let world = listing("h1:1 h2:1");
 
     assert!(world.is_connected());
-    assert_eq!(world.client().servers().to_string(), "h1:1,h2:1");
-    assert_eq!(world.client().root().as_str(), "/app");
+    assert_eq!(world.client.servers().to_string(), "h1:1,h2:1");
+    assert_eq!(world.client.root().as_str(), "/app");
     assert_eq!(world.net.dialled().len(), 1);
-    assert_eq!(world.client().metrics().links_failed, 0, "the lookup was no connection");
+    assert_eq!(world.client.metrics().links_failed, 0, "the lookup was no connection");
 }
 
 #[test]
 fn servers_that_are_listed_later_are_used_and_others_left() {
     let mut world = listing("h1:1");
-    let session = world.client().session();
+    let session = world.client.session();
 
-    world.net.set_service(NAME, Some("h2:1 h3:1"));
+    list(&world, "h2:1 h3:1");
     a_minute(&mut world);
 
     assert!(world.is_connected());
-    assert_eq!(world.client().session(), session);
-    assert_eq!(world.client().servers().to_string(), "h2:1,h3:1");
+    assert_eq!(world.client.session(), session);
+    assert_eq!(world.client.servers().to_string(), "h2:1,h3:1");
     assert_ne!(world.net.dialled().last().unwrap(), "10.0.0.1:1");
 }
 
@@ -54,11 +60,12 @@ fn servers_that_are_listed_later_are_used_and_others_left() {
 fn records_that_are_gone_change_nothing() {
     let mut world = listing("h1:1");
 
-    for gone in [None, Some("")] {
-        world.net.set_service(NAME, gone);
+    for is_name_gone in [true, false] {
+        list(&world, "");
+        world.net.state().services.retain(|_, _| !is_name_gone);
         a_minute(&mut world);
         assert!(world.is_connected());
-        assert_eq!(world.client().servers().to_string(), "h1:1");
+        assert_eq!(world.client.servers().to_string(), "h1:1");
     }
 
     assert_eq!(world.net.dialled().len(), 1);
@@ -70,7 +77,7 @@ fn records_are_looked_up_until_there_are_any() {
     (0..50).for_each(|_| world.advance(Duration::from_millis(100)));
     assert!(!world.is_connected());
 
-    world.net.set_service(NAME, Some("h3:1"));
+    list(&world, "h3:1");
     (0..100).for_each(|_| world.advance(Duration::from_millis(100)));
 
     assert!(world.is_connected());
@@ -81,12 +88,12 @@ fn records_are_looked_up_until_there_are_any() {
 fn a_list_that_is_set_ends_the_lookups() {
     let mut world = listing("h1:1");
 
-    world.client().set_servers("h2:1".parse().unwrap());
+    world.client.set_servers("h2:1".parse().unwrap());
     a_minute(&mut world);
-    assert_eq!(world.client().servers().to_string(), "h2:1");
+    assert_eq!(world.client.servers().to_string(), "h2:1");
 
-    world.client().set_servers(format!("dns-srv://{NAME}").parse().unwrap());
+    world.client.set_servers(format!("dns-srv://{NAME}").parse().unwrap());
     world.run();
     assert!(world.is_connected());
-    assert_eq!(world.client().servers().to_string(), "h1:1");
+    assert_eq!(world.client.servers().to_string(), "h1:1");
 }

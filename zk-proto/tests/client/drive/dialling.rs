@@ -5,15 +5,16 @@ use std::{collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
 use zk_proto::{Server, client::dial, session::State};
 
 use super::{ADDRESSES, Listener, MOMENT, Network, World, address, one_host, three_hosts};
-use crate::support::{SESSION, Task, config};
+use crate::support::{Task, config, now};
 
 /// Ends the connection after it has worked for a while.
 fn cut(world: &mut World, index: usize) {
-    world.client().get_data("/a").send().detach();
+    world.client.get_data("/").send().detach();
     world.run();
     world.advance(Duration::from_secs(1));
-    world.net.connection(index).borrow_mut().is_closed_by_server = true;
+    world.net.socket(index).borrow_mut().is_closed_by_server = true;
     world.run();
+    assert!(world.net.socket(index).borrow().is_closed_by_client);
 }
 
 #[test]
@@ -110,12 +111,14 @@ fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name()
         world.net.set(&ADDRESSES[..1], Listener::Answering);
         (0..100).for_each(|_| world.advance(MOMENT));
 
-        let state = world.client().state();
+        let state = world.client.state();
         assert!(
             matches!(state, State::Connected { read_only: false, .. }),
             "seed {seed}: {state:?} after {:?}",
             world.net.dialled()
         );
+        let open = world.net.state().sockets.iter().filter(|socket| !socket.borrow().is_closed_by_client).count();
+        assert_eq!(open, 1, "the link that was left and those that asked are closed");
     }
 }
 
@@ -130,7 +133,7 @@ fn a_client_of_a_read_only_server_finds_an_address_that_the_name_gets_later() {
     world.net.state().names.insert("h1".to_owned(), ADDRESSES.map(address).into());
     (0..100).for_each(|_| world.advance(MOMENT));
 
-    assert!(matches!(world.client().state(), State::Connected { read_only: false, .. }));
+    assert!(matches!(world.client.state(), State::Connected { read_only: false, .. }));
 }
 
 #[test]
@@ -139,16 +142,17 @@ fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
         let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
         world.net.state().rotates_addresses = seed % 2 == 0;
         world.connect();
+        let session = world.client.session().unwrap();
         cut(&mut world, 0);
 
         world.net.set(&ADDRESSES[..1], Listener::Behind);
         world.net.set(&ADDRESSES[1..], Listener::WithoutQuorum);
         (0..500).for_each(|_| world.advance(4 * MOMENT));
-        assert_eq!(world.client().session(), Some(SESSION), "seed {seed}: two servers may still have the session");
+        assert_eq!(world.client.session(), Some(session), "seed {seed}: two servers may still have the session");
 
         world.net.set(&ADDRESSES, Listener::Behind);
         (0..500).for_each(|_| world.advance(4 * MOMENT));
-        assert_eq!(world.client().session(), None, "seed {seed}");
+        assert_eq!(world.client.session(), None, "seed {seed}");
     }
 }
 
@@ -162,7 +166,7 @@ fn a_lookup_that_takes_longer_than_an_attempt_is_not_thrown_away() {
         let took = world.connect();
 
         assert!(took <= Duration::from_secs(seconds + 5), "a lookup of {seconds} s: {took:?}");
-        assert_eq!(world.net.lookups(), 1, "one lookup served");
+        assert_eq!(world.net.state().lookups, 1, "one lookup served");
     }
 }
 
@@ -177,7 +181,7 @@ fn a_name_server_that_is_down_does_not_cost_a_session() {
         assert!(world.connect() <= Duration::from_millis(150), "by the address of before");
     }
 
-    assert_eq!(world.net.lookups(), 2, "the one that hangs is not asked for again");
+    assert_eq!(world.net.state().lookups, 2, "the one that hangs is not asked for again");
 }
 
 #[test]
@@ -206,25 +210,18 @@ fn a_server_that_answers_after_three_seconds_is_reached() {
     }
 }
 
-fn dialled(net: &Network, attempt: u32, steps: u32) -> (Vec<String>, Option<Result<SocketAddr, String>>) {
+/// Dials where no address is slow, and returns the one that was reached.
+fn reached(net: &Network, attempt: u32) -> Result<SocketAddr, String> {
     let mut server = Server::new("h1", 1);
     server.attempt = attempt;
-    let mut task = Task::new(dial(net, &server));
-    for _ in 0..=steps {
-        if let Poll::Ready(result) = task.poll() {
-            let outcome = result.map(|stream| stream.0.borrow().address.unwrap()).map_err(|error| error.to_string());
-            return (net.dialled(), Some(outcome));
-        }
-        net.advance(Duration::from_millis(250));
-    }
-    (net.dialled(), None)
+    now(dial(net, &server)).map(|stream| stream.0.borrow().address.unwrap()).map_err(|error| error.to_string())
 }
 
 #[test]
 fn each_attempt_begins_with_another_address() {
     for (attempt, first) in [(0, "10.0.0.1:1"), (1, "10.0.0.2:1"), (2, "10.0.0.3:1"), (3, "10.0.0.1:1")] {
-        let (dialled, outcome) = dialled(&Network::new(&[("h1", &ADDRESSES)]), attempt, 0);
-        assert_eq!((dialled, outcome), (vec![first.into()], Some(Ok(address(first)))));
+        let net = Network::new(&[("h1", &ADDRESSES)]);
+        assert_eq!((reached(&net, attempt), net.dialled()), (Ok(address(first)), vec![first.into()]));
     }
 }
 
@@ -233,31 +230,18 @@ fn a_refusal_leads_to_the_next_address_at_once() {
     let net = Network::new(&[("h1", &ADDRESSES)]);
     net.set(&ADDRESSES[..2], Listener::Refusing);
 
-    let (dialled, outcome) = dialled(&net, 0, 0);
-
-    assert_eq!((dialled.len(), outcome), (3, Some(Ok(address("10.0.0.3:1")))));
+    assert_eq!((reached(&net, 0), net.dialled().len()), (Ok(address("10.0.0.3:1")), 3));
 }
 
 #[test]
-fn a_silent_address_gets_a_head_start() {
-    let net = Network::new(&[("h1", &ADDRESSES)]);
-    net.set(&ADDRESSES, Listener::Unreachable);
-
-    assert_eq!(dialled(&net, 0, 0).0.len(), 1);
-    net.state().dialled.clear();
-    let (dialled, outcome) = dialled(&net, 0, 10);
-
-    assert_eq!((dialled.len(), outcome), (3, None));
-}
-
-#[test]
-fn an_address_that_is_slow_may_still_win() {
+fn a_slow_address_gets_a_head_start_and_may_still_win() {
     let net = Network::new(&[("h1", &ADDRESSES)]);
     net.set(&ADDRESSES, Listener::Unreachable);
     let server = Server::new("h1", 1);
     let mut task = Task::new(dial(&net, &server));
-    for _ in 0..5 {
+    for step in 1..=11 {
         assert!(task.is_pending());
+        assert_eq!(net.dialled().len(), step.min(3));
         net.advance(Duration::from_millis(250));
     }
 
@@ -272,8 +256,8 @@ fn a_failure_names_every_address() {
     let net = Network::new(&[("h1", &ADDRESSES[..2])]);
     net.set(&ADDRESSES[..2], Listener::Refusing);
     let both = "connection refused (10.0.0.1:1), connection refused (10.0.0.2:1)";
-    assert_eq!(dialled(&net, 0, 0).1, Some(Err(both.into())));
+    assert_eq!(reached(&net, 0), Err(both.into()));
 
-    assert_eq!(dialled(&Network::new(&[]), 0, 0).1, Some(Err("name does not resolve: no such host".into())));
-    assert_eq!(dialled(&Network::new(&[("h1", &[])]), 0, 0).1, Some(Err("name has no address".into())));
+    assert_eq!(reached(&Network::new(&[]), 0), Err("name does not resolve: no such host".into()));
+    assert_eq!(reached(&Network::new(&[("h1", &[])]), 0), Err("name has no address".into()));
 }

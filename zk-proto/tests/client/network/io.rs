@@ -1,0 +1,248 @@
+//! Names, addresses and sockets for the library's own loop. All addresses lead to one server, unless
+//! their [`Listener`] fails.
+
+use std::{
+    cell::{RefCell, RefMut},
+    collections::HashMap,
+    future::poll_fn,
+    io::{self, IoSlice},
+    net::SocketAddr,
+    rc::Rc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::BytesMut;
+use zk_proto::{Delivery, Instant, Server, client::Io};
+use zk_testing::server::Options;
+
+use super::{Connection, server::JournaledServer};
+
+/// The session timeout that servers grant.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(9);
+
+/// What happens to connections to an address.
+#[derive(Clone, Copy)]
+pub(crate) enum Listener {
+    /// They open, and requests are answered.
+    Answering,
+    /// They open, but nothing is answered.
+    Mute,
+    /// They open, and the server is read-only.
+    ReadOnly,
+    /// They are closed in the handshake, because the server has no quorum.
+    WithoutQuorum,
+    /// They are closed in the handshake, because the server has lost its transactions.
+    Behind,
+    /// They are closed when anything arrives, as by a balancer without servers.
+    Closing,
+    /// They are closed after this answer to anything.
+    Saying(&'static str),
+    /// Opening them fails with this error, and so does reading from open ones.
+    Failing(&'static str),
+    Refusing,
+    /// No packet arrives.
+    Unreachable,
+}
+
+#[derive(Default)]
+pub(crate) struct Socket {
+    pub(crate) address: Option<SocketAddr>,
+    pub(crate) connection: Connection,
+    pub(crate) is_closed_by_server: bool,
+    pub(crate) is_closed_by_client: bool,
+    pub(crate) reads: usize,
+    pub(crate) writes: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    elapsed: Duration,
+    pub(crate) names: HashMap<String, Vec<SocketAddr>>,
+    /// The servers that SRV records list, by name.
+    pub(crate) services: HashMap<String, Vec<Server>>,
+    listeners: HashMap<SocketAddr, Listener>,
+    pub(crate) dialled: Vec<SocketAddr>,
+    pub(crate) sockets: Vec<Rc<RefCell<Socket>>>,
+    /// Whether each lookup begins with the next address, as round-robin name servers do.
+    pub(crate) rotates_addresses: bool,
+    /// The deadlines that the client's timer was set to.
+    pub(crate) deadlines: Vec<Instant>,
+    lookup_time: Duration,
+    pub(crate) lookups: usize,
+}
+
+/// A handle to the network. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Network {
+    state: Rc<RefCell<State>>,
+    server: Rc<RefCell<JournaledServer>>,
+}
+
+/// The client's end of a connection.
+pub(crate) struct Stream(pub(crate) Rc<RefCell<Socket>>);
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.0.borrow_mut().is_closed_by_client = true;
+    }
+}
+
+pub(crate) fn address(text: &str) -> SocketAddr {
+    text.parse().unwrap()
+}
+
+impl Network {
+    /// Creates a network on which names resolve to these addresses, which all answer.
+    pub(crate) fn new(names: &[(&str, &[&str])]) -> Self {
+        let names = names.iter().map(|(name, list)| ((*name).to_owned(), list.iter().map(|a| address(a)).collect()));
+        let state = State { names: names.collect(), ..State::default() };
+        let mut options = Options::default();
+        options.max_session_timeout = Some(TIMEOUT);
+        Self { state: Rc::new(state.into()), server: Rc::new(JournaledServer::new(options).into()) }
+    }
+
+    pub(crate) fn state(&self) -> RefMut<'_, State> {
+        self.state.borrow_mut()
+    }
+
+    pub(crate) fn set(&self, addresses: &[&str], listener: Listener) {
+        self.state().listeners.extend(addresses.iter().map(|text| (address(text), listener)));
+    }
+
+    pub(crate) fn advance(&self, duration: Duration) {
+        self.state().elapsed += duration;
+    }
+
+    pub(crate) fn slow_down_lookups(&self, time: Duration) {
+        self.state().lookup_time = time;
+    }
+
+    /// Returns the addresses that the client has dialled.
+    pub(crate) fn dialled(&self) -> Vec<String> {
+        self.state().dialled.iter().map(ToString::to_string).collect()
+    }
+
+    pub(crate) fn socket(&self, index: usize) -> Rc<RefCell<Socket>> {
+        self.state().sockets[index].clone()
+    }
+
+    /// Lets all servers answer what has arrived. Returns whether anything had.
+    pub(crate) fn serve(&self) -> bool {
+        let (now, state) = (self.now(), self.state());
+        let mut is_busy = false;
+        for socket in &state.sockets {
+            let Socket { address, connection, is_closed_by_server, .. } = &mut *socket.borrow_mut();
+            let listener = state.listeners.get(&address.unwrap()).copied().unwrap_or(Listener::Answering);
+            let final_text = match (listener, &connection.to_server[..]) {
+                (Listener::Mute | Listener::Unreachable, _) | (_, []) => continue,
+                (Listener::Closing, _) => Some(""),
+                (Listener::Saying(text), _) => Some(text),
+                (Listener::Behind, b"srvr") => Some("Zxid: 0x0\nMode: standalone\n"),
+                (Listener::WithoutQuorum, b"srvr") => {
+                    Some("This ZooKeeper instance is not currently serving requests\n")
+                }
+                (Listener::Behind | Listener::WithoutQuorum, _) => Some(""),
+                (Listener::ReadOnly, b"isro") => Some("ro"),
+                (_, b"isro") => Some("rw"),
+                _ => None,
+            };
+            if let Some(text) = final_text {
+                connection.to_server.clear();
+                connection.to_client.extend_from_slice(text.as_bytes());
+                *is_closed_by_server = true;
+                continue;
+            }
+            is_busy = true;
+            let is_handshake = !connection.has_handshake;
+            *is_closed_by_server |= !self.server.borrow_mut().serve(connection, |_| None, now);
+            if is_handshake && matches!(listener, Listener::ReadOnly) {
+                // The flag is the last byte of the connect response.
+                *connection.to_client.last_mut().unwrap() = 1;
+            }
+        }
+        is_busy
+    }
+}
+
+impl Io for Network {
+    type Stream = Stream;
+    type Timer = ();
+
+    fn now(&self) -> Instant {
+        Instant::from_nanos(1) + self.state().elapsed
+    }
+
+    fn delivery(&self, stream: &Stream) -> Option<Delivery> {
+        let socket = stream.0.borrow();
+        assert!(!socket.is_closed_by_client);
+        let count = match self.state().listeners.get(&socket.address?)? {
+            Listener::Unreachable => 3,
+            _ => 0,
+        };
+        Some(Delivery { unacknowledged: count * 12, retransmissions: count, last_acknowledged: TIMEOUT / 3 })
+    }
+
+    async fn resolve(&self, host: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
+        self.state().lookups += 1;
+        let found = self.now() + self.state().lookup_time;
+        poll_fn(|_| if self.now() >= found { Poll::Ready(()) } else { Poll::Pending }).await;
+        let state = &mut *self.state();
+        let addresses = state.names.get_mut(host).ok_or_else(|| io::Error::other("no such host"))?;
+        addresses.rotate_left(usize::from(state.rotates_addresses));
+        Ok(addresses.clone())
+    }
+
+    async fn resolve_service(&self, name: &str) -> io::Result<Vec<Server>> {
+        self.state().services.get(name).cloned().ok_or_else(|| io::Error::other("no such service"))
+    }
+
+    fn connect(&self, address: SocketAddr) -> impl Future<Output = io::Result<Stream>> {
+        self.state().dialled.push(address);
+        poll_fn(move |_| {
+            let mut state = self.state();
+            match state.listeners.get(&address).copied().unwrap_or(Listener::Answering) {
+                Listener::Refusing => Poll::Ready(Err(io::Error::other("connection refused"))),
+                Listener::Failing(error) => Poll::Ready(Err(io::Error::other(error))),
+                Listener::Unreachable => Poll::Pending,
+                _ => {
+                    let socket = Rc::new(RefCell::new(Socket { address: Some(address), ..Socket::default() }));
+                    state.sockets.push(socket.clone());
+                    Poll::Ready(Ok(Stream(socket)))
+                }
+            }
+        })
+    }
+
+    fn poll_read(&self, stream: &mut Stream, _: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
+        let room = input.capacity() - input.len();
+        assert!(room > 0, "there is no room to read into");
+        let mut socket = stream.0.borrow_mut();
+        if let Some(Listener::Failing(error)) = self.state().listeners.get(&socket.address.unwrap()) {
+            return Poll::Ready(Err(io::Error::other(*error)));
+        }
+        let count = socket.connection.to_client.len().min(room);
+        if count == 0 && !socket.is_closed_by_server {
+            return Poll::Pending;
+        }
+        socket.reads += 1;
+        input.extend_from_slice(&socket.connection.to_client.split_to(count));
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_write(&self, stream: &mut Stream, _: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        let mut socket = stream.0.borrow_mut();
+        socket.writes += 1;
+        chunks.iter().for_each(|chunk| socket.connection.to_server.extend_from_slice(chunk));
+        Poll::Ready(Ok(chunks.iter().map(|chunk| chunk.len()).sum()))
+    }
+
+    fn timer(&self) {}
+
+    fn poll_timer(&self, (): &mut (), _: &mut Context<'_>, deadline: Instant) -> Poll<()> {
+        if self.state().deadlines.last() != Some(&deadline) {
+            self.state().deadlines.push(deadline);
+        }
+        if self.now() >= deadline { Poll::Ready(()) } else { Poll::Pending }
+    }
+}

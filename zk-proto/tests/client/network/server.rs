@@ -1,0 +1,193 @@
+//! The server in memory at the end of connections, with faults for single requests and backups.
+
+use std::{
+    cmp::Ordering,
+    ops::{Deref, DerefMut},
+};
+
+use bytes::{Bytes, BytesMut};
+use zk_proto::{
+    Instant,
+    code::{ErrorCode, OpCode},
+    record::{MultiHeader, MultiRequest, ReplyHeader, RequestHeader},
+    wire::{Decoder, Encoder},
+};
+use zk_testing::server::{ConnectionId, Options, Server, SessionInfo};
+
+use super::{Connection, framed};
+
+/// A request other than a heartbeat or the close.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    xid: i32,
+    pub(crate) op: OpCode,
+    /// The operations of a multi.
+    pub(crate) entries: Vec<OpCode>,
+}
+
+impl Request {
+    fn decode(frame: &Bytes) -> Option<Self> {
+        let mut decoder = Decoder::new(frame.clone());
+        let RequestHeader { xid, op } = decoder.get().unwrap();
+        let multi = match op {
+            OpCode::Ping | OpCode::CloseSession => return None,
+            OpCode::Multi => decoder.get().unwrap(),
+            _ => MultiRequest::default(),
+        };
+        Some(Self { xid, op, entries: multi.entries.iter().map(|entry| entry.header.op).collect() })
+    }
+}
+
+/// What happens to a request instead of its reply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Fault {
+    Refuse(ErrorCode),
+    /// This operation of a multi fails.
+    RefuseEntry(usize, ErrorCode),
+    /// The connection breaks.
+    Lose(Loss),
+}
+
+/// What is lost with a connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Loss {
+    Request,
+    Reply,
+    /// The client's next server applies the write only when the client syncs or writes.
+    ReplyOfLateCommit,
+    RequestAndSession,
+    ReplyAndSession,
+}
+
+type Input = Box<dyn Fn(&mut Server)>;
+
+/// The server in memory with a journal of its inputs, from which a backup can be restored.
+pub(crate) struct JournaledServer {
+    server: Server,
+    journal: Vec<Input>,
+    /// How often it was restored. The ids of earlier connections mean nothing afterwards.
+    restores: usize,
+}
+
+/// The server's nodes and sessions at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct Backup(usize);
+
+impl JournaledServer {
+    pub(crate) fn new(options: Options) -> Self {
+        Self { server: Server::new(options, 1), journal: Vec::new(), restores: 0 }
+    }
+
+    pub(crate) fn apply<T>(&mut self, input: impl Fn(&mut Server) -> T + 'static) -> T {
+        let output = input(&mut self.server);
+        self.journal.push(Box::new(move |server| drop(input(server))));
+        output
+    }
+
+    /// Handles the requests that have arrived, each with the fault that `filter` chooses. Returns
+    /// false when the connection is to break.
+    pub(crate) fn serve(
+        &mut self,
+        connection: &mut Connection,
+        filter: impl Fn(&Request) -> Option<Fault>,
+        now: Instant,
+    ) -> bool {
+        let connect = move |server: &mut Server| server.connect(([127, 0, 0, 1], 50_000).into(), now);
+        let (id, _) = *connection.accepted.get_or_insert_with(|| (self.apply(connect), self.restores));
+        loop {
+            while let Some(output) = self.poll_transmit(id) {
+                connection.to_client.extend_from_slice(&output);
+            }
+            let Some((frame, is_request)) = connection.receive() else { return !self.wants_close(id) };
+            let request = if is_request { Request::decode(&frame) } else { None };
+            let Some((fault, Request { xid, entries, .. })) = request.as_ref().and_then(&filter).zip(request) else {
+                self.handle_frame(id, framed(&frame), now);
+                continue;
+            };
+            let zxid = self.zxid();
+            match fault {
+                Fault::Lose(loss) => {
+                    self.lose(id, loss, &frame, now);
+                    return false;
+                }
+                Fault::Refuse(err) => connection.send(|out| out.put(&ReplyHeader { xid, zxid, err })),
+                Fault::RefuseEntry(failed, code) => connection.send(|out| {
+                    out.put(&ReplyHeader { xid, zxid, err: ErrorCode::Ok });
+                    for index in 0..entries.len() {
+                        let err = match index.cmp(&failed) {
+                            Ordering::Less => ErrorCode::Ok,
+                            Ordering::Equal => code,
+                            Ordering::Greater => ErrorCode::RuntimeInconsistency,
+                        };
+                        out.put(&MultiHeader { op: OpCode::Error, done: false, err });
+                        out.put(&err);
+                    }
+                    out.put(&MultiHeader::END);
+                }),
+            }
+            // A refused request keeps the session alive, so the server gets a heartbeat instead.
+            let mut ping = BytesMut::new();
+            Encoder::new(&mut ping).put(&RequestHeader { xid: -2, op: OpCode::Ping });
+            self.handle_frame(id, framed(&ping), now);
+            while self.poll_transmit(id).is_some() {}
+        }
+    }
+
+    /// Does to the server what happens before the connection breaks.
+    fn lose(&mut self, id: ConnectionId, loss: Loss, request: &[u8], now: Instant) {
+        let is_ours = |session: &SessionInfo| session.connection == Some(id);
+        let (session, before) = (self.sessions().into_iter().find(is_ours).unwrap().id, self.zxid());
+        if !matches!(loss, Loss::Request | Loss::RequestAndSession) {
+            self.handle_frame(id, framed(request), now);
+        }
+        match loss {
+            Loss::Request | Loss::Reply => {}
+            Loss::ReplyOfLateCommit => self.fall_behind(session, before),
+            Loss::RequestAndSession | Loss::ReplyAndSession => _ = self.expire(session),
+        }
+    }
+
+    fn handle_frame(&mut self, connection: ConnectionId, frame: BytesMut, now: Instant) {
+        self.apply(move |server| server.handle_input(connection, &mut frame.clone(), now));
+    }
+
+    pub(crate) fn close(&mut self, connection: Connection) {
+        if let Some((id, _)) = connection.accepted.filter(|(_, restores)| *restores == self.restores) {
+            self.apply(move |server| server.handle_disconnected(id));
+        }
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
+        self.apply(move |server| server.handle_timeout(now));
+    }
+
+    pub(crate) fn backup(&self) -> Backup {
+        Backup(self.journal.len())
+    }
+
+    /// Replaces the server by one that has got only the inputs before the backup, and restarts it.
+    pub(crate) fn restore(&mut self, backup: Backup, now: Instant) {
+        self.server = Server::new(self.server.options().clone(), 1);
+        self.restores += 1;
+        self.journal.truncate(backup.0);
+        self.journal.iter().for_each(|input| input(&mut self.server));
+        self.apply(move |server| {
+            server.restart(now);
+            server.connections().into_iter().for_each(|connection| server.handle_disconnected(connection));
+        });
+    }
+}
+
+impl Deref for JournaledServer {
+    type Target = Server;
+
+    fn deref(&self) -> &Server {
+        &self.server
+    }
+}
+
+impl DerefMut for JournaledServer {
+    fn deref_mut(&mut self) -> &mut Server {
+        &mut self.server
+    }
+}

@@ -1,0 +1,412 @@
+//! Recipes whose events a server withholds or delays, because it may not tell a client about a node
+//! or is too busy to set a watch; and what the checks for that cost. `every_recipe::unseen` has the
+//! plain case for each recipe.
+
+use std::{pin::pin, time::Duration};
+
+use zk_proto::{
+    AuthInfo,
+    client::{Builder, Client},
+    code::{ErrorCode, OpCode},
+    recipes::*,
+    record::Acl,
+};
+use zk_testing::server::Version;
+
+use crate::scene::{Scene, run, run_unconnected};
+
+/// The default milliseconds between two checks of a client: a sixth of the session timeout.
+const TURN: u64 = 1_667;
+
+/// The documented time in which a recipe notices a withheld change, if its client watches up to
+/// four nodes.
+pub(crate) const BOUND: u64 = 5 * TURN;
+
+pub(crate) const MOMENT: u64 = 10;
+
+fn defaults() -> Builder {
+    Builder::new("server").unwrap()
+}
+
+fn owner() -> AuthInfo {
+    AuthInfo::digest("owner", "secret")
+}
+
+/// Runs a script in which the second client may use hidden nodes.
+fn on(version: Version, builder: Builder, script: impl AsyncFn(&Scene)) {
+    let script = async |scene: Scene| {
+        scene.connect().await;
+        scene.other.add_auth(owner()).await.unwrap();
+        script(&scene).await;
+    };
+    run_unconnected(version, |_| builder, script);
+}
+
+/// Runs a script on a server that allows every `exists`, and on one that checks the ACL.
+pub(crate) fn on_both(script: impl AsyncFn(&Scene)) {
+    on(Version::V3_8, defaults(), &script);
+    on(Version::V3_9, defaults(), &script);
+}
+
+impl Scene {
+    /// Takes all permissions on a node from the first client.
+    async fn hide(&self, path: &str) {
+        self.other.set_acl(path, &Acl::creator_all()).await.unwrap();
+    }
+
+    async fn show(&self, path: &str) {
+        self.other.set_acl(path, &Acl::open()).await.unwrap();
+    }
+
+    async fn delete_hidden(&self, path: &str) {
+        self.hide(path).await;
+        self.other.delete(path).await.unwrap();
+    }
+
+    /// Hides all nodes during a change, also those that the given client creates.
+    pub(crate) async fn unseen(&self, change: impl AsyncFnOnce(&Client)) {
+        for path in self.acls().keys() {
+            self.hide(path).await;
+        }
+        change(&self.new_client_with(|builder| builder.auth(owner()).default_acl(&Acl::creator_all()))).await;
+        self.sleep(MOMENT).await;
+        for path in self.acls().keys() {
+            self.show(path).await;
+        }
+    }
+
+    /// Lets a waiter begin, makes the change that it waits for unseen, and returns its result.
+    pub(crate) async fn notices<T>(&self, waiter: impl Future<Output = T>, change: impl AsyncFnOnce(&Client)) -> T {
+        let mut waiter = pin!(waiter);
+        assert!(self.within(MOMENT, &mut waiter).await.is_none(), "it has to wait");
+        self.unseen(change).await;
+        assert!(self.within(MOMENT, &mut waiter).await.is_none(), "the event was withheld");
+        self.within(BOUND, waiter).await.expect("it notices the change")
+    }
+
+    async fn within<T>(&self, millis: u64, future: impl Future<Output = T>) -> Option<T> {
+        self.other.timeout(Duration::from_millis(millis), future).await.ok()
+    }
+
+    fn sent(&self, op: OpCode) -> usize {
+        self.requests().iter().filter(|request| request.op == op).count()
+    }
+
+    /// Creates `/app` with numbered children.
+    async fn fill(&self, children: usize) {
+        self.other.create("/app", b"").await.unwrap();
+        for number in 0..children {
+            self.other.create(&format!("/app/{number}"), b"").await.unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_semaphore_is_acquired_after_its_maximum_was_raised_unseen() {
+    on_both(async |scene| {
+        scene.other.create("/max", &1_i32.to_be_bytes()).await.unwrap();
+        let semaphore = Semaphore::new(&scene.client, "/a", Maximum::Node("/max".into())).unwrap();
+        let raise = async |owner: &Client| _ = owner.set_data("/max", &2_i32.to_be_bytes()).await.unwrap();
+
+        assert_eq!(scene.notices(semaphore.acquire_many(2), raise).await.unwrap().len(), 2);
+    });
+}
+
+#[test]
+fn a_worker_takes_an_item_that_was_put_unseen() {
+    on_both(async |scene| {
+        let queue = WorkQueue::new(&scene.client, "/a").unwrap();
+        let put = async |owner: &Client| _ = WorkQueue::new(owner, "/a").unwrap().put(b"item").await.unwrap();
+
+        assert_eq!(scene.notices(queue.take(), put).await.unwrap().item().data(), "item");
+    });
+}
+
+#[test]
+fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
+    on_both(async |scene| {
+        let [consumer, producer] = [&scene.client, &scene.other].map(|one| PriorityQueue::new(one, "/a").unwrap());
+        for _ in 0..200 {
+            _ = producer.put(5, b"later").await.unwrap();
+        }
+        for _ in 0..3 {
+            _ = consumer.take().await.unwrap();
+        }
+        _ = producer.acl(&Acl::creator_all()).put(1, b"urgent").await.unwrap();
+        let urgent = scene.acls().into_keys().find(|path| scene.data(path).unwrap().ends_with(b"urgent")).unwrap();
+        scene.show(&urgent).await;
+
+        for _ in 0..10 {
+            scene.sleep(BOUND / 10).await;
+            _ = consumer.take().await.unwrap();
+        }
+
+        assert_eq!(scene.data(&urgent), None);
+    });
+}
+
+/// Sets the barrier `/a`, and lets the first client begin to wait.
+async fn wait_at_barrier(scene: &Scene) -> impl Future<Output = Result<(), Option<ErrorCode>>> + Unpin {
+    Barrier::new(&scene.other, "/a").unwrap().set().await.unwrap();
+    let barrier = Barrier::new(&scene.client, "/a").unwrap();
+    let mut wait = Box::pin(async move { barrier.wait().await.map_err(|error| error.code()) });
+    assert_eq!(scene.within(MOMENT, &mut wait).await, None);
+    wait
+}
+
+#[test]
+fn a_wait_survives_one_denied_check_and_fails_after_the_second() {
+    on(Version::V3_9, defaults(), async |scene| {
+        let mut wait = wait_at_barrier(scene).await;
+        let before = scene.sent(OpCode::Exists);
+
+        scene.hide("/a").await;
+        while scene.sent(OpCode::Exists) == before {
+            assert_eq!(scene.within(MOMENT, &mut wait).await, None);
+        }
+        scene.show("/a").await;
+        assert_eq!(scene.within(3 * BOUND, &mut wait).await, None);
+        scene.hide("/a").await;
+
+        assert_eq!(scene.within(2 * BOUND, wait).await, Some(Err(Some(ErrorCode::NoAuth))));
+    });
+}
+
+#[test]
+fn a_throttled_check_is_made_again() {
+    on_both(async |scene| {
+        let wait = wait_at_barrier(scene).await;
+
+        scene.delete_hidden("/a").await;
+        scene.server().throttle_request(OpCode::Exists);
+
+        assert_eq!(scene.within(2 * BOUND, wait).await, Some(Ok(())));
+    });
+}
+
+/// Returns a synced cache with one recursive watch, or with watches on each node.
+async fn tree_cache(scene: &Scene, watches_each: bool) -> TreeCache {
+    let builder = TreeCache::builder(&scene.client, "/app").unwrap();
+    let cache = if watches_each { builder.watch_each_node().start() } else { builder.start() };
+    scene.within(1_000, cache.synced()).await.unwrap().unwrap();
+    assert_current(&cache, scene);
+    cache
+}
+
+/// Checks that a cache shows the server's nodes, and says so.
+#[track_caller]
+fn assert_current(cache: &TreeCache, scene: &Scene) {
+    let view = cache.snapshot();
+    let shown: Vec<_> = view.iter().map(|(path, node)| (path.to_owned(), node.stat.mzxid)).collect();
+    let mut nodes: Vec<_> = scene.server().dump("/app").into_iter().map(|node| (node.path, node.stat.mzxid)).collect();
+    nodes.sort();
+    assert_eq!(shown, nodes);
+    assert!(!view.is_stale() && view.errors().is_empty(), "{view:?}");
+}
+
+#[test]
+fn a_tree_cache_finds_nodes_that_were_deleted_created_and_changed_unseen() {
+    for watches_each in [false, true] {
+        on_both(async |scene| {
+            scene.fill(3).await;
+            let cache = tree_cache(scene, watches_each).await;
+            let change = async |owner: &Client| {
+                owner.set_data("/app/0", b"new").await.unwrap();
+                owner.create("/app/1/below", b"").await.unwrap();
+                owner.delete("/app/2").await.unwrap();
+                owner.create("/app/3/below", b"").parents().await.unwrap();
+            };
+
+            scene.unseen(change).await;
+            assert_eq!(cache.children("/app"), ["0", "1", "2"], "the events were withheld");
+            scene.sleep(BOUND).await;
+
+            assert_current(&cache, scene);
+            scene.other.set_data("/app/0", b"newer").await.unwrap();
+            scene.other.create("/app/4", b"").await.unwrap();
+            scene.sleep(MOMENT).await;
+            assert_current(&cache, scene);
+        });
+    }
+}
+
+#[test]
+fn a_tree_cache_reports_a_node_as_long_as_it_is_hidden() {
+    on_both(async |scene| {
+        scene.fill(0).await;
+        let cache = tree_cache(scene, false).await;
+
+        scene.other.create("/app/new", b"").acl(&Acl::creator_all()).await.unwrap();
+        scene.sleep(BOUND).await;
+        assert_eq!(cache.snapshot().errors()["/app/new"].code(), Some(ErrorCode::NoAuth));
+        scene.show("/app/new").await;
+        scene.sleep(BOUND).await;
+
+        assert_current(&cache, scene);
+    });
+}
+
+#[test]
+fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
+    on_both(async |scene| {
+        scene.fill(199).await;
+        let cache = ChildrenCache::new(&scene.client, "/app").unwrap();
+        cache.synced().await.unwrap();
+
+        // The last one in the order of names.
+        scene.unseen(async |owner| _ = owner.set_data("/app/99", b"new").await.unwrap()).await;
+        scene.sleep(TURN * (1 + 200)).await;
+
+        assert_eq!(cache.get("99").unwrap().data, "new");
+    });
+}
+
+#[test]
+fn a_tree_cache_is_stale_until_a_busy_server_has_set_its_watch_again() {
+    run(async |scene| {
+        scene.fill(0).await;
+        let cache = tree_cache(&scene, false).await;
+
+        (0..3).for_each(|_| scene.server().throttle_request(OpCode::SetWatches2));
+        scene.offline(async {}).await;
+        for refusals in 1..=3 {
+            while scene.sent(OpCode::SetWatches2) < refusals {
+                scene.sleep(MOMENT).await;
+            }
+            scene.sleep(MOMENT).await;
+            assert!(cache.snapshot().is_stale());
+        }
+        scene.other.set_data("/app", b"new").await.unwrap();
+        scene.within(1_000, cache.synced()).await.unwrap().unwrap();
+
+        assert_current(&cache, &scene);
+    });
+}
+
+#[test]
+fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
+    for watches_each in [false, true] {
+        run(async |scene| {
+            scene.fill(0).await;
+            scene.server().throttle_request(OpCode::GetData);
+            let cache = tree_cache(&scene, watches_each).await;
+
+            (0..7).for_each(|_| scene.server().throttle_request(OpCode::GetData));
+            scene.other.set_data("/app", b"new").await.unwrap();
+            scene.sleep(1_000).await;
+            assert!(cache.snapshot().is_stale());
+            scene.sleep(4_000).await;
+
+            assert_current(&cache, &scene);
+        });
+    }
+}
+
+/// Returns the number of `exists` in some time, and checks that there are only heartbeats besides.
+async fn checks_in(millis: u64, scene: &Scene) -> u64 {
+    scene.sleep(MOMENT).await;
+    let before = scene.requests().len();
+    scene.sleep(millis).await;
+    let requests = scene.requests().split_off(before);
+    assert!(requests.iter().all(|request| request.op == OpCode::Exists), "{requests:?}");
+    requests.len() as u64
+}
+
+async fn hold_locks(scene: &Scene, count: u64) -> Vec<LockGuard> {
+    let mut guards = Vec::new();
+    for lock in 0..count {
+        guards.push(Lock::new(&scene.client, &format!("/lock-{lock}")).unwrap().acquire().await.unwrap());
+    }
+    guards
+}
+
+/// Starts caches that watch 200 nodes in all.
+async fn watch_many(scene: &Scene) -> (TreeCache, Vec<NodeCache>) {
+    scene.fill(99).await;
+    let nodes = (0..100).map(|number| NodeCache::new(&scene.client, &format!("/app/{number}")).unwrap());
+    (TreeCache::new(&scene.client, "/app").unwrap(), nodes.collect())
+}
+
+#[test]
+fn an_idle_client_sends_at_most_twice_as_many_requests_as_its_heartbeats() {
+    for (seconds, locks, has_caches) in [(10, 1, false), (10, 0, true), (10, 20, true), (30, 20, true)] {
+        on(Version::V3_9, defaults().session_timeout(Duration::from_secs(seconds)), async |scene| {
+            let _caches = if has_caches { Some(watch_many(scene).await) } else { None };
+            let _guards = hold_locks(scene, locks).await;
+            let pings = scene.client.metrics().heartbeats.count();
+
+            let checks = checks_in(seconds * 20_000, scene).await;
+
+            let (requests, heartbeats) = (checks + scene.client.metrics().heartbeats.count() - pings, 80);
+            let most = if has_caches { heartbeats * 3 / 2 } else { heartbeats * 5 / 4 };
+            assert!(checks >= heartbeats && requests <= most, "{checks} of {requests} with {locks} locks");
+        });
+    }
+}
+
+#[test]
+fn a_holder_waits_a_turn_for_each_other_holder_and_one_for_all_caches() {
+    for (locks, has_caches) in [(1, false), (1, true), (5, true)] {
+        on_both(async |scene| {
+            let _caches = if has_caches { Some(watch_many(scene).await) } else { None };
+            for round in 0..10 {
+                let guards = hold_locks(scene, locks).await;
+                scene.sleep(TURN * round * 4 / 3).await;
+
+                scene.delete_hidden(guards[0].path()).await;
+
+                let turns = 1 + locks + u64::from(has_caches);
+                assert_eq!(scene.within(TURN * turns, guards[0].lost()).await, Some(Loss::Removed));
+            }
+        });
+    }
+}
+
+#[test]
+fn busy_holders_leave_a_cache_its_turns() {
+    on_both(async |scene| {
+        let _guards = hold_locks(scene, 5).await;
+        let cache = NodeCache::new(&scene.client, "/node").unwrap();
+        scene.sleep(60_000).await;
+
+        scene.other.create("/node", b"").acl(&Acl::creator_all()).await.unwrap();
+        scene.show("/node").await;
+        scene.sleep(TURN * 7).await;
+
+        assert!(cache.current().data().is_some());
+    });
+}
+
+#[test]
+fn a_program_gets_the_interval_that_it_sets_but_none_floods_the_server() {
+    for (interval, expected) in [
+        (None, 0..=0),
+        (Some(Duration::MAX), 0..=0),
+        (Some(Duration::from_secs(8)), 38..=40),
+        (Some(Duration::ZERO), 2_500..=3_200),
+    ] {
+        on(Version::V3_9, defaults().recheck_interval(interval), async |scene| {
+            let _caches = watch_many(scene).await;
+            scene.sleep(8_000).await;
+
+            let checks = checks_in(10_000, scene).await;
+
+            assert!(expected.contains(&checks), "{checks} with {interval:?}");
+        });
+    }
+}
+
+#[test]
+fn recipes_that_are_dropped_or_not_polled_delay_no_other_check() {
+    on_both(async |scene| {
+        let caches = watch_many(scene).await;
+        let mut forgotten = wait_at_barrier(scene).await;
+        scene.within(BOUND, &mut forgotten).await;
+        drop(caches);
+        let wait = wait_at_barrier(scene).await;
+
+        scene.delete_hidden("/a").await;
+
+        assert_eq!(scene.within(BOUND, wait).await, Some(Ok(())));
+    });
+}
