@@ -1,15 +1,6 @@
 //! The suite that every adapter must pass, on threads that wait.
 
-use std::{
-    future::Future,
-    pin::Pin,
-    process::ExitCode,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    thread,
-};
+use std::{future::Future, pin::Pin, process::ExitCode, sync::Arc, thread};
 
 use zk_blocking::{Blocking, Runtime, Wait};
 use zk_testing::conformance::{Adapter, Suite};
@@ -18,7 +9,8 @@ use zk_testing::conformance::{Adapter, Suite};
 /// sends and receives itself when no other thread does.
 #[derive(Clone, Default)]
 struct OnThreads {
-    spawned: Arc<AtomicUsize>,
+    /// Each running task has a weak reference.
+    spawned: Arc<()>,
 }
 
 impl Adapter for OnThreads {
@@ -31,7 +23,7 @@ impl Adapter for OnThreads {
     }
 
     fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        let spawned = Spawned::new(self.spawned.clone());
+        let spawned = Arc::downgrade(&self.spawned);
         thread::spawn(move || {
             let _spawned = spawned;
             task.wait();
@@ -39,23 +31,7 @@ impl Adapter for OnThreads {
     }
 
     fn tasks(&self) -> usize {
-        self.spawned.load(Ordering::SeqCst)
-    }
-}
-
-/// Counts as a task until it is dropped.
-struct Spawned(Arc<AtomicUsize>);
-
-impl Spawned {
-    fn new(count: Arc<AtomicUsize>) -> Self {
-        count.fetch_add(1, Ordering::SeqCst);
-        Self(count)
-    }
-}
-
-impl Drop for Spawned {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
+        Arc::weak_count(&self.spawned)
     }
 }
 

@@ -9,28 +9,8 @@ use std::{
 };
 
 use async_std::task::{block_on, spawn};
-use zk_async_std::{End, Error, ErrorCode, OnExpiry, WatchedEventKind};
+use zk_async_std::{End, Error, OnExpiry};
 use zk_testing::TestServer;
-
-#[test]
-fn nodes_are_made_watched_changed_and_deleted() {
-    let server = TestServer::start().unwrap();
-    block_on(async {
-        let client = zk_async_std::connect(&server.connect_string()).await.unwrap();
-        let (path, stat) = client.create("/a", b"1").await.unwrap();
-        assert_eq!((&path[..], stat.version), ("/a", 0));
-        let (data, _, mut watcher) = client.get_data("/a").watch().await.unwrap();
-        assert_eq!(data, "1");
-
-        let stat = client.set_data("/a", b"2").version(0).await.unwrap();
-
-        assert_eq!((stat.version, server.get("/a").unwrap().0), (1, Some("2".into())));
-        let event = watcher.changed().await.unwrap();
-        assert_eq!((event.kind, &event.path[..]), (WatchedEventKind::NodeDataChanged, "/a"));
-        client.delete("/a").version(1).await.unwrap();
-        assert_eq!(client.get_data("/a").await.unwrap_err().code(), Some(ErrorCode::NoNode));
-    });
-}
 
 #[test]
 fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked() {

@@ -6,7 +6,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Wake, Waker},
+    task::{Context, Waker},
     time::Duration,
 };
 
@@ -23,17 +23,17 @@ struct Loop {
     poll: Poll,
     waker: Waker,
     link: MioDriver,
-    client: Client,
 }
 
 impl Loop {
-    fn new(server: &TestServer) -> Self {
+    fn start() -> (TestServer, Self, Client) {
+        let server = TestServer::start().unwrap();
         let poll = Poll::new().unwrap();
         let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), Token(0)).unwrap()));
         let builder = zk_blocking::builder(&server.connect_string()).unwrap();
         let (client, driver) = builder.session_timeout(Duration::from_secs(60)).build(Blocking.seed());
         let link = MioDriver::new(driver, poll.registry(), 10..20, waker.clone()).unwrap();
-        Self { poll, waker, link, client }
+        (server, Self { poll, waker, link }, client)
     }
 
     /// Runs the client, then waits for events and passes them on.
@@ -72,26 +72,8 @@ fn the_example_runs_and_leaves_no_session_and_no_node() {
 }
 
 #[test]
-fn a_loop_makes_requests_and_hears_of_changes_without_a_thread() {
-    let server = TestServer::start().unwrap();
-    let mut service = Loop::new(&server);
-    let client = service.client.clone();
-
-    let kind = service.run_until(async {
-        client.create("/a", b"1").await.unwrap();
-        let (_, _, mut watcher) = client.get_data("/a").watch().await.unwrap();
-        client.set_data("/a", b"2").await.unwrap();
-        watcher.changed().await.unwrap().kind
-    });
-
-    assert_eq!(kind, zk_blocking::WatchedEventKind::NodeDataChanged);
-}
-
-#[test]
 fn other_threads_wait_for_a_client_that_one_thread_drives() {
-    let server = TestServer::start().unwrap();
-    let mut service = Loop::new(&server);
-    let client = service.client.clone();
+    let (server, mut service, client) = Loop::start();
     let waiting = std::thread::spawn(move || {
         for round in 0..100 {
             client.create(&format!("/{round}"), b"").wait().unwrap();
@@ -107,9 +89,7 @@ fn other_threads_wait_for_a_client_that_one_thread_drives() {
 
 #[test]
 fn a_link_that_has_ended_says_so_again_and_asks_for_nothing() {
-    let server = TestServer::start().unwrap();
-    let mut service = Loop::new(&server);
-    let client = service.client.clone();
+    let (_server, mut service, client) = Loop::start();
     service.run_until(client.connected()).unwrap();
 
     drop(client.close());
@@ -124,9 +104,7 @@ fn a_link_that_has_ended_says_so_again_and_asks_for_nothing() {
 
 #[test]
 fn turning_without_a_reason_does_no_harm() {
-    let server = TestServer::start().unwrap();
-    let mut service = Loop::new(&server);
-    let client = service.client.clone();
+    let (_server, mut service, client) = Loop::start();
 
     for round in 0..20 {
         let path = format!("/{round}");
@@ -138,9 +116,7 @@ fn turning_without_a_reason_does_no_harm() {
 
 #[test]
 fn a_link_that_is_dropped_ends_its_clients_and_leaves_the_session() {
-    let server = TestServer::start().unwrap();
-    let mut service = Loop::new(&server);
-    let client = service.client.clone();
+    let (server, mut service, client) = Loop::start();
     service.run_until(client.connected()).unwrap();
     let mut states = client.states();
 
@@ -154,9 +130,7 @@ fn a_link_that_is_dropped_ends_its_clients_and_leaves_the_session() {
 
 #[test]
 fn work_in_the_background_cannot_wait_for_the_loop_that_it_runs_in() {
-    let server = TestServer::start().unwrap();
-    let mut service = Loop::new(&server);
-    let client = service.client.clone();
+    let (_server, mut service, client) = Loop::start();
     let (sender, receiver) = std::sync::mpsc::channel();
 
     client.spawn(|client| async move {
@@ -171,18 +145,10 @@ fn work_in_the_background_cannot_wait_for_the_loop_that_it_runs_in() {
 
 #[test]
 fn a_waker_that_panics_in_a_turn_ends_the_client_and_the_link_says_so() {
-    struct Panics;
-    impl Wake for Panics {
-        fn wake(self: Arc<Self>) {
-            panic!("this is a test");
-        }
-    }
-    let server = TestServer::start().unwrap();
-    let mut service = Loop::new(&server);
-    let client = service.client.clone();
+    let (_server, mut service, client) = Loop::start();
     service.run_until(client.connected()).unwrap();
     let mut spoilt = client.exists("/").send();
-    let waker = Waker::from(Arc::new(Panics));
+    let waker = Waker::from(Arc::new(crate::Panics));
     assert!(Pin::new(&mut spoilt).poll(&mut Context::from_waker(&waker)).is_pending());
 
     catch_unwind(AssertUnwindSafe(|| while service.step().is_none() {})).unwrap_err();

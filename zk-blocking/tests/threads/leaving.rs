@@ -1,4 +1,5 @@
 //! Clients that are dropped in any state leave nothing: no thread, no file descriptor, no session.
+//! The conformance suite has the states that all adapters share.
 
 #![cfg(target_os = "linux")]
 
@@ -7,8 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use zk_blocking::{AddWatchMode, Backoff, Builder, Client, State, Wait};
+use zk_blocking::{State, Wait};
 use zk_testing::TestServer;
+
+use crate::{builder, connect};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -34,15 +37,6 @@ impl Left {
             connections: server.connections(),
         }
     }
-}
-
-fn builder(servers: &str) -> Builder {
-    let backoff = Backoff { initial: Duration::from_millis(10), max: Duration::from_millis(100) };
-    zk_blocking::builder(servers).unwrap().backoff(backoff).session_timeout(Duration::from_secs(60))
-}
-
-fn connect(server: &TestServer) -> Client {
-    builder(&server.connect_string()).connect().wait_timeout(TIMEOUT).unwrap().unwrap()
 }
 
 /// Runs a function that creates clients and drops them, and waits until nothing of them is left.
@@ -79,14 +73,6 @@ fn clients_that_are_dropped_leave_nothing() {
         let client = connect(&server);
         assert!((0..200).all(|_| client.exists("/").wait().is_ok()));
     });
-    leaves_nothing("a client with requests on their way and watches", &server, || {
-        let client = connect(&server);
-        let watchers: Vec<_> = ["/a", "/b"].map(|path| client.exists(path).watch().wait().unwrap()).into();
-        let tree = client.add_watch("/", AddWatchMode::PersistentRecursive).wait().unwrap();
-        let pending: Vec<_> = (0..100).map(|_| client.create("/n-", b"").ephemeral().sequential().send()).collect();
-        assert!(client.get_data("/").wait_timeout(Duration::ZERO).is_err());
-        drop((client, pending, watchers, tree));
-    });
     leaves_nothing("a client that is dropped by a future that is waited for", &server, || {
         let client = connect(&server);
         async move {
@@ -111,11 +97,6 @@ fn clients_that_are_dropped_leave_nothing() {
         });
         server.resume();
     });
-    leaves_nothing("a closing client", &server, || {
-        let client = connect(&server);
-        client.create("/own", b"").ephemeral().wait().unwrap();
-        drop(client.close());
-    });
     leaves_nothing("a client that is closed", &server, || connect(&server).close().wait());
     leaves_nothing("a client whose session has expired", &server, || {
         let client = connect(&server);
@@ -131,25 +112,6 @@ fn clients_that_are_dropped_leave_nothing() {
     leaves_nothing("a client that looks up a name", &server, || {
         drop(builder(&format!("localhost:{}", server.port())).connect_lazy());
         drop(builder("no-such-host.invalid").connect_lazy());
-    });
-    leaves_nothing("clients that are dropped at any moment of their dialling", &server, || {
-        for round in 0..100 {
-            _ = builder(&servers).connect().wait_timeout(Duration::from_micros(10 * round));
-            let client = builder(&servers).connect_lazy();
-            drop(client.create("/own", b"").ephemeral().send());
-        }
-    });
-    leaves_nothing("a client whose link is lost", &server, || {
-        let client = connect(&server);
-        let mut states = client.states();
-        server.refuse_connections(true);
-        server.cut_connections();
-        while !matches!(states.next().wait(), Some(State::Suspended { .. })) {}
-        drop(client);
-        while states.next().wait().is_some() {}
-        server.refuse_connections(false);
-        // The session could not be closed without a connection.
-        server.expire_sessions();
     });
     leaves_nothing("a client that is handed over", &server, || {
         let credentials = connect(&server).detach().unwrap();

@@ -7,9 +7,8 @@ use std::{
 };
 
 use zk_blocking::{Elapsed, Error, Sent, Wait};
-use zk_testing::TestServer;
 
-use crate::{connect, soon};
+use crate::{ask, connected, soon};
 
 const LIMIT: Duration = Duration::from_millis(50);
 
@@ -23,12 +22,9 @@ fn assert_in_time(begin: Instant, limit: Duration) {
 
 #[test]
 fn a_limit_strikes_for_a_thread_that_waits_for_bytes() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
     // By now this thread sends and receives itself.
-    for _ in 0..100 {
-        soon(client.exists("/")).unwrap();
-    }
+    ask(&client, 100);
     server.pause();
 
     for limit in [LIMIT, Duration::from_millis(3)] {
@@ -46,11 +42,8 @@ fn a_limit_strikes_for_a_thread_that_waits_for_bytes() {
 
 #[test]
 fn a_limit_strikes_while_another_thread_waits_for_bytes() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
-    for _ in 0..100 {
-        soon(client.exists("/")).unwrap();
-    }
+    let (server, client) = connected();
+    ask(&client, 100);
     server.pause();
     let (sender, receiver) = mpsc::channel();
 
@@ -72,8 +65,7 @@ fn a_limit_strikes_while_another_thread_waits_for_bytes() {
 
 #[test]
 fn a_clients_own_timers_strike_while_a_thread_asks_again_and_again() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (_server, client) = connected();
     let (sender, receiver) = mpsc::channel();
     let begin = Instant::now();
 
@@ -93,8 +85,7 @@ fn a_clients_own_timers_strike_while_a_thread_asks_again_and_again() {
 
 #[test]
 fn a_limit_strikes_when_the_server_reads_nothing() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
     soon(client.create("/a", b"")).unwrap();
     server.pause();
 
@@ -122,7 +113,7 @@ fn connect_fails_with_the_error_of_the_system_without_file_descriptors() {
     if !crate::is_own_process("without_file_descriptors", "ulimit -n 64") {
         return;
     }
-    let server = TestServer::start().unwrap();
+    let server = zk_testing::TestServer::start().unwrap();
     let _files: Vec<_> = std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()).collect();
 
     let error = zk_blocking::connect(&server.connect_string()).unwrap_err();

@@ -9,20 +9,16 @@ use std::{
 };
 
 use zk_blocking::{State, Wait};
-use zk_testing::TestServer;
 
-use crate::{TIMEOUT, connect, soon};
+use crate::{TIMEOUT, ask, connected, soon};
 
 #[test]
 fn a_link_that_is_cut_is_noticed_by_the_thread_that_waits_for_its_bytes() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
 
     for round in 0..50 {
         // In some rounds the poll watches the socket, and in others it does not.
-        for _ in 0..round {
-            soon(client.exists("/")).unwrap();
-        }
+        ask(&client, round);
         server.pause();
         thread::scope(|scope| {
             let waiting = scope.spawn(|| soon(client.exists("/")));
@@ -30,10 +26,7 @@ fn a_link_that_is_cut_is_noticed_by_the_thread_that_waits_for_its_bytes() {
             // Whether the request was sent before the cut or not, it is sent on the next
             // connection, without waiting for a heartbeat.
             server.resume();
-            match waiting.join().unwrap() {
-                Ok(_) => {}
-                Err(error) => panic!("{error}"),
-            }
+            waiting.join().unwrap().unwrap();
         });
         assert!(matches!(soon(client.exists("/")), Ok(Some(_))));
     }
@@ -75,19 +68,10 @@ fn a_server_that_answers_and_hangs_up_at_once_is_noticed_at_once() {
 
 #[test]
 fn a_restarted_server_is_found_again_by_threads_that_wait() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
 
     thread::scope(|scope| {
-        let workers: Vec<_> = (0..8)
-            .map(|_| {
-                scope.spawn(|| {
-                    for _ in 0..200 {
-                        soon(client.exists("/").resend()).unwrap();
-                    }
-                })
-            })
-            .collect();
+        let workers: Vec<_> = (0..8).map(|_| scope.spawn(|| ask(&client, 200))).collect();
         while workers.iter().any(|worker| !worker.is_finished()) {
             server.restart();
             // Waits until a request succeeds again.

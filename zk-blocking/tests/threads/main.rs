@@ -13,11 +13,12 @@ mod smoke;
 mod system_calls;
 
 use std::{
-    future::IntoFuture,
+    sync::Arc,
+    task::Wake,
     time::{Duration, Instant},
 };
 
-use zk_blocking::{Backoff, Client, Wait};
+use zk_blocking::{Backoff, Builder, Client, Wait};
 use zk_testing::TestServer;
 
 /// The limit for everything: less than the time to the next heartbeat, which would wake all
@@ -27,10 +28,34 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// The time between heartbeats is a quarter of this.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn connect(server: &TestServer) -> Client {
+fn builder(servers: &str) -> Builder {
     let backoff = Backoff { initial: Duration::from_millis(10), max: Duration::from_millis(100) };
-    let builder = zk_blocking::builder(&server.connect_string()).unwrap().backoff(backoff);
-    soon(builder.session_timeout(SESSION_TIMEOUT).connect()).unwrap()
+    zk_blocking::builder(servers).unwrap().backoff(backoff).session_timeout(SESSION_TIMEOUT)
+}
+
+fn connect(server: &TestServer) -> Client {
+    soon(builder(&server.connect_string()).connect()).unwrap()
+}
+
+fn connected() -> (TestServer, Client) {
+    let server = TestServer::start().unwrap();
+    let client = connect(&server);
+    (server, client)
+}
+
+/// Makes requests one by one. After enough of them, this thread sends and receives itself.
+fn ask(client: &Client, times: usize) {
+    for _ in 0..times {
+        soon(client.exists("/")).unwrap();
+    }
+}
+
+struct Panics;
+
+impl Wake for Panics {
+    fn wake(self: Arc<Self>) {
+        panic!("this is a test");
+    }
 }
 
 /// Waits for a future that must end soon.

@@ -1,10 +1,10 @@
 //! Waiting in unusual places.
 
 use std::{
-    future::{Future, IntoFuture, poll_fn},
+    future::poll_fn,
     pin::{Pin, pin},
     sync::{Arc, Mutex, mpsc},
-    task::{Context, Poll, Wake, Waker},
+    task::{Context, Poll, Waker},
     thread,
     time::Duration,
 };
@@ -12,12 +12,11 @@ use std::{
 use zk_blocking::{Client, End, Error, Wait};
 use zk_testing::TestServer;
 
-use crate::{connect, eventually, soon};
+use crate::{Panics, ask, connect, connected, eventually, soon};
 
 #[test]
 fn a_future_that_is_waited_for_may_wait_itself() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (_server, client) = connected();
 
     // Also when it has queued a request before, which no thread has sent yet.
     for round in 0..100 {
@@ -34,8 +33,7 @@ fn a_future_that_is_waited_for_may_wait_itself() {
 
 #[test]
 fn requests_of_a_future_are_sent_while_it_does_other_work() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
 
     // In the first round, this thread has not driven the client for long, and in later ones it has.
     for round in 0..100 {
@@ -53,17 +51,14 @@ fn requests_of_a_future_are_sent_while_it_does_other_work() {
 
 #[test]
 fn others_are_not_kept_waiting_by_a_future_that_does_something_else() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (_server, client) = connected();
     let (is_busy, busy) = mpsc::channel();
     let (is_done, done) = mpsc::channel();
 
     thread::scope(|scope| {
         let client = &client;
         scope.spawn(move || {
-            for _ in 0..20 {
-                soon(client.exists("/")).unwrap();
-            }
+            ask(client, 20);
             soon(async {
                 // This call takes over the driver.
                 let sent = client.exists("/").send();
@@ -86,15 +81,17 @@ fn two_clients_are_waited_for_by_one_thread_at_once() {
 
     for round in 0..500 {
         let path = format!("/{round}");
-        let (a, b) = soon(join(clients[0].create(&path, b"a"), clients[1].create(&path, b"b")));
-        assert_eq!((a.unwrap().0, b.unwrap().0), (path.clone(), path));
+        let mut creates: Vec<_> = clients.iter().map(|one| Box::pin(one.create(&path, b"").into_future())).collect();
+        soon(poll_fn(|cx| {
+            creates.retain_mut(|one| one.as_mut().poll(cx).map(|made| assert_eq!(made.unwrap().0, path)).is_pending());
+            if creates.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        }));
     }
 }
 
 #[test]
 fn a_future_goes_on_when_another_thread_calls_it_during_a_wait_for_bytes() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
     server.pause();
     let (sender, receiver) = mpsc::channel();
     let waker = Mutex::new(None::<Waker>);
@@ -117,8 +114,7 @@ fn a_future_goes_on_when_another_thread_calls_it_during_a_wait_for_bytes() {
 
 #[test]
 fn work_in_the_background_cannot_wait_and_is_told_so() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
     let (sender, receiver) = mpsc::channel();
 
     client.spawn(|client| async move {
@@ -136,8 +132,7 @@ fn work_in_the_background_cannot_wait_and_is_told_so() {
 
 #[test]
 fn work_in_the_background_goes_on_while_a_thread_does_the_drivers_work() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
     let (sender, receiver) = mpsc::channel();
 
     client.spawn(|client| async move {
@@ -155,8 +150,7 @@ fn work_in_the_background_goes_on_while_a_thread_does_the_drivers_work() {
 
 #[test]
 fn a_background_task_that_keeps_yielding_holds_up_no_caller() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (_server, client) = connected();
     let (sender, receiver) = mpsc::channel();
     client.spawn(|_| {
         poll_fn(|cx| {
@@ -173,14 +167,7 @@ fn a_background_task_that_keeps_yielding_holds_up_no_caller() {
 
 #[test]
 fn a_waker_that_panics_ends_its_client_and_no_thread() {
-    struct Panics;
-    impl Wake for Panics {
-        fn wake(self: Arc<Self>) {
-            panic!("this is a test");
-        }
-    }
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
     let mut states = client.states();
     server.pause();
     let mut spoilt = client.exists("/").send();
@@ -208,8 +195,7 @@ impl Drop for LastWords {
 
 #[test]
 fn a_thread_that_ends_may_still_wait_and_drop_clients() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
 
     let kept = client.clone();
     let ending = thread::spawn(move || {
@@ -224,25 +210,4 @@ fn a_thread_that_ends_may_still_wait_and_drop_clients() {
     while soon(states.next()).is_some() {}
 
     assert!(server.sessions().is_empty());
-}
-
-/// Waits for both futures.
-async fn join<A: IntoFuture, B: IntoFuture>(a: A, b: B) -> (A::Output, B::Output) {
-    let (mut a, mut b) = (pin!(a.into_future()), pin!(b.into_future()));
-    let (mut a_output, mut b_output) = (None, None);
-    poll_fn(|cx| {
-        if a_output.is_none() {
-            if let Poll::Ready(output) = a.as_mut().poll(cx) {
-                a_output = Some(output);
-            }
-        }
-        if b_output.is_none() {
-            if let Poll::Ready(output) = b.as_mut().poll(cx) {
-                b_output = Some(output);
-            }
-        }
-        if a_output.is_some() && b_output.is_some() { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    (a_output.expect("it is there"), b_output.expect("it is there"))
 }

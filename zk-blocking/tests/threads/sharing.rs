@@ -13,14 +13,13 @@ use std::{
 use zk_blocking::{AddWatchMode, End, Error, WaitForEvents, WatchedEventKind};
 use zk_testing::TestServer;
 
-use crate::{connect, eventually, soon};
+use crate::{ask, connect, connected, eventually, soon};
 
 #[test]
 fn many_threads_share_a_client_and_each_gets_its_own_replies() {
     const THREADS: usize = 64;
     const REQUESTS: usize = 1000;
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
     for thread in 0..THREADS {
         soon(client.create(&format!("/{thread}"), format!("data of {thread}").as_bytes())).unwrap();
     }
@@ -47,8 +46,7 @@ fn many_threads_share_a_client_and_each_gets_its_own_replies() {
 
 #[test]
 fn a_lone_thread_and_one_that_comes_and_goes_do_not_keep_each_other_waiting() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (_server, client) = connected();
     soon(client.create("/a", b"")).unwrap();
     let is_over = AtomicBool::new(false);
 
@@ -81,8 +79,7 @@ fn a_lone_thread_and_one_that_comes_and_goes_do_not_keep_each_other_waiting() {
 
 #[test]
 fn events_reach_a_thread_that_listens_while_another_one_receives() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (_server, client) = connected();
     let mut tree = soon(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
     let heard = AtomicUsize::new(0);
 
@@ -112,9 +109,7 @@ fn an_event_after_the_last_reply_is_not_left_lying() {
 
     for _ in 0..20 {
         // By now, this thread sleeps in its reads instead of the poll.
-        for _ in 0..100 {
-            soon(client.exists("/a")).unwrap();
-        }
+        ask(&client, 100);
         let (_, _, mut watcher) = soon(client.get_data("/a").watch()).unwrap();
         soon(other.set_data("/a", b"")).unwrap();
         assert_eq!(soon(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
@@ -123,11 +118,8 @@ fn an_event_after_the_last_reply_is_not_left_lying() {
 
 #[test]
 fn the_background_thread_takes_over_again_after_a_slow_reply() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
-    for _ in 0..10 {
-        soon(client.exists("/")).unwrap();
-    }
+    let (server, client) = connected();
+    ask(&client, 10);
     // Meanwhile, the background thread finds that this thread leads, and stops looking.
     server.delay_replies(Duration::from_millis(50));
     soon(client.exists("/")).unwrap();
@@ -139,8 +131,7 @@ fn the_background_thread_takes_over_again_after_a_slow_reply() {
 
 #[test]
 fn closing_reaches_a_thread_that_waits() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
 
     for _ in 0..50 {
         let client = connect(&server);
@@ -167,8 +158,7 @@ fn closing_reaches_a_thread_that_waits() {
 
 #[test]
 fn a_request_that_is_waited_for_by_hand_and_one_that_is_awaited_elsewhere_go_together() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
     let is_over = AtomicBool::new(false);
 
     // An executor's thread does not drive the client. The background thread does, beside the thread

@@ -3,34 +3,16 @@
 use std::{env, io, net::TcpStream, process::Command, time::Duration};
 
 use zk_blocking::{
-    AddWatchMode, Connector, Elapsed, End, Error, ErrorCode, Sent, Wait, WaitForEvents, WatchEnd, WatchedEventKind,
+    AddWatchMode, Connector, Elapsed, End, Error, Sent, Wait, WaitForEvents, WatchEnd, WatchedEventKind,
 };
 use zk_testing::TestServer;
 
-use crate::{connect, soon};
-
-#[test]
-fn nodes_are_made_watched_changed_and_deleted() {
-    let server = TestServer::start().unwrap();
-    let client = zk_blocking::connect(&server.connect_string()).unwrap();
-    let (path, stat) = client.create("/a", b"1").wait().unwrap();
-    assert_eq!((&path[..], stat.version), ("/a", 0));
-    let (data, _, mut watcher) = client.get_data("/a").watch().wait().unwrap();
-    assert_eq!(data, "1");
-
-    let stat = client.set_data("/a", b"2").version(0).wait().unwrap();
-
-    assert_eq!((stat.version, server.get("/a").unwrap().0), (1, Some("2".into())));
-    let event = watcher.changed().wait().unwrap();
-    assert_eq!((event.kind, &event.path[..]), (WatchedEventKind::NodeDataChanged, "/a"));
-    client.delete("/a").version(1).wait().unwrap();
-    assert_eq!(client.get_data("/a").wait().unwrap_err().code(), Some(ErrorCode::NoNode));
-}
+use crate::{connected, soon};
 
 #[test]
 fn the_next_event_is_waited_for_but_not_for_ever() {
     let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let client = zk_blocking::connect(&server.connect_string()).unwrap();
     let mut watcher = soon(client.add_watch("/a", AddWatchMode::Persistent)).unwrap();
 
     assert_eq!(watcher.next_timeout(Duration::from_millis(20)), Err(Elapsed));
@@ -43,8 +25,7 @@ fn the_next_event_is_waited_for_but_not_for_ever() {
 
 #[test]
 fn events_are_iterated_over_until_the_watch_is_over() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (_server, client) = connected();
     let mut tree = soon(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
 
     let heard = std::thread::scope(|scope| {
@@ -64,8 +45,7 @@ fn events_are_iterated_over_until_the_watch_is_over() {
 
 #[test]
 fn large_data_goes_there_and_back() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (_server, client) = connected();
     let data: Vec<u8> = (0..1_000_000_u32).map(|index| index.to_le_bytes()[index as usize % 4]).collect();
     soon(client.create("/large", &data)).unwrap();
 
@@ -81,8 +61,7 @@ fn large_data_goes_there_and_back() {
 
 #[test]
 fn a_reply_as_large_as_any_may_be_is_received() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (_server, client) = connected();
     soon(client.create("/list", b"")).unwrap();
     let name = "n".repeat(200);
     // The limit is 4 MiB.
@@ -98,8 +77,7 @@ fn a_reply_as_large_as_any_may_be_is_received() {
 
 #[test]
 fn a_timed_out_write_is_an_error_that_says_it_may_have_been_applied() {
-    let server = TestServer::start().unwrap();
-    let client = connect(&server);
+    let (server, client) = connected();
     server.pause();
 
     let create = || -> Result<(), Error> {

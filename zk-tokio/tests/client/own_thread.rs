@@ -94,19 +94,6 @@ fn it_keeps_a_session_of_6_s_while_all_workers_are_blocked_for_30_s() {
 }
 
 #[test]
-fn the_thread_ends_with_its_client() {
-    let server = TestServer::start().unwrap();
-    // The runtime of the caller has neither sockets nor timers.
-    let runtime = runtime::Builder::new_current_thread().build().unwrap();
-    runtime.block_on(async {
-        let client = builder(&server, SESSION_TIMEOUT).dedicated_thread().connect().await.unwrap();
-        client.create("/a", b"").await.unwrap();
-        client.close().await;
-    });
-    assert!(server.sessions().is_empty());
-}
-
-#[test]
 fn a_later_runtime_keeps_the_thread() {
     let server = TestServer::start().unwrap();
     let connector = Connector::new(|host, port| {
@@ -122,10 +109,12 @@ fn a_later_runtime_keeps_the_thread() {
             builder().with_runtime(connector).dedicated_thread().connect().await,
             builder().dedicated_thread().with_runtime(zk_tokio::Tokio).connect().await,
         ];
-        for client in clients {
-            client.unwrap().exists("/").await.unwrap();
+        for client in clients.map(Result::unwrap) {
+            client.exists("/").await.unwrap();
+            client.close().await;
         }
     });
+    assert!(server.sessions().is_empty());
 }
 
 #[test]

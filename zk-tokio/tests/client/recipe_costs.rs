@@ -48,13 +48,9 @@ impl TestContext {
     fn new() -> Self {
         let server = TestServer::start().unwrap();
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        let client = runtime.block_on(async {
-            // Checks for withheld events depend on the time, and not on the operation.
-            let builder = zk_tokio::builder(&server.connect_string()).unwrap().recheck_interval(None);
-            let client = builder.connect().await.unwrap();
-            client.connected().await.unwrap();
-            client
-        });
+        // Checks for withheld events depend on the time, and not on the operation.
+        let builder = zk_tokio::builder(&server.connect_string()).unwrap().recheck_interval(None);
+        let client = runtime.block_on(builder.connect()).unwrap();
         Self { runtime, server, client }
     }
 
@@ -72,19 +68,14 @@ impl TestContext {
 
     /// Performs an operation a few times as a warm-up, then measures it.
     fn cost<F: Future<Output = ()>>(&self, operation: impl Fn() -> F) -> Cost {
-        self.runtime.block_on(async {
-            for _ in 0..10 {
+        let repeat = async |times| {
+            for _ in 0..times {
                 operation().await;
             }
-        });
+        };
+        self.runtime.block_on(repeat(10));
         let before = self.server.requests();
-        let used = measure(|| {
-            self.runtime.block_on(async {
-                for _ in 0..OPERATIONS {
-                    operation().await;
-                }
-            });
-        });
+        let used = measure(|| self.runtime.block_on(repeat(OPERATIONS)));
         // Rounded, because the client makes a few requests in the background.
         let counts = self.server.requests().into_iter();
         let requests = counts.map(|(op, count)| {

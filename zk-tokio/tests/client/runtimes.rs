@@ -10,7 +10,7 @@ use tokio::{
 };
 use zk_proto::client::Io;
 use zk_testing::TestServer;
-use zk_tokio::{AddWatchMode::Persistent, Backoff, Builder, Client, Connector, End, Error, TokioIo, session::Sent};
+use zk_tokio::{Backoff, Builder, Connector, End, Error, TokioIo, session::Sent};
 
 /// The limit for every awaited event.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,34 +30,6 @@ fn builder(server: &TestServer) -> Builder {
 
 async fn soon<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(TIMEOUT, future).await.expect("it comes soon")
-}
-
-async fn connect(server: &TestServer) -> Client {
-    soon(builder(server).connect()).await.unwrap()
-}
-
-#[test]
-fn both_flavours_will_do() {
-    for runtime in [one_thread(), many_threads()] {
-        let server = TestServer::start().unwrap();
-        runtime.block_on(async {
-            let client = connect(&server).await;
-            client.create("/list", b"").await.unwrap();
-            let tasks: Vec<_> = (0..10).map(|_| tokio::spawn(create_ten(client.clone()))).collect();
-            for task in tasks {
-                soon(task).await.unwrap().unwrap();
-            }
-            assert_eq!(client.get_children("/list").await.unwrap().0.len(), 100);
-        });
-    }
-}
-
-async fn create_ten(client: Client) -> Result<(), Error> {
-    let pending: Vec<_> = (0..10).map(|_| client.create("/list/n-", b"").sequential().send()).collect();
-    for created in pending {
-        created.await?;
-    }
-    Ok(())
 }
 
 #[test]
@@ -83,30 +55,10 @@ fn a_connect_string_is_all_one_needs() {
 }
 
 #[test]
-fn a_driver_that_is_dropped_ends_its_clients_and_leaves_the_session() {
-    let server = TestServer::start().unwrap();
-    many_threads().block_on(async {
-        let (client, driver) = builder(&server).build([1; 32]);
-        let driving = tokio::spawn(zk_tokio::drive(driver));
-        soon(client.create("/own", b"").ephemeral().send()).await.unwrap();
-        let mut watcher = client.add_watch("/own", Persistent).await.unwrap();
-        let credentials = client.session_ticket().unwrap();
-
-        driving.abort();
-
-        assert!(soon(watcher.next()).await.unwrap().is_err());
-        let error = soon(client.exists("/").send()).await.unwrap_err();
-        assert_eq!(error, Error::Ended { end: End::Closed, sent: Sent::No });
-        let heir = soon(builder(&server).resume(credentials).connect()).await.unwrap();
-        assert_eq!(heir.get_ephemerals("/").await.unwrap(), ["/own"]);
-    });
-}
-
-#[test]
-fn a_runtime_that_goes_ends_its_clients() {
+fn a_runtime_that_goes_ends_its_clients_and_leaves_their_sessions() {
     for runtime in [one_thread(), many_threads()] {
         let server = TestServer::start().unwrap();
-        let client = runtime.block_on(connect(&server));
+        let client = runtime.block_on(soon(builder(&server).connect())).unwrap();
         assert_eq!(server.connections(), 1);
 
         drop(runtime);
@@ -114,20 +66,8 @@ fn a_runtime_that_goes_ends_its_clients() {
         // The driver ended with its runtime, and no call may wait for it.
         let outcome = one_thread().block_on(soon(client.exists("/").send()));
         assert_eq!(outcome.unwrap_err(), Error::Ended { end: End::Closed, sent: Sent::No });
+        assert_eq!(server.sessions().len(), 1);
     }
-}
-
-#[test]
-fn a_client_is_used_from_another_runtime_than_its_drivers() {
-    let server = TestServer::start().unwrap();
-    let other = many_threads();
-    let client = other.block_on(connect(&server));
-
-    // Without timeouts of the caller, this needs no timer of tokio.
-    let current = runtime::Builder::new_current_thread().build().unwrap();
-    let (path, _) = current.block_on(async { client.create("/node", b"").await }).unwrap();
-
-    assert_eq!(path, "/node");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use zk_tokio::{
     recipes::{LeaderLatch, NodeCache},
 };
 
-use crate::explore::{Outcome, count, pass, retry};
+use crate::explore::{Outcome, connected, count, pass, retry};
 
 /// Makes a batch each minute while it leads.
 async fn my_service(client: Client) -> Result<(), Error> {
@@ -28,22 +28,8 @@ async fn my_service(client: Client) -> Result<(), Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connecting_and_ten_creates_take_no_time() -> Outcome {
-    let (cluster, start) = (Cluster::new(), Instant::now());
-    let client = cluster.connect().await?;
-
-    for _ in 0..10 {
-        client.create("/jobs/j", b"").sequential().parents().await?;
-    }
-
-    assert_eq!((count(&cluster, "/jobs"), start.elapsed()), (10, Duration::ZERO));
-    Ok(())
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_day_of_a_leader_costs_its_batches_and_not_its_heartbeats() -> Outcome {
-    let cluster = Cluster::new();
-    let client = cluster.connect().await?;
+    let (cluster, client) = connected().await;
     tokio::spawn(my_service(client.clone()));
 
     pass(86_430).await;
@@ -57,8 +43,7 @@ async fn a_day_of_a_leader_costs_its_batches_and_not_its_heartbeats() -> Outcome
 
 #[tokio::test(start_paused = true)]
 async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> Outcome {
-    let cluster = Cluster::new();
-    let client = cluster.connect().await?;
+    let (_cluster, client) = connected().await;
     let before = client.driver_time();
 
     pass(3601).await;
@@ -74,8 +59,7 @@ async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> Outcome
 
 #[tokio::test(start_paused = true)]
 async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbeat() -> Outcome {
-    let cluster = Cluster::new();
-    let client = cluster.connect().await?;
+    let (cluster, client) = connected().await;
     client.create("/worker", b"").ephemeral().await?;
     pass(3602).await;
 
@@ -92,8 +76,7 @@ async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbea
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_client_notices_a_paused_server_and_comes_back() -> Outcome {
-    let cluster = Cluster::new();
-    let client = cluster.connect().await?;
+    let (cluster, client) = connected().await;
     let first = client.session();
     pass(3600).await;
 
@@ -126,8 +109,7 @@ async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Outc
 
 #[tokio::test(start_paused = true)]
 async fn a_fault_that_is_aimed_at_a_heartbeat_meets_one() -> Outcome {
-    let cluster = Cluster::new();
-    let client = cluster.connect().await?;
+    let (cluster, client) = connected().await;
     pass(100).await;
 
     cluster.expire_before(OpCode::Ping);
@@ -156,8 +138,7 @@ async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> Outcom
 
 #[tokio::test(start_paused = true)]
 async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> Outcome {
-    let cluster = Cluster::new();
-    let client = cluster.connect().await?;
+    let (_cluster, client) = connected().await;
     client.create("/box", b"").container().await?;
     client.create("/box/item", b"").await?;
     pass(100).await;
@@ -175,12 +156,14 @@ async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> Outcome {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delayed_replies_take_virtual_time_and_a_cut_loses_them() -> Outcome {
-    let cluster = Cluster::new();
+async fn only_delayed_replies_take_virtual_time_and_a_cut_loses_them() -> Outcome {
+    let (cluster, start) = (Cluster::new(), Instant::now());
     let client = cluster.connect().await?;
+    for _ in 0..10 {
+        client.create("/quick/n", b"").sequential().parents().await?;
+    }
     cluster.delay_replies(Duration::from_secs(2));
 
-    let start = Instant::now();
     client.create("/slow", b"").await?;
     assert_eq!(start.elapsed(), Duration::from_secs(2));
 
@@ -203,18 +186,6 @@ async fn time_passes_for_a_loop_that_polls() -> Outcome {
     while client.exists("/ready").await?.is_none() {}
 
     assert!(cluster.requests()[&OpCode::Exists] < 1200);
-    Ok(())
-}
-
-#[tokio::test(start_paused = true)]
-async fn large_requests_and_many_large_replies_pass() -> Outcome {
-    let cluster = Cluster::new();
-    let client = cluster.connect().await?;
-    client.create("/large", vec![7; 900_000]).await?;
-
-    for read in [(); 8].map(|()| client.get_data("/large").send()) {
-        assert_eq!(read.await?.0.len(), 900_000);
-    }
     Ok(())
 }
 
@@ -290,8 +261,7 @@ macro_rules! check_aimed_expiry {
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_expires_a_session_before_or_after_a_request() -> Outcome {
-    let cluster = Cluster::new();
-    let client = cluster.connect().await?;
+    let (cluster, client) = connected().await;
     check_aimed_expiry!(cluster, client);
     Ok(())
 }

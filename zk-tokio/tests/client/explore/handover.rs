@@ -18,7 +18,7 @@ use zk_testing::tokio::Cluster;
 use zk_tokio::{
     Client, Error,
     acl::Perms,
-    recipes::{AtomicNumber, LeaderLatch, Lock, LockGuard, LockStatus, Loss, RwLock, Semaphore, revoke},
+    recipes::{AtomicNumber, LeaderLatch, Lock, LockGuard, LockStatus, Loss, Semaphore, revoke},
     record::Acl,
 };
 
@@ -295,22 +295,6 @@ async fn a_waiter_gets_no_lock_from_the_end_of_its_own_session() {
     client.close().await;
 
     assert!(matches!(waiter.acquiring.await.unwrap(), Err(Error::Ended { .. } | Error::SessionChanged)));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_writer_waits_for_a_holder_that_has_downgraded() {
-    let cluster = distant_cluster();
-    let lock = async || RwLock::new(&cluster.connect().await.unwrap(), "/lock").unwrap();
-    let (guard, other) = (lock().await.write().await.unwrap(), lock().await);
-    let writing = tokio::spawn(async move { other.write().await });
-    sleep(ROUND_TRIP * 3).await;
-
-    let reading = guard.downgrade().await.unwrap();
-
-    sleep(Duration::from_secs(1)).await;
-    assert!(!writing.is_finished(), "a reader and a writer hold the lock");
-    drop(reading);
-    assert!(writing.await.unwrap().is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -114,6 +114,12 @@ fn count(cluster: &Cluster, path: &str) -> usize {
     cluster.children(path).map_or(0, |names| names.len())
 }
 
+async fn connected() -> (Cluster, Client) {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    (cluster, client)
+}
+
 /// Returns a cluster whose replies and events take a round trip.
 fn distant_cluster() -> Cluster {
     let cluster = Cluster::new();

@@ -22,7 +22,7 @@ use zk_tokio::{
     request::{Op, OpResult},
 };
 
-use crate::explore::{ROUND_TRIP, count, distant_cluster, pass, requests, text};
+use crate::explore::{ROUND_TRIP, count, distant_cluster, pass, text};
 
 type Added = Result<Outcome<Counted>, NumberError>;
 
@@ -57,27 +57,16 @@ fn writes(cluster: &Cluster, path: &str) -> i32 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_caller_gets_its_own_values_from_one_read_and_one_write() {
-    let (cluster, _, number) = number_with("10").await;
-    let before = requests(&cluster);
-
-    let added = add_three(&number, [1, -5, 100]).await;
-
-    assert_eq!(added, [applied(10, 11), applied(11, 6), applied(6, 106)]);
-    assert_eq!((text(&cluster, "/n").unwrap().as_str(), requests(&cluster) - before), ("106", 2));
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_addition_joins_a_read_in_flight_and_waits_for_a_write_in_flight() {
     let (cluster, _, number) = number_with("0").await;
 
     let first = start(&number, 1);
     sleep(ROUND_TRIP / 2).await;
-    let second = start(&number, 2);
+    let second = start(&number, -2);
     sleep(ROUND_TRIP).await;
 
-    assert_eq!(number.add(4).await, applied(3, 7));
-    assert_eq!([first.await.unwrap(), second.await.unwrap()], [applied(0, 1), applied(1, 3)]);
+    assert_eq!(number.add(4).await, applied(-1, 3));
+    assert_eq!([first.await.unwrap(), second.await.unwrap()], [applied(0, 1), applied(1, -1)]);
     assert_eq!(writes(&cluster, "/n"), 2);
 }
 

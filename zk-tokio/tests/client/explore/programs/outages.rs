@@ -17,7 +17,7 @@ use super::{
     dashboard, export_tree, fenced_lock, graceful_shutdown, leader_worker, quickstart, sequential_ids, subtree,
     sync_ensembles, work_queue,
 };
-use crate::explore::{Outcome, count, pass, prepare};
+use crate::explore::{Outcome, connected, count, pass, prepare};
 
 /// How long each reply takes, so that an outage can begin between any two.
 const REPLY: Duration = Duration::from_millis(10);
@@ -118,8 +118,7 @@ async fn graceful_shutdown_answers_and_stops_in_time() {
     for outage in Outage::ALL {
         // Before the service is registered, after that, and when the signal comes.
         for begin in [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(60)] {
-            let cluster = Cluster::new();
-            let client = connect(&cluster, None).await;
+            let (cluster, client) = connected().await;
             cluster.delay_replies(REPLY);
             let (sender, requests) = mpsc::channel(1);
             let (stop, stopped) = oneshot::channel::<()>();
@@ -203,8 +202,7 @@ async fn metadata_store_calls_end() {
 #[tokio::test(start_paused = true)]
 async fn metrics_show_the_outage() {
     for outage in Outage::ALL {
-        let cluster = Cluster::new();
-        let client = connect(&cluster, None).await;
+        let (cluster, client) = connected().await;
 
         outage.begin(&cluster);
         pass(60).await;
@@ -227,8 +225,7 @@ async fn registry_calls_end_and_a_provider_keeps_its_instances() {
     assert_ends(None, async |client| find(client).await.map(drop)).await;
 
     for outage in Outage::ALL {
-        let cluster = Cluster::new();
-        let client = connect(&cluster, None).await;
+        let (cluster, client) = connected().await;
         let _registration = register(&client, "north", 9_001).await.unwrap();
         let provider = find(&client).await.unwrap();
 
