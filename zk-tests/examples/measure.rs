@@ -23,7 +23,7 @@ use bytes::{Bytes, BytesMut};
 use zk_proto::{
     code::{CreateMode, ErrorCode, OpCode},
     record::{Acl, ConnectRequest, CreateRequest, GetDataRequest, ReplyHeader, RequestHeader},
-    wire::{Decoder, Encoder, Text, split_frame},
+    wire::{Decoder, Encoder, Jute, Text, split_frame},
 };
 use zk_testing::TestServer;
 
@@ -231,7 +231,7 @@ impl Client {
             acl: Some(Acl::open()),
             mode: CreateMode::Persistent,
         });
-        self.pipeline(OpCode::Create, requests, |out, request| out.put(request))
+        self.pipeline(OpCode::Create, requests)
     }
 
     fn read(&mut self, count: usize) -> Outcome<()> {
@@ -239,16 +239,11 @@ impl Client {
         let paths: Vec<_> = (0..PIPELINE).map(|number| Text::from(path(number * 997 % NODES))).collect();
         let requests = paths.iter().cycle().take(count);
         let request = |path: &Text| GetDataRequest { path: Some(path.clone()), watch: false };
-        self.pipeline(OpCode::GetData, requests, |out, path| out.put(&request(path)))
+        self.pipeline(OpCode::GetData, requests.map(request))
     }
 
     /// Sends requests. Writes a whole pipeline before it reads the replies to the one before.
-    fn pipeline<T>(
-        &mut self,
-        op: OpCode,
-        requests: impl Iterator<Item = T>,
-        write: impl Fn(&mut Encoder<'_>, &T),
-    ) -> Outcome<()> {
+    fn pipeline(&mut self, op: OpCode, requests: impl Iterator<Item = impl Jute>) -> Outcome<()> {
         let mut requests = requests.peekable();
         let mut unanswered = 0;
         while requests.peek().is_some() {
@@ -258,7 +253,7 @@ impl Client {
                 count += 1;
                 frame(&mut output, |out| {
                     out.put(&RequestHeader { xid: 1, op });
-                    write(out, &request);
+                    out.put(&request);
                 });
             }
             self.stream.write_all(&output)?;

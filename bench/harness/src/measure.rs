@@ -45,6 +45,18 @@ impl Measure {
         print_metric(cost, cpu.as_secs_f64() * 1e6 / amount);
         print_metric(rate, amount / wall.as_secs_f64());
     }
+
+    /// Ends the measurement, and prints the cost of setting a watch. `resident` is from before.
+    pub fn print_watches(self, order: &Order, resident: u64) {
+        print_metric("register_cpu_us", self.end().0.as_secs_f64() * 1e6 / order.operations as f64);
+        print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
+    }
+
+    /// Ends the measurement, and prints the cost of an event.
+    pub fn print_events(self, order: &Order, events: usize) {
+        print_metric("event_cpu_us", self.end().0.as_secs_f64() * 1e6 / order.operations as f64);
+        print_metric("events", events);
+    }
 }
 
 /// The latencies of single operations.

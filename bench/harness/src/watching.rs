@@ -25,18 +25,13 @@ pub(crate) async fn watches<C: Client>(client: &C, order: &Order) {
     let resident = resident_bytes();
     let measure = Measure::begin();
     let watchers = set(client, &paths).await;
-    let (cpu, _) = measure.end();
-    print_metric("register_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
+    measure.print_watches(order, resident);
 
     give_up_after(Duration::from_secs(30), || print_metric("events", 0));
     let measure = Measure::begin();
     client.start_write(FIRE, b"").await;
     let events = C::all_fired(watchers).await;
-    let (cpu, wall) = measure.end();
-    print_metric("event_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    print_metric("events_per_s", order.operations as f64 / wall.as_secs_f64());
-    print_metric("events", events);
+    measure.print_events(order, events);
 }
 
 pub(crate) async fn rewatch<C: Client>(client: &C, order: &Order) {

@@ -7,6 +7,7 @@
 
 mod clients;
 mod contention;
+mod delay;
 mod options;
 mod plan;
 mod plot;

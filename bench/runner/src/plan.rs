@@ -51,13 +51,31 @@ const WORST: Metric = metric("p99_us", "p99 µs", 1);
 const MEGABYTE: Metric = metric("cpu_us_per_mb", "CPU µs/MB", 0);
 const MEGABYTES: Metric = metric("mb_per_s", "MB/s", 0);
 
-const WINDOWED: &[Metric] = &[CPU, RATE];
-const PAYLOADS: &[Metric] = &[MEGABYTE, MEGABYTES];
 const REWATCHED: &[Metric] = &[
     metric("rewatch_ms", "ms until all are set", 2),
     metric("rewatch_cpu_ms", "CPU ms", 1),
     metric("events", "events", 0),
 ];
+
+const READS: Plan = Plan {
+    name: "reads",
+    title: "Reads: 1000 of 100 bytes in flight",
+    workload: Workload::Reads,
+    operations: 1_000_000,
+    slow_operations: 20_000,
+    placement: Placement::Apart,
+    metrics: &[CPU, RATE],
+};
+
+const LARGE_READS: Plan = Plan {
+    name: "large-reads",
+    title: "Large reads: 512 kB, 8 in flight, dropped at once",
+    workload: Workload::BigReads,
+    operations: 800,
+    slow_operations: 200,
+    placement: Placement::Apart,
+    metrics: &[MEGABYTE, MEGABYTES],
+};
 
 const BUNDLES: Plan = Plan {
     name: "bundles",
@@ -97,24 +115,8 @@ pub(crate) const PLANS: &[Plan] = &[
         placement: Placement::Together,
         metrics: &[HALF, WORST, CPU],
     },
-    Plan {
-        name: "reads",
-        title: "Reads: 1000 of 100 bytes in flight",
-        workload: Workload::Reads,
-        operations: 1_000_000,
-        slow_operations: 20_000,
-        placement: Placement::Apart,
-        metrics: WINDOWED,
-    },
-    Plan {
-        name: "writes",
-        title: "Writes: 1000 of 100 bytes in flight",
-        workload: Workload::Writes,
-        operations: 1_000_000,
-        slow_operations: 20_000,
-        placement: Placement::Apart,
-        metrics: WINDOWED,
-    },
+    READS,
+    Plan { name: "writes", title: "Writes: 1000 of 100 bytes in flight", workload: Workload::Writes, ..READS },
     Plan {
         name: "tasks",
         title: "Tasks: 256 tasks or threads share a session, each reads one by one",
@@ -124,37 +126,25 @@ pub(crate) const PLANS: &[Plan] = &[
         placement: Placement::Free,
         metrics: &[CPU, RATE, HALF, WORST],
     },
-    Plan {
-        name: "large-reads",
-        title: "Large reads: 512 kB, 8 in flight, dropped at once",
-        workload: Workload::BigReads,
-        operations: 800,
-        slow_operations: 200,
-        placement: Placement::Apart,
-        metrics: PAYLOADS,
-    },
+    LARGE_READS,
     Plan {
         name: "large-writes",
         title: "Large writes: 512 kB, 8 in flight",
         workload: Workload::BigWrites,
-        operations: 800,
-        slow_operations: 200,
-        placement: Placement::Apart,
-        metrics: PAYLOADS,
+        ..LARGE_READS
     },
     Plan {
         name: "watches",
         title: "Watches: 100,000 one-shot watches, which all fire",
         workload: Workload::Watches,
         operations: 100_000,
-        slow_operations: 20_000,
-        placement: Placement::Apart,
         metrics: &[
             metric("event_cpu_us", "CPU µs/event", 3),
             metric("register_cpu_us", "CPU µs/watch set", 3),
             metric("bytes_per_watch", "bytes/watch", 0),
             metric("events", "events", 0),
         ],
+        ..READS
     },
     Plan {
         name: "idle",
@@ -174,36 +164,23 @@ pub(crate) const PLANS: &[Plan] = &[
         title: "Rewatch: 100,000 watches, the server closes the connection",
         workload: Workload::Rewatch,
         operations: 100_000,
-        slow_operations: 20_000,
-        placement: Placement::Apart,
         metrics: REWATCHED,
+        ..READS
     },
-    Plan {
-        name: "tls-reads",
-        title: "Reads over TLS",
-        workload: Workload::TlsReads,
-        operations: 500_000,
-        slow_operations: 20_000,
-        placement: Placement::Apart,
-        metrics: WINDOWED,
-    },
+    Plan { name: "tls-reads", title: "Reads over TLS", workload: Workload::TlsReads, operations: 500_000, ..READS },
     Plan {
         name: "tls-large-reads",
         title: "Large reads over TLS",
         workload: Workload::TlsBigReads,
         operations: 3000,
-        slow_operations: 200,
-        placement: Placement::Apart,
-        metrics: PAYLOADS,
+        ..LARGE_READS
     },
     Plan {
         name: "tls-large-writes",
         title: "Large writes over TLS",
         workload: Workload::TlsBigWrites,
         operations: 3000,
-        slow_operations: 200,
-        placement: Placement::Apart,
-        metrics: PAYLOADS,
+        ..LARGE_READS
     },
     BUNDLES,
     Plan { name: "bundles-1ms", title: "Bundles, with a round trip of 1 ms", ..BUNDLES },

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::{Outcome, clients::BASELINE, round::Samples};
 
@@ -10,8 +10,8 @@ use crate::{Outcome, clients::BASELINE, round::Samples};
 pub(crate) struct Results {
     pub(crate) machine: String,
     pub(crate) missing: Vec<String>,
-    /// By workload, then by client in the order in which they were run.
-    rows: BTreeMap<String, Vec<(String, Samples)>>,
+    /// By workload, then by client in the order in which they were run, then by metric.
+    rows: BTreeMap<String, Value>,
 }
 
 /// The median of some values, with the lowest and the highest.
@@ -26,23 +26,20 @@ impl Results {
     /// Replaces the results of these clients.
     pub(crate) fn take(&mut self, workload: &str, measured: Vec<(String, Samples)>) {
         for (client, reported) in measured {
-            let row = self.rows.entry(workload.to_owned()).or_default();
-            match row.iter_mut().find(|(name, _)| *name == client) {
-                Some((_, old)) => *old = reported,
-                None => row.push((client, reported)),
-            }
+            self.rows.entry(workload.to_owned()).or_default()[client] = json!(reported);
         }
     }
 
     /// Returns the clients of a workload.
     pub(crate) fn clients(&self, workload: &str) -> impl Iterator<Item = &str> {
-        self.rows.get(workload).into_iter().flatten().map(|(name, _)| name.as_str())
+        self.rows.get(workload).and_then(Value::as_object).into_iter().flatten().map(|(name, _)| name.as_str())
     }
 
     /// Returns a metric of a client, if it was measured.
     pub(crate) fn spread(&self, workload: &str, client: &str, metric: &str) -> Option<Spread> {
-        let (_, reported) = self.rows.get(workload)?.iter().find(|(name, _)| name == client)?;
-        let mut values: Vec<f64> = reported.get(metric)?.iter().copied().filter(|value| value.is_finite()).collect();
+        // JSON has null for a number that is not finite.
+        let reported = self.rows.get(workload)?[client][metric].as_array()?;
+        let mut values: Vec<f64> = reported.iter().filter_map(Value::as_f64).collect();
         values.sort_by(f64::total_cmp);
         let (least, most) = (*values.first()?, *values.last()?);
         let (low, high) = (values[(values.len() - 1) / 2], values[values.len() / 2]);
@@ -56,36 +53,16 @@ impl Results {
     }
 
     pub(crate) fn read(path: &Path) -> Outcome<Self> {
-        let value: Value = serde_json::from_str(&fs::read_to_string(path)?)?;
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let mut results = Self {
-            machine: text(&value["machine"]),
-            missing: value["missing"].as_array().into_iter().flatten().map(text).collect(),
-            rows: BTreeMap::new(),
-        };
-        for (workload, clients) in value["workloads"].as_object().into_iter().flatten() {
-            let row = clients.as_object().into_iter().flatten().map(|(client, reported)| {
-                let reported = reported.as_object().into_iter().flatten();
-                let numbers =
-                    |values: &Value| values.as_array().into_iter().flatten().filter_map(Value::as_f64).collect();
-                (client.clone(), reported.map(|(metric, values)| (metric.clone(), numbers(values))).collect())
-            });
-            results.rows.insert(workload.clone(), row.collect());
-        }
-        Ok(results)
+        let mut value: Value = serde_json::from_str(&fs::read_to_string(path)?)?;
+        Ok(Self {
+            machine: serde_json::from_value(value["machine"].take())?,
+            missing: serde_json::from_value(value["missing"].take())?,
+            rows: serde_json::from_value(value["workloads"].take())?,
+        })
     }
 
     pub(crate) fn write(&self, path: &Path) -> Outcome<()> {
-        let workloads: Map<String, Value> = self
-            .rows
-            .iter()
-            .map(|(workload, row)| {
-                let row: Map<String, Value> =
-                    row.iter().map(|(client, reported)| (client.clone(), json!(reported))).collect();
-                (workload.clone(), Value::Object(row))
-            })
-            .collect();
-        let value = json!({ "machine": self.machine, "missing": self.missing, "workloads": workloads });
+        let value = json!({ "machine": self.machine, "missing": self.missing, "workloads": self.rows });
         fs::write(path, serde_json::to_string_pretty(&value)?)?;
         Ok(())
     }

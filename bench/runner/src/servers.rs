@@ -9,20 +9,21 @@ use std::{
 };
 
 use bench_harness::{BIG, BIG_BYTES, NODES, SMALL, SMALL_DATA, Workload, tree_paths};
-use zk_blocking::{Wait, recipes::BulkWrites, request::Op};
+use zk_blocking::{Wait, request::Op};
 use zk_testing::ensemble;
 
 use crate::{
     Outcome,
     clients::binaries,
-    contention::proxy::DelayingProxy,
+    contention::rows::write,
+    delay,
     plan::{Placement, Plan},
 };
 
 /// A server, for as long as it is needed.
 pub(crate) enum Server {
     Ours { process: Child, plain: String, secure: String },
-    Real(Box<ensemble::Server>, Option<DelayingProxy>),
+    Real(Box<ensemble::Server>, Option<ensemble::Proxy>),
 }
 
 impl Server {
@@ -49,12 +50,9 @@ impl Server {
         client.create(SMALL, &SMALL_DATA).wait()?;
         client.create(BIG, &vec![b'y'; BIG_BYTES][..]).wait()?;
         let paths = NODES.iter().cloned().chain(tree_paths(tree));
-        let mut writes = BulkWrites::new(&client, paths.map(|path| Op::create(path, &SMALL_DATA)));
-        while let Some(written) = writes.next().wait() {
-            written.result?;
-        }
+        write(&client, paths.map(|path| Op::create(path, &SMALL_DATA)))?;
         client.close().wait();
-        let proxy = delay.map(|delay| DelayingProxy::start(server.address(), delay)).transpose()?;
+        let proxy = delay.map(|delay| delay::proxy(server.address(), delay, Default::default())).transpose()?;
         Ok(Self::Real(Box::new(server), proxy))
     }
 

@@ -54,16 +54,11 @@ fn watches(order: &Order) -> io::Result<()> {
     let resident = resident_bytes();
     let measure = Measure::begin();
     wire.stream_all(&register, order.operations, WINDOW)?;
-    let (cpu, _) = measure.end();
-    print_metric("register_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
+    measure.print_watches(order, resident);
     let measure = Measure::begin();
     wire.send(&requests::set_data(FIRE, b""))?;
     wire.receive(order.operations + 1)?;
-    let (cpu, wall) = measure.end();
-    print_metric("event_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    print_metric("events_per_s", order.operations as f64 / wall.as_secs_f64());
-    print_metric("events", order.operations);
+    measure.print_events(order, order.operations);
     Ok(())
 }
 

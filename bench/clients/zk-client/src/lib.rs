@@ -33,15 +33,9 @@ struct Ours<R> {
     runtime: PhantomData<R>,
 }
 
-impl<R> Ours<R> {
-    fn new(client: Client) -> Self {
-        Self { client, runtime: PhantomData }
-    }
-}
-
 impl<R> Clone for Ours<R> {
     fn clone(&self) -> Self {
-        Self::new(self.client.clone())
+        Self { client: self.client.clone(), runtime: PhantomData }
     }
 }
 
@@ -51,7 +45,7 @@ impl<R: Runtime> bench_harness::Client for Ours<R> {
     type Watcher = Watcher;
 
     async fn connect(server: &str, timeout: Duration) -> Self {
-        Self::new(R::connect(server, timeout).await)
+        Self { client: R::connect(server, timeout).await, runtime: PhantomData }
     }
 
     async fn read<'a>(&'a self, path: &'a str) -> Bytes {

@@ -59,19 +59,14 @@ fn watches(client: &ZooKeeper, order: &Order) {
             });
         }
     });
-    let (cpu, _) = measure.end();
-    print_metric("register_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
+    measure.print_watches(order, resident);
     let measure = Measure::begin();
     let began = Instant::now();
     client.set_data(FIRE, Vec::new(), None).expect("it succeeds");
     while EVENTS.load(Relaxed) < order.operations && began.elapsed() < Duration::from_secs(30) {
         thread::sleep(Duration::from_millis(1));
     }
-    let (cpu, wall) = measure.end();
-    print_metric("event_cpu_us", cpu.as_secs_f64() * 1e6 / order.operations as f64);
-    print_metric("events_per_s", order.operations as f64 / wall.as_secs_f64());
-    print_metric("events", EVENTS.load(Relaxed));
+    measure.print_events(order, EVENTS.load(Relaxed));
 }
 
 fn idle(order: &Order) {

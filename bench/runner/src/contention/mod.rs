@@ -2,27 +2,27 @@
 //! 10 ms away.
 //!
 //! Each of the [`rows`] is measured once for each client and number of workers, in a new process
-//! and below a new node. The runner asks that process for its operations, and the [`proxy`] for its
+//! and below a new node. The runner asks that process for its operations, and the proxy for its
 //! requests. [`report`] writes the table and the diagram.
 
-pub(crate) mod proxy;
 pub(crate) mod report;
 pub(crate) mod rows;
 
 use std::{
     io::{BufRead, BufReader, Write},
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     thread,
     time::{Duration, Instant},
 };
 
 use zk_testing::ensemble;
 
-use self::{
-    proxy::DelayingProxy,
-    rows::{Row, Variant},
-};
-use crate::{Outcome, clients, options::Options, round::Samples, servers};
+use self::rows::{Row, Variant};
+use crate::{Outcome, clients, delay, options::Options, round::Samples, servers};
 
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 
@@ -46,7 +46,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// The server and the programs of a run.
 pub(crate) struct Bench {
-    proxy: DelayingProxy,
+    proxy: ensemble::Proxy,
+    requests: Arc<AtomicU64>,
     /// Prepares nodes, without the proxy.
     client: zk_blocking::Client,
     server: ensemble::Server,
@@ -67,8 +68,10 @@ impl Bench {
             );
         }
         let server = servers::real_server()?;
+        let requests = Arc::default();
         Ok(Self {
-            proxy: DelayingProxy::start(server.address(), ROUND_TRIP)?,
+            proxy: delay::proxy(server.address(), ROUND_TRIP, Arc::clone(&requests))?,
+            requests,
             client: zk_blocking::connect(&server.connect_string())?,
             server,
             curator: clients::java("Contention", clients::CURATOR),
@@ -156,7 +159,8 @@ impl Bench {
         loop {
             thread::sleep(INTERVAL);
             let done = workers.operations()?;
-            let progress = Progress { time: Instant::now(), operations: done, requests: self.proxy.requests() };
+            let progress =
+                Progress { time: Instant::now(), operations: done, requests: self.requests.load(Ordering::Relaxed) };
             if progress.time >= end || done >= operations {
                 return Ok(progress);
             }

@@ -46,57 +46,23 @@ enum Nodes {
     PerWorker,
 }
 
-const WORKERS: &[usize] = &[1, 5, 20, 100];
+const fn row(name: &'static str, title: &'static str, variants: &'static [Variant], nodes: Nodes) -> Row {
+    Row { name, title, workers: &[1, 5, 20, 100], variants, nodes }
+}
 
 pub(crate) const ROWS: &[Row] = &[
+    row("contention-lock", "Lock", &[Recipe, Baseline, Curator], Nodes::Nothing),
+    row("contention-semaphore", "Semaphore of 5", &[Recipe, Curator], Nodes::Nothing),
+    row("contention-queue", "Queue, among(8)", &[Recipe, Curator], Nodes::Queue),
+    row("contention-work-queue", "WorkQueue, in order", &[Recipe, Baseline], Nodes::WorkQueue),
+    row("contention-work-queue-among", "WorkQueue, among(64)", &[Recipe, Baseline], Nodes::WorkQueue),
     Row {
-        name: "contention-lock",
-        title: "Lock",
-        workers: WORKERS,
-        variants: &[Recipe, Baseline, Curator],
-        nodes: Nodes::Nothing,
-    },
-    Row {
-        name: "contention-semaphore",
-        title: "Semaphore of 5",
-        workers: WORKERS,
-        variants: &[Recipe, Curator],
-        nodes: Nodes::Nothing,
-    },
-    Row {
-        name: "contention-queue",
-        title: "Queue, among(8)",
-        workers: WORKERS,
-        variants: &[Recipe, Curator],
-        nodes: Nodes::Queue,
-    },
-    Row {
-        name: "contention-work-queue",
-        title: "WorkQueue, in order",
-        workers: WORKERS,
-        variants: &[Recipe, Baseline],
-        nodes: Nodes::WorkQueue,
-    },
-    Row {
-        name: "contention-work-queue-among",
-        title: "WorkQueue, among(64)",
-        workers: WORKERS,
-        variants: &[Recipe, Baseline],
-        nodes: Nodes::WorkQueue,
-    },
-    Row {
-        name: "contention-number",
-        title: "AtomicNumber, one session",
         workers: &[1, 5, 20, 64, 100],
-        variants: &[Recipe, Curator],
-        nodes: Nodes::Nothing,
+        ..row("contention-number", "AtomicNumber, one session", &[Recipe, Curator], Nodes::Nothing)
     },
     Row {
-        name: "contention-writes",
-        title: "WriteBatcher, one session",
         workers: &[1, 5, 20, 100, 1000],
-        variants: &[Recipe, Baseline, Plain],
-        nodes: Nodes::PerWorker,
+        ..row("contention-writes", "WriteBatcher, one session", &[Recipe, Baseline, Plain], Nodes::PerWorker)
     },
 ];
 
@@ -166,7 +132,7 @@ impl Row {
     }
 }
 
-fn write<'a>(client: &Client, ops: impl Iterator<Item = Op<'a>>) -> Outcome<()> {
+pub(crate) fn write<'a>(client: &Client, ops: impl Iterator<Item = Op<'a>>) -> Outcome<()> {
     let mut writes = BulkWrites::new(client, ops);
     while let Some(written) = writes.next().wait() {
         written.result?;

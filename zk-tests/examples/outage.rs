@@ -1,0 +1,47 @@
+//! A server in memory that goes away, for `.ci/examples`.
+//!
+//! `outage FRAMES silent|down|absent` prints its address, and sends so many frames. Then it stays
+//! silent, or closes the connection and the port. If it is absent, it refuses from the start.
+
+use std::{
+    env,
+    error::Error,
+    io::{self, Write},
+    sync::{Mutex, OnceLock},
+    thread,
+    time::Duration,
+};
+
+use zk_testing::{
+    TestServer,
+    ensemble::{Proxy, read_frame},
+};
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let args: Vec<String> = env::args().collect();
+    let [_, frames, kind] = &args[..] else { return Err("usage: outage FRAMES silent|down|absent".into()) };
+    let (frames, is_silent) = (Mutex::new(0..frames.parse::<u32>()?), kind == "silent");
+    // Only a plain proxy reserves its port, so that a client never finds another server there.
+    static FRONT: OnceLock<Proxy> = OnceLock::new();
+    let server = TestServer::start()?;
+    let counting = Proxy::start_with(server.address(), move |mut client, server| {
+        let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+        thread::spawn(move || io::copy(&mut from, &mut to));
+        while frames.lock().unwrap().next().is_some() {
+            client.write_all(&read_frame(server)?)?;
+        }
+        if is_silent {
+            thread::sleep(Duration::MAX);
+        }
+        FRONT.get().expect("the client came through it").refuse();
+        Ok(())
+    })?;
+    let front = FRONT.get_or_init(|| Proxy::start(counting.address()).expect("a port is free"));
+    if kind == "absent" {
+        front.refuse();
+    }
+    println!("{}", front.address());
+    loop {
+        thread::park();
+    }
+}
