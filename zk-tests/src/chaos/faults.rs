@@ -161,58 +161,42 @@ pub(super) fn cause_client_faults(
     let some = if rng.once_in(3) { &process.proxies[one..=one] } else { &process.proxies[..] };
     let black_hole = |direction| some.iter().for_each(|proxy| proxy.black_hole(direction));
     let cut = || some.iter().for_each(|proxy| proxy.cut());
-    let allow = || some.iter().try_for_each(|proxy| proxy.allow());
     match fault {
-        Fault::LinksCut => {
-            cut();
-            Ok(())
-        }
+        Fault::LinksCut => cut(),
         Fault::LinksRefused => {
             some.iter().for_each(|proxy| proxy.refuse());
             cut();
             hold(rng.millis(500, 3_000));
-            allow()
         }
-        Fault::SilentToServer => {
-            black_hole(Direction::ToServer);
+        Fault::SilentToServer | Fault::SilentToClient => {
+            black_hole(if fault == Fault::SilentToServer { Direction::ToServer } else { Direction::ToClient });
             hold(rng.millis(1_000, 7_000));
-            allow()
-        }
-        Fault::SilentToClient => {
-            black_hole(Direction::ToClient);
-            hold(rng.millis(1_000, 7_000));
-            allow()
         }
         Fault::RepliesLost => {
             // Servers apply the requests, and their replies are lost.
             black_hole(Direction::ToClient);
             hold(rng.millis(100, 1_500));
             cut();
-            allow()
         }
         Fault::ClientsCutOff => {
             process.proxies.iter().for_each(|proxy| proxy.black_hole(Direction::Both));
             process.proxies.iter().for_each(|proxy| proxy.cut());
             hold(timeout + rng.millis(2_000, 5_000));
-            process.proxies.iter().try_for_each(|proxy| proxy.allow())
         }
         Fault::ClientsPaused => {
             process.pause();
             hold(rng.millis(200, 4_000));
-            process.resume();
-            Ok(())
         }
         Fault::ClientsPausedLong => {
             process.pause();
             hold(timeout + rng.millis(2_000, 5_000));
-            process.resume();
-            Ok(())
         }
         Fault::ClientsKilled => {
             testbed.kill(index)?;
             hold(rng.millis(100, 3_000));
-            testbed.start(index)
+            testbed.start(index)?;
         }
-        _ => Ok(()),
+        _ => {}
     }
+    process.heal()
 }

@@ -84,9 +84,9 @@ impl FaultSchedule {
     /// Causes faults of servers until the end.
     pub(crate) fn cause_server_faults(&self, testbed: &Testbed, seed: u64) -> io::Result<()> {
         let mut rng = Rng::new(seed);
-        let mut faults = ShuffledFaults::new(&Fault::SERVER_FAULTS);
+        let mut deck = Vec::new();
         while self.wait(rng.millis(1_000, 5_000)) {
-            let fault = faults.next(&mut rng);
+            let fault = draw(&mut deck, &Fault::SERVER_FAULTS, &mut rng);
             self.record(fault, "servers", || {
                 let outcome = cause_server_faults(testbed, fault, &mut rng, |span| _ = self.wait(span));
                 // Also starts servers again that ended by themselves, for instance because they had
@@ -101,9 +101,10 @@ impl FaultSchedule {
     /// Causes faults of clients until the end.
     pub(crate) fn cause_client_faults(&self, testbed: &Testbed, timeout: Duration, seed: u64) -> io::Result<()> {
         let mut rng = Rng::new(seed);
-        let mut faults = ShuffledFaults::new(&Fault::CLIENT_FAULTS);
+        let mut deck = Vec::new();
         while self.wait(rng.millis(500, 3_000)) {
-            let (fault, process) = (faults.next(&mut rng), rng.below(testbed.processes.len()));
+            let fault = draw(&mut deck, &Fault::CLIENT_FAULTS, &mut rng);
+            let process = rng.below(testbed.processes.len());
             let cause = || cause_client_faults(testbed, fault, process, timeout, &mut rng, |span| _ = self.wait(span));
             self.record(fault, testbed.processes[process].adapter.name(), cause)?;
         }
@@ -118,36 +119,20 @@ impl FaultSchedule {
     }
 }
 
-/// A shuffled deck of faults.
-struct ShuffledFaults {
-    all: &'static [Fault],
-    left: Vec<Fault>,
+/// Takes a random fault from a deck, which it first fills with `all` if it is empty.
+fn draw(deck: &mut Vec<Fault>, all: &[Fault], rng: &mut Rng) -> Fault {
+    if deck.is_empty() {
+        deck.extend(all);
+    }
+    deck.swap_remove(rng.below(deck.len()))
 }
 
-impl ShuffledFaults {
-    fn new(all: &'static [Fault]) -> Self {
-        Self { all, left: Vec::new() }
-    }
-
-    fn next(&mut self, rng: &mut Rng) -> Fault {
-        if self.left.is_empty() {
-            self.left = self.all.to_vec();
-        }
-        self.left.swap_remove(rng.below(self.left.len()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_fault_comes_before_one_comes_again() {
-        let (mut faults, mut rng) = (ShuffledFaults::new(&Fault::CLIENT_FAULTS), Rng::new(7));
-        for _ in 0..3 {
-            let mut drawn: Vec<Fault> = Fault::CLIENT_FAULTS.iter().map(|_| faults.next(&mut rng)).collect();
-            drawn.sort();
-            assert_eq!(drawn, Fault::CLIENT_FAULTS);
-        }
+#[test]
+fn every_fault_comes_before_one_comes_again() {
+    let (mut deck, mut rng) = (Vec::new(), Rng::new(7));
+    for _ in 0..3 {
+        let mut drawn = Fault::CLIENT_FAULTS.map(|_| draw(&mut deck, &Fault::CLIENT_FAULTS, &mut rng));
+        drawn.sort();
+        assert_eq!(drawn, Fault::CLIENT_FAULTS);
     }
 }

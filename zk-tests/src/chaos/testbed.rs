@@ -97,14 +97,8 @@ impl Testbed {
 
     /// Repairs the network, and continues halted processes.
     pub(crate) fn heal(&self) -> io::Result<()> {
-        for process in &self.processes {
-            process.resume();
-            process.proxies.iter().try_for_each(Proxy::allow)?;
-        }
-        if let Some(peers) = self.ensemble.peers() {
-            peers.heal()?;
-        }
-        Ok(())
+        self.processes.iter().try_for_each(ClientProcess::heal)?;
+        self.ensemble.peers().map_or(Ok(()), |peers| peers.heal())
     }
 
     /// Starts stopped servers, and waits until all servers have a leader.
@@ -168,8 +162,10 @@ impl ClientProcess {
         self.signal(Signal::STOP);
     }
 
-    pub(crate) fn resume(&self) {
+    /// Continues the process, and repairs its network.
+    pub(crate) fn heal(&self) -> io::Result<()> {
         self.signal(Signal::CONT);
+        self.proxies.iter().try_for_each(Proxy::allow)
     }
 
     /// Returns whether the process has ended by itself.

@@ -39,33 +39,3 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     }
     compared
 }
-
-#[cfg(test)]
-mod tests {
-    use super::super::history_builder::{HistoryBuilder, assert_violations, revision};
-    use super::*;
-
-    fn cached(nodes: &[(&str, i64)]) -> HistoryBuilder {
-        let mut history = HistoryBuilder::default();
-        let nodes = nodes.iter().map(|(path, mzxid)| ((*path).to_owned(), (1, *mzxid))).collect();
-        history.observation(Observation::CacheContents { client_id: 1, cache: "/tree".to_owned(), nodes });
-        history.final_state(&[
-            ("/tree", revision(1, 0, 0)),
-            ("/tree/a", revision(5, 1, 1)),
-            ("/trees", revision(9, 0, 0)),
-        ]);
-        history
-    }
-
-    #[test]
-    fn a_cache_that_matches_the_tree_passes() {
-        assert_violations(0, check, &cached(&[("/tree", 1), ("/tree/a", 5)]));
-    }
-
-    #[test]
-    fn a_cache_that_lacks_or_keeps_or_confuses_something_is_noticed() {
-        assert_violations(1, check, &cached(&[("/tree", 1)]));
-        assert_violations(1, check, &cached(&[("/tree", 1), ("/tree/a", 4)]));
-        assert_violations(1, check, &cached(&[("/tree", 1), ("/tree/a", 5), ("/tree/b", 6)]));
-    }
-}

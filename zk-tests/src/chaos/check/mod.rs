@@ -6,13 +6,13 @@
 
 mod caches;
 mod ephemerals;
-#[cfg(test)]
-mod history_builder;
 mod locks;
 mod numbered;
 mod order;
 mod queues;
 mod reads;
+#[cfg(test)]
+mod tests;
 mod values;
 mod watches;
 
@@ -52,9 +52,10 @@ impl fmt::Display for Violation {
 /// The checks, each with the number of things that it compared and that could have been wrong.
 pub(crate) type Checked = Vec<(&'static str, usize)>;
 
+type Checker = fn(&History, &mut Vec<Violation>) -> usize;
+
 /// Returns the violations, and what was checked.
 pub(crate) fn check(history: &History) -> (Vec<Violation>, Checked) {
-    type Checker = fn(&History, &mut Vec<Violation>) -> usize;
     let checkers: [(&'static str, Checker); 12] = [
         ("writes are applied in the order of real time", order::check),
         ("each write increases the version by one", order::check_versions),
@@ -105,28 +106,4 @@ fn reported_by_clients(history: &History, violations: &mut Vec<Violation>) -> us
         }
     }
     history.ops.len()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::history_builder::{HistoryBuilder, revision};
-    use super::*;
-
-    #[test]
-    fn all_checkers_look_at_a_history_and_find_nothing_in_a_good_one() {
-        let mut history = HistoryBuilder::default();
-        history.set(1, (1, 2), "/a", 10, 1).get(2, 2, (3, 4), "/a", revision(10, 1, 1));
-        history.final_state(&[("/a", revision(10, 1, 1))]);
-
-        let (violations, checked) = check(&history.0);
-        assert_eq!((violations, checked.len()), (Vec::new(), 12));
-    }
-
-    #[test]
-    fn violations_found_by_clients_are_passed_on() {
-        let mut history = HistoryBuilder::default();
-        history.observation(Observation::Violation { client_id: 1, at: 1, what: "nothing can be taken".to_owned() });
-
-        assert_eq!(check(&history.0).0.len(), 1);
-    }
 }

@@ -73,18 +73,9 @@ impl AdapterRuntime {
 
     /// Closes clients and waits for that.
     pub(super) fn close(self, clients: Vec<Client>) {
-        let closed = async move {
-            for client in clients {
-                client.close().await;
-            }
-        };
-        match self {
-            Self::Tokio(runtime) => {
-                runtime.block_on(closed);
-                runtime.shutdown_timeout(Duration::from_secs(1));
-            }
-            Self::AsyncStd => async_std::task::block_on(closed),
-            Self::Blocking => closed.wait(),
+        clients.into_iter().for_each(|client| client.close().wait());
+        if let Self::Tokio(runtime) = self {
+            runtime.shutdown_timeout(Duration::from_secs(1));
         }
     }
 }

@@ -12,7 +12,6 @@ mod tasks;
 use std::io::{self, BufRead, BufReader};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -78,7 +77,7 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
 
     let runtime = AdapterRuntime::new(config.adapter)?;
     let mut rng = Rng::new(config.seed);
-    let (workers, watchers) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let (workers, watchers) = (Arc::new(()), Arc::new(()));
     let mut clients = Vec::new();
     for number in 0..config.clients {
         let builder = Builder::new(&config.servers).map_err(io::Error::other)?;
@@ -95,7 +94,7 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
         runtime.spawn(tasks::states(client));
     }
     for (count, until) in [(workers, Phase::Compare), (watchers, Phase::Exit)] {
-        while count.load(Ordering::SeqCst) > 0 {
+        while Arc::strong_count(&count) > 1 {
             thread::sleep(Duration::from_millis(20));
         }
         recorder.send(&Record::PhaseDone);
@@ -105,23 +104,9 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs a task, and counts it until it ends.
-fn counted<F: Future<Output = ()> + Send>(
-    count: Arc<AtomicUsize>,
-    task: F,
-) -> impl Future<Output = ()> + Send + use<F> {
-    struct CountGuard(Arc<AtomicUsize>);
-    impl Drop for CountGuard {
-        fn drop(&mut self) {
-            self.0.fetch_sub(1, Ordering::SeqCst);
-        }
-    }
-    count.fetch_add(1, Ordering::SeqCst);
-    let counted = CountGuard(count);
-    async move {
-        let _counted = counted;
-        task.await;
-    }
+/// Runs a task, and holds a reference until it ends.
+async fn counted(_reference: Arc<()>, task: tasks::Task) {
+    task.await;
 }
 
 /// Reads commands in the background.

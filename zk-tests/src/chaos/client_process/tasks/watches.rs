@@ -9,6 +9,7 @@ use zk_proto::{
     SessionId,
     client::{Error, WatchEnd, Watcher},
     code::AddWatchMode,
+    record::Stat,
     session::{WatchedEvent, WatchedEventKind},
 };
 use zk_testing::sim::Rng;
@@ -126,7 +127,8 @@ pub(super) async fn once(client: Arc<RecordedClient>, mut rng: Rng) {
         };
         let limit = rng.millis(20, 3_000);
         let mut event = client.zk.timeout(limit, watcher.changed()).await.ok();
-        let Ok(read) = read_state(&client, session, &path, what).await else { continue };
+        let Ok(read) = client.zk.exists(&path).in_session(session).timeout(REQUEST_TIMEOUT).await else { continue };
+        let [left, read] = [left, read].map(|stat| covered_state(stat, what));
         // Events come before the replies that show their cause.
         if event.is_none() {
             event = match pin!(watcher.changed()).poll(&mut Context::from_waker(Waker::noop())) {
@@ -166,42 +168,33 @@ enum WatchKind {
     Children,
 }
 
-/// Sets a watch, and returns the state of the node in two numbers that change with what the watch
-/// covers.
+/// Sets a watch, and returns the state of the node.
 async fn set_watch(
     client: &RecordedClient,
     session: SessionId,
     path: &str,
     what: WatchKind,
-) -> Result<((i64, i64), Watcher), Error> {
+) -> Result<(Option<Stat>, Watcher), Error> {
     let client = &client.zk;
     Ok(match what {
         WatchKind::Data => {
             let (_, stat, watcher) = client.get_data(path).in_session(session).timeout(REQUEST_TIMEOUT).watch().await?;
-            ((stat.czxid.0, stat.mzxid.0), watcher)
+            (Some(stat), watcher)
         }
-        WatchKind::Presence => {
-            let (stat, watcher) = client.exists(path).in_session(session).timeout(REQUEST_TIMEOUT).watch().await?;
-            (stat.map_or((0, 0), |stat| (stat.czxid.0, stat.mzxid.0)), watcher)
-        }
+        WatchKind::Presence => client.exists(path).in_session(session).timeout(REQUEST_TIMEOUT).watch().await?,
         WatchKind::Children => {
             let (_, stat, watcher) =
                 client.get_children(path).in_session(session).timeout(REQUEST_TIMEOUT).watch().await?;
-            ((stat.czxid.0, stat.pzxid.0), watcher)
+            (Some(stat), watcher)
         }
     })
 }
 
-async fn read_state(
-    client: &RecordedClient,
-    session: SessionId,
-    path: &str,
-    what: WatchKind,
-) -> Result<(i64, i64), Error> {
-    let stat = client.zk.exists(path).in_session(session).timeout(REQUEST_TIMEOUT).await?;
-    Ok(match (what, stat) {
+/// Returns two numbers that change with what a watch covers.
+fn covered_state(stat: Option<Stat>, what: WatchKind) -> (i64, i64) {
+    match (what, stat) {
         (WatchKind::Data | WatchKind::Presence, Some(stat)) => (stat.czxid.0, stat.mzxid.0),
         (WatchKind::Children, Some(stat)) => (stat.czxid.0, stat.pzxid.0),
         (_, None) => (0, 0),
-    })
+    }
 }
