@@ -124,12 +124,12 @@ fn a_loop_that_cannot_open_streams_gets_the_verdict_of_its_error() {
 }
 
 #[test]
-fn a_server_that_does_not_answer_is_left_for_the_next_in_time() {
+fn a_server_that_does_not_answer_is_left_in_time_and_its_late_stream_is_closed() {
     let place = Place::new();
     let mut session = session("zk1:2181,zk2:2181");
     let mut pump = Pump::default();
     let Next::Work = pump.turn(&mut session, place.now()) else { panic!("the session is due at once") };
-    let Next::Dial { server: first, timeout, .. } = pump.turn(&mut session, place.now()) else {
+    let Next::Dial { link, server: first, timeout } = pump.turn(&mut session, place.now()) else {
         panic!("a new session wants a link")
     };
     assert!(timeout < Duration::from_secs(15), "{timeout:?}");
@@ -142,17 +142,6 @@ fn a_server_that_does_not_answer_is_left_for_the_next_in_time() {
     place.run_until_dialled(&mut session, &mut pump);
     assert_eq!(reported(&mut session).0, 1, "it is connected");
     assert!(session.server().is_some_and(|server| *server != first));
-}
-
-#[test]
-fn a_stream_that_comes_too_late_is_closed() {
-    let place = Place::new();
-    let mut session = session("zk1:2181");
-    let mut pump = Pump::default();
-    pump.turn(&mut session, place.now());
-    let Next::Dial { link, timeout, .. } = pump.turn(&mut session, place.now()) else { panic!("it wants a link") };
-    place.pass(timeout);
-    place.run_until_dialled(&mut session, &mut pump);
 
     pump.open(link, place.dial(StreamBehaviour::default()));
     place.run(&mut session, &mut pump, StreamBehaviour::default());

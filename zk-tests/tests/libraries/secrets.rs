@@ -41,16 +41,16 @@ impl Subscriber for Listener {
     }
 
     fn event(&self, event: &Event<'_>) {
-        event.record(&mut Fields);
+        event.record(&mut Listener);
     }
 
     fn new_span(&self, span: &span::Attributes<'_>) -> span::Id {
-        span.record(&mut Fields);
+        span.record(&mut Listener);
         span::Id::from_u64(1)
     }
 
     fn record(&self, _: &span::Id, values: &span::Record<'_>) {
-        values.record(&mut Fields);
+        values.record(&mut Listener);
     }
 
     fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
@@ -60,9 +60,7 @@ impl Subscriber for Listener {
     fn exit(&self, _: &span::Id) {}
 }
 
-struct Fields;
-
-impl Visit for Fields {
+impl Visit for Listener {
     fn record_debug(&mut self, _: &Field, value: &dyn Debug) {
         TRACED.lock().unwrap().value(value);
     }
@@ -304,14 +302,16 @@ fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_passwor
     assert_hidden(&printed, SECRET.as_bytes());
 }
 
-/// Prints settings, or why there are none, and what making a builder of them gives.
-fn print_settings(printed: &mut Printed, settings: Result<Settings, SettingsError>) {
-    let mut defaults = Settings::default();
-    defaults.servers = "zk1".parse().ok();
-    printed.value(&settings);
-    match settings.and_then(|settings| settings.or(defaults).builder()) {
-        Ok(builder) => printed.value(&builder),
-        Err(error) => printed.error(&error),
+impl Printed {
+    /// Prints settings, or why there are none, and what making a builder of them gives.
+    fn settings(&mut self, settings: Result<Settings, SettingsError>) {
+        let mut defaults = Settings::default();
+        defaults.servers = "zk1".parse().ok();
+        self.value(&settings);
+        match settings.and_then(|settings| settings.or(defaults).builder()) {
+            Ok(builder) => self.value(&builder),
+            Err(error) => self.error(&error),
+        }
     }
 }
 
@@ -331,10 +331,7 @@ fn settings_in_toml_and_json() {
     }
     for key in ["auth", "sasl", "tls", "limits", "session_timeout", "read_only", "default_acl", "tls.key_password"] {
         for value in ["'@'", "['@']", "[['@']]", "@", "{ a = '@' }", "\"@\\q\""] {
-            print_settings(
-                &mut printed,
-                Settings::from_toml(format!("{key} = {value}").replace('@', SECRET).as_bytes()),
-            );
+            printed.settings(Settings::from_toml(format!("{key} = {value}").replace('@', SECRET).as_bytes()));
         }
         printed.value(&serde_json::from_str::<Settings>(&format!("{{\"{key}\": \"{SECRET}\"}}")));
     }
@@ -346,19 +343,16 @@ fn settings_in_toml_and_json() {
 fn settings_in_properties() {
     let mut printed = Printed::default();
     for text in damaged("zookeeper.ssl.keyStore.password=@\nzookeeper.ssl.truststore.password=a\\\n@\\u0041") {
-        print_settings(&mut printed, Settings::from_properties(text.as_bytes()));
+        printed.settings(Settings::from_properties(text.as_bytes()));
     }
     for joint in [" ", " -D", " \\\n"] {
         let text = format!("zookeeper.ssl.trustStore.location=a{joint}zookeeper.ssl.trustStore.password={SECRET}");
-        print_settings(
-            &mut printed,
-            Settings::from_properties(format!("zookeeper.client.secure=true\n{text}").as_bytes()),
-        );
+        printed.settings(Settings::from_properties(format!("zookeeper.client.secure=true\n{text}").as_bytes()));
     }
     for key in
         ["client.secure", "ssl.keyStore.type", "ssl.key.password", "request.timeout", "ssl.keyStore.passwordPath"]
     {
-        print_settings(&mut printed, Settings::from_properties(format!("zookeeper.{key}={SECRET}").as_bytes()));
+        printed.settings(Settings::from_properties(format!("zookeeper.{key}={SECRET}").as_bytes()));
     }
 
     printed.assert_without(SECRET.as_bytes());
@@ -392,10 +386,7 @@ fn settings_in_variables() {
         ("ZK_JAAS", "Client { a required password=@; };"),
         ("ZK_CLIENT_CONFIG", "zookeeper.ssl.keyStore.password=@"),
     ] {
-        print_settings(
-            &mut printed,
-            Settings::from_variables(|asked| (asked == name).then(|| value.replace('@', SECRET).into())),
-        );
+        printed.settings(Settings::from_variables(|asked| (asked == name).then(|| value.replace('@', SECRET).into())));
     }
 
     printed.assert_without(SECRET.as_bytes());

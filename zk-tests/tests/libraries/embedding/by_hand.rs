@@ -18,23 +18,14 @@ use super::{
 };
 
 #[test]
-fn the_example_runs_to_its_end_and_leaves_nothing() {
-    let server = TestServer::start().unwrap();
-
-    let end = one_thread::run(&server.connect_string()).unwrap();
-
-    assert_eq!(end, End::Closed);
-    assert_nothing_is_left(&server);
-}
-
-#[test]
-fn servers_that_refuse_are_passed_over() {
+fn the_examples_pass_over_servers_that_refuse_and_leave_nothing() {
     let server = TestServer::start().unwrap();
     let servers = format!("{},{},{}", refusing_address(), server.address(), refusing_address());
 
     for _ in 0..5 {
         assert_eq!(one_thread::run(&servers).unwrap(), End::Closed);
     }
+    assert_eq!(calloop_loop::run(&servers).unwrap(), End::Closed);
 
     assert_nothing_is_left(&server);
 }
@@ -50,16 +41,6 @@ fn heartbeats_go_out_while_replies_are_late() {
     assert_eq!(one_thread::run(&server.connect_string()).unwrap(), End::Closed);
 
     assert!(server.requests().contains_key(&OpCode::Ping), "{:?}", server.requests());
-    assert_nothing_is_left(&server);
-}
-
-#[test]
-fn the_example_on_calloop_runs_to_its_end_and_leaves_nothing() {
-    let server = TestServer::start().unwrap();
-
-    let end = calloop_loop::run(&format!("{},{}", refusing_address(), server.address())).unwrap();
-
-    assert_eq!(end, End::Closed);
     assert_nothing_is_left(&server);
 }
 

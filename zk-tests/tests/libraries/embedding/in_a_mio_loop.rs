@@ -15,7 +15,10 @@ use zk_testing::TestServer;
 use super::{assert_nothing_is_left, mio_loop, refusing_address};
 
 /// Runs the service while `test` visits it, and closes its client afterwards.
-fn with_service(servers: &str, test: impl FnOnce(SocketAddr, &Client)) {
+/// The client must look up the name of its server, and pass over another that refuses.
+fn with_service(test: impl FnOnce(SocketAddr, &Client, &TestServer)) {
+    let server = TestServer::start().unwrap();
+    let servers = &format!("{},localhost:{}", refusing_address(), server.port());
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = listener.local_addr().unwrap();
     let (client, driver) = Builder::new(servers).unwrap().build([7; 32]);
@@ -23,9 +26,10 @@ fn with_service(servers: &str, test: impl FnOnce(SocketAddr, &Client)) {
         let client = client.clone();
         move || mio_loop::serve(client, driver, listener).map_err(|error| error.to_string())
     });
-    test(address, &client);
+    test(address, &client, &server);
     drop(client.close());
     assert_eq!(service.join().unwrap(), Ok(End::Closed));
+    assert_nothing_is_left(&server);
 }
 
 /// A visitor of the service.
@@ -38,7 +42,9 @@ impl Visitor {
     fn of(service: SocketAddr) -> Self {
         let stream = TcpStream::connect(service).unwrap();
         let lines = BufReader::new(stream.try_clone().unwrap()).lines();
-        Self { stream, lines }
+        let mut visitor = Self { stream, lines };
+        assert_eq!(visitor.hears(), "hello");
+        visitor
     }
 
     fn hears(&mut self) -> String {
@@ -48,10 +54,8 @@ impl Visitor {
 
 #[test]
 fn visitors_are_greeted_echoed_and_told_of_changes() {
-    let server = TestServer::start().unwrap();
-    with_service(&server.connect_string(), |service, client| {
+    with_service(|service, client, _| {
         let (mut first, mut second) = (Visitor::of(service), Visitor::of(service));
-        assert_eq!((first.hears(), second.hears()), ("hello".into(), "hello".into()));
 
         first.stream.write_all(b"one\ntwo\n").unwrap();
         assert_eq!((first.hears(), first.hears()), ("one".into(), "two".into()));
@@ -60,15 +64,12 @@ fn visitors_are_greeted_echoed_and_told_of_changes() {
         assert_eq!((first.hears(), second.hears()), ("good night".into(), "good night".into()));
         drop(writing);
     });
-    assert_nothing_is_left(&server);
 }
 
 #[test]
 fn a_lost_link_is_made_anew_and_changes_are_told_again() {
-    let server = TestServer::start().unwrap();
-    with_service(&server.connect_string(), |service, client| {
+    with_service(|service, client, server| {
         let mut visitor = Visitor::of(service);
-        assert_eq!(visitor.hears(), "hello");
 
         for round in 0..5 {
             server.cut_connections();
@@ -81,15 +82,12 @@ fn a_lost_link_is_made_anew_and_changes_are_told_again() {
             assert_eq!(visitor.hears(), text);
         }
     });
-    assert_nothing_is_left(&server);
 }
 
 #[test]
 fn the_service_goes_on_after_its_session_has_expired() {
-    let server = TestServer::start().unwrap();
-    with_service(&server.connect_string(), |service, client| {
+    with_service(|service, client, server| {
         let mut visitor = Visitor::of(service);
-        assert_eq!(visitor.hears(), "hello");
         smol::block_on(client.set_data("/greeting", b"before").send()).unwrap();
         assert_eq!(visitor.hears(), "before");
 
@@ -97,24 +95,13 @@ fn the_service_goes_on_after_its_session_has_expired() {
 
         assert_eq!(visitor.hears(), "hello", "the node is another one, and so is the session");
     });
-    assert_nothing_is_left(&server);
-}
-
-#[test]
-fn names_are_looked_up_and_servers_that_refuse_are_passed_over() {
-    let server = TestServer::start().unwrap();
-    let servers = format!("{},localhost:{}", refusing_address(), server.port());
-    with_service(&servers, |service, _| assert_eq!(Visitor::of(service).hears(), "hello"));
-    assert_nothing_is_left(&server);
 }
 
 #[test]
 fn a_large_node_passes_in_pieces_through_all_sockets() {
-    let server = TestServer::start().unwrap();
     let text = "0123456789".repeat(100_000);
-    with_service(&server.connect_string(), |service, client| {
+    with_service(|service, client, _| {
         let mut visitor = Visitor::of(service);
-        assert_eq!(visitor.hears(), "hello");
 
         smol::block_on(client.set_data("/greeting", text.as_bytes()).send()).unwrap();
 
@@ -124,8 +111,7 @@ fn a_large_node_passes_in_pieces_through_all_sockets() {
 
 #[test]
 fn a_visitor_that_never_reads_delays_no_other() {
-    let server = TestServer::start().unwrap();
-    with_service(&server.connect_string(), |service, client| {
+    with_service(|service, client, _| {
         let mut chatterbox = TcpStream::connect(service).unwrap();
         chatterbox.set_nonblocking(true).unwrap();
         let refused = loop {
@@ -136,7 +122,6 @@ fn a_visitor_that_never_reads_delays_no_other() {
         assert_eq!(refused.kind(), ErrorKind::WouldBlock);
 
         let mut visitor = Visitor::of(service);
-        assert_eq!(visitor.hears(), "hello");
         smol::block_on(client.set_data("/greeting", b"still here").send()).unwrap();
         assert_eq!(visitor.hears(), "still here");
     });

@@ -18,42 +18,31 @@ use super::{
 };
 
 #[test]
-fn the_example_on_smol_runs_to_its_end_and_leaves_nothing() {
-    let server = TestServer::start().unwrap();
-
-    smol::block_on(smol_io::run(&server.connect_string())).unwrap();
-
-    assert_nothing_is_left(&server);
+fn the_examples_resolve_names_pass_over_servers_that_refuse_and_leave_nothing() {
+    let examples: [fn(&str); 3] = [
+        |servers| smol::block_on(smol_io::run(servers)).unwrap(),
+        |servers| count::run(servers).unwrap(),
+        |servers| Runtime::new().unwrap().block_on(compio_io::run(servers)).unwrap(),
+    ];
+    for run in examples {
+        let server = TestServer::start().unwrap();
+        run(&format!("{},localhost:{}", refusing_address(), server.port()));
+        assert_nothing_is_left(&server);
+    }
 }
 
 #[test]
-fn a_client_on_smol_survives_a_cut_connection_and_a_silent_server() {
-    let server = TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap();
-    smol::block_on(async {
+fn clients_on_smol_and_compio_survive_a_cut_connection_and_a_silent_server() {
+    async fn survive(runtime: impl zk_proto::client::Runtime) {
+        let server = TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap();
         let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(1));
-        let client = builder.with_runtime(smol_io::OnSmol).connect().await.unwrap();
+        let client = builder.with_runtime(runtime).connect().await.unwrap();
         survive_a_cut_and_silence(&client, &server).await;
         client.close().await;
-    });
-    assert_nothing_is_left(&server);
-}
-
-#[test]
-fn the_toy_executor_runs_to_its_end_and_leaves_nothing() {
-    let server = TestServer::start().unwrap();
-
-    count::run(&server.connect_string()).unwrap();
-
-    assert_nothing_is_left(&server);
-}
-
-#[test]
-fn the_toy_executor_resolves_names_and_passes_over_servers_that_refuse() {
-    let server = TestServer::start().unwrap();
-
-    count::run(&format!("{},localhost:{}", refusing_address(), server.port())).unwrap();
-
-    assert_nothing_is_left(&server);
+        assert_nothing_is_left(&server);
+    }
+    smol::block_on(survive(smol_io::OnSmol));
+    Runtime::new().unwrap().block_on(survive(OnCompio));
 }
 
 #[test]
@@ -90,16 +79,6 @@ fn the_toy_executor_watches_the_clock() {
 }
 
 #[test]
-fn the_example_on_compio_runs_to_its_end_and_leaves_nothing() {
-    let server = TestServer::start().unwrap();
-
-    let servers = format!("{},localhost:{}", refusing_address(), server.port());
-    Runtime::new().unwrap().block_on(compio_io::run(&servers)).unwrap();
-
-    assert_nothing_is_left(&server);
-}
-
-#[test]
 fn large_requests_and_replies_arrive_whole_on_compio() {
     let server = TestServer::start().unwrap();
     Runtime::new().unwrap().block_on(async {
@@ -111,18 +90,6 @@ fn large_requests_and_replies_arrive_whole_on_compio() {
         for read in reads {
             assert!(read.await.unwrap().0 == data);
         }
-        client.close().await;
-    });
-    assert_nothing_is_left(&server);
-}
-
-#[test]
-fn a_client_on_compio_survives_a_cut_connection_and_a_silent_server() {
-    let server = TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap();
-    Runtime::new().unwrap().block_on(async {
-        let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(1));
-        let client = builder.with_runtime(OnCompio).connect().await.unwrap();
-        survive_a_cut_and_silence(&client, &server).await;
         client.close().await;
     });
     assert_nothing_is_left(&server);

@@ -1,4 +1,4 @@
-//! The proxy that prints what both sides say.
+//! The proxy that prints what both sides say. `.ci/examples` compares its output with its page.
 
 use std::{
     io::{Read, Write},
@@ -10,28 +10,6 @@ use std::{
 use zk_testing::TestServer;
 
 use super::printing_proxy;
-
-#[test]
-fn each_reply_is_printed_with_the_operation_that_it_answers() {
-    let (printer, lines) = mpsc::channel();
-
-    printing_proxy::converse(printer).unwrap();
-
-    let lines: Vec<String> = lines.iter().collect();
-    let begins = |text: &str| lines.iter().position(|line| line.starts_with(text)).unwrap_or_else(|| panic!("{text}"));
-    let order = [
-        begins("ConnectRequest {"),
-        begins("ConnectResponse {"),
-        begins(r#"1 create2 CreateRequest { path: Some("/proxy")"#),
-        begins("1 create2: ok Create2Response {"),
-        begins("2 getData GetDataRequest {"),
-        begins(r#"2 getData: ok GetDataResponse { data: Some(b"hello")"#),
-        begins("3 delete DeleteRequest {"),
-        begins("3 delete: no such node"),
-    ];
-    assert!(order.is_sorted(), "{lines:#?}");
-    assert!(lines[0].contains("passwd: Secret("), "{}", lines[0]);
-}
 
 #[test]
 fn four_letter_words_are_passed_on() {

@@ -9,4 +9,4 @@
 
 mod command_line;
 mod prometheus;
-mod script;
+pub(crate) mod script;

@@ -1,6 +1,6 @@
 //! The client's metrics, as the parser of Prometheus' Python client reads them.
 
-use std::{iter, path::Path, process::Command};
+use std::iter;
 
 use zk_blocking::Wait;
 use zk_testing::TestServer;
@@ -17,9 +17,7 @@ fn prometheus_reads_every_sample_of_the_metrics() {
     let _watcher = client.exists("/").watch().resend().wait().unwrap();
     let text = client.metrics().to_prometheus();
 
-    let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/foreign/bin/python");
-    script::require(&python);
-    let mut command = Command::new(python);
+    let mut command = script::python();
     command.arg(script::file("metrics.py")).arg(&text);
     let mut process = Process::start(command);
     let samples: Vec<_> = iter::from_fn(|| process.line()).collect();

@@ -3,7 +3,7 @@
 use std::{
     io::{BufRead, BufReader, Write},
     path::{Path, PathBuf},
-    process::{Child, ChildStdin, Command, ExitStatus, Stdio},
+    process::{Child, Command, ExitStatus, Stdio},
     sync::mpsc::{self, Receiver, RecvTimeoutError},
     thread,
     time::Duration,
@@ -38,7 +38,6 @@ const STEPS: [&str; 14] = [
 pub(crate) struct Process {
     description: String,
     child: Child,
-    input: Option<ChildStdin>,
     lines: Receiver<String>,
     /// Its output so far.
     said: Vec<String>,
@@ -52,7 +51,7 @@ impl Process {
         let output = BufReader::new(child.stdout.take().expect("the output is piped"));
         let (line, lines) = mpsc::channel();
         thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|text| line.send(text)));
-        Self { description, input: child.stdin.take(), child, lines, said: Vec::new() }
+        Self { description, child, lines, said: Vec::new() }
     }
 
     /// Returns the next line, or `None` at the end of the output.
@@ -68,13 +67,12 @@ impl Process {
     }
 
     pub(crate) fn send(&mut self, line: &str) {
-        let input = self.input.as_mut().expect("the input is open until the end");
+        let input = self.child.stdin.as_mut().expect("the input is open until the end");
         writeln!(input, "{line}").expect("the process reads");
     }
 
     /// Waits for the end of the process, after the end of its output.
     pub(crate) fn end(mut self) -> ExitStatus {
-        self.input = None;
         self.child.wait().expect("a process can be waited for")
     }
 }
@@ -115,6 +113,13 @@ fn run(mut command: Command) {
     assert_eq!(done, STEPS);
 }
 
+/// Returns the Python that has kazoo.
+pub(crate) fn python() -> Command {
+    let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/foreign/bin/python");
+    require(&python);
+    Command::new(python)
+}
+
 /// Panics if a file is missing that `.ci/install foreign` installs.
 pub(crate) fn require(path: &Path) {
     assert!(path.exists(), "there is no {}: run .ci/install foreign", path.display());
@@ -141,9 +146,7 @@ fn the_java_client_runs_its_script() {
 
 #[test]
 fn kazoo_runs_its_script() {
-    let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/foreign/bin/python");
-    require(&python);
-    let mut command = Command::new(python);
+    let mut command = python();
     command.arg(file("session.py"));
     run(command);
 }

@@ -5,7 +5,7 @@ use zk_blocking::{
     recipes::{ElectionLayout, LeaderLatch, LeaderObserver, Observed},
 };
 
-use crate::peers::support::{context::TestContext, languages::Library, peer::Peer, polled_future::block_on};
+use crate::peers::support::{context::for_each, languages::Library, peer::Peer, polled_future::block_on};
 
 /// An election recipe of another library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +16,8 @@ enum Kind {
 }
 
 impl Kind {
+    const ALL: [Self; 3] = [Self::Latch, Self::Selector, Self::Kazoo];
+
     fn library(self) -> Library {
         match self {
             Self::Latch | Self::Selector => Library::Curator,
@@ -76,139 +78,98 @@ impl Kind {
     }
 }
 
-fn candidates_lead_in_turn(kind: Kind) {
-    let context = TestContext::new();
-    let (client, observing_client) = (context.client(), context.client());
-    let (first, last) = (context.peer(kind.library()), context.peer(kind.library()));
-    let observation = kind.observer(&observing_client).observe();
-    let wait_for_leader = |id: &str| {
-        let mut seen = observation.now();
-        while seen.leader().is_none_or(|leader| leader.id() != id) {
-            seen = block_on(observation.changed(&seen));
+#[test]
+fn candidates_lead_in_turn() {
+    for_each(&Kind::ALL, |kind, context, client| {
+        let observing_client = context.client();
+        let (first, last) = (context.peer(kind.library()), context.peer(kind.library()));
+        let observation = kind.observer(&observing_client).observe();
+        let wait_for_leader = |id: &str| {
+            let mut seen = observation.now();
+            while seen.leader().is_none_or(|leader| leader.id() != id) {
+                seen = block_on(observation.changed(&seen));
+            }
+            seen
+        };
+        kind.request(&first, "stand first");
+        assert_eq!(kind.request(&first, "lead"), "leads");
+        wait_for_leader("first");
+        let candidacy = kind.latch(&client, "ours").campaign();
+        kind.wait_for_candidates(&client, &["first", "ours"]);
+        kind.request(&last, "stand last");
+        kind.wait_for_candidates(&client, &["first", "ours", "last"]);
+        assert!(!candidacy.is_leading());
+
+        kind.request(&first, "resign");
+        let term = block_on(candidacy.gained()).unwrap();
+        kind.wait_for_candidates(&client, &["ours", "last"]);
+        assert_eq!(kind.request(&last, "leads"), "no");
+        assert_eq!(kind.leader(&last), "ours");
+        let Observed::Leader(leader) = wait_for_leader("ours") else { unreachable!("a leader is seen") };
+        assert_eq!((leader.token, leader.path.as_str()), (term.fencing_token(), term.path()));
+
+        candidacy.relinquish(&term);
+        assert_eq!(kind.request(&last, "lead"), "leads");
+        kind.wait_for_candidates(&client, &["last", "ours"]);
+        assert!(!candidacy.is_leading());
+        kind.request(&last, "resign");
+        let next = block_on(candidacy.gained()).unwrap();
+        assert!(next.fencing_token() > term.fencing_token());
+
+        kind.request(&first, "stand again");
+        kind.wait_for_candidates(&client, &["ours", "again"]);
+        drop(candidacy);
+        assert_eq!(kind.request(&first, "lead"), "leads");
+        wait_for_leader("again");
+    });
+}
+
+#[test]
+fn the_end_of_a_process_ends_its_leadership() {
+    for_each(&Kind::ALL, |kind, context, client| {
+        let (killable_peer, peer) = (context.killable_peer(kind.library()), context.peer(kind.library()));
+        kind.request(&killable_peer, "stand victim");
+        kind.request(&killable_peer, "lead");
+        let candidacy = kind.latch(&client, "ours").campaign();
+        kind.wait_for_candidates(&client, &["victim", "ours"]);
+        killable_peer.kill();
+        block_on(candidacy.gained()).unwrap();
+        drop(candidacy);
+        kind.wait_for_candidates(&client, &[]);
+
+        let proxied_client = context.proxied_client();
+        let candidacy = kind.latch(&proxied_client.client, "disposable").campaign();
+        let term = block_on(candidacy.gained()).unwrap();
+        kind.request(&peer, "stand peer");
+        kind.wait_for_candidates(&client, &["disposable", "peer"]);
+        proxied_client.cut_off();
+        block_on(candidacy.lost(&term));
+        assert_eq!(kind.request(&peer, "lead"), "leads");
+    });
+}
+
+#[test]
+fn all_see_new_data_of_the_leader_but_curators_latch_is_not_elected_after_it() {
+    for_each(&Kind::ALL, |kind, context, client| {
+        let peer = context.peer(kind.library());
+        let candidacy = kind.latch(&client, "ours").campaign();
+        let term = block_on(candidacy.gained()).unwrap();
+        kind.request(&peer, "stand peer");
+        kind.wait_for_candidates(&client, &["ours", "peer"]);
+        // The leader's own watch, and that of the next candidate.
+        context.wait_for_watches(term.path(), 2);
+        block_on(candidacy.proclaim(&term, b"host:8080")).unwrap();
+        assert_eq!(kind.leader(&peer), "host:8080");
+        drop(candidacy);
+        if kind != Kind::Latch {
+            return assert_eq!(kind.request(&peer, "lead"), "leads");
         }
-        seen
-    };
-    kind.request(&first, "stand first");
-    assert_eq!(kind.request(&first, "lead"), "leads");
-    wait_for_leader("first");
-    let candidacy = kind.latch(&client, "ours").campaign();
-    kind.wait_for_candidates(&client, &["first", "ours"]);
-    kind.request(&last, "stand last");
-    kind.wait_for_candidates(&client, &["first", "ours", "last"]);
-    assert!(!candidacy.is_leading());
-
-    kind.request(&first, "resign");
-    let term = block_on(candidacy.gained()).unwrap();
-    kind.wait_for_candidates(&client, &["ours", "last"]);
-    assert_eq!(kind.request(&last, "leads"), "no");
-    assert_eq!(kind.leader(&last), "ours");
-    let Observed::Leader(leader) = wait_for_leader("ours") else { unreachable!("a leader is seen") };
-    assert_eq!((leader.token, leader.path.as_str()), (term.fencing_token(), term.path()));
-
-    candidacy.relinquish(&term);
-    assert_eq!(kind.request(&last, "lead"), "leads");
-    kind.wait_for_candidates(&client, &["last", "ours"]);
-    assert!(!candidacy.is_leading());
-    kind.request(&last, "resign");
-    let next = block_on(candidacy.gained()).unwrap();
-    assert!(next.fencing_token() > term.fencing_token());
-
-    kind.request(&first, "stand again");
-    kind.wait_for_candidates(&client, &["ours", "again"]);
-    drop(candidacy);
-    assert_eq!(kind.request(&first, "lead"), "leads");
-    wait_for_leader("again");
-}
-
-#[test]
-fn our_candidates_and_those_of_each_other_recipe_lead_in_turn() {
-    candidates_lead_in_turn(Kind::Latch);
-    candidates_lead_in_turn(Kind::Selector);
-    candidates_lead_in_turn(Kind::Kazoo);
-}
-
-fn the_end_of_a_process_ends_its_leadership(kind: Kind) {
-    let context = TestContext::new();
-    let client = context.client();
-    let (killable_peer, peer) = (context.killable_peer(kind.library()), context.peer(kind.library()));
-    kind.request(&killable_peer, "stand victim");
-    kind.request(&killable_peer, "lead");
-    let candidacy = kind.latch(&client, "ours").campaign();
-    kind.wait_for_candidates(&client, &["victim", "ours"]);
-    killable_peer.kill();
-    block_on(candidacy.gained()).unwrap();
-    drop(candidacy);
-    kind.wait_for_candidates(&client, &[]);
-
-    let proxied_client = context.proxied_client();
-    let candidacy = kind.latch(&proxied_client.client, "disposable").campaign();
-    let term = block_on(candidacy.gained()).unwrap();
-    kind.request(&peer, "stand peer");
-    kind.wait_for_candidates(&client, &["disposable", "peer"]);
-    proxied_client.cut_off();
-    block_on(candidacy.lost(&term));
-    assert_eq!(kind.request(&peer, "lead"), "leads");
-}
-
-#[test]
-fn the_end_of_a_process_ends_its_leadership_among_latches() {
-    the_end_of_a_process_ends_its_leadership(Kind::Latch);
-}
-
-#[test]
-fn the_end_of_a_process_ends_its_leadership_among_selectors() {
-    the_end_of_a_process_ends_its_leadership(Kind::Selector);
-}
-
-#[test]
-fn the_end_of_a_process_ends_its_leadership_with_kazoo() {
-    the_end_of_a_process_ends_its_leadership(Kind::Kazoo);
-}
-
-fn all_candidates_see_the_data_of_the_leader(kind: Kind) {
-    let context = TestContext::new();
-    let client = context.client();
-    let peer = context.peer(kind.library());
-    let candidacy = kind.latch(&client, "ours").campaign();
-    let term = block_on(candidacy.gained()).unwrap();
-    kind.request(&peer, "stand peer");
-    kind.wait_for_candidates(&client, &["ours", "peer"]);
-    // The leader's own watch, and that of the next candidate.
-    context.wait_for_watches(term.path(), 2);
-    block_on(candidacy.proclaim(&term, b"host:8080")).unwrap();
-    assert_eq!(kind.leader(&peer), "host:8080");
-    drop(candidacy);
-    assert_eq!(kind.request(&peer, "lead"), "leads");
-}
-
-#[test]
-fn selectors_and_kazoo_see_the_data_of_the_leader() {
-    all_candidates_see_the_data_of_the_leader(Kind::Selector);
-    all_candidates_see_the_data_of_the_leader(Kind::Kazoo);
-}
-
-/// Curator's latch gets only the first event of the node ahead, and looks at its children only if
-/// that event is the deletion.
-#[test]
-fn curators_latch_is_never_elected_after_a_leader_that_changed_its_data() {
-    let kind = Kind::Latch;
-    let context = TestContext::new();
-    let client = context.client();
-    let peer = context.curator();
-    let candidacy = kind.latch(&client, "ours").campaign();
-    let term = block_on(candidacy.gained()).unwrap();
-    kind.request(&peer, "stand peer");
-    // The leader's own watch, and that of the next candidate.
-    context.wait_for_watches(term.path(), 2);
-    block_on(candidacy.proclaim(&term, b"host:8080")).unwrap();
-    drop(candidacy);
-    kind.wait_for_candidates(&client, &["peer"]);
-    for _ in 0..20 {
-        assert_eq!(kind.request(&peer, "participants"), "peer");
-        assert_eq!(
-            kind.request(&peer, "leads"),
-            "no",
-            "Curator now elects this candidate: change docs/interoperability.md"
-        );
-    }
+        // Curator's latch gets only the first event of the node ahead, and looks at its children
+        // only if that event is the deletion.
+        kind.wait_for_candidates(&client, &["peer"]);
+        for _ in 0..20 {
+            assert_eq!(kind.request(&peer, "participants"), "peer");
+            assert_eq!(kind.request(&peer, "leads"), "no", "Curator now elects it: change docs/interoperability.md");
+        }
+    });
 }

@@ -1,7 +1,5 @@
 //! Locks: Curator's `InterProcessMutex`, kazoo's `Lock`, and recipes built on them.
 
-use std::fmt;
-
 use zk_blocking::{
     Client, Wait,
     recipes::{
@@ -12,7 +10,7 @@ use zk_blocking::{
 };
 
 use crate::peers::support::{
-    context::TestContext,
+    context::{TestContext, connected, for_each},
     exclusion::{self, Contender, acquire_by_peer, assert_exclusion},
     languages::Library,
     polled_future::{PolledFuture, block_on},
@@ -64,8 +62,7 @@ fn waiters_of_all_libraries_get_the_lock_in_order() {
 
 #[test]
 fn all_libraries_list_the_same_contenders() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (curator, kazoo) = (context.curator(), context.kazoo());
     let held = block_on(lock(&client, LockLayout::Curator).data(b"ours").acquire()).unwrap();
     let waiting = curator.start_request("lock acquire /lock");
@@ -91,8 +88,7 @@ fn all_libraries_list_the_same_contenders() {
 
 #[test]
 fn our_client_and_curator_revoke_each_others_locks() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (curator, other) = (context.curator(), context.curator());
 
     curator.request("lock revocable /lock");
@@ -109,8 +105,7 @@ fn our_client_and_curator_revoke_each_others_locks() {
 
 #[test]
 fn an_election_of_another_library_is_a_lock() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let kazoo = context.kazoo();
     let held = block_on(lock(&client, LockLayout::Kazoo).acquire()).unwrap();
     kazoo.request("election stand /lock kazoo");
@@ -138,8 +133,7 @@ fn an_election_of_another_library_is_a_lock() {
 
 #[test]
 fn other_nodes_below_a_lock_only_block_curator() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (curator, kazoo) = (context.curator(), context.kazoo());
     client.create("/lock", b"").wait().unwrap();
     client.create("/lock/config", b"").wait().unwrap();
@@ -167,115 +161,80 @@ fn layout(library: Library) -> LockLayout {
     }
 }
 
-fn our_waiter_gets_the_lock_of_a_killed_peer(library: Library) {
-    let context = TestContext::new();
-    let client = context.client();
-    let layout = layout(library);
-    let killable_peer = context.killable_peer(library);
-    assert_eq!(killable_peer.request("lock acquire /lock"), "held");
-    let mut waiting = acquire(&client, layout);
-    waiting.assert_waiting();
+#[test]
+fn our_waiter_gets_the_lock_of_a_killed_peer() {
+    for_each(&Library::ALL, |library, context, client| {
+        let killable_peer = context.killable_peer(library);
+        assert_eq!(killable_peer.request("lock acquire /lock"), "held");
+        let mut waiting = acquire(&client, layout(library));
+        waiting.assert_waiting();
 
-    killable_peer.kill();
-    let held = waiting.finish();
-    assert_eq!(contenders(&client), [held.path().strip_prefix("/lock/").unwrap()]);
+        killable_peer.kill();
+        let held = waiting.finish();
+        assert_eq!(contenders(&client), [held.path().strip_prefix("/lock/").unwrap()]);
+    });
 }
 
 #[test]
-fn our_waiter_gets_the_lock_of_a_killed_curator() {
-    our_waiter_gets_the_lock_of_a_killed_peer(Library::Curator);
+fn a_peer_gets_the_lock_of_our_expired_session() {
+    for_each(&Library::ALL, |library, context, _| {
+        let proxied_client = context.proxied_client();
+        let peer = context.peer(library);
+        let held = block_on(lock(&proxied_client.client, layout(library)).acquire()).unwrap();
+        let waiting = peer.start_request("lock acquire /lock");
+        waiting.assert_waiting();
+
+        proxied_client.cut_off();
+        assert_eq!(waiting.answer(), "held");
+        // The holder notices without a server that would tell it.
+        block_on(held.lost());
+    });
 }
 
 #[test]
-fn our_waiter_gets_the_lock_of_a_killed_kazoo() {
-    our_waiter_gets_the_lock_of_a_killed_peer(Library::Kazoo);
-}
+fn a_killed_waiter_lets_no_waiter_overtake() {
+    for_each(&Library::ALL, |library, context, client| {
+        let (killable_peer, peer) = (context.killable_peer(library), context.peer(library));
+        let held = block_on(lock(&client, layout(library)).acquire()).unwrap();
+        let middle = killable_peer.start_request("lock acquire /lock");
+        middle.assert_waiting();
+        let last = peer.start_request("lock acquire /lock");
+        last.assert_waiting();
 
-fn a_peer_gets_the_lock_of_our_expired_session(library: Library) {
-    let context = TestContext::new();
-    let proxied_client = context.proxied_client();
-    let peer = context.peer(library);
-    let layout = layout(library);
-    let held = block_on(lock(&proxied_client.client, layout).acquire()).unwrap();
-    let waiting = peer.start_request("lock acquire /lock");
-    waiting.assert_waiting();
-
-    proxied_client.cut_off();
-    assert_eq!(waiting.answer(), "held");
-    // The holder notices without a server that would tell it.
-    block_on(held.lost());
-}
-
-#[test]
-fn curator_gets_the_lock_of_our_expired_session() {
-    a_peer_gets_the_lock_of_our_expired_session(Library::Curator);
+        killable_peer.kill();
+        while contenders(&client).len() > 2 {}
+        last.assert_waiting();
+        held.release().wait().unwrap();
+        assert_eq!(last.answer(), "held");
+    });
 }
 
 #[test]
-fn kazoo_gets_the_lock_of_our_expired_session() {
-    a_peer_gets_the_lock_of_our_expired_session(Library::Kazoo);
-}
+fn our_cancelled_waiter_lets_no_waiter_overtake() {
+    for_each(&Library::ALL, |library, context, client| {
+        let (first, last) = (context.peer(library), context.peer(library));
+        assert_eq!(first.request("lock acquire /lock"), "held");
+        let mut middle = acquire(&client, layout(library));
+        middle.assert_waiting();
+        let waiting = last.start_request("lock acquire /lock");
+        waiting.assert_waiting();
 
-fn a_killed_waiter_lets_no_waiter_overtake(library: Library) {
-    let context = TestContext::new();
-    let client = context.client();
-    let layout = layout(library);
-    let (killable_peer, peer) = (context.killable_peer(library), context.peer(library));
-    let held = block_on(lock(&client, layout).acquire()).unwrap();
-    let middle = killable_peer.start_request("lock acquire /lock");
-    middle.assert_waiting();
-    let last = peer.start_request("lock acquire /lock");
-    last.assert_waiting();
+        drop(middle);
+        while contenders(&client).len() > 2 {}
+        waiting.assert_waiting();
+        first.request("lock release /lock");
+        assert_eq!(waiting.answer(), "held");
 
-    killable_peer.kill();
-    while contenders(&client).len() > 2 {}
-    last.assert_waiting();
-    held.release().wait().unwrap();
-    assert_eq!(last.answer(), "held");
-}
-
-#[test]
-fn a_killed_waiter_lets_no_waiter_of_curator_overtake() {
-    a_killed_waiter_lets_no_waiter_overtake(Library::Curator);
-}
-
-#[test]
-fn a_killed_waiter_lets_no_waiter_of_kazoo_overtake() {
-    a_killed_waiter_lets_no_waiter_overtake(Library::Kazoo);
-}
-
-fn our_cancelled_waiter_lets_no_waiter_overtake(library: Library) {
-    let context = TestContext::new();
-    let client = context.client();
-    let layout = layout(library);
-    let (first, last) = (context.peer(library), context.peer(library));
-    assert_eq!(first.request("lock acquire /lock"), "held");
-    let mut middle = acquire(&client, layout);
-    middle.assert_waiting();
-    let waiting = last.start_request("lock acquire /lock");
-    waiting.assert_waiting();
-
-    drop(middle);
-    while contenders(&client).len() > 2 {}
-    waiting.assert_waiting();
-    first.request("lock release /lock");
-    assert_eq!(waiting.answer(), "held");
-
-    // The same again, with the lock held by our client.
-    let mut ours = acquire(&client, layout);
-    ours.assert_waiting();
-    last.request("lock release /lock");
-    let held = ours.finish();
-    let waiting = first.start_request("lock acquire /lock");
-    waiting.assert_waiting();
-    drop(held);
-    assert_eq!(waiting.answer(), "held");
-}
-
-#[test]
-fn our_cancelled_waiter_lets_no_waiter_of_either_library_overtake() {
-    our_cancelled_waiter_lets_no_waiter_overtake(Library::Curator);
-    our_cancelled_waiter_lets_no_waiter_overtake(Library::Kazoo);
+        // The same again, with the lock held by our client.
+        let mut ours = acquire(&client, layout(library));
+        ours.assert_waiting();
+        last.request("lock release /lock");
+        let held = ours.finish();
+        let waiting = first.start_request("lock acquire /lock");
+        waiting.assert_waiting();
+        drop(held);
+        assert_eq!(waiting.answer(), "held");
+    });
 }
 
 /// The library and node names that a contender uses.
@@ -323,17 +282,6 @@ fn contender(context: &TestContext, kind: Kind) -> Contender {
     })
 }
 
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Ours(layout) => write!(f, "ours with names as {layout:?}"),
-            Curator | Kazoo => write!(f, "{self:?}"),
-            KazooWithPattern => write!(f, "kazoo with a pattern"),
-            KazooAsCurator => write!(f, "kazoo named as Curator"),
-        }
-    }
-}
-
 #[test]
 fn contenders_wait_for_each_other_as_documented() {
     assert_exclusion(&KINDS, contender, waits_for);
@@ -351,8 +299,7 @@ fn number_by_go(name: &str) -> Option<usize> {
 
 #[test]
 fn go_zookeeper_can_read_the_numbers_of_all_layouts() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let mut wanting = KINDS.map(|kind| contender(&context, kind)("/lock"));
     wanting.iter_mut().for_each(|wanting| _ = wanting.is_waiting());
 

@@ -1,10 +1,12 @@
 //! Nodes that show which clients are alive: Curator's `GroupMember`, `PersistentNode` and
 //! `ServiceDiscovery`, kazoo's `Party` and `ShallowParty`.
 
+use std::collections::BTreeSet;
+
 use zk_blocking::{
     Client, Wait,
     recipes::{
-        Group, GroupLayout, GroupView, KeptNode, KeptState, Members,
+        Group, GroupLayout, KeptNode, KeptState, Members,
         discovery::{Discovery, ServiceDirectory, ServiceInstance, ServiceType, ServiceView, UriSpec},
     },
 };
@@ -18,21 +20,13 @@ fn group(client: &Client, layout: GroupLayout) -> Group {
 /// Waits until the members have these ids, and returns their data.
 #[track_caller]
 fn wait_for_members(members: &Members, expected: &[&str]) -> Vec<String> {
-    let shown = |view: &GroupView| -> Vec<String> {
-        let mut all: Vec<_> =
-            view.iter().map(|one| format!("{}={}", one.id, String::from_utf8_lossy(&one.payload))).collect();
-        all.sort();
-        all
-    };
-    block_on(async {
-        let mut view = members.synced().await.unwrap();
-        while view.iter().map(|member| &*member.id).collect::<std::collections::BTreeSet<_>>()
-            != expected.iter().copied().collect()
-        {
-            view = members.changed(&view).await.unwrap();
-        }
-        shown(&view)
-    })
+    let mut view = block_on(members.synced()).unwrap();
+    while view.iter().map(|member| &*member.id).collect::<BTreeSet<_>>() != expected.iter().copied().collect() {
+        view = block_on(members.changed(&view)).unwrap();
+    }
+    let mut all: Vec<_> = view.iter().map(|one| format!("{}={}", one.id, one.payload.escape_ascii())).collect();
+    all.sort();
+    all
 }
 
 #[test]

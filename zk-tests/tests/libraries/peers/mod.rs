@@ -14,14 +14,13 @@ mod barriers;
 mod elections;
 mod locks;
 mod membership;
-mod names;
 mod queues;
 mod rw_locks;
 mod semaphores;
 mod time_leases;
 mod values;
 
-/// Runs the other libraries. `languages` starts a `process`, which holds the session of a `peer`.
+/// Runs the other libraries. `languages` starts a process, which holds the session of a `peer`.
 /// Begin reading at `context`, which each test gets.
 mod support {
     pub(crate) mod context;
@@ -29,5 +28,4 @@ mod support {
     pub(crate) mod languages;
     pub(crate) mod peer;
     pub(crate) mod polled_future;
-    pub(crate) mod process;
 }

@@ -12,7 +12,7 @@ use zk_blocking::{
 };
 
 use crate::peers::support::{
-    context::TestContext,
+    context::{TestContext, connected, for_each},
     languages::Library,
     polled_future::{PolledFuture, block_on},
 };
@@ -26,8 +26,7 @@ fn text(taken: Taken) -> String {
 
 #[test]
 fn a_simple_queue_is_filled_and_emptied_by_either_side() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let curator = context.curator();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Simple);
     assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
@@ -58,8 +57,7 @@ fn a_simple_queue_is_filled_and_emptied_by_either_side() {
 #[test]
 fn each_item_is_taken_by_one_of_many() {
     const ITEMS: usize = 60;
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (one, two) = (context.curator(), context.curator());
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Simple);
     for item in 0..ITEMS {
@@ -80,8 +78,7 @@ fn each_item_is_taken_by_one_of_many() {
 
 #[test]
 fn kazoos_queue_is_filled_and_emptied_by_either_side() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let kazoo = context.kazoo();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Kazoo);
     let urgent = PriorityQueue::new(&client, "/queue").unwrap().layout(PriorityLayout::Kazoo);
@@ -108,8 +105,7 @@ fn kazoos_queue_is_filled_and_emptied_by_either_side() {
 
 #[test]
 fn curators_queue_is_filled_and_emptied_by_either_side() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (putter, taker) = (context.curator(), context.curator());
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Curator);
     putter.request("queue open /queue");
@@ -130,8 +126,7 @@ fn curators_queue_is_filled_and_emptied_by_either_side() {
 
 #[test]
 fn curators_priorities_order_items_for_either_side() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (putter, taker) = (context.curator(), context.curator());
     let queue = PriorityQueue::new(&client, "/queue").unwrap().layout(PriorityLayout::Curator);
     putter.request("priority open /queue");
@@ -154,8 +149,7 @@ fn curators_priorities_order_items_for_either_side() {
 
 #[test]
 fn items_are_delayed_for_either_side() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (putter, taker) = (context.curator(), context.curator());
     let now = SystemTime::now();
     let millis = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
@@ -198,8 +192,7 @@ fn take(client: &Client, queue: WorkQueue) -> PolledFuture<Delivery> {
 
 #[test]
 fn our_client_and_kazoo_respect_each_others_claims() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (kazoo, other) = (context.kazoo(), context.kazoo());
     let queue = kazoos(&client);
     assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
@@ -233,8 +226,7 @@ fn our_client_and_kazoo_respect_each_others_claims() {
 /// A worker that competes has a marker among the claims for a moment. Here, it stays.
 #[test]
 fn kazoo_and_curator_ignore_the_marker_of_a_worker() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (kazoo, curator) = (context.kazoo(), context.curator());
     assert_eq!(block_on(kazoos(&client).put(b"one")).unwrap(), Put::Done);
     let theirs = WorkQueue::new(&client, "/other").unwrap().layout(WorkLayout::Curator);
@@ -252,17 +244,22 @@ fn kazoo_and_curator_ignore_the_marker_of_a_worker() {
 }
 
 #[test]
-fn an_item_of_a_killed_kazoo_worker_is_delivered_again() {
-    let context = TestContext::new();
-    let client = context.client();
-    let killable_peer = context.killable_peer(Library::Kazoo);
-    let queue = kazoos(&client);
-    assert_eq!(block_on(queue.put(b"item")).unwrap(), Put::Done);
-    assert_eq!(killable_peer.request("locking get /queue"), "item");
-    let mut waiting = take(&client, queue);
-    waiting.assert_waiting();
-    killable_peer.kill();
-    assert_eq!(item_text(&waiting.finish()), "item");
+fn an_item_of_a_killed_worker_is_delivered_again() {
+    for_each(&Library::ALL, |library, context, client| {
+        let killable_peer = context.killable_peer(library);
+        let queue = if library == Library::Kazoo { kazoos(&client) } else { curators(&client) };
+        assert_eq!(block_on(queue.put(b"item")).unwrap(), Put::Done);
+        if library == Library::Kazoo {
+            assert_eq!(killable_peer.request("locking get /queue"), "item");
+        } else {
+            killable_peer.request("queue consume /queue /claims");
+            assert_eq!(killable_peer.request("queue next /queue"), "item");
+        }
+        let mut waiting = take(&client, queue);
+        waiting.assert_waiting();
+        killable_peer.kill();
+        assert_eq!(item_text(&waiting.finish()), "item");
+    });
 }
 
 #[test]
@@ -283,8 +280,7 @@ fn kazoo_takes_the_item_of_our_expired_session() {
 
 #[test]
 fn our_client_and_curator_respect_each_others_claims() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (putter, taker) = (context.curator(), context.curator());
     let queue = curators(&client);
     putter.request("queue open /queue /claims");
@@ -315,8 +311,7 @@ fn our_client_and_curator_respect_each_others_claims() {
 /// Curator does not look at claims before something else happens to the queue.
 #[test]
 fn curator_takes_returned_items_when_the_next_one_comes() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let taker = context.curator();
     let queue = curators(&client);
     assert_eq!(block_on(queue.put_all(&[b"one", b"two"])).unwrap(), Put::Done);
@@ -335,24 +330,8 @@ fn curator_takes_returned_items_when_the_next_one_comes() {
 }
 
 #[test]
-fn an_item_of_a_killed_curator_worker_is_delivered_again() {
-    let context = TestContext::new();
-    let client = context.client();
-    let killable_peer = context.killable_peer(Library::Curator);
-    let queue = curators(&client);
-    assert_eq!(block_on(queue.put(b"item")).unwrap(), Put::Done);
-    killable_peer.request("queue consume /queue /claims");
-    assert_eq!(killable_peer.request("queue next /queue"), "item");
-    let mut waiting = take(&client, queue);
-    waiting.assert_waiting();
-    killable_peer.kill();
-    assert_eq!(item_text(&waiting.finish()), "item");
-}
-
-#[test]
 fn items_with_ids_are_removed_by_either_side_unless_they_are_worked_on() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let curator = context.curator();
     let queue = IdQueue::new(&client, "/queue").unwrap().claims_below("/claims").unwrap();
     curator.request("id open /queue /claims");

@@ -1,15 +1,13 @@
 //! Locks for many readers or one writer: Curator's `InterProcessReadWriteLock`, kazoo's `ReadLock`
 //! and `WriteLock`.
 
-use std::fmt;
-
 use zk_blocking::{
     Client, Wait,
     recipes::{LockGuard, RwLock, RwLockLayout, WriteGuard},
 };
 
 use crate::peers::support::{
-    context::TestContext,
+    context::{TestContext, connected, for_each},
     exclusion::{self, Acquisition, Contender, acquire_by_peer, assert_exclusion},
     languages::Library,
     peer::Peer,
@@ -33,13 +31,6 @@ use Intent::{Read, Write};
 /// A contender that reads or writes.
 #[derive(Clone, Copy, Debug)]
 struct Kind(Implementation, Intent);
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(implementation, intent) = self;
-        write!(f, "{implementation:?} to {intent:?}")
-    }
-}
 
 impl Implementation {
     /// Returns the library that names nodes in the same way.
@@ -103,83 +94,73 @@ fn layout(library: Library) -> RwLockLayout {
     }
 }
 
-fn readers_and_writers_get_the_lock_in_order(library: Library) {
-    let context = TestContext::new();
-    let path = "/lock";
-    let (one, two) = (context.client(), context.client());
-    let lock = |client: &Client| RwLock::new(client, path).unwrap().layout(layout(library));
-    let peers = [context.peer(library), context.peer(library), context.peer(library)];
+#[test]
+fn readers_and_writers_get_the_lock_in_order() {
+    for_each(&Library::ALL, |library, context, one| {
+        let path = "/lock";
+        let two = context.client();
+        let lock = |client: &Client| RwLock::new(client, path).unwrap().layout(layout(library));
+        let peers = [context.peer(library), context.peer(library), context.peer(library)];
 
-    let first = acquire_by_peer_at(&peers[0], path, Read).acquired();
-    let second = acquire_by_client(&one, lock(&one), Read).acquired();
-    let mut their_write = acquire_by_peer_at(&peers[1], path, Write);
-    their_write.assert_waiting();
-    let mut our_read = acquire_by_client(&one, lock(&one), Read);
-    our_read.assert_waiting();
-    let mut their_read = acquire_by_peer_at(&peers[2], path, Read);
-    their_read.assert_waiting();
-    let mut our_write = acquire_by_client(&two, lock(&two), Write);
-    our_write.assert_waiting();
-    assert_eq!(block_on(lock(&one).contenders()).unwrap().len(), 6);
+        let first = acquire_by_peer_at(&peers[0], path, Read).acquired();
+        let second = acquire_by_client(&one, lock(&one), Read).acquired();
+        let mut their_write = acquire_by_peer_at(&peers[1], path, Write);
+        their_write.assert_waiting();
+        let mut our_read = acquire_by_client(&one, lock(&one), Read);
+        our_read.assert_waiting();
+        let mut their_read = acquire_by_peer_at(&peers[2], path, Read);
+        their_read.assert_waiting();
+        let mut our_write = acquire_by_client(&two, lock(&two), Write);
+        our_write.assert_waiting();
+        assert_eq!(block_on(lock(&one).contenders()).unwrap().len(), 6);
 
-    first.release();
-    their_write.assert_waiting();
-    second.release();
-    let writing = their_write.acquired();
-    our_read.assert_waiting();
-    their_read.assert_waiting();
-    writing.release();
-    // Both readers get the lock, and the writer behind them waits.
-    let (ours, theirs) = (our_read.acquired(), their_read.acquired());
-    our_write.assert_waiting();
-    ours.release();
-    our_write.assert_waiting();
-    theirs.release();
-    our_write.acquired().release();
+        first.release();
+        their_write.assert_waiting();
+        second.release();
+        let writing = their_write.acquired();
+        our_read.assert_waiting();
+        their_read.assert_waiting();
+        writing.release();
+        // Both readers get the lock, and the writer behind them waits.
+        let (ours, theirs) = (our_read.acquired(), their_read.acquired());
+        our_write.assert_waiting();
+        ours.release();
+        our_write.assert_waiting();
+        theirs.release();
+        our_write.acquired().release();
+    });
 }
 
 #[test]
-fn our_waiters_and_those_of_either_library_get_the_lock_in_order() {
-    readers_and_writers_get_the_lock_in_order(Library::Curator);
-    readers_and_writers_get_the_lock_in_order(Library::Kazoo);
-}
+fn our_downgraded_writer_admits_only_readers() {
+    for_each(&Library::ALL, |library, context, client| {
+        let lock = RwLock::new(&client, "/lock").unwrap().layout(layout(library));
+        let (reader, writer, late) = (context.peer(library), context.peer(library), context.peer(library));
+        let writing = block_on(lock.write()).unwrap();
+        let mut early = acquire_by_peer_at(&reader, "/lock", Read);
+        early.assert_waiting();
+        let mut next = acquire_by_peer_at(&writer, "/lock", Write);
+        next.assert_waiting();
 
-fn our_downgraded_writer_admits_only_readers(library: Library) {
-    let context = TestContext::new();
-    let client = context.client();
-    let lock = RwLock::new(&client, "/lock").unwrap().layout(layout(library));
-    let (reader, writer, late) = (context.peer(library), context.peer(library), context.peer(library));
-    let writing = block_on(lock.write()).unwrap();
-    let mut early = acquire_by_peer_at(&reader, "/lock", Read);
-    early.assert_waiting();
-    let mut next = acquire_by_peer_at(&writer, "/lock", Write);
-    next.assert_waiting();
-
-    let reading = block_on(writing.downgrade()).unwrap();
-    let early = early.acquired();
-    next.assert_waiting();
-    let mut behind = acquire_by_peer_at(&late, "/lock", Read);
-    behind.assert_waiting();
-    early.release();
-    next.assert_waiting();
-    block_on(reading.release()).unwrap();
-    let next = next.acquired();
-    behind.assert_waiting();
-    next.release();
-    behind.acquired().release();
-}
-
-#[test]
-fn our_downgraded_writer_admits_only_readers_of_either_library() {
-    our_downgraded_writer_admits_only_readers(Library::Curator);
-    our_downgraded_writer_admits_only_readers(Library::Kazoo);
+        let reading = block_on(writing.downgrade()).unwrap();
+        let early = early.acquired();
+        next.assert_waiting();
+        let mut behind = acquire_by_peer_at(&late, "/lock", Read);
+        behind.assert_waiting();
+        early.release();
+        next.assert_waiting();
+        block_on(reading.release()).unwrap();
+        let next = next.acquired();
+        behind.assert_waiting();
+        next.release();
+        behind.acquired().release();
+    });
 }
 
 /// Before Curator 5.5 the reader gets a number of its own, at the end of the queue (CURATOR-621).
 #[test]
 fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let curator = context.curator();
     curator.request("write acquire /lock");
     let lock = RwLock::new(&client, "/lock").unwrap();
@@ -196,36 +177,27 @@ fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
     second.acquired().release();
 }
 
-fn waiters_get_the_lock_when_a_session_ends(library: Library) {
-    let context = TestContext::new();
-    let client = context.client();
-    let (killable_peer, reader) = (context.killable_peer(library), context.peer(library));
-    let lock = |client: &Client| RwLock::new(client, "/lock").unwrap().layout(layout(library));
-    acquire_by_peer_at(&killable_peer, "/lock", Write).acquired();
-    let mut reading = acquire_by_client(&client, lock(&client), Read);
-    reading.assert_waiting();
-
-    killable_peer.kill();
-    let reading = reading.acquired();
-
-    // The session of our client ends in the middle of the queue, so that waiters behind it get the
-    // lock.
-    let proxied_client = context.proxied_client();
-    let mut writing = acquire_by_client(&proxied_client.client, lock(&proxied_client.client), Write);
-    writing.assert_waiting();
-    let mut waiting = acquire_by_peer_at(&reader, "/lock", Read);
-    waiting.assert_waiting();
-    proxied_client.cut_off();
-    waiting.acquired().release();
-    reading.release();
-}
-
 #[test]
-fn waiters_get_the_lock_when_a_session_of_curator_ends() {
-    waiters_get_the_lock_when_a_session_ends(Library::Curator);
-}
+fn waiters_get_the_lock_when_a_session_ends() {
+    for_each(&Library::ALL, |library, context, client| {
+        let (killable_peer, reader) = (context.killable_peer(library), context.peer(library));
+        let lock = |client: &Client| RwLock::new(client, "/lock").unwrap().layout(layout(library));
+        acquire_by_peer_at(&killable_peer, "/lock", Write).acquired();
+        let mut reading = acquire_by_client(&client, lock(&client), Read);
+        reading.assert_waiting();
 
-#[test]
-fn waiters_get_the_lock_when_a_session_of_kazoo_ends() {
-    waiters_get_the_lock_when_a_session_ends(Library::Kazoo);
+        killable_peer.kill();
+        let reading = reading.acquired();
+
+        // The session of our client ends in the middle of the queue, so that waiters behind it get the
+        // lock.
+        let proxied_client = context.proxied_client();
+        let mut writing = acquire_by_client(&proxied_client.client, lock(&proxied_client.client), Write);
+        writing.assert_waiting();
+        let mut waiting = acquire_by_peer_at(&reader, "/lock", Read);
+        waiting.assert_waiting();
+        proxied_client.cut_off();
+        waiting.acquired().release();
+        reading.release();
+    });
 }

@@ -1,15 +1,13 @@
 //! Semaphores: Curator's `InterProcessSemaphoreV2` and `InterProcessSemaphoreMutex`, kazoo's
 //! `Semaphore`.
 
-use std::fmt;
-
 use zk_blocking::{
     Client, Wait,
     recipes::{Lease, Maximum, Semaphore, SemaphoreError, SemaphoreLayout},
 };
 
 use crate::peers::support::{
-    context::TestContext,
+    context::{TestContext, connected, for_each},
     exclusion::{self, Acquisition, Contender, acquire_by_peer, assert_exclusion},
     languages::Library,
     peer::Peer,
@@ -22,12 +20,6 @@ enum Kind {
     Curator,
     CuratorsMutex,
     Kazoo,
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self:?}")
-    }
 }
 
 const KINDS: [Kind; 5] = [
@@ -87,103 +79,84 @@ fn layout(library: Library) -> SemaphoreLayout {
     }
 }
 
-fn leases_are_shared_in_the_order_of_arrival(library: Library) {
-    let context = TestContext::new();
-    let (one, two) = (context.client(), context.client());
-    let semaphore = |client: &Client| Semaphore::new(client, "/leases", 3).unwrap().layout(layout(library));
-    let peers = [context.peer(library), context.peer(library), context.peer(library)];
-    let first = acquire_by_peer_at(&peers[0], "/leases", 3).acquired();
-    let both = block_on(semaphore(&one).acquire_many(2)).unwrap();
-    assert_eq!(peers[1].request("semaphore try /leases 3"), "no");
-    assert!(block_on(semaphore(&one).try_acquire()).unwrap().is_none());
+#[test]
+fn leases_are_shared_in_the_order_of_arrival() {
+    for_each(&Library::ALL, |library, context, one| {
+        let two = context.client();
+        let semaphore = |client: &Client| Semaphore::new(client, "/leases", 3).unwrap().layout(layout(library));
+        let peers = [context.peer(library), context.peer(library), context.peer(library)];
+        let first = acquire_by_peer_at(&peers[0], "/leases", 3).acquired();
+        let both = block_on(semaphore(&one).acquire_many(2)).unwrap();
+        assert_eq!(peers[1].request("semaphore try /leases 3"), "no");
+        assert!(block_on(semaphore(&one).try_acquire()).unwrap().is_none());
 
-    let mut theirs = acquire_by_peer_at(&peers[1], "/leases", 3);
-    theirs.assert_waiting();
-    let mut ours = acquire_by_client(&two, semaphore(&two));
-    ours.assert_waiting();
-    let mut last = acquire_by_peer_at(&peers[2], "/leases", 3);
-    last.assert_waiting();
-    first.release();
-    let theirs = theirs.acquired();
-    ours.assert_waiting();
-    last.assert_waiting();
-    for lease in both {
-        lease.release().wait().unwrap();
-    }
-    let (ours, last) = (ours.acquired(), last.acquired());
-    assert_eq!(peers[0].request("semaphore try /leases 3"), "no");
-    for release in [theirs, ours, last] {
-        release.release();
-    }
-    assert!(block_on(semaphore(&one).leases()).unwrap().is_empty());
+        let mut theirs = acquire_by_peer_at(&peers[1], "/leases", 3);
+        theirs.assert_waiting();
+        let mut ours = acquire_by_client(&two, semaphore(&two));
+        ours.assert_waiting();
+        let mut last = acquire_by_peer_at(&peers[2], "/leases", 3);
+        last.assert_waiting();
+        first.release();
+        let theirs = theirs.acquired();
+        ours.assert_waiting();
+        last.assert_waiting();
+        for lease in both {
+            lease.release().wait().unwrap();
+        }
+        let (ours, last) = (ours.acquired(), last.acquired());
+        assert_eq!(peers[0].request("semaphore try /leases 3"), "no");
+        for release in [theirs, ours, last] {
+            release.release();
+        }
+        assert!(block_on(semaphore(&one).leases()).unwrap().is_empty());
+    });
 }
 
 #[test]
-fn leases_are_shared_with_either_library_in_the_order_of_arrival() {
-    leases_are_shared_in_the_order_of_arrival(Library::Curator);
-    leases_are_shared_in_the_order_of_arrival(Library::Kazoo);
-}
+fn leases_are_free_when_a_session_ends() {
+    for_each(&Library::ALL, |library, context, client| {
+        let semaphore = |client: &Client| Semaphore::new(client, "/leases", 1).unwrap().layout(layout(library));
+        let (killable_peer, second) = (context.killable_peer(library), context.killable_peer(library));
+        acquire_by_peer_at(&killable_peer, "/leases", 1).acquired();
+        // The second peer may have its lease already when it is killed too.
+        let mut middle = acquire_by_peer_at(&second, "/leases", 1);
+        middle.assert_waiting();
+        let mut waiting = acquire_by_client(&client, semaphore(&client));
+        waiting.assert_waiting();
+        second.kill();
+        killable_peer.kill();
+        waiting.acquired().release();
 
-fn leases_are_free_when_a_session_ends(library: Library) {
-    let context = TestContext::new();
-    let client = context.client();
-    let semaphore = |client: &Client| Semaphore::new(client, "/leases", 1).unwrap().layout(layout(library));
-    let (killable_peer, second) = (context.killable_peer(library), context.killable_peer(library));
-    acquire_by_peer_at(&killable_peer, "/leases", 1).acquired();
-    // The second peer may have its lease already when it is killed too.
-    let mut middle = acquire_by_peer_at(&second, "/leases", 1);
-    middle.assert_waiting();
-    let mut waiting = acquire_by_client(&client, semaphore(&client));
-    waiting.assert_waiting();
-    second.kill();
-    killable_peer.kill();
-    waiting.acquired().release();
-
-    let proxied_client = context.proxied_client();
-    let lease = block_on(semaphore(&proxied_client.client).acquire()).unwrap();
-    let mut waiting = acquire_by_peer_at(&context.peer(library), "/leases", 1);
-    waiting.assert_waiting();
-    proxied_client.cut_off();
-    waiting.acquired().release();
-    block_on(lease.lost());
+        let proxied_client = context.proxied_client();
+        let lease = block_on(semaphore(&proxied_client.client).acquire()).unwrap();
+        let mut waiting = acquire_by_peer_at(&context.peer(library), "/leases", 1);
+        waiting.assert_waiting();
+        proxied_client.cut_off();
+        waiting.acquired().release();
+        block_on(lease.lost());
+    });
 }
 
 #[test]
-fn leases_are_free_when_a_session_of_curator_ends() {
-    leases_are_free_when_a_session_ends(Library::Curator);
-}
-
-#[test]
-fn leases_are_free_when_a_session_of_kazoo_ends() {
-    leases_are_free_when_a_session_ends(Library::Kazoo);
-}
-
-fn our_cancelled_waiter_is_skipped(library: Library) {
-    let context = TestContext::new();
-    let client = context.client();
-    let semaphore = Semaphore::new(&client, "/leases", 1).unwrap().layout(layout(library));
-    let (first, last) = (context.peer(library), context.peer(library));
-    let held = acquire_by_peer_at(&first, "/leases", 1).acquired();
-    let mut middle = acquire_by_client(&client, semaphore);
-    middle.assert_waiting();
-    let mut waiting = acquire_by_peer_at(&last, "/leases", 1);
-    waiting.assert_waiting();
-    drop(middle);
-    waiting.assert_waiting();
-    held.release();
-    waiting.acquired().release();
-}
-
-#[test]
-fn our_cancelled_waiter_is_skipped_by_either_library() {
-    our_cancelled_waiter_is_skipped(Library::Curator);
-    our_cancelled_waiter_is_skipped(Library::Kazoo);
+fn our_cancelled_waiter_is_skipped() {
+    for_each(&Library::ALL, |library, context, client| {
+        let semaphore = Semaphore::new(&client, "/leases", 1).unwrap().layout(layout(library));
+        let (first, last) = (context.peer(library), context.peer(library));
+        let held = acquire_by_peer_at(&first, "/leases", 1).acquired();
+        let mut middle = acquire_by_client(&client, semaphore);
+        middle.assert_waiting();
+        let mut waiting = acquire_by_peer_at(&last, "/leases", 1);
+        waiting.assert_waiting();
+        drop(middle);
+        waiting.assert_waiting();
+        held.release();
+        waiting.acquired().release();
+    });
 }
 
 #[test]
 fn our_client_and_kazoo_refuse_another_maximum() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let kazoo = context.kazoo();
     let semaphore = |path, max| Semaphore::new(&client, path, max).unwrap().layout(SemaphoreLayout::Kazoo);
     kazoo.request("semaphore acquire /theirs 2");
@@ -194,15 +167,14 @@ fn our_client_and_kazoo_refuse_another_maximum() {
     // As a container, it could be deleted between kazoo's check and its create.
     client.create("/ours-__lock__", b"").wait().unwrap();
     let _own = block_on(semaphore("/ours", 3).acquire()).unwrap();
-    let refused = kazoo.start_request("semaphore try /ours 2").failure();
+    let refused = kazoo.start_request("semaphore try /ours 2").result().unwrap_err();
     assert!(refused.starts_with("ValueError: Inconsistent max leases: 3, expected: 2"), "{refused}");
     assert_eq!(context.kazoo().request("semaphore try /ours 3"), "yes");
 }
 
 #[test]
 fn a_shared_count_sets_the_number_of_leases() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (curator, teller) = (context.curator(), context.curator());
     teller.request("count start /count 1");
     acquire_by_peer_at(&curator, "/leases", 2).acquired();

@@ -7,7 +7,7 @@ use zk_blocking::{
     recipes::{Leased, TimeLease},
 };
 
-use crate::peers::support::{context::TestContext, languages::Library, polled_future::block_on};
+use crate::peers::support::{context::connected, languages::Library, polled_future::block_on};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -31,8 +31,7 @@ fn holder(lease: &TimeLease) -> Option<String> {
 
 #[test]
 fn one_side_does_not_obtain_a_lease_of_the_other() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let kazoo = context.kazoo();
     let ours = lease(&client, "ours");
     assert_eq!(holder(&ours), None);
@@ -50,8 +49,7 @@ fn one_side_does_not_obtain_a_lease_of_the_other() {
 
 #[test]
 fn a_lease_that_has_run_out_is_obtained_by_the_other_side() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (kazoo, killable_peer) = (context.kazoo(), context.killable_peer(Library::Kazoo));
     assert_eq!(killable_peer.request("lease obtain /lease victim 1800"), "yes");
     // The process is gone, but its lease has not expired.

@@ -9,7 +9,7 @@ use zk_blocking::{
 };
 
 use crate::peers::support::{
-    context::TestContext,
+    context::connected,
     languages::Library::{self, Curator, Kazoo},
     polled_future::block_on,
 };
@@ -28,8 +28,7 @@ where
 
 #[test]
 fn a_count_is_set_and_seen_by_all() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (curator, kazoo) = (context.curator(), context.kazoo());
     curator.request("count start /value 7");
     let ours = SharedValue::new(&client, "/value", Count).unwrap();
@@ -57,8 +56,7 @@ fn a_count_is_set_and_seen_by_all() {
 
 #[test]
 fn a_value_is_set_and_seen_by_all() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let curator = context.curator();
     let ours = SharedValue::new(&client, "/value", Utf8).unwrap();
     assert!(block_on(ours.set_if_missing(&"ours".into())).unwrap().applied().is_some());
@@ -70,8 +68,7 @@ fn a_value_is_set_and_seen_by_all() {
 
 #[test]
 fn our_client_follows_a_count_that_was_deleted_and_created_again() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let curator = context.curator();
     curator.request("count start /value 7");
     let ours = SharedValue::new(&client, "/value", Count).unwrap();
@@ -88,8 +85,7 @@ fn our_client_follows_a_count_that_was_deleted_and_created_again() {
 
 #[test]
 fn compressed_data_is_read_and_written_by_both() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let curator = context.curator();
     // Curator has a constant for empty data. The last text is larger than a node may be.
     for times in [0, 1, 200_000] {
@@ -109,8 +105,7 @@ fn number(client: &Client, layout: NumberLayout) -> AtomicNumber {
 
 /// Lets both libraries count, by turns and at the same time. `recipe` has a `get` and an `add`.
 fn our_client_and_peers_count_together(library: Library, recipe: &str, layout: NumberLayout) {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let (one, two) = (context.peer(library), context.peer(library));
     let number = number(&client, layout);
     let applied = |outcome: Outcome<_>| outcome.applied().expect("nothing was lost");
@@ -140,8 +135,7 @@ fn our_client_counts_together_with_each_counter_of_the_other_libraries() {
 
 #[test]
 fn a_number_is_set_only_if_it_has_the_expected_value() {
-    let context = TestContext::new();
-    let client = context.client();
+    let (context, client) = connected();
     let curator = context.curator();
     let number = number(&client, NumberLayout::CuratorLong);
     assert_eq!(curator.request(&format!("long set /number {}", i64::MIN)), i64::MIN.to_string());
@@ -151,20 +145,4 @@ fn a_number_is_set_only_if_it_has_the_expected_value() {
     assert_eq!(curator.request("long cas /number 5 6"), "no");
     assert_eq!(curator.request(&format!("long cas /number {} 6", i64::MAX)), "yes");
     assert_eq!(block_on(number.get()).unwrap(), 6);
-}
-
-#[test]
-fn curators_shared_count_sees_our_additions() {
-    let context = TestContext::new();
-    let client = context.client();
-    let (curator, kazoo) = (context.curator(), context.kazoo());
-    let number = number(&client, NumberLayout::CuratorInt);
-    curator.request("count start /number 7");
-    assert_eq!(block_on(number.get()).unwrap(), 7);
-    assert!(block_on(number.add(1)).unwrap().applied().is_some());
-    assert_eq!(curator.request("count hear /number 8"), "8");
-    assert_eq!(kazoo.request("curator-counter add /number 1"), "9");
-    assert_eq!(curator.request("count hear /number 9"), "9");
-    assert_eq!(curator.request("count try /number 10"), "yes");
-    assert_eq!(block_on(number.get()).unwrap(), 10);
 }

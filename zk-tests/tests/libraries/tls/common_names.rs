@@ -1,15 +1,10 @@
 //! Servers whose certificates have only a common name.
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-};
-
 use zk_proto::tls::Tls;
 use zk_testing::{Authority, ensemble};
 
 use crate::tls::{
-    data::{PASSWORD, assert_fails, connect, path, read, store, trusting_root},
+    data::{PASSWORD, assert_fails, assert_served, connect, path, read, store, trusting_root},
     world::{ServerProtocol, showing, showing_pem},
 };
 
@@ -103,15 +98,7 @@ fn a_real_server_and_the_client_use_the_same_stores_of_plain_keytool() {
         .property("ssl.trustStore.password", PASSWORD)
         .start()
         .unwrap();
-    let tls =
-        Tls::builder().roots_store(store(roots)).identity_store(store(identity)).accept_common_name().build().unwrap();
-    let connection = tls.connection(&"zk1:2281".parse().unwrap()).unwrap();
-    let mut stream =
-        rustls::StreamOwned::new(connection, TcpStream::connect(server.secure_address().unwrap()).unwrap());
+    let options = Tls::builder().roots_store(store(roots)).identity_store(store(identity)).accept_common_name();
 
-    stream.write_all(b"srvr").unwrap();
-
-    let mut answer = [0; 17];
-    stream.read_exact(&mut answer).unwrap();
-    assert_eq!(&answer, b"Zookeeper version");
+    assert_served(&server, "zk1", &options);
 }

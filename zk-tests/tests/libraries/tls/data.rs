@@ -2,11 +2,14 @@
 
 use std::{
     fs,
+    io::{Read, Write},
+    net::TcpStream,
     path::{Path, PathBuf},
     process,
     sync::LazyLock,
 };
 
+use rustls::StreamOwned;
 use zk_proto::tls::{KeyStore, Tls, TlsBuilder};
 
 use self::stores::FILES;
@@ -88,4 +91,13 @@ impl Drop for TempFile {
 #[track_caller]
 pub(crate) fn assert_fails(result: Result<(), String>, expected: &str) {
     assert!(result.as_ref().is_err_and(|message| message.contains(expected)), "{result:?} lacks {expected:?}");
+}
+
+/// Asserts that a real server answers through TLS.
+pub(crate) fn assert_served(server: &zk_testing::ensemble::Server, host: &str, options: &TlsBuilder) {
+    let connection = options.clone().build().unwrap().connection(&host.parse().unwrap()).unwrap();
+    let mut stream = StreamOwned::new(connection, TcpStream::connect(server.secure_address().unwrap()).unwrap());
+    let mut answer = [0; 17];
+    let outcome = stream.write_all(b"srvr").and_then(|()| stream.read_exact(&mut answer));
+    assert_eq!(&answer, b"Zookeeper version", "{host}, {options:?}: {outcome:?}");
 }

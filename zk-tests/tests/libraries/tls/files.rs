@@ -171,21 +171,13 @@ mod limits {
     }
 
     #[test]
-    fn a_pipe_without_a_writer_times_out() {
+    fn a_silent_pipe_times_out_and_an_empty_one_is_no_empty_password_or_file() {
         for (number, (option, ..)) in every_file_option().enumerate() {
-            let pipe = TempFile::new(&format!("silent-{number}"), "");
+            let [silent, pipe] = ["silent", "empty"].map(|name| TempFile::new(&format!("{name}-{number}"), ""));
+            replace_by_pipe(&silent);
             replace_by_pipe(&pipe);
 
-            assert_fails(build(option(&pipe.0).pipe_timeout(Duration::from_millis(1))), "did not end within 1ms");
-        }
-    }
-
-    #[test]
-    fn an_empty_pipe_is_no_empty_password_or_file() {
-        for (number, (option, ..)) in every_file_option().enumerate() {
-            let pipe = TempFile::new(&format!("empty-{number}"), "");
-            replace_by_pipe(&pipe);
-
+            assert_fails(build(option(&silent.0).pipe_timeout(Duration::from_millis(1))), "did not end within 1ms");
             thread::scope(|scope| {
                 scope.spawn(|| pipe.write(""));
                 assert_fails(build(option(&pipe.0).pipe_timeout(Duration::from_secs(600))), "the pipe is empty");

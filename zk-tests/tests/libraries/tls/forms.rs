@@ -143,14 +143,6 @@ fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
     assert_eq!(connect("zk2", trusting(&server).dangerous_without_name_check(), showing(&server, None)), Ok(()));
 }
 
-#[test]
-fn the_error_names_a_certificate_without_a_subject_alternative_name() {
-    let authority = Authority::new("an authority");
-    let server = showing(&authority.issue_by_common_name("zk1"), None);
-
-    assert_fails(connect("zk1", Tls::builder().roots(authority.pem()), server), "it has no subject alternative name");
-}
-
 /// Builds a configuration from a text.
 type Way<'a> = &'a dyn Fn(&[u8]) -> TlsBuilder;
 

@@ -1,13 +1,9 @@
 //! Certificates, stores and revocation lists as the authorities of Java services issue them.
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use rustls::{
-    ServerConfig, StreamOwned,
+    ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::Acceptor,
     sign::{CertifiedKey, SingleCertAndKey},
@@ -16,7 +12,7 @@ use zk_proto::tls::{Tls, TlsBuilder};
 use zk_testing::{Authority, ensemble};
 
 use crate::tls::{
-    data::{PASSWORD, assert_fails, connect, path, read, store},
+    data::{PASSWORD, assert_fails, assert_served, connect, path, read, store},
     world::{ServerProtocol, World, provider, showing, showing_pem},
 };
 
@@ -174,10 +170,6 @@ fn a_real_server_accepts_what_the_java_client_connects_with() {
         ("stack_zk1", rekeyed(trusting())),
         ("zk1", with_version_1()),
     ] {
-        let connection = options.clone().build().unwrap().connection(&host.parse().unwrap()).unwrap();
-        let mut stream = StreamOwned::new(connection, TcpStream::connect(server.secure_address().unwrap()).unwrap());
-        let mut answer = [0; 17];
-        let outcome = stream.write_all(b"srvr").and_then(|()| stream.read_exact(&mut answer));
-        assert_eq!(&answer, b"Zookeeper version", "{host}, {options:?}: {outcome:?}");
+        assert_served(&server, host, &options);
     }
 }

@@ -4,19 +4,7 @@ use allocation_counter::measure;
 use bytes::Bytes;
 use zk_proto::{Machine, session::RequestError};
 
-use crate::tls::{
-    certified, trusting,
-    world::{World, showing},
-};
-
-/// Returns a connected world.
-fn connected() -> World {
-    let (authority, identity) = certified(["zk1", "zk2"]);
-    let mut world = World::new("zk1:2281", Some(trusting(&authority)), showing(&identity, None));
-    world.run();
-    assert!(world.is_connected, "{:?}", world.failure);
-    world
-}
+use crate::tls::{connected, world::World};
 
 fn large() -> Bytes {
     (0..300_000_u32).flat_map(|number| number.to_le_bytes()).take(900_000).collect()

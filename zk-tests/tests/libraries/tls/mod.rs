@@ -34,6 +34,15 @@ fn trusting(authority: &Authority) -> Tls {
     Tls::builder().roots(authority.pem()).build().unwrap()
 }
 
+/// Returns a connected world.
+fn connected() -> World {
+    let (authority, identity) = certified(["zk1", "zk2"]);
+    let mut world = World::new("zk1:2281", Some(trusting(&authority)), showing(&identity, None));
+    world.run();
+    assert!(world.is_connected, "{:?}", world.failure);
+    world
+}
+
 /// Connects to a server, and returns why that fails.
 fn failure(tls: Tls, protocol: ServerProtocol) -> String {
     World::new("zk1:2281", Some(tls), protocol).run_to_failure()
@@ -75,6 +84,7 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
     for (tls, identity, expected) in [
         (trusting(&other), &identity, "UnknownIssuer"),
         (trusting(&authority), &named_otherwise, "not valid for name"),
+        (trusting(&authority), &authority.issue_by_common_name("zk1"), "it has no subject alternative name"),
         (trusting(&authority), &expired, "expired"),
         (revoking(), &identity, "Revoked"),
     ] {
@@ -87,15 +97,6 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
         assert!(alert.contains("alert"), "{alert}");
     }
     assert!(revoking().server_name("zk1").is_ok());
-}
-
-#[test]
-fn revoked_certificates_of_other_servers_change_nothing() {
-    let (authority, identity) = certified(["zk1", "zk2"]);
-    let list = authority.revoke([&authority.issue(["zk1"])]);
-    let options = Tls::builder().roots(authority.pem()).revocations(list);
-
-    assert_eq!(connect("zk1", options, showing(&identity, None)), Ok(()));
 }
 
 #[test]
@@ -121,21 +122,6 @@ fn another_server_name_can_be_expected() {
     assert_eq!(connect_with("10.1.2.3", &tls, showing(&identity, None)), Ok(()));
     let error = trusting(&authority).server_name("no name").unwrap_err();
     assert!(error.to_string().contains("\"no name\""), "{error}");
-}
-
-#[test]
-fn the_client_certificate_is_sent_when_the_server_requests_it() {
-    let (authority, identity) = certified(["zk1", "zk2"]);
-    let client = authority.issue(["a client"]);
-    let tls = Tls::builder().roots(authority.pem()).identity(&client.certificates, &client.key).build().unwrap();
-
-    let mut world = World::new("zk1:2281", Some(tls), showing(&identity, Some(&authority)));
-    world.submit_read(1);
-    world.run();
-    assert!(world.is_connected && world.read.len() == 1, "{:?}", world.failure);
-
-    let failure = failure(trusting(&authority), showing(&identity, Some(&authority)));
-    assert!(failure.contains("CertificateRequired"), "{failure}");
 }
 
 #[test]
@@ -183,9 +169,7 @@ fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
 
 #[test]
 fn tampered_data_loses_the_link() {
-    let (authority, identity) = certified(["zk1", "zk2"]);
-    let mut world = World::new("zk1:2281", Some(trusting(&authority)), showing(&identity, None));
-    world.run();
+    let mut world = connected();
 
     world.submit_and_tamper(1, |bytes| {
         let last = bytes.len() - 1;
@@ -199,10 +183,8 @@ fn tampered_data_loses_the_link() {
 
 #[test]
 fn the_server_can_change_the_keys_at_any_time() {
-    let (authority, identity) = certified(["zk1", "zk2"]);
-    let mut world = World::new("zk1:2281", Some(trusting(&authority)), showing(&identity, None));
+    let mut world = connected();
     world.piece = 3;
-    world.run();
     for number in 0..5 {
         world.change_keys();
         world.submit_read(number);
@@ -231,8 +213,7 @@ fn connections_without_tls_need_the_scheme_tcp_or_no_configuration() {
 
 #[test]
 fn an_idle_link_keeps_no_buffers() {
-    let (authority, identity) = certified(["zk1", "zk2"]);
-    let mut world = World::new("zk1:2281", Some(trusting(&authority)), showing(&identity, None));
+    let mut world = connected();
     (0..500).for_each(|number| world.submit_read(number));
     world.run();
 

@@ -52,6 +52,7 @@ fn the_client_presents_the_key_of_a_store_with_its_chain() {
         assert_eq!(present(store(name)), Ok(()), "{name}");
     }
     assert_fails(connect("zk1", trusting_root(), demanding_server()), "requires a client certificate");
+    assert_fails(connect("zk1", trusting_root(), demanding_server()), "CertificateRequired");
 }
 
 #[test]

@@ -3,16 +3,42 @@
 
 use std::{
     cell::RefCell,
+    fmt::Debug,
+    thread,
     time::{Duration, Instant},
 };
 
 use zk_blocking::Client;
 use zk_testing::ensemble::{Proxy, shared};
 
-use super::{languages::Library, peer::Peer, polled_future::block_on, process::TIMEOUT};
+use super::{
+    languages::Library,
+    peer::{Peer, TIMEOUT},
+    polled_future::block_on,
+};
 
 /// The session timeout of our clients whose sessions must expire.
 const SHORT_SESSION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Returns a new context, and our client in it.
+pub(crate) fn connected() -> (TestContext, Client) {
+    let context = TestContext::new();
+    let client = context.client();
+    (context, client)
+}
+
+/// Runs the cases of a test side by side, each in a thread of its name and in its own context.
+pub(crate) fn for_each<C: Copy + Debug + Send>(cases: &[C], test: fn(C, TestContext, Client)) {
+    thread::scope(|scope| {
+        for &case in cases {
+            let run = move || {
+                let (context, client) = connected();
+                test(case, context, client);
+            };
+            thread::Builder::new().name(format!("{case:?}")).spawn_scoped(scope, run).unwrap();
+        }
+    });
+}
 
 /// A chroot on the shared server that belongs to one test. When it is dropped, it closes the
 /// sessions of the test's peers.

@@ -1,7 +1,7 @@
 //! Checks which contenders wait for which, when several libraries compete for a lock or a lease.
 
 use std::{
-    fmt::{self, Debug, Display},
+    fmt::{self, Debug},
     future::Future,
 };
 
@@ -93,7 +93,7 @@ impl Acquisition {
 /// Lets one contender of each kind hold a lock while a second one requests it, and asserts that the
 /// second one waits exactly if `waits_for(challenger, holder)` returns true.
 #[track_caller]
-pub(crate) fn assert_exclusion<K: Copy + Display>(
+pub(crate) fn assert_exclusion<K: Copy + Debug>(
     kinds: &[K],
     contender: impl Fn(&TestContext, K) -> Contender,
     waits_for: impl Fn(K, K) -> bool,
@@ -109,7 +109,7 @@ pub(crate) fn assert_exclusion<K: Copy + Display>(
             let mut wanting = wants(&path);
             let is_waiting = wanting.is_waiting();
             if is_waiting != waits_for(*challenger, *holder) {
-                wrong.push(format!("{challenger} {} for {holder}", if is_waiting { "waits" } else { "does not wait" }));
+                wrong.push(format!("{challenger:?} waits for {holder:?}: {is_waiting}"));
             }
             held.release();
             wanting.acquired().release();

@@ -6,10 +6,11 @@ use std::{
     hash::{Hash, Hasher},
     path::{Path, PathBuf},
     process::{Command, id},
-    sync::OnceLock,
+    sync::{Arc, OnceLock},
 };
 
-use super::process::Process;
+use super::peer::Process;
+use crate::foreign::script::{python, require};
 
 /// Files of Debian's and Ubuntu's packages. Their manifests name most of the class path.
 const JARS: [&str; 3] = [
@@ -36,36 +37,24 @@ pub(crate) enum Library {
 }
 
 impl Library {
+    pub(crate) const ALL: [Self; 2] = [Self::Curator, Self::Kazoo];
+
     /// Starts a process that uses this library.
-    pub(crate) fn start(self) -> Process {
+    pub(crate) fn start(self) -> Arc<Process> {
         match self {
             Self::Curator => {
-                let mut command = Command::new("java");
-                command.args(FLAGS).arg("-cp").arg(format!("{}:{}", curator_classes().display(), class_path()));
-                Process::start("Curator", {
-                    command.arg("Peer");
-                    command
-                })
+                let class_path = format!("{}:{}", curator_classes().display(), class_path());
+                Process::start(Command::new("java").args(FLAGS).args(["-cp", &class_path, "Peer"]))
             }
-            Self::Kazoo => {
-                let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/foreign/bin/python");
-                require(&python);
-                let mut command = Command::new(python);
-                // Python writes no compiled copies next to the sources.
-                command.args(["-B", "-u", "-X", "utf8"]).arg(scripts("kazoo").join("peer.py"));
-                Process::start("kazoo", command)
-            }
+            // Python writes no compiled copies next to the sources.
+            Self::Kazoo => Process::start(python().args(["-B", "-u", "-X", "utf8"]).arg(scripts("kazoo/peer.py"))),
         }
     }
 
     /// Returns the process that all tests share. The first call starts it.
-    pub(crate) fn shared(self) -> &'static Process {
-        static CURATOR: OnceLock<Process> = OnceLock::new();
-        static KAZOO: OnceLock<Process> = OnceLock::new();
-        match self {
-            Self::Curator => CURATOR.get_or_init(|| self.start()),
-            Self::Kazoo => KAZOO.get_or_init(|| self.start()),
-        }
+    pub(crate) fn shared(self) -> &'static Arc<Process> {
+        static SHARED: [OnceLock<Arc<Process>>; 2] = [const { OnceLock::new() }; 2];
+        SHARED[self as usize].get_or_init(|| self.start())
     }
 }
 
@@ -111,9 +100,4 @@ fn compile(sources: &[PathBuf], classes: &Path) {
         Err(_) if classes.exists() => fs::remove_dir_all(&own).expect("it is ours"),
         Err(error) => panic!("{} cannot be made: {error}", classes.display()),
     }
-}
-
-/// Panics if a file is missing that `.ci/install foreign` installs.
-fn require(path: &Path) {
-    assert!(path.exists(), "there is no {}: run .ci/install foreign", path.display());
 }

@@ -1,40 +1,92 @@
-//! A session of another library.
+//! A session of another library, and the process that it runs in.
 
 use std::{
-    ops::Deref,
+    collections::HashMap,
+    io::{BufRead, BufReader, Write},
+    process::{Child, Command, Stdio},
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
+        mpsc::{self, Receiver, Sender},
     },
+    thread,
+    time::Duration,
 };
 
-use super::{languages::Library, process::Process};
+use super::languages::Library;
 
-static PEERS: AtomicUsize = AtomicUsize::new(0);
+/// How long a test waits for an event. Longer than any event takes.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The number of error lines that a failure quotes.
+const QUOTED_LINES: usize = 60;
+
+/// The next number of a peer or a request.
+static NEXT: AtomicUsize = AtomicUsize::new(1);
+
+/// A process that answers requests, each on a line that begins with its number. It does not outlive
+/// the test process: it ends with its input.
+pub(crate) struct Process {
+    child: Mutex<Child>,
+    /// Where the answers go, by the numbers of their requests.
+    waiting: Arc<Mutex<HashMap<String, Sender<String>>>>,
+    error_lines: Arc<Mutex<Vec<String>>>,
+}
+
+impl Process {
+    pub(crate) fn start(command: &mut Command) -> Arc<Self> {
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = child.unwrap_or_else(|error| panic!("{command:?}: {error}; run .ci/install foreign"));
+        let answers = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let errors = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
+        let process = Self { child: Mutex::new(child), waiting: Arc::default(), error_lines: Arc::default() };
+        let (waiting, error_lines) = (process.waiting.clone(), process.error_lines.clone());
+        let reading = thread::spawn(move || errors.for_each(|line| error_lines.lock().unwrap().push(line)));
+        thread::spawn(move || {
+            for line in answers {
+                let (number, answer) = line.split_once(' ').unwrap_or_default();
+                match waiting.lock().unwrap().remove(number) {
+                    Some(sender) => _ = sender.send(answer.to_owned()),
+                    None => eprintln!("not an answer: {line}"),
+                }
+            }
+            // Requests to a process that has ended fail, and quote its last errors.
+            _ = reading.join();
+            waiting.lock().unwrap().clear();
+        });
+        Arc::new(process)
+    }
+
+    fn send(self: &Arc<Self>, request: String) -> PeerRequest {
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let (sender, answer) = mpsc::channel();
+        self.waiting.lock().unwrap().insert(number.to_string(), sender);
+        if let Some(input) = &mut self.child.lock().unwrap().stdin {
+            // The caller notices a failure by the missing answer.
+            _ = writeln!(input, "{number} {request}");
+        }
+        PeerRequest { process: self.clone(), number, request, answer }
+    }
+
+    fn kill(&self) {
+        let mut child = self.child.lock().unwrap();
+        // The process may have ended already.
+        _ = child.kill();
+        _ = child.wait();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
 
 /// A client of another library, with a session of its own. It handles one request at a time.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Peer {
-    worker: String,
-    process: PeerProcess,
-}
-
-/// The process that a peer runs in.
-#[derive(Clone, Debug)]
-enum PeerProcess {
-    Shared(&'static Process),
-    Own(Arc<Process>),
-}
-
-impl Deref for PeerProcess {
-    type Target = Process;
-
-    fn deref(&self) -> &Process {
-        match self {
-            Self::Shared(process) => process,
-            Self::Own(process) => process,
-        }
-    }
+    worker: usize,
+    process: Arc<Process>,
 }
 
 /// Session timeouts: of peers that keep their session, and of those that lose it.
@@ -45,18 +97,18 @@ impl Peer {
     /// Opens a session in the process that all tests share.
     #[track_caller]
     pub(crate) fn open(library: Library, servers: &str) -> Self {
-        Self::open_with_timeout(PeerProcess::Shared(library.shared()), servers, LONG_MS)
+        Self::open_with_timeout(library.shared().clone(), servers, LONG_MS)
     }
 
     /// Opens a session with a short timeout, in a process that may be killed.
     #[track_caller]
     pub(crate) fn open_in_own_process(library: Library, servers: &str) -> Self {
-        Self::open_with_timeout(PeerProcess::Own(Arc::new(library.start())), servers, SHORT_MS)
+        Self::open_with_timeout(library.start(), servers, SHORT_MS)
     }
 
     #[track_caller]
-    fn open_with_timeout(process: PeerProcess, servers: &str, timeout_ms: u32) -> Self {
-        let peer = Self { worker: format!("w{}", PEERS.fetch_add(1, Ordering::Relaxed)), process };
+    fn open_with_timeout(process: Arc<Process>, servers: &str, timeout_ms: u32) -> Self {
+        let peer = Self { worker: NEXT.fetch_add(1, Ordering::Relaxed), process };
         peer.request(&format!("session open {servers} {timeout_ms}"));
         peer
     }
@@ -69,58 +121,54 @@ impl Peer {
 
     /// Sends a request that may take long.
     pub(crate) fn start_request(&self, request: &str) -> PeerRequest {
-        let number = self.process.send(&format!("{} {request}", self.worker));
-        PeerRequest { process: self.process.clone(), number, request: request.to_owned() }
+        self.process.send(format!("w{} {request}", self.worker))
     }
 
     /// Kills the process, with all peers in it. The server notices when their sessions expire.
     pub(crate) fn kill(self) {
-        match &self.process {
-            PeerProcess::Own(process) => process.kill(),
-            PeerProcess::Shared(_) => panic!("other peers run in that process"),
-        }
+        self.process.kill();
     }
 }
 
 /// A request that a peer was sent.
-#[derive(Debug)]
 #[must_use]
 pub(crate) struct PeerRequest {
-    process: PeerProcess,
-    number: u64,
+    process: Arc<Process>,
+    number: usize,
     request: String,
+    answer: Receiver<String>,
 }
 
 impl PeerRequest {
     /// Waits until the peer has answered, or waits for an event. Returns whether it waits.
     #[track_caller]
     pub(crate) fn is_waiting(&self) -> bool {
-        let number = self.process.send(&format!("? {}", self.number));
-        let state = self.process.answer(number, &format!("? {}", self.request));
-        state == "waiting"
+        self.process.send(format!("? {}", self.number)).answer() == "waiting"
     }
 
     /// Waits until the peer waits for an event. Panics if it answers instead.
     #[track_caller]
     pub(crate) fn assert_waiting(&self) {
-        if !self.is_waiting() {
-            let answer = self.process.result(self.number, &self.request);
-            panic!("`{}` does not wait: {answer:?}", self.request);
-        }
+        assert!(self.is_waiting(), "`{}` does not wait: {:?}", self.request, self.result());
     }
 
     /// Waits for the answer.
     #[track_caller]
     pub(crate) fn answer(self) -> String {
-        self.process.answer(self.number, &self.request)
+        let why = match self.result() {
+            Ok(words) => return words,
+            Err(why) => why,
+        };
+        let lines = self.process.error_lines.lock().unwrap().clone();
+        panic!("`{}` fails: {why}\n{}", self.request, lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n"))
     }
 
-    /// Waits for the answer that the request failed, and returns the reason.
-    #[track_caller]
-    pub(crate) fn failure(self) -> String {
-        match self.process.result(self.number, &self.request) {
-            Ok(words) => panic!("`{}` succeeds: {words}", self.request),
-            Err(why) => why,
+    /// Waits for the answer, or for the reason why the request has failed.
+    pub(crate) fn result(&self) -> Result<String, String> {
+        let answer = self.answer.recv_timeout(TIMEOUT).map_err(|error| format!("no answer: {error}"))?;
+        match answer.split_once(' ').unwrap_or((&answer, "")) {
+            ("ok", words) => Ok(words.to_owned()),
+            (_, why) => Err(why.to_owned()),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::{
 
 use zk_blocking::{Client, Wait};
 
-use super::process::TIMEOUT;
+use super::peer::TIMEOUT;
 
 /// More requests than any recipe makes one after another before it waits.
 const MAX_REQUESTS: usize = 12;
