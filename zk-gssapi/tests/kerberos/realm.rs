@@ -33,14 +33,10 @@ pub(crate) const SHORTLY: Duration = Duration::from_secs(4);
 /// The source of a scenario's tickets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tickets {
-    /// A separate ticket cache, which the scenario fills.
+    /// A separate ticket cache, which is empty until the scenario fills it.
     Cache,
     /// A keytab with all users, and an empty cache.
     Keytab,
-    /// Neither.
-    None,
-    /// A ticket cache that is filled before the scenario begins, and no key server.
-    CacheWithoutServer,
     /// The files that the scenario names. No variable names any, and the scenario has its own
     /// `krb5.conf`, which puts the defaults into its directory.
     Named,
@@ -174,18 +170,6 @@ pub(crate) fn run(adapter: &str, scenario: &str, tickets: Tickets) {
             format!("[libdefaults]\n default_ccache_name = {cache}\n default_client_keytab_name = {keytab}\n");
         fs::write(&configuration, defaults + &fs::read_to_string(&configuration).unwrap()).unwrap();
         command.env_remove("KRB5CCNAME").env_remove("KRB5_CLIENT_KTNAME");
-    }
-    let closed = (tickets == Tickets::CacheWithoutServer).then(ClosedPort::new);
-    if let Some(closed) = &closed {
-        let status = Command::new("kinit")
-            .args(["-k", "-t"])
-            .arg(keytab)
-            .arg(USERS[0])
-            .envs(kdc.environment())
-            .env("KRB5CCNAME", format!("FILE:{}", cache.display()))
-            .status();
-        assert!(status.unwrap().success());
-        closed.replace_key_server(&configuration);
     }
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

@@ -14,7 +14,7 @@ use zk_testing::ensemble::Proxy;
 
 use crate::{
     Adapter,
-    realm::{Realm, SHORTLY},
+    realm::{ClosedPort, Realm, SHORTLY},
 };
 pub(crate) use crate::{lifetimes::*, named::*};
 
@@ -148,6 +148,9 @@ pub(crate) async fn a_server_with_another_key_is_not_taken_for_the_one_asked_for
 }
 
 pub(crate) async fn without_a_key_server_the_client_goes_on_trying(adapter: impl Adapter, realm: &Realm) {
+    realm.kinit("bob");
+    let closed = ClosedPort::new();
+    closed.replace_key_server(&realm.directory.join("krb5.conf"));
     let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter);
     let builder = builder.sasl(Arc::new(Gssapi::new())).connect_timeout(Duration::from_secs(3));
 
