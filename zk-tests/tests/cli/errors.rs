@@ -89,6 +89,9 @@ fn no_server_is_6_and_each_one_is_named_with_its_cause() {
     let said =
         ["no session within 300ms", &first.to_string(), &second.to_string(), "; cause: no server accepted connections"];
     zk.run("--timeout 300ms get /a").fails(6, &said);
+
+    let mut running = Zk::on(format!("{first},{second}/app")).start("get /a");
+    assert_eq!(running.note(), format!("zk: no session yet; trying {first}, {second} for 10s"));
 }
 
 #[test]
@@ -122,17 +125,6 @@ fn a_read_is_not_said_to_be_carried_out_perhaps() {
         assert_eq!(outcome.code, Some(6), "{outcome}");
         assert!(outcome.stderr.contains("no reply in time (server"), "{outcome}");
     }
-}
-
-#[test]
-fn connection_attempts_are_reported_before_they_fail() {
-    let ports = [ClosedPort::new(), ClosedPort::new()];
-    let [first, second] = ports.each_ref().map(|port| port.address);
-    let zk = Zk::on(format!("{first},{second}/app"));
-
-    let mut running = zk.start("get /a");
-
-    assert_eq!(running.note(), format!("zk: no session yet; trying {first}, {second} for 10s"));
 }
 
 #[test]

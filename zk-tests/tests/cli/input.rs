@@ -79,19 +79,6 @@ fn a_field_that_import_does_not_know_is_refused_before_anything_is_written() {
 }
 
 #[test]
-fn quotes_and_comments_in_a_multi_are_those_of_a_shell() {
-    let (server, zk) = in_memory();
-
-    zk.run_with("multi", "create /a 'say \"hi\"' # and more\ncreate /b # nothing\ncreate /c \"#1\"\n").ok();
-
-    let data = |path: &str| server.get(path).unwrap().0.unwrap();
-    assert_eq!((data("/a"), data("/b"), data("/c")), ("say \"hi\"".into(), "".into(), "#1".into()));
-    for line in ["set /a {\"a\":1}", "set /a it's", "set /a 'open"] {
-        zk.run_with("multi", line).fails(2, &["line 1: ", "quote"]);
-    }
-}
-
-#[test]
 fn a_node_is_not_emptied_by_a_command_that_has_failed() {
     let (_server, zk) = in_memory();
     zk.ok("create /a keep");

@@ -41,13 +41,8 @@ impl Zk {
 
     /// Returns the program without variables of this process's environment that it would read.
     pub(crate) fn command<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Command {
-        let mut command = Command::new(crate::program());
-        command
-            .env("ZK_SERVERS", &self.servers)
-            .env_remove("ZK_AUTH")
-            .env_remove("ZK_SASL")
-            .args(arguments)
-            .stdin(Stdio::null());
+        let mut command = self.shell(crate::program());
+        command.args(arguments);
         command
     }
 

@@ -1,21 +1,17 @@
 //! Runs the script of everyday jobs.
 
-use std::{env, path::Path, process::Command};
-
 use zk_testing::TestServer;
 
 use crate::support::{Outcome, on_each_server};
 
 #[test]
 fn everyday_jobs_are_done_as_the_script_says() {
-    let program = Path::new(crate::program());
-    let path = format!("{}:{}", program.parent().unwrap().display(), env::var("PATH").unwrap());
     on_each_server("tour", |zk| {
         let other = TestServer::start().unwrap();
-        let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/tour.sh"));
-        script.env("PATH", &path).env("ZK_SERVERS", zk.servers()).env("OTHER", other.connect_string());
+        let mut script = zk.shell(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/tour.sh"));
+        script.env("OTHER", other.connect_string());
         script.env("FILES", concat!(env!("CARGO_MANIFEST_DIR"), "/../zk-proto/tests/data/storage/3.4.13"));
-        script.env_remove("ZK_AUTH").env_remove("VISUAL");
+        script.env_remove("VISUAL");
 
         let outcome = Outcome::of(script.output().unwrap());
 

@@ -55,30 +55,20 @@ fn events_in_json_name_their_transaction() {
 }
 
 #[test]
-fn a_lost_link_is_a_resync() {
+fn a_watch_reports_a_lost_link_and_an_expired_session_and_goes_on() {
     let (server, zk) = in_memory();
     let mut watch = zk.start("watch /a");
     watch.note();
 
     server.cut_connections();
-
     assert_eq!(watch.line(), "Resync /a");
     zk.ok("create /a");
     assert_eq!(watch.line(), "NodeCreated /a");
-}
-
-#[test]
-fn an_expired_session_is_reported_and_the_next_one_watches_on() {
-    let (server, zk) = in_memory();
-    let mut watch = zk.start("watch /a");
-    watch.note();
 
     server.expire_sessions();
-
     assert_eq!(watch.note(), "zk: watching /a");
-    zk.ok("create /a");
-    let lines = [watch.line(), watch.line()];
-    assert_eq!(lines, ["SessionExpired /a", "NodeCreated /a"]);
+    zk.ok("rm /a");
+    assert_eq!([watch.line(), watch.line()], ["SessionExpired /a", "NodeDeleted /a"]);
 }
 
 #[test]

@@ -89,15 +89,8 @@ fn an_expired_session_is_6() {
 
     server.expire_sessions();
 
-    let (mut code, mut notes) = (None, String::new());
-    while code.is_none() {
-        let note = holder.note();
-        if note.is_empty() {
-            code = holder.child.wait().unwrap().code();
-        }
-        notes.push_str(&note);
-    }
-    assert_eq!(code, Some(6));
+    let (status, notes) = holder.end();
+    assert_eq!(status.code(), Some(6));
     assert!(notes.contains("/a: the session has ended (expired), and the node is gone (session lost: "), "{notes}");
 }
 

@@ -81,21 +81,6 @@ fn a_tree_is_not_mirrored_into_itself() {
 }
 
 #[test]
-fn unreadable_nodes_are_not_deleted_in_the_copy() {
-    on_each_server("mirror-closed", |zk| {
-        create_nodes(zk);
-        mirror(zk, "/a /b");
-        zk.ok("acl set /a/new digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
-
-        let outcome = zk.run("mirror /a /b");
-
-        assert_eq!(outcome.code, Some(5), "{outcome}");
-        assert!(outcome.stderr.contains("/a/new: permission missing"), "{outcome}");
-        assert_eq!(zk.ok("get /b/new/below"), "3");
-    });
-}
-
-#[test]
 fn ephemeral_nodes_are_neither_copied_nor_deleted() {
     on_each_server("mirror-ephemeral", |zk| {
         for line in ["create /a", "create /a/members", "create /b", "create /b/members"] {

@@ -6,7 +6,7 @@ mod directories;
 mod doctor;
 mod editing;
 mod events;
-mod foreign_exports;
+pub(crate) mod foreign_exports;
 mod holding;
 mod many_acls;
 mod mirroring;

@@ -80,16 +80,21 @@ fn without_the_lock_the_command_is_not_run_and_zk_exits_with_124() {
 }
 
 #[test]
-fn a_command_is_ended_when_the_lock_is_lost() {
+fn a_command_is_ended_when_its_node_is_deleted() {
     on_each_server("lock-lost", |zk| {
-        let mut running = start(zk, "lock /locks/a", OBEDIENT);
-        let node = running.line();
+        let by_int = &*OBEDIENT.replace("TERM ", "");
+        for (line, script) in [("lock /a", OBEDIENT), ("lock /b --signal int", by_int), ("elect /c", OBEDIENT)] {
+            let mut running = start(zk, line, script);
+            let node = running.line();
 
-        zk.ok(&format!("rm {node}"));
+            zk.ok(&format!("rm {node}"));
 
-        let (code, printed, said) = end(running);
-        assert_eq!((code, printed.as_str()), (Some(121), "asked\n"), "{said}");
-        assert!(said.contains("another client has deleted its node; telling the command to end"), "{said}");
+            let (code, printed, said) = end(running);
+            assert_eq!((code, printed.as_str()), (Some(121), "asked\n"), "{said}");
+            let node = if line.starts_with("lock") { "its node" } else { "the node" };
+            let expected = format!("another client has deleted {node}; telling the command to end");
+            assert!(said.contains(&expected), "{said}");
+        }
     });
 }
 
@@ -135,19 +140,6 @@ fn commands_end_when_a_changed_password_ends_the_client() {
         let (found, printed, said) = end(running);
         assert_eq!((found, printed.as_str()), (Some(code), "asked\n"), "{said}");
     }
-}
-
-#[test]
-fn another_signal_can_ask_the_command_to_end() {
-    let (_server, zk) = in_memory();
-    let mut running =
-        start(&zk, "lock /locks/a --signal int", "trap 'echo asked; exit 9' INT; echo $ZK_NODE; read line");
-    let node = running.line();
-
-    zk.ok(&format!("rm {node}"));
-
-    let (code, printed, _) = end(running);
-    assert_eq!((code, printed.as_str()), (Some(121), "asked\n"));
 }
 
 #[test]
@@ -256,18 +248,6 @@ fn the_elected_run_their_commands_one_after_the_other() {
         drop(second.stdin.take());
         assert_eq!(end(second).0, Some(7));
     });
-}
-
-#[test]
-fn the_command_of_a_former_leader_is_ended() {
-    let (_server, zk) = in_memory();
-    let mut running = start(&zk, "elect /elections/a", OBEDIENT);
-    let node = running.line();
-
-    zk.ok(&format!("rm {node}"));
-
-    let (code, printed, said) = end(running);
-    assert_eq!((code, printed.as_str()), (Some(121), "asked\n"), "{said}");
 }
 
 #[test]

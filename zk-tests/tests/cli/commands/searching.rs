@@ -52,10 +52,7 @@ fn sizes_are_added_up() {
             zk.ok(line);
         }
 
-        let lines = |text: &str| -> Vec<String> {
-            text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
-        };
-        assert_eq!(lines(&zk.ok("du /t")), ["7 2 /t/a", "0 1 /t/c", "9 4 /t"]);
+        assert_eq!(zk.ok("du /t"), "         7       2 /t/a\n         0       1 /t/c\n         9       4 /t\n");
         assert_eq!(zk.json("du /t -d 0"), [json!({ "path": "/t", "bytes": 9, "nodes": 4 })]);
     });
 }

@@ -41,6 +41,8 @@ fn a_line_that_cannot_be_read_is_2_before_anything_is_sent() {
         ("frobnicate /a", "unrecognized subcommand 'frobnicate'"),
         ("set /a", "<DATA>"),
         ("create \"/a", "a quote is not closed"),
+        ("set /a {\"a\":1}", "quote"),
+        ("set /a it's", "quote"),
         ("check --version x /a", "invalid value 'x'"),
         ("create -e /a", "unexpected argument '-e'"),
         ("create relative", "invalid path"),

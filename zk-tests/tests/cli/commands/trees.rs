@@ -128,15 +128,6 @@ fn a_link_that_breaks_while_a_tree_is_deleted_costs_another_round() {
 }
 
 #[test]
-fn a_permission_that_is_missing_somewhere_names_the_node() {
-    on_each_server("rm-acl", |zk| {
-        create_nodes(zk);
-        zk.ok("acl set /t/a world:anyone:ra");
-        zk.run("rm -r /t").fails(5, &["zk: /t/a/", "permission missing"]);
-    });
-}
-
-#[test]
 fn nodes_are_copied_one_or_all() {
     on_each_server("cp", |zk| {
         create_nodes(zk);
@@ -149,8 +140,9 @@ fn nodes_are_copied_one_or_all() {
         assert_eq!(zk.ok("ls -R /all"), "/all\n/all/a\n/all/a/x\n/all/a/y\n/all/b\n/all/b/z\n");
         assert_eq!(zk.ok("get /all/a"), "123");
         assert_eq!(zk.ok("acl get /all/a"), "world:anyone:cdrwa\nip:127.0.0.1:r\n");
-        zk.ok("cp -r --no-acl /t /open");
-        assert_eq!(zk.ok("acl get /open/a"), "world:anyone:cdrwa\n");
+        // A node is not below another because its name begins alike.
+        zk.ok("cp -r --no-acl /t /tt");
+        assert_eq!(zk.ok("acl get /tt/a"), "world:anyone:cdrwa\n");
     });
 }
 
@@ -259,16 +251,6 @@ fn of_thousands_of_nodes_only_those_that_cannot_be_deleted_stay() {
         server.dump("/t").into_iter().map(|node| node.path).collect::<Vec<_>>(),
         ["/t", "/t/closed", "/t/closed/stays"]
     );
-}
-
-#[test]
-fn a_node_is_not_below_another_because_its_name_begins_alike() {
-    let (_server, zk) = in_memory();
-    create_nodes(&zk);
-
-    zk.ok("cp -r /t /tt");
-
-    assert_eq!(zk.ok("get /tt/a"), "123");
 }
 
 #[test]

@@ -1,10 +1,6 @@
 //! Completion by Tab: in other shells, and in the shell of `zk`. A test types lines on a terminal.
 
-use std::{
-    env,
-    path::Path,
-    process::{Command, Stdio},
-};
+use std::{env, process::Command};
 
 use zk_testing::ensemble::skip;
 
@@ -12,10 +8,8 @@ use crate::support::{Zk, in_memory, typed};
 
 /// Returns a shell that finds `zk`, uses English, and ignores the user's settings.
 fn shell(zk: &Zk, program: &str) -> Command {
-    let folder = Path::new(crate::program()).parent().unwrap();
-    let path = format!("{}:{}", folder.display(), env::var("PATH").unwrap());
-    let mut command = Command::new(program);
-    command.env("PATH", path).env("ZK_SERVERS", zk.servers()).env("LC_ALL", "C.UTF-8").stdin(Stdio::null());
+    let mut command = zk.shell(program);
+    command.env("LC_ALL", "C.UTF-8");
     command
 }
 
@@ -93,6 +87,7 @@ fn the_shell_of_zk_completes_and_keeps_its_history() {
     command.arg("shell").env("XDG_STATE_HOME", &home).env("TERM", "xterm");
 
     let lines = [
+        "ge\t/ap\tconfig",
         "cd ap\t",
         "set config\tone",
         "set tw\ttwo",
@@ -104,6 +99,7 @@ fn the_shell_of_zk_completes_and_keeps_its_history() {
     ];
     let shown = typed(&command, &format!("{}\n", lines.join("\n")));
 
+    assert!(shown.contains("wanted") && shown.contains("/app> "), "{shown}");
     assert_eq!(zk.ok("get /app/config"), "one", "{shown}");
     assert_eq!(zk.run_words(&["get", "/app/two words"]).ok(), "two", "{shown}");
     zk.run("get /app/other").fails(5, &[]);

@@ -1,13 +1,13 @@
 //! `shell`, and the completion of nodes.
 
 use std::{
-    io::{BufReader, Read, Write},
-    process::{Child, ChildStdin, ChildStdout, Command, Stdio},
+    io::{Read, Write},
+    process::Command,
 };
 
 use zk_testing::ensemble::skip;
 
-use crate::support::{Outcome, Zk, in_memory, on_each_server, terminal, wait_until};
+use crate::support::{Outcome, Running, Zk, in_memory, on_each_server, terminal, wait_until};
 
 #[test]
 fn lines_are_carried_out_in_one_session() {
@@ -48,64 +48,36 @@ fn a_line_may_name_another_server() {
 }
 
 /// The shell on a terminal, with a test that types.
-struct Typist {
-    terminal: Child,
-    keys: ChildStdin,
-    shown: BufReader<ChildStdout>,
-}
+struct Typist(Running);
 
 impl Typist {
     fn new(zk: &Zk) -> Self {
         let mut command = terminal(&format!("{} shell", crate::program()));
         command.env("ZK_SERVERS", zk.servers()).env("XDG_STATE_HOME", env!("CARGO_TARGET_TMPDIR"));
-        let mut terminal = command.env("TERM", "xterm").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (keys, shown) = (terminal.stdin.take().unwrap(), BufReader::new(terminal.stdout.take().unwrap()));
-        Self { terminal, keys, shown }
+        command.env("TERM", "xterm");
+        Self(Running::of(command))
     }
 
-    /// Waits until the terminal shows a text. Returns the text before it.
-    fn see(&mut self, expected: &str) -> String {
+    /// Waits until the terminal shows a text.  
+    fn see(&mut self, expected: &str) {
         let mut seen = Vec::new();
         while !seen.ends_with(expected.as_bytes()) {
             let mut byte = [0];
-            let count = self.shown.read(&mut byte).unwrap();
+            let count = self.0.stdout.as_mut().unwrap().read(&mut byte).unwrap();
             assert!(count > 0, "{expected:?} is not shown: {}", String::from_utf8_lossy(&seen));
             seen.push(byte[0]);
         }
-        String::from_utf8(seen).unwrap()
     }
 
     fn press(&mut self, keys: &str) {
-        self.keys.write_all(keys.as_bytes()).unwrap();
+        self.0.stdin.as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
     }
 
     fn end(mut self) {
         self.press("exit\r");
-        drop(self.keys);
-        assert!(self.terminal.wait().unwrap().success());
+        drop(self.0.stdin.take());
+        assert!(self.0.end().0.success());
     }
-}
-
-#[test]
-fn tab_completes_commands_and_nodes() {
-    if skip::without_program("script") {
-        return;
-    }
-    let (_server, zk) = in_memory();
-    zk.ok("create /application found-it");
-    zk.ok("create /application/config below");
-    let mut typist = Typist::new(&zk);
-
-    typist.see("/> ");
-    typist.press("get /appl\t\r");
-    typist.see("found-it");
-    typist.see("/> ");
-    typist.press("cd appl\t\r");
-    typist.see("/application> ");
-    typist.press("ge\tconf\t\r");
-    typist.see("below");
-    typist.see("/application> ");
-    typist.end();
 }
 
 #[test]

@@ -64,14 +64,10 @@ fn one_authenticates_by_sasl() {
 
 #[test]
 fn an_id_is_that_of_the_password() {
-    let (_server, zk) = in_memory();
-    let id = zk.ok("digest bob:hunter2");
+    let (zk, id) = (Zk::without_server(), zk_blocking::acl::digest_id("bob", "hunter2") + "\n");
+
+    assert_eq!(zk.ok("digest bob:hunter2"), id);
     assert_eq!(zk.run_with("digest -", "bob:hunter2\n").ok(), id);
-
-    zk.ok(&format!("create /a secret --acl digest:{}:r", id.trim()));
-
-    assert_eq!(zk.ok("--auth digest:bob:hunter2 get /a"), "secret");
-    zk.run("get /a").fails(5, &[]);
     zk.run("digest bob").fails(2, &["expected USER:PASSWORD"]);
 }
 

@@ -1,10 +1,9 @@
 //! Files of settings and secrets that are too large, or pipes.
 
-use std::{fs, io::Write, process::Command, thread};
-
-use flate2::{Compression, write::GzEncoder};
+use std::{fs, process::Command, thread};
 
 use super::java_files::run;
+use crate::commands::foreign_exports::gzip;
 use crate::support::{Zk, file, in_memory};
 
 fn pipe(name: &str) -> String {
@@ -43,9 +42,7 @@ fn no_file_is_endless_or_outlasts_the_timeout() {
 
 #[test]
 fn the_limit_of_credentials_applies_after_unpacking() {
-    let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-    packed.write_all(&vec![b'#'; (1 << 20) + 1]).unwrap();
-    let path = file("packed-auth", &packed.finish().unwrap());
+    let path = file("packed-auth", &gzip(&vec![b'#'; (1 << 20) + 1]));
 
     Zk::without_server().run(&format!("--auth-file {path} ls")).fails(2, &["limit of 1048576 bytes"]);
 }

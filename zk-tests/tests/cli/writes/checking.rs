@@ -6,11 +6,7 @@ use serde_json::{Value, json};
 use zk_proto::code::OpCode;
 use zk_testing::{TestServer, server::Version};
 
-use super::{
-    BOB, notes, owned_by,
-    relay::{Relay, Reply},
-    strict_server,
-};
+use super::{BOB, Reply, notes, owned_by, relay, strict_server};
 use crate::{
     server_files::folder,
     support::{Zk, file, in_memory, on_each_server},
@@ -138,11 +134,11 @@ fn commands_begin_with_a_sync_and_end_in_time_when_the_server_is_gone_after_it()
     let (server, _) = in_memory();
     for (line, code) in [("get /", 6), ("lock --try /a -- true", 125), ("lock --show /a", 125)] {
         let mut is_synced = false;
-        let relay = Relay::start(server.address(), move |op| {
+        let relay = relay(server.address(), move |op| {
             is_synced |= op == OpCode::Sync;
             if is_synced { Reply::CutForGood } else { Reply::Pass }
         });
 
-        Zk::on(relay.address.to_string()).run(&format!("--timeout 1s {line}")).fails(code, &["in time"]);
+        Zk::on(relay.connect_string()).run(&format!("--timeout 1s {line}")).fails(code, &["in time"]);
     }
 }

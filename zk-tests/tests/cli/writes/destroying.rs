@@ -4,11 +4,7 @@ use zk_blocking::Wait;
 use zk_proto::code::OpCode;
 use zk_testing::{TestServer, ensemble::skip, server::Version};
 
-use super::{
-    SUPER, notes, owned_by,
-    relay::{Relay, Reply},
-    strict_server,
-};
+use super::{Reply, SUPER, notes, owned_by, relay, strict_server};
 use crate::support::{Outcome, Zk, in_memory, on_each_server, typed};
 
 #[test]
@@ -178,7 +174,7 @@ fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
         zk.ok(&format!("acl set {closed} {}", owned_by("bob")));
         let before = server.dump("/");
 
-        zk.run(line).fails(5, &[closed, "nothing was changed"]);
+        zk.run(line).fails(5, &[&format!("{closed}: permission missing"), "nothing was changed"]);
 
         assert_eq!(server.dump("/"), before, "{line}");
     }
@@ -259,7 +255,7 @@ fn a_mirror_does_not_delete_a_node_that_was_created_again_after_the_comparison()
     zk.ok("create -p /a/new");
     zk.ok("create -p /b/old");
     let other = zk_blocking::connect(&server.connect_string()).unwrap();
-    let relay = Relay::start(server.address(), move |op| {
+    let relay = relay(server.address(), move |op| {
         if op == OpCode::Multi {
             other.delete("/b/old").wait().unwrap();
             other.create("/b/old", b"theirs").wait().unwrap();
@@ -267,7 +263,7 @@ fn a_mirror_does_not_delete_a_node_that_was_created_again_after_the_comparison()
         Reply::Pass
     });
 
-    Zk::on(relay.address.to_string()).run("mirror /a /b").fails(4, &["/b/old: another client has changed"]);
+    Zk::on(relay.connect_string()).run("mirror /a /b").fails(4, &["/b/old: another client has changed"]);
 
     assert_eq!(zk.ok("get /b/old"), "theirs");
 }
@@ -282,12 +278,12 @@ fn a_node_that_changes_between_read_and_write_keeps_the_change() {
             zk.ok(line);
         }
         let other = zk_blocking::connect(&server.connect_string()).unwrap();
-        let relay = Relay::start(server.address(), move |_| {
+        let relay = relay(server.address(), move |_| {
             other.set_data(path, b"count=7").wait().unwrap();
             Reply::Pass
         });
 
-        Zk::on(relay.address.to_string()).run(line).fails(4, &[path]);
+        Zk::on(relay.connect_string()).run(line).fails(4, &[path]);
     }
 }
 

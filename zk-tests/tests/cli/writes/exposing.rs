@@ -7,11 +7,7 @@ use zk_blocking::{Acl, Wait};
 use zk_proto::code::OpCode;
 use zk_testing::{TestServer, server::Version};
 
-use super::{
-    BOB, EVE, SUPER, connect_as, list_of, notes, owned_by,
-    relay::{Relay, Reply},
-    strict_server,
-};
+use super::{BOB, EVE, Reply, SUPER, connect_as, list_of, notes, owned_by, relay, strict_server};
 use crate::support::{Zk, in_memory, on_each_server};
 
 /// Returns a node of an export that only bob may use.
@@ -68,13 +64,13 @@ fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
     let (server, zk) = strict_server();
     let server = Arc::new(server);
     let watched = server.clone();
-    let relay = Relay::start(server.address(), move |_| match watched.get("/t/a") {
+    let relay = relay(server.address(), move |_| match watched.get("/t/a") {
         Some(_) => Reply::CutForGood,
         None => Reply::Pass,
     });
     let export = secrets(&["/", "/a", "/a/b"]);
 
-    let outcome = Zk::on(relay.address.to_string()).run_with(&format!("{EVE} --timeout 2s import /t"), export.clone());
+    let outcome = Zk::on(relay.connect_string()).run_with(&format!("{EVE} --timeout 2s import /t"), export.clone());
 
     outcome.fails(6, &["1 nodes were written before", "up to 2 nodes keep an entry"]);
     assert_eq!(list_of(&server, "/t/a"), [owned_by("bob"), owned_by("eve")]);
@@ -90,12 +86,16 @@ fn a_reader_of_the_old_and_the_new_list_can_read_throughout() {
     zk.run_with("import /t", export("old", "bob").to_string()).ok();
     let (server, app) = (Arc::new(server), owned_by("app"));
     let watched = server.clone();
-    let relay = Relay::start(server.address(), move |_| {
-        if list_of(&watched, "/t").contains(&app) { Reply::Pass } else { Reply::CutForGood }
-    });
+    let relay =
+        relay(
+            server.address(),
+            move |_| {
+                if list_of(&watched, "/t").contains(&app) { Reply::Pass } else { Reply::CutForGood }
+            },
+        );
 
     let line = format!("{BOB} import --overwrite /t");
-    Zk::on(relay.address.to_string()).run_with(&line, export("new", "eve").to_string()).ok();
+    Zk::on(relay.connect_string()).run_with(&line, export("new", "eve").to_string()).ok();
 
     assert_eq!(list_of(&server, "/t"), [owned_by("eve"), owned_by("app")]);
 }
@@ -133,7 +133,7 @@ fn a_secret_does_not_get_the_list_of_the_node_that_has_replaced_it() {
         let (server, zk) = strict_server();
         zk.ok(&format!("create /a secret --acl {}", owned_by("bob")));
         let mut other = Some(connect_as(&server.connect_string(), "bob:pw"));
-        let relay = Relay::start(server.address(), move |op| {
+        let relay = relay(server.address(), move |op| {
             if let Some(other) = other.take_if(|_| op == OpCode::GetData) {
                 other.set_data("/a", b"public").wait().unwrap();
                 other.set_acl("/a", &Acl::open()).wait().unwrap();
@@ -141,7 +141,7 @@ fn a_secret_does_not_get_the_list_of_the_node_that_has_replaced_it() {
             Reply::Pass
         });
 
-        notes(Zk::on(relay.address.to_string()).run(&format!("{BOB} {line}")));
+        notes(Zk::on(relay.connect_string()).run(&format!("{BOB} {line}")));
 
         assert_eq!(zk.ok("get /b"), "public");
     }
@@ -170,9 +170,9 @@ fn an_import_that_ended_among_its_last_lists_can_be_run_again() {
     let list = [owned_by("eve"), "world:anyone:r".into()];
     let paths = ["/", "/a", "/a/b"];
     let export = paths.map(|path| json!({ "path": path, "acl": list })).into_iter().collect::<Value>().to_string();
-    let relay = Relay::start(server.address(), |op| if op == OpCode::SetAcl { Reply::CutForGood } else { Reply::Pass });
+    let relay = relay(server.address(), |op| if op == OpCode::SetAcl { Reply::CutForGood } else { Reply::Pass });
     let line = format!("{BOB} --timeout 2s import /t");
-    Zk::on(relay.address.to_string()).run_with(&line, export.clone()).fails(6, &["keep an entry"]);
+    Zk::on(relay.connect_string()).run_with(&line, export.clone()).fails(6, &["keep an entry"]);
 
     let said = notes(zk.run_with(&format!("{BOB} import --overwrite /t"), export));
 

@@ -11,6 +11,7 @@ mod relay;
 use zk_blocking::{Acl, AuthInfo, Client, Wait, acl::digest_id};
 use zk_testing::TestServer;
 
+use self::relay::{Reply, relay};
 use crate::support::{Outcome, Zk};
 
 const SUPER: &str = "--auth digest:super:test";

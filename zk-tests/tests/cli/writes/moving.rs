@@ -5,10 +5,7 @@ use zk_blocking::{Acl, Client, Wait, acl::Perms};
 use zk_proto::code::OpCode;
 use zk_testing::{TestServer, server::Version};
 
-use super::{
-    BOB,
-    relay::{Relay, Reply},
-};
+use super::{BOB, Reply, relay};
 use crate::support::{Zk, in_memory, on_each_server};
 
 /// With this limit, the tree of [`create_tree`] does not fit into a request.
@@ -80,7 +77,7 @@ fn change_during_moves((change, is_shown): Change, may_be_late: bool) {
             create_tree(&zk);
             let (other, mut requests) = (zk_blocking::connect(&server.connect_string()).unwrap(), 0);
             let (sender, changes) = std::sync::mpsc::channel();
-            let relay = Relay::start(server.address(), move |op| {
+            let relay = relay(server.address(), move |op| {
                 requests += 1;
                 if requests == at {
                     sender.send(change(&other).then_some(op)).unwrap();
@@ -88,7 +85,7 @@ fn change_during_moves((change, is_shown): Change, may_be_late: bool) {
                 Reply::Pass
             });
 
-            let outcome = Zk::on(relay.address.to_string()).run(&format!("{BOB} {options} mv /a /b"));
+            let outcome = Zk::on(relay.connect_string()).run(&format!("{BOB} {options} mv /a /b"));
 
             let Ok(Some(after)) = changes.try_recv() else {
                 outcome.ok();
@@ -156,13 +153,13 @@ fn an_interrupted_move_says_how_to_finish_it() {
     create_wide_tree(&zk);
     let (server, export) = (std::sync::Arc::new(server), zk.ok("export /a"));
     let watched = server.clone();
-    let relay = Relay::start(server.address(), move |_| match watched.get("/a/39") {
+    let relay = relay(server.address(), move |_| match watched.get("/a/39") {
         Some(_) => Reply::Pass,
         None => Reply::CutForGood,
     });
     let finish = ["cp -r --overwrite /a /b", "rm -r /a"];
 
-    Zk::on(relay.address.to_string()).run(&format!("{SMALL} --timeout 2s mv /a /b")).fails(6, &finish);
+    Zk::on(relay.connect_string()).run(&format!("{SMALL} --timeout 2s mv /a /b")).fails(6, &finish);
 
     assert_eq!(finish.map(|line| zk.ok(line)), ["", ""]);
     assert_eq!(zk.ok("export /b"), export);

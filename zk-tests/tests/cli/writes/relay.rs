@@ -14,38 +14,30 @@ pub(super) enum Reply {
     CutForGood,
 }
 
-pub(super) struct Relay {
-    pub(super) address: SocketAddr,
-    _proxy: Proxy,
-}
-
-impl Relay {
-    /// Calls `after` when the server has answered a request, before the client has the reply. The
-    /// server must send no events.
-    pub(super) fn start(server: SocketAddr, after: impl FnMut(OpCode) -> Reply + Send + 'static) -> Self {
-        // The function is gone after `CutForGood`.
-        let after = Mutex::new(Some(after));
-        let proxy = Proxy::start_with(server, move |mut client, mut server| {
-            for number in 0.. {
-                let request = read_frame(client)?;
-                let mut guard = after.lock().unwrap();
-                let Some(after) = guard.as_mut() else { break };
-                server.write_all(&request)?;
-                let reply = read_frame(server)?;
-                let op = OpCode::from(i32::from_be_bytes(request[8..12].try_into().unwrap()));
-                // The first frame is the handshake.
-                match if number == 0 || op == OpCode::Ping { Reply::Pass } else { after(op) } {
-                    Reply::Pass => client.write_all(&reply)?,
-                    Reply::Cut => break,
-                    Reply::CutForGood => {
-                        *guard = None;
-                        break;
-                    }
+/// Calls `after` when the server has answered a request, before the client has the reply. The
+/// server must send no events.
+pub(super) fn relay(server: SocketAddr, after: impl FnMut(OpCode) -> Reply + Send + 'static) -> Proxy {
+    // The function is gone after `CutForGood`.
+    let after = Mutex::new(Some(after));
+    Proxy::start_with(server, move |mut client, mut server| {
+        for number in 0.. {
+            let request = read_frame(client)?;
+            let mut guard = after.lock().unwrap();
+            let Some(after) = guard.as_mut() else { break };
+            server.write_all(&request)?;
+            let reply = read_frame(server)?;
+            let op = OpCode::from(i32::from_be_bytes(request[8..12].try_into().unwrap()));
+            // The first frame is the handshake.
+            match if number == 0 || op == OpCode::Ping { Reply::Pass } else { after(op) } {
+                Reply::Pass => client.write_all(&reply)?,
+                Reply::Cut => break,
+                Reply::CutForGood => {
+                    *guard = None;
+                    break;
                 }
             }
-            Ok(())
-        })
-        .unwrap();
-        Self { address: proxy.address(), _proxy: proxy }
-    }
+        }
+        Ok(())
+    })
+    .unwrap()
 }

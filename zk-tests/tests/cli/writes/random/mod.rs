@@ -1,6 +1,6 @@
 //! Random commands that write, on random trees, interrupted at any request.
 //!
-//! A [`Relay`] checks the nodes after each request, which is all that a kill at this moment would
+//! A [`relay()`] checks the nodes after each request, which is all that a kill at this moment would
 //! leave. Then the case runs again with signals and lost connections. `SEED=0..500` chooses the
 //! cases, and interrupts each of them at every request.
 
@@ -17,7 +17,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use self::case::{Case, Random};
-use super::relay::{Relay, Reply};
+use super::{Reply, relay};
 use crate::support::{Outcome, Zk};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -43,7 +43,7 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
     let process = Arc::new(OnceLock::<Pid>::new());
     let relays = [&case.source_server, &case.target_server].map(|server| {
         let (case, seen, process) = (case.clone(), seen.clone(), process.clone());
-        Relay::start(server.address(), move |_| {
+        relay(server.address(), move |_| {
             let mut seen = seen.lock().unwrap();
             seen.requests += 1;
             seen.violation = seen.violation.take().or_else(|| case.check_at_any_time().err());
@@ -65,7 +65,7 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
     });
     let kind = interruption.map(|(_, kind)| kind);
     let timeout = if kind == Some(Interruption::Outage) { "500ms" } else { "30s" };
-    let line = format!("--timeout {timeout} {}", case.line(relays.each_ref().map(|relay| relay.address), false));
+    let line = format!("--timeout {timeout} {}", case.line(relays.each_ref().map(|relay| relay.address()), false));
     let mut command = Zk::on("").command(&line.split_whitespace().collect::<Vec<_>>());
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     process.set(Pid::from_child(&child)).unwrap();
