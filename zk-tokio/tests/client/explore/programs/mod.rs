@@ -5,38 +5,29 @@
 
 mod outages;
 
-#[path = "../../../../examples/dashboard.rs"]
-mod dashboard;
-#[path = "../../../../examples/export_tree.rs"]
-mod export_tree;
-#[path = "../../../../examples/fenced_lock.rs"]
-mod fenced_lock;
-#[path = "../../../../examples/graceful_shutdown.rs"]
-mod graceful_shutdown;
-#[path = "../../../../examples/leader_worker.rs"]
-mod leader_worker;
-#[cfg(feature = "json")]
-#[path = "../../../../examples/live_config.rs"]
-mod live_config;
-#[cfg(feature = "json")]
-#[path = "../../../../examples/metadata_store.rs"]
-mod metadata_store;
-#[path = "../../../../examples/quickstart.rs"]
-mod quickstart;
-#[cfg(feature = "discovery")]
-#[path = "../../../../examples/registry.rs"]
-mod registry;
-#[path = "../../../../examples/sequential_ids.rs"]
-mod sequential_ids;
-#[cfg(feature = "settings")]
-#[path = "../../../../examples/service.rs"]
-mod service;
-#[path = "../../../../examples/subtree.rs"]
-mod subtree;
-#[path = "../../../../examples/sync_ensembles.rs"]
-mod sync_ensembles;
-#[path = "../../../../examples/work_queue.rs"]
-mod work_queue;
+#[path = "../../../../examples"]
+mod examples {
+    pub(super) mod dashboard;
+    pub(super) mod export_tree;
+    pub(super) mod fenced_lock;
+    pub(super) mod graceful_shutdown;
+    pub(super) mod leader_worker;
+    #[cfg(feature = "json")]
+    pub(super) mod live_config;
+    #[cfg(feature = "json")]
+    pub(super) mod metadata_store;
+    pub(super) mod quickstart;
+    #[cfg(feature = "discovery")]
+    pub(super) mod registry;
+    pub(super) mod sequential_ids;
+    #[cfg(feature = "settings")]
+    pub(super) mod service;
+    pub(super) mod subtree;
+    pub(super) mod sync_ensembles;
+    pub(super) mod work_queue;
+}
+
+use examples::*;
 
 use std::collections::BTreeSet;
 
