@@ -150,7 +150,7 @@ impl Kept {
         self.end(EndReason::Remove);
         let ended = |status: &SharedStatus| match &status.removed {
             Some(result) => Some(result.clone()),
-            None => (status.state == KeptState::Ended).then(|| Err(Error::Ended { end: End::Closed, sent })),
+            None => (status.state == KeptState::Ended).then_some(Err(Error::Ended { end: End::Closed, sent })),
         };
         self.client.limit_call(self.status.find(ended)).await
     }
