@@ -1,14 +1,8 @@
 //! Paths as their owner names them, and as the server does.
 
-use zk_proto::{
-    Chroot,
-    code::{AddWatchMode, ErrorCode, EventType, OpCode},
-    record::CreateResponse,
-    request::{AddWatch, Create, Create2, GetConfig, GetData, Watched},
-    session::{Event, SubmitOptions},
-};
+use zk_proto::request::{Create, GetConfig};
 
-use crate::session::support::{Handshake, Pair, event, frame, paths_of, record, reply, settings_with, stat};
+use crate::session::support::*;
 
 #[test]
 fn the_configured_chroot_is_added_to_every_path_and_removed_from_replies() {

@@ -1,17 +1,6 @@
 //! How sessions end, and what follows.
 
-use std::time::Duration;
-
-use zk_proto::{
-    AuthInfo, Config, Machine, SessionId, SessionTicket, Wants,
-    code::OpCode,
-    request::{AddWatch, GetData},
-    session::{End, State, SubmitErrorKind, SubmitOptions},
-};
-
-use crate::session::support::{Act, Handshake, Pair, data, event, reply, servers, settings, settings_with, stat};
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::session::support::*;
 
 #[test]
 fn expiry_fails_every_open_request_once_and_is_reported_last() {
@@ -52,9 +41,8 @@ fn an_ended_session_accepts_no_request() {
 
     let refused = pair.submit_with(&GetData::new("/a"), 'a', SubmitOptions::default()).unwrap_err();
     assert_eq!((refused.tag, refused.reason), ('a', over.clone()));
-    let watched = |session: &mut zk_proto::Session<_, _>| {
-        session.submit_watched(&GetData::new("/a"), 'a', "w", SubmitOptions::default())
-    };
+    let watched =
+        |session: &mut Session<_, _>| session.submit_watched(&GetData::new("/a"), 'a', "w", SubmitOptions::default());
     assert_eq!(pair.app(watched).unwrap_err().reason, over);
     let refused = pair.app(|session| session.add_auth(AuthInfo::digest("x", "y"), 'a'));
     assert_eq!(refused.unwrap_err().reason, over);
@@ -163,7 +151,7 @@ fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
     pair.answer(&asked[0], &data(b""));
     // The end of the session deletes its ephemeral nodes, and its own watches get these events
     // before the reply.
-    pair.send(&event(zk_proto::code::EventType::NodeDeleted, "/e", 7));
+    pair.send(&event(EventType::NodeDeleted, "/e", 7));
     pair.answer(&asked[1], &[]);
 
     assert_eq!(pair.reported(), ["a: Ok", "w: NodeDeleted /e", "Ended(Closed)"]);
@@ -239,8 +227,7 @@ fn closing_during_the_handshake_tells_the_server_as_soon_as_possible() {
         if !accepted {
             pair.send(&Handshake::default().frame());
         }
-        let auth = pair.ask();
-        pair.answer(&auth, &[]);
+        pair.answer_next(&[]);
 
         assert_eq!(pair.reported(), ["Connected new"]);
         let asked = pair.asked();

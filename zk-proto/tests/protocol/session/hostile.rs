@@ -2,14 +2,8 @@
 
 use allocation_counter::measure;
 use bytes::{Buf, BytesMut};
-use zk_proto::{
-    AuthInfo, Machine,
-    code::{AddWatchMode, ErrorCode, EventType},
-    record::AuthPacket,
-    request::{AddWatch, GetData},
-};
 
-use crate::session::support::{Handshake, Pair, data, event, frame, reply, settings, settings_with, stat};
+use crate::session::support::*;
 
 #[test]
 fn a_length_that_cannot_be_costs_the_link_before_the_body_arrives() {
@@ -60,10 +54,10 @@ fn bytes_behind_a_record_are_left_alone() {
 
 #[test]
 fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and_over() {
-    let mut session: zk_proto::Session<char> = zk_proto::Session::new(settings(), [0; 32]);
-    let now = zk_proto::Instant::ORIGIN;
+    let mut session: Session<char> = Session::new(settings(), [0; 32]);
+    let now = Instant::ORIGIN;
     session.handle_timeout(now);
-    let zk_proto::Wants::Link { id, .. } = session.wants() else { panic!("a link is wanted") };
+    let Wants::Link { id, .. } = session.wants() else { panic!("a link is wanted") };
     session.handle_connected(id, now);
     session.poll_transmit(id, now);
     session.handle_input(id, &mut BytesMut::from(&Handshake::default().frame()[..]), now);

@@ -1,19 +1,8 @@
 //! The session's counters.
 
-use std::time::Duration;
+use zk_proto::metrics::{Metrics, OperationMetrics};
 
-use zk_proto::{
-    SessionId, SessionTicket,
-    code::{ErrorCode, EventType, OpCode},
-    metrics::{Metrics, OperationMetrics},
-    request::{Exists, GetData, SetData, Version},
-    session::{End, State, SubmitOptions},
-};
-
-use crate::session::support::{Handshake, Pair, data, event, settings, settings_with, stat};
-
-const SECOND: Duration = Duration::from_secs(1);
-const MS: Duration = Duration::from_millis(1);
+use crate::session::support::*;
 
 fn metrics(pair: &mut Pair) -> Metrics {
     pair.app(|session| session.metrics())
@@ -68,7 +57,7 @@ fn every_accepted_request_counts_once_however_it_ends() {
     assert_eq!(pair.app(|session| session.withdraw(request)), Some('b'));
     assert_eq!(outcomes(&mut pair, OpCode::GetData), [0, 0, 1, 0, 0, 1]);
     // One timed out before it was sent, and one although the reply comes later.
-    let limited = SubmitOptions { timeout: Some(SECOND), ..SubmitOptions::default() };
+    let limited = within(SECOND);
     _ = pair.submit_with(&GetData::new("/c"), 'c', limited.clone());
     pair.pass(SECOND);
     pair.reconnect();
@@ -138,12 +127,8 @@ fn counters_go_on_with_the_session_that_follows() {
 
 #[test]
 fn a_session_from_a_ticket_counts_as_resumed() {
-    let credentials = SessionTicket {
-        session: SessionId(7),
-        password: vec![1; 16].into(),
-        timeout: 10 * SECOND,
-        last_zxid: zk_proto::Zxid(3),
-    };
+    let credentials =
+        SessionTicket { session: SessionId(7), password: vec![1; 16].into(), timeout: 10 * SECOND, last_zxid: Zxid(3) };
     let mut pair = Pair::new(settings_with(|config| config.credentials = Some(credentials)));
 
     pair.connect(&Handshake { session: 7, ..Handshake::default() });

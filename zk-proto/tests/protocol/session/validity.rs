@@ -1,17 +1,7 @@
 //! How long a session is certain to be alive, and what a lost link means for it.
 
-use std::time::Duration;
+use crate::session::support::*;
 
-use zk_proto::{
-    AuthInfo, Instant, Machine,
-    code::{ErrorCode, EventType},
-    request::{AddWatch, GetData},
-    session::State,
-};
-
-use crate::session::support::{Handshake, Pair, data, event, reply, settings, settings_with};
-
-const SECOND: Duration = Duration::from_secs(1);
 /// A timeout of 30 s, less a quarter.
 const VALID: Duration = Duration::from_millis(22_500);
 
@@ -162,7 +152,7 @@ fn an_outage_ends_the_session_where_that_is_asked_for() {
     pair.pass(5 * SECOND);
     pair.cut();
     let lost = pair.now;
-    while pair.session().state() != &State::Ended(zk_proto::session::End::Expired) {
+    while pair.session().state() != &State::Ended(End::Expired) {
         assert!(pair.now < lost + 40 * SECOND);
         if pair.link().is_some() {
             pair.cut();

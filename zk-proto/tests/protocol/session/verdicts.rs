@@ -8,20 +8,13 @@
 //! prints how often which cause was named, in 300 worlds for each cause, and why where it was
 //! wrong.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use bytes::{Buf, BytesMut};
-use zk_proto::{
-    Config, Delivery, Instant, LinkId, Machine, Session, Stage, Wants,
-    code::ErrorCode,
-    session::{SessionReport, State},
-    wire::split_frame,
-};
+use zk_proto::{Delivery, session::SessionReport, wire::split_frame};
 
-use crate::session::support::{Handshake, reply, servers};
+use crate::session::support::*;
 use crate::session_random::worlds::Rng;
-
-const MS: Duration = Duration::from_millis(1);
 
 /// Something that goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

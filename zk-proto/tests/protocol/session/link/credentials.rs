@@ -1,15 +1,6 @@
 //! Credentials, which come before any request.
 
-use bytes::Bytes;
-use zk_proto::{
-    AuthInfo,
-    code::{ErrorCode, OpCode},
-    record::AuthPacket,
-    request::GetData,
-    session::{AuthFailure, SubmitErrorKind},
-};
-
-use crate::session::support::{Handshake, Pair, ReceivedRequest, data, reply, settings, settings_with};
+use crate::session::support::*;
 
 /// Returns the answer of a server that accepts credentials.
 pub(super) fn accepted() -> Bytes {

@@ -1,14 +1,6 @@
 //! The connect request and its response.
 
-use std::time::Duration;
-
-use zk_proto::{
-    SessionId, Zxid,
-    code::{ErrorCode, OpCode},
-    request::GetData,
-};
-
-use crate::session::support::{Handshake, Pair, frame, reply, settings, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn the_first_greeting_asks_for_a_new_session_with_a_password_of_sixteen_zero_bytes() {

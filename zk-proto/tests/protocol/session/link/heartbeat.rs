@@ -1,17 +1,6 @@
 //! Heartbeats, and when a silent server is given up.
 
-use std::time::Duration;
-
-use zk_proto::{
-    AuthInfo, Config, Machine, Stage,
-    code::{ErrorCode, EventType, OpCode},
-    request::{AddWatch, GetData, SetData, Version},
-};
-
-use crate::session::support::{Act, Handshake, Pair, data, event, reply, settings, settings_with};
-
-const SECOND: Duration = Duration::from_secs(1);
-const MOMENT: Duration = Duration::from_nanos(1);
+use crate::session::support::*;
 
 #[test]
 fn a_ping_is_sent_after_a_quarter_of_the_timeout_without_a_request() {
@@ -58,9 +47,7 @@ fn a_steady_stream_of_replies_does_not_replace_the_ping() {
 
 #[test]
 fn a_ping_goes_ahead_of_requests_that_wait_for_room() {
-    let mut config = settings();
-    config.limits.helping_bytes = 4096;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.helping_bytes = 4096));
     for _ in 0..10 {
         pair.submit(&SetData { path: "/a", data: vec![0; 4000].into(), version: Version::Any }, 'a');
     }
@@ -152,8 +139,7 @@ fn enter(pair: &mut Pair, stage: Stage) {
 #[test]
 fn a_frame_that_makes_progress_keeps_the_link() {
     let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'a');
     let large = reply(asked.xid, 7, ErrorCode::Ok, &data(&[0; 60_000]));
 
     for piece in large.chunks(16 << 10).take(3) {
@@ -187,8 +173,7 @@ fn a_frame_that_begins_behind_another_one_is_waited_for_as_well() {
 #[test]
 fn a_frame_that_arrives_a_byte_at_a_time_does_not_keep_the_link() {
     let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'a');
     let reply = reply(asked.xid, 7, ErrorCode::Ok, &data(&[0; 60]));
 
     // The first byte arrives after a second. After twenty more, the limit for silence is reached.
@@ -205,8 +190,7 @@ fn a_frame_that_arrives_a_byte_at_a_time_does_not_keep_the_link() {
 #[test]
 fn after_a_pause_of_the_process_bytes_in_the_socket_prove_that_the_server_is_alive() {
     let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'a');
 
     pair.pause(1000 * SECOND);
     pair.answer(&asked, &data(b""));
@@ -218,8 +202,7 @@ fn after_a_pause_of_the_process_bytes_in_the_socket_prove_that_the_server_is_ali
 #[test]
 fn a_paused_process_does_not_blame_the_server_for_what_it_has_not_read_of_a_frame() {
     let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.ask();
+    let asked = pair.send_read("/a", 'a');
     let reply = reply(asked.xid, 7, ErrorCode::Ok, &data(b""));
 
     // First the beginning of the frame arrives, then more of it, then the rest.
@@ -305,9 +288,7 @@ fn a_queue_that_was_full_once_does_not_hide_a_later_silence() {
 
 /// Returns a session with a queue for four events, after ten have arrived at once.
 fn full_queue() -> Pair {
-    let mut config = settings();
-    config.limits.events = 4;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = Pair::connected_with(settings_with(|config| config.limits.events = 4));
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
     pair.answer_next(&[0; 4]);
     assert_eq!(pair.reported(), ["a: Ok"]);
@@ -316,7 +297,5 @@ fn full_queue() -> Pair {
 }
 
 fn with_auth() -> Config {
-    let mut config = settings();
-    config.auth.push(AuthInfo::digest("bob", "secret"));
-    config
+    settings_with(|config| config.auth.push(AuthInfo::digest("bob", "secret")))
 }

@@ -1,10 +1,8 @@
 //! Which server is dialled, and when.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
-use zk_proto::{Backoff, Config, Machine, Stage, code::ErrorCode, request::GetData};
-
-use crate::session::support::{Handshake, Pair, data, servers, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn all_addresses_of_one_name_are_tried_before_pauses_grow() {

@@ -1,13 +1,6 @@
 //! The ids of links, and calls in any order.
 
-use zk_proto::{
-    Instant, Machine, Session, Wants,
-    code::EventType,
-    request::{AddWatch, GetData},
-    session::Event,
-};
-
-use crate::session::support::{Handshake, Pair, event, settings};
+use crate::session::support::*;
 
 #[test]
 fn nothing_that_bears_an_old_name_reaches_the_session() {
@@ -67,7 +60,7 @@ fn bytes_before_the_link_is_open_cost_it() {
 fn an_empty_read_is_no_read() {
     let mut pair = Pair::connected();
     let deadline = pair.session().poll_timeout();
-    pair.pause(std::time::Duration::from_secs(1));
+    pair.pause(Duration::from_secs(1));
     pair.send(&[]);
     assert_eq!(pair.session().poll_timeout(), deadline);
     pair.assert_quiet();

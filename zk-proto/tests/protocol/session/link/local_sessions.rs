@@ -1,18 +1,7 @@
 //! Sessions that only one server knows (`localSessionsEnabled`).
 
-use std::time::Duration;
-
-use zk_proto::{
-    Config, Machine, Preference, Server, SessionId,
-    code::OpCode,
-    request::Exists,
-    session::{End, State},
-};
-
 use super::read_only::next_probe;
-use crate::session::support::{Act, Handshake, Pair, servers, settings_with};
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::session::support::*;
 
 fn three_servers() -> Config {
     settings_with(|config| config.servers = servers("a,b,c"))
@@ -45,7 +34,7 @@ fn a_local_session_returns_to_its_server_with_its_watches() {
     for (leave, expected) in [(ask_to_move as Act, None), (Pair::cut, Some("server-closed"))] {
         let (mut pair, home) = settled();
         pair.watch(&Exists::new("/config"), 'e', "w");
-        pair.refuse_next(zk_proto::code::ErrorCode::NoNode);
+        pair.refuse_next(ErrorCode::NoNode);
         leave(&mut pair);
 
         refuse_elsewhere(&mut pair, &home);

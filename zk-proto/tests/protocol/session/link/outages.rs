@@ -1,12 +1,11 @@
 //! Outages that end while the session is still alive: every client must reconnect in time, and not
 //! all at the same moment.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use zk_proto::{Backoff, Config, Instant, LinkId, Machine, Server, Session, Wants, session::State};
 
-use crate::session::support::{Handshake, servers};
+use crate::session::support::*;
 
 /// How a server behaves when it is dialled during the outage.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -1,11 +1,7 @@
 //! Servers that a client prefers.
 
-use std::time::Duration;
-
-use zk_proto::{Config, Machine, Preference};
-
 use super::read_only::next_probe;
-use crate::session::support::{Handshake, Pair, bytes_of, servers};
+use crate::session::support::*;
 
 fn prefers(list: &str, preferred: &'static str) -> Config {
     let mut config = Config::new(servers(list));

@@ -1,12 +1,6 @@
 //! Servers that are cut off from the quorum.
 
-use std::time::Duration;
-
-use zk_proto::{Config, LinkId, Machine, Server, SessionId};
-
-use crate::session::support::{Handshake, Pair, bytes_of, servers, settings_with};
-
-const MILLISECOND: Duration = Duration::from_millis(1);
+use crate::session::support::*;
 
 /// The timeout in [`Handshake`].
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,7 +38,7 @@ fn the_search_begins_at_100_ms_and_slows_down_to_a_minute() {
     let mut pause = 100;
     for _ in 0..14 {
         let (probe, _) = next_probe(&mut pair);
-        assert_eq!(pair.now.saturating_since(last), pause * MILLISECOND);
+        assert_eq!(pair.now.saturating_since(last), pause * MS);
         last = pair.now;
         pair.cut_link(probe);
         pause = (pause * 2).min(60_000);
@@ -118,9 +112,9 @@ fn an_unanswered_probe_is_given_up_after_a_second() {
     pair.flush_once(probe);
     pair.send_on(probe, b"r");
 
-    pair.pass(999 * MILLISECOND);
+    pair.pass(999 * MS);
     assert!(pair.session().wants_probe().is_some());
-    pair.pass(MILLISECOND);
+    pair.pass(MS);
     assert_ne!(pair.session().wants_probe().map(|(id, _)| id), Some(probe));
     pair.send_on(probe, b"w");
     pair.assert_quiet();

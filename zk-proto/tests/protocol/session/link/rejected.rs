@@ -3,15 +3,9 @@
 //! Servers do so if they are behind what the session has seen, and also if they lack a quorum. Only
 //! the former means that the session has ended, and only such servers say so when asked.
 
-use std::time::Duration;
+use zk_proto::session::LossCause;
 
-use zk_proto::{
-    Instant, LinkId, Machine, SessionId, SessionTicket, Wants, Zxid,
-    request::Exists,
-    session::{End, LossCause},
-};
-
-use crate::session::support::{Handshake, Pair, servers, settings, settings_with, stat};
+use crate::session::support::*;
 
 const SERVING: &str = "Zookeeper version: 3.8.0\nLatency min/avg/max: 0/0.0/0\nZxid: 0x1f\nMode: follower\n";
 

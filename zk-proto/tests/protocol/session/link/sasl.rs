@@ -1,20 +1,15 @@
 //! SASL, which comes before credentials and requests. A refusal ends the session.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
-use bytes::Bytes;
 use zk_proto::{
-    AuthInfo, Config, Server, Stage,
-    code::{ErrorCode, OpCode},
     record::{GetSaslRequest, SetSaslResponse},
-    request::GetData,
     sasl::{DigestMd5, Factory, Mechanism, SaslFailure, Step},
-    session::{AuthFailure, Event},
     wire::Secret,
 };
 
 use super::credentials::accepted;
-use crate::session::support::{Handshake, Pair, ReceivedRequest, record, reply, settings, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn sasl_comes_before_credentials_and_requests() {
@@ -231,9 +226,7 @@ fn in_exchange(steps: &[Step]) -> Pair {
 }
 
 fn with_sasl(steps: &[Step]) -> Config {
-    let mut config = settings();
-    config.sasl = Some(Arc::new(Script(steps.to_vec())));
-    config
+    settings_with(|config| config.sasl = Some(Arc::new(Script(steps.to_vec()))))
 }
 
 /// A mechanism that follows a script.

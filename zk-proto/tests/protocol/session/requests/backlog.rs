@@ -1,19 +1,14 @@
 //! Requests that wait to be sent: their order, their limits, and withdrawing them.
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    time::Duration,
-};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use allocation_counter::measure;
 use zk_proto::{
-    code::OpCode,
-    request::{GetData, InvalidRequest, Request, SetData, Version},
-    session::{RequestId, SubmitErrorKind},
-    wire::{DecodeError, Decoder, Encoder},
+    request::InvalidRequest,
+    wire::{DecodeError, Encoder},
 };
 
-use crate::session::support::{Act, Handshake, Pair, data, reply, settings, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn queued_requests_survive_lost_links_and_keep_their_order() {
@@ -165,7 +160,7 @@ fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
 
 #[test]
 fn withdrawn_requests_hold_no_memory() {
-    let mut session: zk_proto::Session<u32> = zk_proto::Session::new(settings(), [1; 32]);
+    let mut session: Session<u32> = Session::new(settings(), [1; 32]);
     let large = vec![0; 100_000];
     let measured = measure(|| {
         for tag in 0..2_000 {

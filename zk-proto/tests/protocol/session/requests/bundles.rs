@@ -1,23 +1,10 @@
 //! Waiting reads of small nodes share a frame. Callers see no difference, but the server has less work.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use zk_proto::{
-    Chroot, Config,
-    code::{ErrorCode, OpCode},
-    record::{
-        ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiHeader, MultiOp, MultiRequest,
-        MultiResponse, MultiResult, Stat,
-    },
-    request::{Exists, GetChildren, GetChildren2, GetData, Request, SetData, Version},
-    session::{Event, SubmitOptions},
-    wire::Decoder,
+use zk_proto::record::{
+    ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiOp, MultiResponse, MultiResult,
 };
 
-use crate::session::support::{Handshake, Pair, ReceivedRequest, data, record, reply, settings_with, stat};
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::session::support::*;
 
 /// A session on a server that has answered a `multiRead`.
 fn known_with(change: impl FnOnce(&mut Config)) -> Pair {
@@ -203,7 +190,7 @@ fn a_bundle_is_bounded_in_reads() {
 fn without_a_promise_each_read_is_a_request_and_none_waits() {
     let mut pair = Pair::connected();
     for _ in 0..1000 {
-        pair.submit_with(&GetData::new("/a"), 'a', SubmitOptions { resend: true, ..SubmitOptions::default() }).unwrap();
+        pair.submit_with(&GetData::new("/a"), 'a', resent()).unwrap();
     }
     write(&mut pair, 'w');
 
@@ -273,7 +260,7 @@ fn each_read_has_its_own_chroot_and_a_reply_that_knows_it() {
 fn each_read_keeps_its_time_limit() {
     let mut pair = known();
     read(&mut pair, "a");
-    let limit = SubmitOptions { timeout: Some(SECOND), ..SubmitOptions::default() };
+    let limit = within(SECOND);
     submit_small(&mut pair, &GetData::new("/b"), 'b', limit);
     read(&mut pair, "c");
     let asked = pair.ask();

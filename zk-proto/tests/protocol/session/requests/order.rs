@@ -1,16 +1,12 @@
 //! What the session sends, and in which order.
 
-use std::time::Duration;
-
 use zk_proto::{
     acl::Perms,
-    code::{CreateMode, OpCode},
-    record::{Acl, Create2Response, CreateTtlRequest, MultiRequest, Stat},
-    request::{Create2, Delete, GetData, Multi, Op, SetData, Version},
-    session::Event,
+    record::{Acl, CreateTtlRequest},
+    request::Delete,
 };
 
-use crate::session::support::{Pair, data, record, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn containers_and_nodes_with_a_time_to_live_have_operations_of_their_own_in_a_multi_too() {

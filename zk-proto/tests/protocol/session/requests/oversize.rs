@@ -1,17 +1,8 @@
 //! A reply above the limit costs its own request and nothing else.
 
-use std::time::Duration;
+use zk_proto::session::RequestError;
 
-use zk_proto::{
-    code::{AddWatchMode, ErrorCode, EventType, OpCode, WatcherType},
-    record::RemoveWatchesRequest,
-    request::{AddWatch, Exists, GetChildren2, GetData, SetData, Version},
-    session::{RequestError, SubmitOptions},
-};
-
-use crate::session::support::{Pair, data, event, reply, settings_with, stat};
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::session::support::*;
 
 /// Returns a session that accepts replies of up to 100 bytes.
 fn narrow() -> Pair {
@@ -174,9 +165,7 @@ fn an_error_with_a_large_body_is_that_error() {
 fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
     let mut pair = narrow();
     pair.watch(&GetChildren2::new("/large"), 'l', "w");
-    let asked = pair.ask();
-
-    pair.answer(&asked, &[0; 5000]);
+    pair.answer_next(&[0; 5000]);
 
     assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 5016, limit: 100 }"]);
     assert_eq!(pair.session().watch_count(), 0);
@@ -192,8 +181,7 @@ fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
 #[test]
 fn a_request_that_was_given_up_may_have_such_a_reply_too() {
     let mut pair = narrow();
-    let limited = SubmitOptions { timeout: Some(SECOND), ..SubmitOptions::default() };
-    pair.submit_with(&GetData::new("/large"), 'l', limited).unwrap();
+    pair.submit_with(&GetData::new("/large"), 'l', within(SECOND)).unwrap();
     let asked = pair.ask();
     pair.pass(2 * SECOND);
     pair.submit(&Exists::new("/a"), 'a');
@@ -208,8 +196,7 @@ fn a_request_that_was_given_up_may_have_such_a_reply_too() {
 #[test]
 fn a_link_lost_while_a_reply_is_thrown_away_reports_its_request_once() {
     let mut pair = narrow();
-    let again = SubmitOptions { resend: true, ..SubmitOptions::default() };
-    pair.submit_with(&GetData::new("/large"), 'l', again).unwrap();
+    pair.submit_with(&GetData::new("/large"), 'l', resent()).unwrap();
     pair.submit(&SetData { path: "/a", data: Default::default(), version: Version::Any }, 's');
     let asked = pair.asked();
     let large = reply(asked[0].xid, 200, ErrorCode::Ok, &data(&[7; 5000]));

@@ -1,16 +1,12 @@
 //! Matching replies to requests, and their contents.
 
-use bytes::Bytes;
 use zk_proto::{
-    Zxid,
-    code::{ErrorCode, EventType, OpCode},
-    record::MultiHeader,
-    request::{self, GetData, Multi, MultiRead, Op, ReadOp, SetData, Version, WhoAmI},
-    session::{Event, Reply, SubmitOptions},
+    request::{self, MultiRead, ReadOp},
+    session::Reply,
     wire::DecodeErrorKind,
 };
 
-use crate::session::support::{Handshake, Pair, data, event, frame, record, reply, settings_with, stat};
+use crate::session::support::*;
 
 #[test]
 fn a_reply_out_of_order_costs_the_link_and_reaches_no_caller() {
@@ -37,8 +33,7 @@ fn a_reply_to_no_request_costs_the_link() {
 #[test]
 fn the_refusal_of_an_unknown_operation_overtakes_and_costs_no_read() {
     let mut pair = Pair::connected();
-    let resend = SubmitOptions { resend: true, ..SubmitOptions::default() };
-    pair.submit_with(&GetData::new("/a"), 'a', resend).unwrap();
+    pair.submit_with(&GetData::new("/a"), 'a', resent()).unwrap();
     pair.submit(&WhoAmI, 'w');
     pair.watch(&GetData::new("/b"), 'b', "watch");
     let asked = pair.asked();
@@ -170,7 +165,7 @@ fn the_last_transaction_seen_comes_from_replies_alone() {
     pair.send(&event(EventType::NodeDataChanged, "/a", 0x500));
     assert_eq!(pair.session().last_zxid(), seen, "a watch event");
     pair.zxid = 0x600;
-    pair.idle(std::time::Duration::from_secs(10));
+    pair.idle(Duration::from_secs(10));
     assert_eq!(pair.session().last_zxid(), seen, "a ping");
 
     pair.watch(&GetData::new("/a"), 'a', "w");
@@ -244,7 +239,7 @@ fn a_server_that_requires_authentication_ends_the_session() {
     );
 
     let mut pair = Pair::connected();
-    pair.pass(std::time::Duration::from_secs(10));
+    pair.pass(Duration::from_secs(10));
     pair.refuse_next(error);
     assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);
 }

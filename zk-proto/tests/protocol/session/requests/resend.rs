@@ -1,11 +1,6 @@
 //! Reads that are sent again after a link was lost before the reply.
 
-use zk_proto::{
-    request::{GetData, SetData, Version},
-    session::SubmitErrorKind,
-};
-
-use crate::session::support::{Handshake, Pair, data, resent, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn reads_to_send_again_go_first_in_their_old_order_with_their_old_frames() {

@@ -1,13 +1,6 @@
 //! Time limits of requests.
 
-use std::time::Duration;
-
-use zk_proto::{Instant, Machine, code::ErrorCode, request::GetData, session::SubmitOptions};
-
-use crate::session::support::{Handshake, NumberedPair, Pair, data, reply, settings};
-
-const SECOND: Duration = Duration::from_secs(1);
-const MOMENT: Duration = Duration::from_nanos(1);
+use crate::session::support::*;
 
 #[test]
 fn a_time_limit_starts_when_the_session_next_learns_the_time() {
@@ -41,8 +34,7 @@ fn the_timeout_of_a_queued_request_says_that_it_was_not_sent() {
 #[test]
 fn a_late_refusal_leaves_no_watch_to_take_off() {
     let mut pair = Pair::connected();
-    let options = SubmitOptions { timeout: Some(5 * SECOND), ..SubmitOptions::default() };
-    pair.watch_with(&GetData::new("/a"), 'a', "w", options);
+    pair.watch_with(&GetData::new("/a"), 'a', "w", within(5 * SECOND));
     let asked = pair.ask();
     pair.pass(5 * SECOND);
 
@@ -97,8 +89,7 @@ fn many_limits_run_side_by_side_and_each_ends_its_own_request() {
     // The requests end in an order that differs from that of their limits: some answered, some
     // withdrawn.
     for tag in 0..200 {
-        let options = SubmitOptions { timeout: Some((1 + tag * 7 % 13) * SECOND), ..SubmitOptions::default() };
-        let id = pair.submit_with(&GetData::new("/a"), tag, options).unwrap();
+        let id = pair.submit_with(&GetData::new("/a"), tag, within((1 + tag * 7 % 13) * SECOND)).unwrap();
         if tag % 3 == 0 {
             pair.app(|session| session.withdraw(id));
         }
@@ -132,16 +123,14 @@ fn a_limit_ends_with_its_request() {
 #[test]
 fn the_longest_limit_does_not_overflow() {
     let mut pair = Pair::connected();
-    let options = SubmitOptions { timeout: Some(Duration::MAX), ..SubmitOptions::default() };
-    pair.submit_with(&GetData::new("/a"), 'a', options).unwrap();
+    pair.submit_with(&GetData::new("/a"), 'a', within(Duration::MAX)).unwrap();
     pair.answer_next(&[]);
     assert_eq!(pair.reported(), ["a: Ok"]);
     assert!(pair.session().poll_timeout().unwrap() < Instant::from_nanos(u64::MAX));
 }
 
 fn limited(pair: &mut Pair, tag: char, seconds: u64) {
-    let options = SubmitOptions { timeout: Some(Duration::from_secs(seconds)), ..SubmitOptions::default() };
-    pair.submit_with(&GetData::new("/a"), tag, options).unwrap();
+    pair.submit_with(&GetData::new("/a"), tag, within(Duration::from_secs(seconds))).unwrap();
 }
 
 #[test]

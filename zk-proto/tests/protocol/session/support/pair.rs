@@ -38,6 +38,11 @@ pub(crate) fn resent() -> SubmitOptions {
     SubmitOptions { resend: true, ..SubmitOptions::default() }
 }
 
+/// Returns the options of a request with a time limit.
+pub(crate) fn within(timeout: Duration) -> SubmitOptions {
+    SubmitOptions { timeout: Some(timeout), ..SubmitOptions::default() }
+}
+
 pub(crate) fn ops(asked: &[ReceivedRequest]) -> Vec<OpCode> {
     asked.iter().map(|asked| asked.op).collect()
 }

@@ -1,15 +1,9 @@
 //! Which watches get an event.
 
-use zk_proto::{
-    Zxid,
-    code::{ErrorCode, EventType},
-    record::{ReplyHeader, WatcherEvent},
-    request::{Exists, GetChildren, GetChildren2, GetData, Watched},
-    session::Event,
-};
+use zk_proto::record::{ReplyHeader, WatcherEvent};
 
 use super::{persistent, recursive};
-use crate::session::support::{Act, Pair, data, event, frame, record, reply, settings_with, stat};
+use crate::session::support::*;
 
 #[test]
 fn a_watch_is_set_when_its_request_succeeds_and_an_exists_also_when_there_is_no_node() {
@@ -141,9 +135,8 @@ fn watches_above_the_limit_are_refused() {
 
     let full = |pair: &mut Pair| {
         let refused = pair.app(|session| session.submit_watched(&GetData::new("/c"), 'c', "w", Default::default()));
-        refused.is_err_and(|refused| {
-            refused.tag == 'c' && refused.reason == zk_proto::session::SubmitErrorKind::TooManyWatches { limit: 2 }
-        })
+        refused
+            .is_err_and(|refused| refused.tag == 'c' && refused.reason == SubmitErrorKind::TooManyWatches { limit: 2 })
     };
     assert!(full(&mut pair));
     pair.app(|session| session.withdraw(request));

@@ -6,16 +6,10 @@
 //! list of children, because servers report each child by the child's own ACL. Events of servers
 //! before 3.9 have no transaction id, which is how the session recognises them.
 
-use zk_proto::{
-    Zxid,
-    code::{AddWatchMode, ErrorCode, EventType, OpCode, WatcherType},
-    record::{AddWatchRequest, ExistsRequest, GetChildrenRequest, GetDataRequest, Stat},
-    request::{AddWatch, Exists, GetChildren, GetData},
-    session::{SubmitOptions, WatchId},
-};
+use zk_proto::record::ExistsRequest;
 
 use super::{NEW, OLD, answer_all, assert_removes, confirmed, give_up, new_server, persistent, recursive};
-use crate::session::support::{Pair, event, ops, paths_of, record, stat};
+use crate::session::support::*;
 
 #[test]
 fn a_one_shot_watch_beside_a_persistent_one_is_not_set_on_the_server() {

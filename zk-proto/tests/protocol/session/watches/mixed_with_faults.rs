@@ -1,17 +1,8 @@
 //! Watches that a persistent one carries, as in [`mixed`](super::mixed), when that one is refused,
 //! withdrawn, or lost with its link.
 
-use std::time::Duration;
-
-use zk_proto::{
-    code::{AddWatchMode, ErrorCode, EventType, OpCode, WatcherType},
-    record::{AddWatchRequest, GetChildrenRequest, GetDataRequest},
-    request::{GetChildren, GetData},
-    session::{RequestId, SubmitOptions},
-};
-
 use super::{OLD, assert_removes, confirmed, give_up, new_server, persistent, recursive};
-use crate::session::support::{Handshake, Pair, data, event, ops, paths_of, reply, resent, stat};
+use crate::session::support::*;
 
 #[test]
 fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
@@ -93,8 +84,7 @@ fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it()
         let mut pair = Pair::connected();
         assert_eq!(pair.ops(), []);
         let add = persistent("/a");
-        let options = SubmitOptions { timeout: Some(Duration::from_secs(1)), ..SubmitOptions::default() };
-        let (request, _) = pair.watch_with(&add, 'p', "stays", options);
+        let (request, _) = pair.watch_with(&add, 'p', "stays", within(Duration::from_secs(1)));
         pair.watch(&GetData::new("/a"), 'o', "once");
         take_back(&mut pair, request);
 

@@ -8,14 +8,7 @@ mod mixed_with_faults;
 mod removal;
 mod replay;
 
-use zk_proto::{
-    code::{AddWatchMode, EventType, OpCode, WatcherType},
-    record::RemoveWatchesRequest,
-    request::{AddWatch, Watched},
-    session::WatchId,
-};
-
-use crate::session::support::{Pair, ReceivedRequest, data, event, stat};
+use crate::session::support::*;
 
 /// The transaction id in an event of a server before 3.9, and in one of a later server.
 const OLD: i64 = -1;

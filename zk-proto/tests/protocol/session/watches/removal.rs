@@ -1,15 +1,7 @@
 //! Giving up watches: the last watcher to leave removes the server's watch, and races do no harm.
 
-use std::time::Duration;
-
-use zk_proto::{
-    code::{ErrorCode, EventType, WatcherType},
-    request::{Exists, GetChildren, GetData},
-    session::WatchId,
-};
-
 use super::{assert_removes, confirmed, give_up, persistent, recursive};
-use crate::session::support::{Handshake, Pair, event};
+use crate::session::support::*;
 
 #[test]
 fn the_last_watcher_to_leave_removes_the_servers_watch() {

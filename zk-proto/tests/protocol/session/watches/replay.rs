@@ -1,19 +1,10 @@
 //! After a reconnect, watches are set again, and persistent ones learn that they may have missed
 //! events.
 
-use std::{collections::BTreeMap, time::Duration};
-
-use zk_proto::{
-    AuthInfo, Machine, Zxid,
-    code::{ErrorCode, EventType, OpCode},
-    request::{Exists, GetChildren, GetData, Watched},
-    session::SubmitOptions,
-};
+use std::collections::BTreeMap;
 
 use super::{persistent, recursive};
-use crate::session::support::{
-    Handshake, NumberedPair, Pair, ReceivedRequest, event, paths_of, reply, settings, settings_with, stat,
-};
+use crate::session::support::*;
 
 #[test]
 fn all_five_kinds_are_set_again_each_in_its_list() {
@@ -82,10 +73,7 @@ fn requests_wait_for_credentials_and_watches() {
 #[test]
 fn requests_wait_until_the_last_of_many_frames_of_watches_is_out() {
     // A reply in between could show a change before its event.
-    let mut config = settings();
-    config.limits.helping_bytes = 1;
-    config.limits.watch_chunk_bytes = 64;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = in_small_chunks();
     for n in 0..9 {
         set(&mut pair, &GetData::new(&format!("/path/{n}")), ErrorCode::Ok);
     }
@@ -142,8 +130,7 @@ fn persistent_watches_get_a_resync_each_time_that_a_server_is_too_busy_to_set_th
         pair.pass(Duration::from_millis(200));
     }
 
-    let asked = pair.ask();
-    pair.answer(&asked, &[]);
+    pair.answer_next(&[]);
     assert_eq!(pair.reported(), [""; 0]);
 }
 
@@ -310,8 +297,7 @@ fn resync_events_that_were_not_fetched_survive_another_lost_link() {
 #[test]
 fn a_watch_that_is_set_in_the_next_link_is_not_set_twice() {
     let mut pair = Pair::connected();
-    let again = SubmitOptions { resend: true, ..SubmitOptions::default() };
-    pair.watch_with(&GetData::new("/a"), 'a', "w", again);
+    pair.watch_with(&GetData::new("/a"), 'a', "w", resent());
     pair.flush();
 
     pair.reconnect();
@@ -354,10 +340,7 @@ fn on_a_server_before_3_6_persistent_watches_are_over_and_the_others_are_set_at_
 
 #[test]
 fn watches_that_were_given_up_meanwhile_are_not_set_again() {
-    let mut config = settings();
-    config.limits.helping_bytes = 1;
-    config.limits.watch_chunk_bytes = 64;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = in_small_chunks();
     let paths: Vec<_> = (0..9).map(|n| format!("/path/{n}")).collect();
     let watches: Vec<_> = paths.iter().map(|path| pair.watch(&GetData::new(path), 'a', "w")).collect();
     pair.asked().iter().for_each(|asked| pair.answer(asked, &stat()));
@@ -376,10 +359,7 @@ fn watches_that_were_given_up_meanwhile_are_not_set_again() {
 
 #[test]
 fn no_watch_is_left_out_behind_a_path_that_was_given_up_halfway() {
-    let mut config = settings();
-    config.limits.helping_bytes = 1;
-    config.limits.watch_chunk_bytes = 64;
-    let mut pair = Pair::connected_with(config);
+    let mut pair = in_small_chunks();
     // The second of these does not fit into the first frame.
     let given_up = [
         pair.watch(&GetData::new("/needs-two-frames"), 'a', "w"),
@@ -453,4 +433,12 @@ fn frames_of_watches_shrink_after_one_has_cost_the_link() {
 
     assert!(frames[..4].is_sorted_by(|earlier, later| earlier < later), "{frames:?}");
     assert_eq!((frames[0], frames[3]), (1, frames[4]), "down to 2 KiB");
+}
+
+/// Returns a session that replays its watches in small frames, one in each transmit.
+fn in_small_chunks() -> Pair {
+    let mut config = settings();
+    config.limits.helping_bytes = 1;
+    config.limits.watch_chunk_bytes = 64;
+    Pair::connected_with(config)
 }

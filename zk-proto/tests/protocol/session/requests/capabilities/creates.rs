@@ -1,18 +1,10 @@
 //! Creates. Servers before 3.5 do not support those with a `Stat` in the reply, so a plain create
 //! replaces them.
 
-use std::time::Duration;
-
-use zk_proto::{
-    Zxid,
-    code::{CreateMode, OpCode},
-    record::{CreateRequest, Stat},
-    request::Create2,
-    session::{Event, SubmitOptions},
-};
+use zk_proto::record::CreateRequest;
 
 use super::{on_an_old_server, path};
-use crate::session::support::{Handshake, Pair, settings};
+use crate::session::support::*;
 
 #[test]
 fn a_plain_create_replaces_create2_on_servers_without_it() {
@@ -42,7 +34,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
             mzxid: zxid,
             pzxid: zxid,
             data_length: 5,
-            ephemeral_owner: zk_proto::SessionId(owner),
+            ephemeral_owner: SessionId(owner),
             ..Stat::default()
         };
         assert_eq!(created.stat, expected);
@@ -65,7 +57,7 @@ fn a_plain_create_with_large_data_replaces_create2_too() {
 fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_closed() {
     let mut pair = Pair::connected();
     pair.submit(&Create2::new("/a", b""), 'a');
-    pair.app(zk_proto::Session::close);
+    pair.app(Session::close);
     pair.tick();
     pair.refuse_next_as_unknown();
     pair.connect(&Handshake::default());
@@ -80,8 +72,7 @@ fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_cl
 #[test]
 fn a_create_that_waits_to_go_again_has_not_been_sent() {
     let mut pair = Pair::connected();
-    let limit = SubmitOptions { timeout: Some(Duration::from_secs(1)), ..SubmitOptions::default() };
-    pair.submit_with(&Create2::new("/a", b""), 'a', limit).unwrap();
+    pair.submit_with(&Create2::new("/a", b""), 'a', within(Duration::from_secs(1))).unwrap();
     pair.refuse_next_as_unknown();
 
     pair.pass(Duration::from_secs(2));

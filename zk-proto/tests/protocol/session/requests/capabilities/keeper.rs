@@ -1,15 +1,7 @@
 //! ClickHouse Keeper, which publishes its features in a node. It does not answer an unknown
 //! operation, but closes the connection.
 
-use std::time::Duration;
-
-use zk_proto::{
-    code::{AddWatchMode, ErrorCode, OpCode},
-    record::{AddWatchRequest, GetDataRequest, Stat},
-    request::{AddWatch, Create2, GetData, SetData, Version, WhoAmI},
-};
-
-use crate::session::support::{Handshake, Pair, data, record, settings};
+use crate::session::support::*;
 
 fn keeper() -> Handshake {
     Handshake { read_only: None, ..Handshake::default() }
@@ -110,8 +102,7 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
     assert_eq!(pings, 3, "one in each third of the timeout");
 
     pair.submit(&SetData { path: "/a", data: b""[..].into(), version: Version::Any }, 's');
-    let asked = pair.ask();
-    pair.answer(&asked, &record(&Stat::default()));
+    pair.answer_next(&record(&Stat::default()));
     assert_eq!(valid_until(&pair), accepted + Duration::from_secs(30));
     pair.pass(Duration::from_secs(1));
     pair.pong();
@@ -142,7 +133,7 @@ fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
     pair.answer(&asked, &data(b""));
     assert_eq!(pair.reported(), ["a: Ok"]);
 
-    pair.app(zk_proto::Session::close);
+    pair.app(Session::close);
     pair.tick();
     assert_eq!(pair.ops(), [OpCode::CloseSession]);
     pair.cut();

@@ -3,15 +3,8 @@
 //! A server may close the connection instead of answering the first request of a kind, so no write
 //! is in flight beside such a request.
 
-use zk_proto::{
-    code::{AddWatchMode, CreateMode, ErrorCode, OpCode},
-    record::Stat,
-    request::{AddWatch, Create2, GetData, WhoAmI},
-    session::SubmitOptions,
-};
-
 use super::{created, on_an_old_server, path, set};
-use crate::session::support::{Handshake, Pair, data, record, servers, settings, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn no_request_is_lost_beside_the_first_create_on_an_old_server() {
@@ -151,7 +144,7 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
 #[test]
 fn a_write_also_waits_for_a_first_use_that_is_sent_again() {
     let mut pair = Pair::connected();
-    pair.submit_with(&WhoAmI, 'w', SubmitOptions { resend: true, ..SubmitOptions::default() }).unwrap();
+    pair.submit_with(&WhoAmI, 'w', resent()).unwrap();
     assert_eq!(pair.ops(), [OpCode::WhoAmI]);
 
     pair.reconnect();

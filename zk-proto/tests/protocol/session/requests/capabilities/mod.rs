@@ -11,15 +11,7 @@ mod learning;
 mod multis;
 mod watches;
 
-use bytes::Bytes;
-use zk_proto::{
-    Config,
-    record::{Create2Response, CreateResponse, Stat},
-    request::{Create2, GetData, SetData, Version},
-    session::SubmitOptions,
-};
-
-use crate::session::support::{Handshake, Pair, record};
+use crate::session::support::*;
 
 /// Returns the body of a reply to a plain create.
 fn path(path: &str) -> Bytes {
@@ -38,8 +30,7 @@ fn set(path: &str) -> SetData<'_> {
 impl Pair {
     /// Submits a read as clients do: it is sent again if the link is lost.
     fn read(&mut self, path: &str, tag: char) {
-        let options = SubmitOptions { resend: true, ..SubmitOptions::default() };
-        self.submit_with(&GetData::new(path), tag, options).unwrap();
+        self.submit_with(&GetData::new(path), tag, resent()).unwrap();
     }
 }
 

@@ -1,16 +1,7 @@
 //! Multis with operations that an old server cannot decode.
 
-use std::time::Duration;
-
-use zk_proto::{
-    code::{CreateMode, ErrorCode, OpCode},
-    record::{MultiRequest, Stat},
-    request::{Create2, Multi, Op, Version},
-    session::SubmitOptions,
-};
-
 use super::{on_an_old_server, set};
-use crate::session::support::{Pair, record, settings};
+use crate::session::support::*;
 
 #[test]
 fn plain_creates_replace_create2_in_a_multi_too() {

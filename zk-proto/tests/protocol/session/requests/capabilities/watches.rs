@@ -1,12 +1,7 @@
 //! Persistent watches, and removing watches, on servers that support neither.
 
-use zk_proto::{
-    code::{AddWatchMode, ErrorCode, EventType, OpCode},
-    request::{AddWatch, GetData, WhoAmI},
-};
-
 use super::on_an_old_server;
-use crate::session::support::{Pair, data, event, servers, settings, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn a_watch_is_not_removed_if_that_would_cost_the_link() {
