@@ -107,8 +107,7 @@ fn a_successor_that_expires_before_it_was_up_backs_off() {
 
 #[test]
 fn a_pinned_request_is_refused_in_another_session_and_fails_unsent_when_that_begins() {
-    let mut pair = Pair::new(settings_with(|config| config.read_only = true));
-    pair.connect(&Handshake::read_only());
+    let mut pair = Pair::after_handshake(settings_with(|config| config.read_only = true), &Handshake::read_only());
     let pinned = |session| SubmitOptions { pin: Some(SessionId(session)), ..SubmitOptions::default() };
     let refused = pair.submit_with(&GetData::new("/a"), 'x', pinned(0xBAD)).unwrap_err();
     assert_eq!((refused.tag, refused.reason), ('x', SubmitErrorKind::SessionChanged));
@@ -147,7 +146,7 @@ fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
     assert_eq!(refused.reason, SubmitErrorKind::Ended(End::Closed));
 
     let asked = pair.asked();
-    assert_eq!(asked.iter().map(|asked| asked.op).collect::<Vec<_>>(), [OpCode::GetData, OpCode::CloseSession]);
+    assert_eq!(ops(&asked), [OpCode::GetData, OpCode::CloseSession]);
     pair.answer(&asked[0], &data(b""));
     // The end of the session deletes its ephemeral nodes, and its own watches get these events
     // before the reply.
@@ -171,9 +170,7 @@ fn closing_ends_at_its_time_limit() {
             pair.flush();
         }
 
-        pair.pass(2 * SECOND - Duration::from_nanos(1));
-        pair.assert_quiet();
-        pair.pass(Duration::from_nanos(1));
+        pair.pass_quietly(2 * SECOND);
 
         let sent = if handed_out { "Perhaps" } else { "No" };
         assert_eq!(pair.reported(), [&format!("a: Ended {{ end: Closed, sent: {sent} }}"), "Ended(Closed)"]);
@@ -231,7 +228,7 @@ fn closing_during_the_handshake_tells_the_server_as_soon_as_possible() {
 
         assert_eq!(pair.reported(), ["Connected new"]);
         let asked = pair.asked();
-        assert_eq!(asked.iter().map(|asked| asked.op).collect::<Vec<_>>(), [OpCode::GetData, OpCode::CloseSession]);
+        assert_eq!(ops(&asked), [OpCode::GetData, OpCode::CloseSession]);
         pair.answer(&asked[0], &data(b""));
         pair.answer(&asked[1], &[]);
         assert_eq!(pair.reported(), ["a: Ok", "Ended(Closed)"]);

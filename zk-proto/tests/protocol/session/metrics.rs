@@ -109,8 +109,7 @@ fn links_and_the_time_without_one_are_counted_while_it_passes() {
 #[test]
 fn counters_go_on_with_the_session_that_follows() {
     let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/a"), 'a');
-    pair.answer_next(&data(b""));
+    pair.complete_read("/a", 'a');
     pair.expire();
     pair.events();
     pair.pass(SECOND);

@@ -76,8 +76,7 @@ fn a_read_only_server_proves_nothing_of_a_session_of_the_whole_ensemble() {
     pair.pass(5 * SECOND);
     pair.cut();
     pair.connect(&Handshake::read_only());
-    pair.submit(&GetData::new("/a"), 'a');
-    pair.answer_next(&data(b""));
+    pair.complete_read("/a", 'a');
     assert_eq!(valid(&pair), before);
 }
 

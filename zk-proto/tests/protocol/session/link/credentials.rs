@@ -108,8 +108,7 @@ fn credentials_that_are_refused_end_the_session_for_good() {
         if !later {
             config.auth.push(AuthInfo::digest("b", "2"));
         }
-        let mut pair = Pair::new(config);
-        pair.connect(&Handshake::default());
+        let mut pair = Pair::after_handshake(config, &Handshake::default());
         pair.reported();
         pair.submit(&GetData::new("/a"), 'a');
         if later {
@@ -140,8 +139,7 @@ fn an_answer_to_credentials_that_were_not_presented_costs_the_link() {
     let mut config = settings();
     config.auth.push(AuthInfo::digest("b", "2"));
     for (handed_out, xid) in [(false, -4), (true, -2), (true, 1)] {
-        let mut pair = Pair::new(config.clone());
-        pair.connect(&Handshake::default());
+        let mut pair = Pair::after_handshake(config.clone(), &Handshake::default());
         if handed_out {
             pair.flush();
         }

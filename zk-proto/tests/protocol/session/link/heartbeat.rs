@@ -19,8 +19,7 @@ fn a_ping_is_sent_after_a_quarter_of_the_timeout_without_a_request() {
 fn a_request_postpones_the_ping() {
     let mut pair = Pair::connected();
     pair.pass(7 * SECOND);
-    pair.submit(&GetData::new("/a"), 'a');
-    pair.answer_next(&data(b""));
+    pair.complete_read("/a", 'a');
 
     pair.pass(30 * SECOND / 4 - MOMENT);
     assert_eq!(pair.ops(), []);
@@ -95,9 +94,7 @@ fn the_first_ping_counts_from_the_greeting_however_late_its_answer() {
 fn a_server_that_is_silent_for_two_thirds_of_the_timeout_is_given_up() {
     let mut pair = Pair::connected();
 
-    pair.pass(20 * SECOND - MOMENT);
-    pair.assert_quiet();
-    pair.pass(MOMENT);
+    pair.pass_quietly(20 * SECOND);
 
     assert_eq!(pair.reported(), ["Suspended(Silence)"]);
 }
@@ -264,9 +261,7 @@ fn silence_counts_again_once_the_queue_has_room() {
     });
     pair.assert_quiet();
 
-    pair.pass(20 * SECOND - MOMENT);
-    pair.assert_quiet();
-    pair.pass(MOMENT);
+    pair.pass_quietly(20 * SECOND);
     assert_eq!(pair.reported()[0], "Suspended(Silence)");
 }
 

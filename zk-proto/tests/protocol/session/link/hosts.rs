@@ -79,10 +79,8 @@ fn after_a_full_round_the_pauses_grow_to_the_longest() {
 
 #[test]
 fn a_link_that_worked_is_replaced_at_once_by_one_to_the_next_server() {
-    let mut pair = Pair::new(config("a,b,c"));
-    pair.connect(&Handshake::default());
-    pair.submit(&GetData::new("/a"), 'a');
-    pair.answer_next(&data(b""));
+    let mut pair = Pair::after_handshake(config("a,b,c"), &Handshake::default());
+    pair.complete_read("/a", 'a');
     pair.pass(Duration::from_secs(1));
     let (before, server) = (pair.now, pair.session().server().unwrap().clone());
 
@@ -97,8 +95,7 @@ fn a_link_that_worked_is_replaced_at_once_by_one_to_the_next_server() {
 fn a_link_that_was_lost_before_anything_was_answered_did_not_work() {
     let mut config = config("a");
     config.backoff = Backoff { initial: Duration::from_secs(4), max: Duration::from_secs(4) };
-    let mut pair = Pair::new(config);
-    pair.connect(&Handshake::default());
+    let mut pair = Pair::after_handshake(config, &Handshake::default());
     let before = pair.now;
     pair.cut();
     pair.dial();
@@ -115,17 +112,14 @@ fn a_link_may_take_its_share_of_the_timeout() {
         config.link_timeout = limit.map(Duration::from_secs);
         let mut pair = Pair::new(config);
         let server = pair.dial();
-        pair.pass(Duration::from_secs(expected) - Duration::from_nanos(1));
-        pair.assert_quiet();
-        pair.pass(Duration::from_nanos(1));
+        pair.pass_quietly(Duration::from_secs(expected));
         assert_eq!(pair.reported(), [format!("LinkFailed {server} Silence")]);
     }
 }
 
 #[test]
 fn a_session_moves_to_a_new_list_without_its_server_when_all_requests_are_answered() {
-    let mut pair = Pair::new(config("a,b"));
-    pair.connect(&Handshake::default());
+    let mut pair = Pair::after_handshake(config("a,b"), &Handshake::default());
     let asked = pair.send_read("/1", '1');
 
     pair.app(|session| session.set_servers(servers("c,d")));
@@ -172,8 +166,7 @@ fn a_link_that_is_not_up_yet_is_left_at_once_for_a_new_list() {
 
 #[test]
 fn a_server_of_a_new_list_gets_its_full_time_although_the_clock_was_last_seen_long_ago() {
-    let mut pair = Pair::new(config("a,b"));
-    pair.connect(&Handshake::default());
+    let mut pair = Pair::after_handshake(config("a,b"), &Handshake::default());
     pair.pause(Duration::from_secs(8));
     pair.app(|session| session.set_servers(servers("c")));
     pair.tick();
@@ -202,8 +195,7 @@ fn a_new_list_ends_a_pause() {
 
 #[test]
 fn a_server_that_refuses_the_watches_is_not_asked_again_and_again_without_a_pause() {
-    let mut pair = Pair::new(config("a"));
-    pair.connect(&Handshake::default());
+    let mut pair = Pair::after_handshake(config("a"), &Handshake::default());
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
     pair.pass(Duration::from_secs(2));
@@ -222,8 +214,7 @@ fn a_server_that_refuses_the_watches_is_not_asked_again_and_again_without_a_paus
 
 #[test]
 fn a_server_that_never_answers_what_is_in_flight_does_not_hold_up_a_move_for_ever() {
-    let mut pair = Pair::new(config("a"));
-    pair.connect(&Handshake::default());
+    let mut pair = Pair::after_handshake(config("a"), &Handshake::default());
     pair.submit(&GetData::new("/1"), '1');
     pair.flush();
     pair.app(|session| session.set_servers(servers("b")));

@@ -152,8 +152,7 @@ fn config(list: &str) -> Config {
 
 /// Returns a session on a read-only server.
 fn read_only(list: &str) -> Pair {
-    let mut pair = Pair::new(config(list));
-    pair.connect(&Handshake::read_only());
+    let mut pair = Pair::after_handshake(config(list), &Handshake::read_only());
     assert_eq!(pair.reported(), ["Connected new read-only"]);
     assert_eq!(pair.ops(), []);
     pair

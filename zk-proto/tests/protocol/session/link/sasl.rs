@@ -20,8 +20,7 @@ fn sasl_comes_before_credentials_and_requests() {
     pair.connect(&Handshake::default());
 
     for token in ["hello", "secret"] {
-        let asked = pair.ask();
-        assert_eq!(asked.op, OpCode::Sasl);
+        let asked = pair.ask_for(OpCode::Sasl);
         assert!(asked.xid > 0);
         assert_eq!(asked.record::<GetSaslRequest>().token.as_bytes(), token.as_bytes());
         pair.send(&challenge(&asked, Some("go on")));
@@ -220,9 +219,7 @@ fn challenge(asked: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
 
 /// Returns a session whose mechanism has taken the first of these steps.
 fn in_exchange(steps: &[Step]) -> Pair {
-    let mut pair = Pair::new(with_sasl(steps));
-    pair.connect(&Handshake::default());
-    pair
+    Pair::after_handshake(with_sasl(steps), &Handshake::default())
 }
 
 fn with_sasl(steps: &[Step]) -> Config {

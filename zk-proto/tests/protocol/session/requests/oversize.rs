@@ -58,8 +58,7 @@ fn a_reply_that_is_thrown_away_takes_no_memory_and_its_request_fails_at_once() {
         pair.send(piece);
         assert_eq!(pair.left_over(), 0);
     }
-    pair.submit(&GetData::new("/a"), 'a');
-    pair.answer_next(&data(b""));
+    pair.complete_read("/a", 'a');
     assert_eq!(pair.reported(), ["a: Ok"]);
 }
 
@@ -169,8 +168,7 @@ fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
 
     assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 5016, limit: 100 }"]);
     assert_eq!(pair.session().watch_count(), 0);
-    let removal = pair.ask();
-    assert_eq!(removal.op, OpCode::RemoveWatches);
+    let removal = pair.ask_for(OpCode::RemoveWatches);
     let record: RemoveWatchesRequest = removal.record();
     assert_eq!((record.path.as_deref(), record.watcher_type), (Some("/large"), WatcherType::Any));
     pair.answer(&removal, &[]);
@@ -207,8 +205,7 @@ fn a_link_lost_while_a_reply_is_thrown_away_reports_its_request_once() {
     let reported =
         ["l: ReplyTooLarge { bytes: 5088, limit: 100 }", "s: Lost", "Suspended(Hangup)", "Connected resumed"];
     assert_eq!(pair.reported(), reported);
-    pair.submit(&GetData::new("/a"), 'a');
-    pair.answer_next(&data(b""));
+    pair.complete_read("/a", 'a');
     assert_eq!(pair.reported(), ["a: Ok"]);
 }
 

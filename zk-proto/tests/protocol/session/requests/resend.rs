@@ -102,8 +102,7 @@ fn a_read_that_waits_to_be_sent_again_ends_once_with_the_session_and_its_bytes_a
 
 #[test]
 fn a_read_is_not_sent_again_in_another_session() {
-    let mut pair = Pair::new(settings_with(|config| config.read_only = true));
-    pair.connect(&Handshake::read_only());
+    let mut pair = Pair::after_handshake(settings_with(|config| config.read_only = true), &Handshake::read_only());
     pair.submit_with(&GetData::new("/1"), '1', resent()).unwrap();
     pair.flush();
     pair.submit_with(&GetData::new("/2"), '2', resent()).unwrap();

@@ -12,9 +12,7 @@ fn a_time_limit_starts_when_the_session_next_learns_the_time() {
     pair.flush();
 
     // The limit starts one second after the call, and is not shortened by that.
-    pair.pass(5 * SECOND - MOMENT);
-    pair.assert_quiet();
-    pair.pass(MOMENT);
+    pair.pass_quietly(5 * SECOND);
     assert_eq!(pair.reported(), ["a: TimedOut { sent: Perhaps }"]);
 }
 

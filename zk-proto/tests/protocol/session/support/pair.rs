@@ -17,7 +17,7 @@ use zk_proto::{
     wire::{Decoder, split_frame},
 };
 
-use super::wire::{Handshake, ReceivedRequest, reply};
+use super::{Handshake, MOMENT, ReceivedRequest, data, reply};
 
 /// Returns a configuration for one server and a timeout of 30 s: pings are due after 10 s, and a
 /// silent server is given up after 20 s.
@@ -101,9 +101,15 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     pub(crate) fn connected_with(config: Config) -> Self {
-        let mut pair = Self::new(config);
-        pair.connect(&Handshake::default());
+        let mut pair = Self::after_handshake(config, &Handshake::default());
         assert_eq!(pair.reported(), ["Connected new"]);
+        pair
+    }
+
+    /// Makes a session whose first connect request got this answer. Its events are still pending.
+    pub(crate) fn after_handshake(config: Config, handshake: &Handshake) -> Self {
+        let mut pair = Self::new(config);
+        pair.connect(handshake);
         pair
     }
 
@@ -186,6 +192,13 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         }
         self.now = end;
         self.tick();
+    }
+
+    /// Lets time pass, and asserts that there is no event before its last moment.
+    pub(crate) fn pass_quietly(&mut self, duration: Duration) {
+        self.pass(duration - MOMENT);
+        self.assert_quiet();
+        self.pass(MOMENT);
     }
 
     /// Lets time pass without telling the session.
@@ -328,10 +341,24 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         asked.remove(0)
     }
 
+    /// Returns the only request, and asserts its operation.
+    #[track_caller]
+    pub(crate) fn ask_for(&mut self, op: OpCode) -> ReceivedRequest {
+        let asked = self.ask();
+        assert_eq!(asked.op, op);
+        asked
+    }
+
     /// Submits a read, and returns it as the server receives it.
     pub(crate) fn send_read(&mut self, path: &str, tag: T) -> ReceivedRequest {
         self.submit(&GetData::new(path), tag);
         self.ask()
+    }
+
+    /// Submits a read, and answers it with an empty node.
+    pub(crate) fn complete_read(&mut self, path: &str, tag: T) {
+        let asked = self.send_read(path, tag);
+        self.answer(&asked, &data(b""));
     }
 
     /// Returns the operations of the requests.

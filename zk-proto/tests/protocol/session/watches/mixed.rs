@@ -348,8 +348,7 @@ fn follow(pair: &mut Pair, cversion: i32) {
     assert_eq!((read.op, read.path().as_str()), (OpCode::Exists, "/a"));
     assert!(!read.record::<ExistsRequest>().watch, "it would take the place of the recursive one");
     pair.answer(&read, &record(&Stat { cversion, pzxid: Zxid(1), ..Stat::default() }));
-    let set = pair.ask();
-    assert_eq!(set.op, OpCode::SetWatches);
+    let set = pair.ask_for(OpCode::SetWatches);
     assert_eq!(paths_of(&set), (Zxid(1), [vec![], vec![], vec!["/a".into()], vec![], vec![]]));
     pair.answer(&set, &[]);
 }

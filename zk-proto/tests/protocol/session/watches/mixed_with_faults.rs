@@ -18,8 +18,7 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
     pair.answer(&asked[1], &[0; 4]);
     assert_eq!(pair.reported(), ["x: Ok", "p: Server(ThrottledOp)", "o: Ok"]);
 
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::SetWatches);
+    let asked = pair.ask_for(OpCode::SetWatches);
     let (relative, paths) = paths_of(&asked);
     assert_eq!(paths[2], ["/a"]);
     assert!(relative >= known && relative < pair.session().last_zxid(), "what came in between fires at once");
@@ -33,8 +32,7 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
 #[test]
 fn one_deferred_watch_does_not_make_the_next_link_repeat_older_changes() {
     let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/earlier"), 'x');
-    pair.answer_next(&data(b""));
+    pair.complete_read("/earlier", 'x');
     let known = pair.session().last_zxid();
     pair.watch(&persistent("/a"), 'p', "stays");
     pair.watch(&GetChildren::new("/a"), 'o', "once");

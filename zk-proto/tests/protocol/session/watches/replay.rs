@@ -38,8 +38,7 @@ fn two_watches_on_one_node_are_set_once() {
 
 #[test]
 fn watches_are_set_again_over_and_over_and_in_a_new_session_too() {
-    let mut pair = Pair::new(settings_with(|config| config.read_only = true));
-    pair.connect(&Handshake::read_only());
+    let mut pair = Pair::after_handshake(settings_with(|config| config.read_only = true), &Handshake::read_only());
     pair.reported();
     set(&mut pair, &GetData::new("/a"), ErrorCode::Ok);
 
@@ -123,8 +122,7 @@ fn persistent_watches_get_a_resync_each_time_that_a_server_is_too_busy_to_set_th
     pair.reported();
 
     for _ in 0..3 {
-        let asked = pair.ask();
-        assert_eq!(asked.op, OpCode::SetWatches2);
+        let asked = pair.ask_for(OpCode::SetWatches2);
         pair.refuse(&asked, ErrorCode::ThrottledOp);
         assert_eq!(pair.reported(), ["w: Resync /a"]);
         pair.pass(Duration::from_millis(200));
@@ -333,8 +331,7 @@ fn on_a_server_before_3_6_persistent_watches_are_over_and_the_others_are_set_at_
     assert_eq!(pair.reported(), ["w: Unsupported /stays", "w: Unsupported /deep", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
 
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::SetWatches);
+    let asked = pair.ask_for(OpCode::SetWatches);
     assert_eq!(paths_of(&asked).1.concat(), ["/once"]);
 }
 
@@ -368,8 +365,7 @@ fn no_watch_is_left_out_behind_a_path_that_was_given_up_halfway() {
     pair.watch(&GetData::new("/next"), 'c', "w");
     pair.asked().iter().for_each(|asked| pair.answer(asked, &stat()));
     pair.reconnect();
-    let link = pair.link_id();
-    pair.flush_once(link);
+    pair.flush_once(pair.link_id());
 
     given_up.iter().for_each(|watch| _ = pair.app(|session| session.unwatch(*watch)));
 
@@ -384,8 +380,7 @@ fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_given_up_hal
     pair.asked().iter().for_each(|asked| pair.answer(asked, &stat()));
     set(&mut pair, &GetChildren::new("/a"), ErrorCode::Ok);
     pair.reconnect();
-    let link = pair.link_id();
-    pair.flush_once(link);
+    pair.flush_once(pair.link_id());
 
     pair.app(|session| session.unwatch(recursive));
 

@@ -12,8 +12,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
         let mut pair = Pair::connected();
         let create = Create2::new("/job-", b"five!").mode(mode);
         pair.submit(&create, 'a');
-        let asked = pair.ask();
-        assert_eq!(asked.op, OpCode::Create2);
+        let asked = pair.ask_for(OpCode::Create2);
 
         pair.refuse_unknown(&asked);
         assert_eq!(pair.reported(), ["Suspended(Left)"], "the request is not over");
@@ -48,8 +47,7 @@ fn a_plain_create_with_large_data_replaces_create2_too() {
 
     pair.submit(&Create2::new("/large", &data[..]), 'a');
 
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::Create);
+    let asked = pair.ask_for(OpCode::Create);
     assert_eq!(asked.record::<CreateRequest>().data.as_deref(), Some(&data[..]));
 }
 
@@ -63,7 +61,7 @@ fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_cl
     pair.connect(&Handshake::default());
 
     let asked = pair.asked();
-    assert_eq!(asked.iter().map(|asked| asked.op).collect::<Vec<_>>(), [OpCode::Create, OpCode::CloseSession]);
+    assert_eq!(ops(&asked), [OpCode::Create, OpCode::CloseSession]);
     pair.answer(&asked[0], &path("/a"));
     pair.answer(&asked[1], &[]);
     assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed", "a: Ok", "Ended(Closed)"]);

@@ -23,8 +23,7 @@ fn keeper_is_asked_for_its_features_before_any_request() {
 
     pair.connect(&keeper());
 
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::GetData);
+    let asked = pair.ask_for(OpCode::GetData);
     assert_eq!(
         asked.record::<GetDataRequest>(),
         GetDataRequest { path: Some("/keeper/feature_flags".into()), watch: false }

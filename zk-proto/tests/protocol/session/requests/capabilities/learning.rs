@@ -45,8 +45,7 @@ fn writes_wait_for_the_first_create_and_it_for_them_until_the_server_has_answere
     pair.read("/3", '3');
 
     pair.answer_next(&record(&Stat::default()));
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::Create2);
+    let asked = pair.ask_for(OpCode::Create2);
     pair.answer(&asked, &created("/a"));
     assert_eq!(pair.ops(), [OpCode::SetData, OpCode::GetData]);
 
@@ -111,8 +110,7 @@ fn no_request_is_lost_beside_the_removal_of_a_watch_on_an_old_server() {
 
     pair.app(|session| session.unwatch(watch));
     pair.submit(&set("/a"), 's');
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::RemoveWatches);
+    let asked = pair.ask_for(OpCode::RemoveWatches);
     pair.refuse_unknown(&asked);
     pair.connect(&Handshake::default());
 
@@ -132,8 +130,7 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
     pair.reported();
 
     pair.submit(&set("/a"), 's');
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::SetWatches2);
+    let asked = pair.ask_for(OpCode::SetWatches2);
     pair.refuse_unknown(&asked);
     assert_eq!(pair.reported(), ["w: Unsupported /a", "Suspended(Left)"]);
 

@@ -27,7 +27,7 @@ fn a_multi_that_an_old_server_cannot_read_goes_again_ahead_of_everything_behind_
     pair.submit(&Multi { ops: vec![Op::Create(Create2::new("/a", b"1"))] }, 'm');
     pair.read("/a", 'r');
     let asked = pair.asked();
-    assert_eq!(asked.iter().map(|asked| asked.op).collect::<Vec<_>>(), [OpCode::SetData, OpCode::Multi]);
+    assert_eq!(ops(&asked), [OpCode::SetData, OpCode::Multi]);
     pair.answer(&asked[0], &record(&Stat::default()));
 
     pair.refuse(&asked[1], ErrorCode::MarshallingError);

@@ -61,8 +61,7 @@ fn a_persistent_watch_ends_where_it_cannot_be_set_again_and_the_others_live() {
     pair.reconnect();
     pair.reported();
 
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::SetWatches2);
+    let asked = pair.ask_for(OpCode::SetWatches2);
     pair.refuse(&asked, ErrorCode::MarshallingError);
 
     pair.send(&event(EventType::NodeDataChanged, "/a", -1));
