@@ -2,17 +2,12 @@
 
 #![cfg(unix)]
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    pin::{Pin, pin},
-    sync::Arc,
-    task::{Context, Waker},
-    time::Duration,
-};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use mio::{Events, Poll, Token};
-use zk_blocking::{Blocking, Client, End, Error, MioDriver, Runtime, Sent, Wait, mio_waker};
-use zk_testing::TestServer;
+use zk_blocking::{Blocking, MioDriver, Runtime, mio_waker};
+
+use crate::prelude::*;
 
 #[path = "../../examples/own_loop.rs"]
 #[expect(dead_code, reason = "the tests call what `main` calls")]
@@ -74,7 +69,7 @@ fn the_example_runs_and_leaves_no_session_and_no_node() {
 #[test]
 fn other_threads_wait_for_a_client_that_one_thread_drives() {
     let (server, mut service, client) = Loop::start();
-    let waiting = std::thread::spawn(move || {
+    let waiting = thread::spawn(move || {
         for round in 0..100 {
             client.create(&format!("/{round}"), b"").wait().unwrap();
         }
@@ -131,7 +126,7 @@ fn a_link_that_is_dropped_ends_its_clients_and_leaves_the_session() {
 #[test]
 fn work_in_the_background_cannot_wait_for_the_loop_that_it_runs_in() {
     let (_server, mut service, client) = Loop::start();
-    let (sender, receiver) = std::sync::mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
 
     client.spawn(|client| async move {
         let waiting = catch_unwind(AssertUnwindSafe(|| client.exists("/").wait()));

@@ -3,15 +3,9 @@
 
 #![cfg(target_os = "linux")]
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::fs;
 
-use zk_blocking::{State, Wait};
-use zk_testing::TestServer;
-
-use crate::{builder, connect};
+use crate::{builder, connect, prelude::*};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -51,7 +45,7 @@ fn leaves_nothing(what: &str, server: &TestServer, act: impl FnOnce()) {
             return;
         }
         assert!(Instant::now() < deadline, "after {what}: {left:?}, and before: {before:?}");
-        std::thread::yield_now();
+        thread::yield_now();
     }
 }
 
@@ -90,7 +84,7 @@ fn clients_that_are_dropped_leave_nothing() {
     leaves_nothing("a client that is dropped by a thread while another one waits", &server, || {
         let client = connect(&server);
         server.pause();
-        std::thread::scope(|scope| {
+        thread::scope(|scope| {
             let other = client.clone();
             scope.spawn(move || other.exists("/").wait_timeout(Duration::from_millis(20)).unwrap_err());
             drop(client);

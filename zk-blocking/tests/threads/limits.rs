@@ -1,14 +1,6 @@
 //! Timeouts that must end calls in time, and limits of the system.
 
-use std::{
-    sync::mpsc,
-    thread,
-    time::{Duration, Instant},
-};
-
-use zk_blocking::{Elapsed, Error, Sent, Wait};
-
-use crate::{ask, connected, soon};
+use crate::{ask, connected, prelude::*, soon};
 
 const LIMIT: Duration = Duration::from_millis(50);
 
@@ -113,7 +105,7 @@ fn connect_fails_with_the_error_of_the_system_without_file_descriptors() {
     if !crate::is_own_process("without_file_descriptors", "ulimit -n 64") {
         return;
     }
-    let server = zk_testing::TestServer::start().unwrap();
+    let server = TestServer::start().unwrap();
     let _files: Vec<_> = std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()).collect();
 
     let error = zk_blocking::connect(&server.connect_string()).unwrap_err();

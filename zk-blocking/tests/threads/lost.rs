@@ -3,14 +3,9 @@
 use std::{
     io::{Read, Write},
     net::TcpListener,
-    sync::mpsc,
-    thread,
-    time::Instant,
 };
 
-use zk_blocking::{State, Wait};
-
-use crate::{TIMEOUT, ask, connected, soon};
+use crate::{TIMEOUT, ask, connected, prelude::*, soon};
 
 #[test]
 fn a_link_that_is_cut_is_noticed_by_the_thread_that_waits_for_its_bytes() {

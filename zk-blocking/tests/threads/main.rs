@@ -8,6 +8,7 @@ mod leaving;
 mod limits;
 mod lost;
 mod nested;
+mod prelude;
 mod sharing;
 mod smoke;
 mod system_calls;

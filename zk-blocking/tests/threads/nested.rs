@@ -1,18 +1,8 @@
 //! Waiting in unusual places.
 
-use std::{
-    future::poll_fn,
-    pin::{Pin, pin},
-    sync::{Arc, Mutex, mpsc},
-    task::{Context, Poll, Waker},
-    thread,
-    time::Duration,
-};
+use std::{future::poll_fn, sync::Mutex, task::Poll};
 
-use zk_blocking::{Client, End, Error, Wait};
-use zk_testing::TestServer;
-
-use crate::{Panics, ask, connect, connected, eventually, soon};
+use crate::{Panics, ask, connect, connected, eventually, prelude::*, soon};
 
 #[test]
 fn a_future_that_is_waited_for_may_wait_itself() {

@@ -1,19 +1,11 @@
 //! One client, used by many threads.
 
-use std::{
-    sync::{
-        Barrier,
-        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
-        mpsc,
-    },
-    thread,
-    time::Duration,
+use std::sync::{
+    Barrier,
+    atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
 };
 
-use zk_blocking::{AddWatchMode, End, Error, WaitForEvents, WatchedEventKind};
-use zk_testing::TestServer;
-
-use crate::{ask, connect, connected, eventually, soon};
+use crate::{ask, connect, connected, eventually, prelude::*, soon};
 
 #[test]
 fn many_threads_share_a_client_and_each_gets_its_own_replies() {

@@ -1,13 +1,10 @@
 //! What only this adapter offers, each feature once.
 
-use std::{env, io, net::TcpStream, process::Command, time::Duration};
+use std::{env, io, net::TcpStream, process::Command};
 
-use zk_blocking::{
-    AddWatchMode, Connector, Elapsed, End, Error, Sent, Wait, WaitForEvents, WatchEnd, WatchedEventKind,
-};
-use zk_testing::TestServer;
+use zk_blocking::{Connector, WatchEnd};
 
-use crate::{connected, soon};
+use crate::{connected, prelude::*, soon};
 
 #[test]
 fn the_next_event_is_waited_for_but_not_for_ever() {
@@ -28,7 +25,7 @@ fn events_are_iterated_over_until_the_watch_is_over() {
     let (_server, client) = connected();
     let mut tree = soon(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
 
-    let heard = std::thread::scope(|scope| {
+    let heard = thread::scope(|scope| {
         let heard = scope.spawn(|| tree.events().collect::<Vec<_>>());
         for path in ["/a", "/b", "/c"] {
             soon(client.create(path, b"")).unwrap();

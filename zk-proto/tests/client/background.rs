@@ -2,24 +2,12 @@
 
 use std::{
     future::poll_fn,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
-    task::Poll,
-    time::Duration,
+    sync::atomic::{AtomicUsize, Ordering},
 };
 
-use zk_proto::{
-    Machine, Wants,
-    client::{Background, Builder, Client, Error, OnExpiry},
-    code::OpCode,
-    session::{End, Sent},
-};
+use zk_proto::client::Background;
 
-use crate::support::{Count, Nothing, SESSION, Task, World, config, data, now};
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::{prelude::*, support::Count};
 
 #[test]
 fn the_driver_polls_background_tasks() {
@@ -124,8 +112,8 @@ fn a_turn_polls_a_bounded_number_of_background_tasks() {
             Poll::<()>::Pending
         })
     });
-    let waker = std::task::Waker::from(Arc::<Count>::default());
-    let mut cx = std::task::Context::from_waker(&waker);
+    let waker = Waker::from(Arc::<Count>::default());
+    let mut cx = Context::from_waker(&waker);
 
     for turn in 1..=3 {
         assert!(world.driver.poll_work(&mut cx, world.now).is_ready(), "it wants another turn");
@@ -235,8 +223,7 @@ fn sleep_until_a_past_time_completes_in_the_next_turn() {
 fn a_timeout_returns_the_output_of_a_future_that_finishes_in_time() {
     let (mut world, client) = World::connected();
     let mut in_time = Task::pending(client.timeout(SECOND, client.sleep(SECOND / 2)));
-    let mut late = Task::pending(client.timeout(SECOND / 2, client.sleep(SECOND)));
-    world.turn();
+    let mut late = world.start(client.timeout(SECOND / 2, client.sleep(SECOND)));
 
     world.advance(SECOND / 2);
 

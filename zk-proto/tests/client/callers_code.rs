@@ -1,24 +1,15 @@
 //! Code of callers that runs inside the client or beside it: wakers, requests that panic, threads.
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::{Arc, Mutex},
-    task::{Context, Poll, Wake, Waker},
-    thread,
-};
+use std::{panic::resume_unwind, task::Wake, thread};
 
 use allocation_counter::measure;
-use bytes::Bytes;
 use zk_proto::{
-    client::{Builder, Client, ResponseFuture},
-    code::{AddWatchMode, ErrorCode, EventType, OpCode},
-    record::{ErrorResponse, Stat},
     request::{InvalidRequest, Request, WatchKind, Watched},
     session::WatchedEventKind,
     wire::{DecodeError, Decoder, Encoder},
 };
 
-use crate::support::{Nothing, Task, World, config, data};
+use crate::prelude::*;
 
 /// A waker that uses the client and owns a request.
 struct Reentrant {

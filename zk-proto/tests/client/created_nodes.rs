@@ -1,25 +1,11 @@
 //! The nodes that calls and recipes create: their access control lists, and which are containers.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, SystemTime},
-};
-
-use smol::future::zip;
 use zk_proto::{
-    AuthInfo,
-    acl::Perms,
-    client::{Builder, Client, Error},
-    code::{ErrorCode, OpCode},
-    recipes::{
-        discovery::{Discovery, ServiceInstance},
-        *,
-    },
-    record::Acl,
-    request::{Create, Create2, Op},
+    recipes::discovery::{Discovery, ServiceInstance},
+    request::{Create, Create2},
 };
 
-use crate::scene::{Scene, run_with};
+use crate::prelude::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

@@ -11,6 +11,7 @@ mod created_nodes;
 mod drive;
 mod every_recipe;
 mod network;
+mod prelude;
 mod recipes;
 mod refusals;
 mod request_timeout;

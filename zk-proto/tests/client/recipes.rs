@@ -1,25 +1,13 @@
 //! The requests that recipes make, and the names in them.
 
-use std::task::Poll;
-
 use zk_proto::{
-    Config, SessionId, Zxid,
-    client::{Builder, Client, Error, OnExpiry},
-    code::{ErrorCode, EventType, OpCode},
+    Zxid,
     path::CONFIG_NODE,
-    recipes::*,
-    record::{
-        Create2Response, ExistsResponse, GetChildren2Response, GetDataResponse, GetEphemeralsResponse, Stat,
-        SyncResponse,
-    },
-    session::End,
+    record::{GetChildren2Response, GetDataResponse, GetEphemeralsResponse, SyncResponse},
     wire::Text,
 };
 
-use crate::{
-    scene::{Scene, run},
-    support::{Nothing, ReceivedRequest, SESSION, Task, World, config, now},
-};
+use crate::{prelude::*, support::ReceivedRequest};
 
 fn created(path: &str, zxid: i64) -> Create2Response {
     let stat = Stat { czxid: Zxid(zxid), ephemeral_owner: SESSION, ..Stat::default() };
@@ -83,13 +71,11 @@ fn receipt(asked: &ReceivedRequest) -> String {
 fn the_receipt_of_a_retried_put_survives_the_first_attempt() {
     let (mut world, client) = World::connected();
     let queue = Queue::new(&client, "/queue").unwrap().exact();
-    let mut put = Task::pending(queue.put(b"once"));
-    world.turn();
+    let mut put = world.start(queue.put(b"once"));
     let first = receipt(&world.asked[0]);
 
     // The request has not reached the server, and the client finds that out.
-    world.cut();
-    world.connect(SESSION);
+    world.reconnect();
     assert!(put.is_pending());
     world.turn();
     assert_eq!((world.ops(), world.paths()), (vec![OpCode::Sync, OpCode::Exists], vec![first.as_str(); 2]));
@@ -109,8 +95,7 @@ fn a_sequential_node_is_not_created_again_while_its_search_fails() {
     let kept = KeptNode::new(&client, "/job-").unwrap().mode(KeptMode::EphemeralSequential).keep();
     world.turn();
     assert_eq!(world.ops(), [OpCode::Create2]);
-    world.cut();
-    world.connect(SESSION);
+    world.reconnect();
     for _ in 0..3 {
         world.turn();
         assert_eq!(world.ops(), [OpCode::Sync, OpCode::GetEphemerals], "what may be there is looked for");
@@ -159,8 +144,7 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     let (mut world, client) = World::connected();
     let lock = Lock::new(&client, "/lock").unwrap().node_prefix("job_").unwrap();
     let (first, second) = ("job_0000000000", "job_0000000001");
-    let mut holder = Task::pending(lock.acquire());
-    world.turn();
+    let mut holder = world.start(lock.acquire());
     world.answer(&created(&format!("/lock/{first}"), 10));
     let held = loop {
         serve_lock(&mut world, &[(first, 10)], None);
@@ -171,14 +155,11 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     };
 
     // The reply to the second contender's create is lost, so it looks for its node.
-    let mut waiter = Task::pending(lock.acquire());
-    world.turn();
-    world.cut();
-    world.connect(SESSION);
+    let mut waiter = world.start(lock.acquire());
+    world.reconnect();
     assert!(waiter.is_pending());
     world.turn();
-    let mut release = Task::pending(held.release());
-    world.turn();
+    let mut release = world.start(held.release());
     let is_exists = |asked: &ReceivedRequest| asked.op == OpCode::Exists;
     while world.asked.iter().filter(|asked| is_exists(asked)).count() < 2 {
         serve_lock(&mut world, &[(first, 10), (second, 11)], Some(OpCode::Exists));
@@ -221,7 +202,7 @@ fn all_recipes_take_a_string_as_data() {
             LeaderLatch::new(client, "/f")?.text(&host).campaign(),
             KeptNode::new(client, "/g")?.text(&host).keep(),
             // These calls would not compile if `data` were generic.
-            Lock::new(client, "/h")?.data(host.as_ref()).data(&std::sync::Arc::new(vec![7])),
+            Lock::new(client, "/h")?.data(host.as_ref()).data(&Arc::new(vec![7])),
         );
         scene.settle().await;
 
@@ -297,8 +278,7 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
     let (mut world, client) = World::connected_with(Builder::from_config(Config::new("a,b,c".parse().unwrap())));
     let present = client.server().unwrap().host;
     let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|host| *host != &*present).collect();
-    let mut followed = Task::pending(client.follow_ensemble());
-    world.turn();
+    let mut followed = world.start(client.follow_ensemble());
     world.answer(&configuration(1, &["a", "b", "c"]));
     assert_eq!(followed.result(), Ok(()));
     drop(followed);
@@ -327,8 +307,7 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
 #[test]
 fn a_list_that_the_program_sets_ends_the_following() {
     let (mut world, client) = World::connected_with(Builder::from_config(Config::new("a".parse().unwrap())));
-    let mut followed = Task::pending(client.follow_ensemble());
-    world.turn();
+    let mut followed = world.start(client.follow_ensemble());
     world.answer(&configuration(1, &["a"]));
     assert_eq!(followed.result(), Ok(()));
     world.turn();
@@ -342,8 +321,7 @@ fn a_list_that_the_program_sets_ends_the_following() {
 #[test]
 fn a_configuration_that_may_not_be_read_is_an_error() {
     let (mut world, client) = World::connected();
-    let mut followed = Task::pending(client.follow_ensemble());
-    world.turn();
+    let mut followed = world.start(client.follow_ensemble());
 
     world.refuse(ErrorCode::NoAuth);
 

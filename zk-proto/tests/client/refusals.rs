@@ -2,25 +2,12 @@
 //! meanwhile, and what that costs the server. A call that needs no write succeeds, and what waits
 //! goes on once the server takes writes again.
 
-use std::{
-    convert::identity,
-    mem,
-    time::{Duration, SystemTime},
-};
-
-use smol::future::zip;
-use zk_proto::{
-    acl::Perms,
-    client::Error,
-    code::{ErrorCode, OpCode},
-    recipes::*,
-    record::Acl,
-};
-use zk_testing::server::Version;
+use std::{convert::identity, mem};
 
 use crate::{
     every_recipe::{coordination::term, data::settings},
-    scene::{self, Fault, Scene, run, run_unconnected},
+    prelude::*,
+    scene,
 };
 
 const MINUTE: u64 = 60_000;
@@ -258,8 +245,6 @@ fn throttled_calls_back_off_and_keep_their_time_limits() {
         assert_eq!(number.add(1).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
     });
 }
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Makes every call that can do without a write, after `refuse_writes`.
 async fn calls_without_writes(scene: Scene, refuse_writes: impl AsyncFnOnce(&Scene)) {

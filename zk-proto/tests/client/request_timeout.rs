@@ -1,17 +1,6 @@
 //! The default time limit of calls.
 
-use std::time::{Duration, SystemTime};
-
-use smol::future::zip;
-use zk_proto::{
-    client::{Builder, Error},
-    code::{ErrorCode, OpCode},
-    recipes::*,
-    request::Op,
-    session::Sent,
-};
-
-use crate::scene::{self, Fault, Scene, run_with};
+use crate::{prelude::*, scene};
 
 const LIMIT: Duration = Duration::from_millis(500);
 const NOT_SENT: Error = Error::TimedOut { sent: Sent::No };

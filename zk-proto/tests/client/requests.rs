@@ -1,22 +1,9 @@
 //! Requests from the call to its result: their order, replies and errors; those that are dropped,
 //! lost or timed out; and those that wait for a place in a full send queue.
 
-use std::time::Duration;
+use zk_proto::{client::CallError, record::SetDataResponse, request::GetChildren2};
 
-use bytes::Bytes;
-use zk_proto::{
-    SessionId,
-    client::{Builder, CallError, Client, Error, ResponseFuture},
-    code::{ErrorCode, OpCode},
-    record::{Acl, SetDataResponse, Stat},
-    request::{GetChildren2, Op},
-    session::{End, Sent},
-};
-
-use crate::{
-    scene::run,
-    support::{Nothing, SESSION, Task, World, config, data, now},
-};
+use crate::prelude::*;
 
 #[test]
 fn requests_leave_in_the_order_of_the_calls_unless_they_are_dropped() {
@@ -40,8 +27,7 @@ fn requests_leave_in_the_order_of_the_calls_unless_they_are_dropped() {
 fn a_malformed_reply_fails_only_its_own_request() {
     let (mut world, client) = World::connected();
     let mut bad = Task::pending(client.set_data("/a", b""));
-    let mut good = Task::pending(client.set_data("/b", b""));
-    world.turn();
+    let mut good = world.start(client.set_data("/b", b""));
 
     world.answer(&Nothing);
     world.answer(&SetDataResponse { stat: Stat::default() });
@@ -94,8 +80,7 @@ fn the_error_of_a_multi_names_the_operation_that_failed() {
 fn dropping_a_request_in_flight_does_not_affect_the_others() {
     let (mut world, client) = World::connected();
     let dropped = Task::pending(client.get_data("/dropped"));
-    let mut kept = Task::pending(client.get_data("/kept"));
-    world.turn();
+    let mut kept = world.start(client.get_data("/kept"));
 
     drop(dropped);
     world.answer(&data("dropped"));
@@ -111,11 +96,9 @@ fn reads_are_sent_again_by_themselves_unless_they_leave_a_watch() {
     let _raw = Task::pending(client.request(GetChildren2::new("/raw")));
     let _synced = Task::pending(client.sync("/sync"));
     let mut watched = Task::pending(client.get_data("/watched").watch());
-    let _kept = Task::pending(client.get_data("/kept").watch().resend());
-    world.turn();
+    let _kept = world.start(client.get_data("/kept").watch().resend());
 
-    world.cut();
-    world.connect(SESSION);
+    world.reconnect();
 
     assert_eq!(watched.result().map(|_| ()), Err(Error::Lost));
     assert_eq!(world.paths(), ["/read", "/raw", "/sync", "/kept"]);
@@ -126,12 +109,10 @@ fn reads_are_sent_again_by_themselves_unless_they_leave_a_watch() {
 #[test]
 fn a_read_that_is_sent_again_keeps_its_time_limit() {
     let (mut world, client) = World::connected();
-    let mut read = Task::pending(client.get_data("/read").timeout(Duration::from_secs(2)));
-    world.turn();
+    let mut read = world.start(client.get_data("/read").timeout(Duration::from_secs(2)));
     world.advance(Duration::from_secs(1));
 
-    world.cut();
-    world.connect(SESSION);
+    world.reconnect();
     assert!(read.is_pending());
     world.advance(Duration::from_secs(1));
 
@@ -218,8 +199,7 @@ fn a_withdrawn_request_makes_room_too() {
 fn the_time_limit_counts_the_wait_for_a_place() {
     let (mut world, client, taken) = full();
     let mut early = Task::pending(client.get_data("/early").timeout(Duration::from_secs(1)));
-    let mut late = Task::pending(client.get_data("/late").timeout(Duration::from_secs(2)));
-    world.turn();
+    let mut late = world.start(client.get_data("/late").timeout(Duration::from_secs(2)));
 
     world.advance(Duration::from_secs(1));
     assert_eq!(early.result(), Err(Error::TimedOut { sent: Sent::No }));

@@ -1,17 +1,13 @@
 //! SASL through the client: steps that the application or the driver makes later.
 
-use std::sync::Arc;
-
 use smol::channel::{Receiver, Sender, unbounded};
 use zk_proto::{
     LinkId,
-    client::{Builder, Client},
-    code::OpCode,
     sasl::{Factory, Mechanism, SaslFailure, Step, Work},
-    session::{AuthFailure, State},
+    session::AuthFailure,
 };
 
-use crate::support::{SESSION, Task, World, config, now};
+use crate::prelude::*;
 
 #[derive(Debug)]
 struct Deferring;
@@ -23,7 +19,7 @@ impl Factory for Deferring {
 }
 
 impl Mechanism for Deferring {
-    fn step(&mut self, token: Option<bytes::Bytes>) -> Step {
+    fn step(&mut self, token: Option<Bytes>) -> Step {
         if token.is_some() { Step::Done } else { Step::Deferred }
     }
 }
@@ -77,7 +73,7 @@ impl Factory for Slow {
 }
 
 impl Mechanism for Slow {
-    fn step(&mut self, _: Option<bytes::Bytes>) -> Step {
+    fn step(&mut self, _: Option<Bytes>) -> Step {
         Step::Deferred
     }
 

@@ -1,19 +1,11 @@
 //! How sessions start, follow each other and end, and what the client says of a loss.
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    task::Poll,
-    time::Duration,
-};
-
 use zk_proto::{
-    AuthInfo, Config, Machine, SessionId, Wants,
-    client::{Builder, Client, DedicatedThread, Driver, Error, OnExpiry, Runtime},
-    code::OpCode,
-    session::{End, LossCause, Sent, State},
+    client::{DedicatedThread, Driver, Runtime},
+    session::LossCause,
 };
 
-use crate::support::{HeldDriver, Nothing, SESSION, TIMEOUT, Task, World, config, data, now};
+use crate::prelude::*;
 
 const NEXT: SessionId = SessionId(0x99);
 
@@ -26,8 +18,7 @@ fn a_slow_reader_of_states_sees_the_newest() {
     let (mut world, client) = World::connected();
     let mut states = client.states();
     for _ in 0..100 {
-        world.cut();
-        world.connect(SESSION);
+        world.reconnect();
     }
     world.cut();
 
@@ -46,8 +37,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     let mut states = client.states();
     now(states.next());
     let below = client.chroot("/below").unwrap();
-    let mut sent = Task::pending(client.get_data("/sent").resend());
-    world.turn();
+    let mut sent = world.start(client.get_data("/sent").resend());
     world.cut();
     let mut unsent = Task::pending(client.get_data("/unsent"));
 
@@ -92,8 +82,7 @@ fn accepted_credentials_complete_their_request() {
 #[test]
 fn a_session_that_is_being_closed_is_not_renewed() {
     let (mut world, client) = World::connected();
-    let mut closed = Task::pending(client.close());
-    world.turn();
+    let mut closed = world.start(client.close());
 
     world.cut();
     world.turn();
@@ -252,7 +241,7 @@ fn times_convert_once_the_driver_has_an_origin() {
     world.driver.set_origin(origin);
 
     assert_eq!(client.to_clock(valid_until), Some(origin + Duration::from_nanos(valid_until.as_nanos())));
-    assert_eq!(client.to_clock::<std::time::SystemTime>(valid_until), None);
+    assert_eq!(client.to_clock::<SystemTime>(valid_until), None);
 }
 
 #[test]

@@ -51,6 +51,7 @@ pub(crate) struct World {
 }
 
 pub(crate) const SESSION: SessionId = SessionId(0x77);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) fn config() -> Config {
     Config::new("h1".parse().unwrap())
@@ -139,6 +140,20 @@ impl World {
         panic!("it never comes to rest");
     }
 
+    /// Starts a task that must wait for something, and drives the client.
+    pub(crate) fn start<F: IntoFuture>(&mut self, future: F) -> Task<F::IntoFuture> {
+        let task = Task::pending(future);
+        self.turn();
+        task
+    }
+
+    /// Makes a call, answers it with a record, and returns its result.
+    pub(crate) fn call<F: IntoFuture>(&mut self, call: F, record: &impl Jute) -> F::Output {
+        let mut task = self.start(call);
+        self.answer(record);
+        task.result()
+    }
+
     /// Decodes the requests that have arrived at the server.
     fn listen(&mut self) {
         while let Some((frame, is_request)) = self.link.connection.receive() {
@@ -198,6 +213,12 @@ impl World {
     pub(crate) fn cut(&mut self) {
         self.asked.clear();
         self.link.cut(&mut self.driver, self.now);
+    }
+
+    /// Ends the link, and resumes the session on a new one.
+    pub(crate) fn reconnect(&mut self) {
+        self.cut();
+        self.connect(SESSION);
     }
 
     /// Lets the session expire, as the next server reports.

@@ -1,10 +1,6 @@
 //! The events that a client and its recipes emit for `tracing`, and their counters.
 
-use std::{
-    fmt::{Debug, Write},
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::fmt::{Debug, Write};
 
 use tracing::{
     Event, Metadata, Subscriber,
@@ -12,26 +8,15 @@ use tracing::{
     span,
     subscriber::NoSubscriber,
 };
-use zk_proto::{
-    AuthInfo, Machine, Wants,
-    acl::Perms,
-    client::{Builder, Client},
-    code::ErrorCode,
-    recipes::{KeptNode, LeaderLatch, Lock, MultiLock, RwLock, Semaphore, Settled, WorkQueue, ensure_path},
-    record::{Acl, Create2Response, ExistsResponse, Stat},
-};
 
-use crate::{
-    scene::{Scene, run},
-    support::{Nothing, SESSION, Task, World, config, data},
-};
+use crate::prelude::*;
 
 /// Runs a test with a subscriber for its thread.
-fn with_default(listener: Listener, test: impl FnOnce()) {
+fn with_default(listener: Listener, test: impl FnOnce(&Listener)) {
     // While there is only one subscriber, a thread without one that reaches an event first turns it
     // off for all threads.
     let _second = tracing::Dispatch::new(NoSubscriber::new());
-    tracing::subscriber::with_default(listener, test);
+    tracing::subscriber::with_default(listener.clone(), || test(&listener));
 }
 
 /// Records each event as a line, and calls the client in between.
@@ -111,8 +96,7 @@ impl Visit for Line {
 
 #[test]
 fn each_change_of_a_session_is_traced_once_and_without_secrets() {
-    let listener = Listener::default();
-    with_default(listener.clone(), || {
+    with_default(Listener::default(), |listener| {
         let builder = Builder::from_config(config()).auth(AuthInfo::digest("user", "swordfish"));
         let (mut world, client) = World::of(builder);
         *listener.client.lock().unwrap() = Some(client.clone());
@@ -131,24 +115,21 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
             ["INFO connected session=0x77 server=h1:2181 timeout_ms=9000 resumed=false read_only=false"]
         );
 
-        let mut read = Task::pending(client.get_data("/secret/path"));
-        world.turn();
+        let mut read = world.start(client.get_data("/secret/path"));
         world.now = world.now + Duration::from_millis(1_500);
         world.answer(&data("secret data"));
         assert!(read.result().is_ok());
         drop(read);
         assert_eq!(listener.take(), ["WARN slow reply session=0x77 op=getData took_ms=1500"]);
 
-        let mut refused = Task::pending(client.get_data("/none"));
-        world.turn();
+        let mut refused = world.start(client.get_data("/none"));
         world.refuse(ErrorCode::NoNode);
         assert!(refused.result().is_err());
         drop(refused);
         assert_eq!(listener.take(), [""; 0], "what goes as it should is not told");
 
         drop(client.exists("/secret/path").send());
-        let mut sent = Task::pending(client.delete("/secret/path").send());
-        world.turn();
+        let mut sent = world.start(client.delete("/secret/path").send());
         world.cut();
         assert!(sent.result().is_err());
         drop(sent);
@@ -174,7 +155,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         drop((client, world));
         assert_eq!(listener.take().last().map(String::as_str), Some("INFO session closed session=0x77"));
 
-        an_undeleted_node_is_traced_once_and_again_when_it_is_gone(&listener);
+        an_undeleted_node_is_traced_once_and_again_when_it_is_gone(listener);
     });
 }
 
@@ -200,24 +181,21 @@ fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone(listener: &Listene
 
     world.expire();
     world.advance(Duration::from_secs(1));
-    world.connect(zk_proto::SessionId(0x78));
+    world.connect(SessionId(0x78));
     assert!(listener.take().contains(&"INFO the node is gone path=\"/node\"".to_string()));
     *listener.client.lock().unwrap() = None;
 }
 
 #[test]
 fn too_many_ephemeral_nodes_are_traced_once() {
-    let listener = Listener::default();
-    with_default(listener.clone(), || {
+    with_default(Listener::default(), |listener| {
         let (mut world, client) = World::connected();
         listener.take();
 
         for (number, expected) in [0, 0, 1, 0].into_iter().enumerate() {
             let path = format!("/{number}{}", "x".repeat(200_000));
-            let mut create = Task::pending(client.create(&path, b"").ephemeral());
-            world.turn();
-            world.answer(&Create2Response { path: Some(path.as_str().into()), stat: Stat::default() });
-            create.result().unwrap();
+            let reply = Create2Response { path: Some(path.as_str().into()), stat: Stat::default() };
+            world.call(client.create(&path, b"").ephemeral(), &reply).unwrap();
 
             let traced = listener.take();
             assert_eq!(traced.len(), expected, "{traced:?}");
@@ -229,15 +207,13 @@ fn too_many_ephemeral_nodes_are_traced_once() {
 
 #[test]
 fn a_node_that_is_larger_than_promised_is_traced_once() {
-    let listener = Listener::default();
-    with_default(listener.clone(), || {
+    with_default(Listener::default(), |listener| {
         let (mut world, client) = World::connected();
         let client = client.with_small_nodes(10);
         listener.take();
 
         for (bytes, expected) in [(10, 0), (11, 1), (11, 0)] {
-            let mut read = Task::pending(client.get_data("/a"));
-            world.turn();
+            let mut read = world.start(client.get_data("/a"));
             let data = Some(vec![0; bytes].into());
             world.answer(&zk_proto::record::GetDataResponse { data, stat: Stat::default() });
             read.result().unwrap();
@@ -251,8 +227,7 @@ fn a_node_that_is_larger_than_promised_is_traced_once() {
 
 #[test]
 fn the_cause_of_a_loss_is_traced_and_a_move_is_no_warning() {
-    let listener = Listener::default();
-    with_default(listener.clone(), || {
+    with_default(Listener::default(), |listener| {
         let (mut world, client) = World::connected();
         listener.take();
 
@@ -287,7 +262,7 @@ fn listen(script: impl AsyncFnOnce(Scene, &Listener)) {
         script(scene, &listener).await;
         *listener.client.lock().unwrap() = None;
     };
-    with_default(listener.clone(), || run(script));
+    with_default(listener.clone(), |_| run(script));
 }
 
 impl Listener {

@@ -1,36 +1,20 @@
 //! Watchers.
 
-use std::{
-    pin::Pin,
-    task::{Context, Poll, Waker},
-};
-
 use futures_core::Stream;
 use zk_proto::{
-    SessionId,
-    client::{Builder, Client, Error, WatchEnd, Watcher},
-    code::{AddWatchMode, ErrorCode, EventType, OpCode},
-    record::ErrorResponse,
-    session::{
-        End,
-        WatchedEventKind::{NodeDataChanged, NodeDeleted},
-    },
+    client::{WatchEnd, Watcher},
+    session::WatchedEventKind::{NodeDataChanged, NodeDeleted},
 };
 
-use crate::support::{Nothing, SESSION, Task, World, config, data, now};
+use crate::prelude::*;
 
 fn one_shot(world: &mut World, client: &Client, path: &'static str) -> Watcher {
-    let mut task = Task::pending(client.get_data(path).watch());
-    world.turn();
-    world.answer(&data("x"));
-    task.result().unwrap().2
+    world.call(client.get_data(path).watch(), &data("x")).unwrap().2
 }
 
 fn persistent(world: &mut World, client: &Client, path: &'static str) -> Watcher {
-    let mut task = Task::pending(client.add_watch(path, AddWatchMode::PersistentRecursive));
-    world.turn();
-    world.answer(&ErrorResponse { err: ErrorCode::Ok });
-    task.result().unwrap()
+    let reply = ErrorResponse { err: ErrorCode::Ok };
+    world.call(client.add_watch(path, AddWatchMode::PersistentRecursive), &reply).unwrap()
 }
 
 fn kinds(watcher: &mut Watcher) -> Vec<String> {
@@ -70,8 +54,7 @@ fn a_one_shot_watch_delivers_one_event_also_after_a_cancelled_wait() {
 #[test]
 fn an_event_that_arrives_before_the_watcher_is_polled_is_not_lost() {
     let (mut world, client) = World::connected();
-    let mut task = Task::pending(client.get_data("/a").watch());
-    world.turn();
+    let mut task = world.start(client.get_data("/a").watch());
 
     let xid = world.asked.pop_front().unwrap().xid;
     world.write_reply(xid, ErrorCode::Ok, &data("x"));
@@ -101,8 +84,7 @@ fn a_watched_request_that_is_dropped_leaves_no_watch() {
     world.answer(&Nothing);
 
     // Dropped after the reply has arrived, but before the caller took it.
-    let answered = Task::pending(client.get_data("/answered").watch());
-    world.turn();
+    let answered = world.start(client.get_data("/answered").watch());
     world.answer(&data("x"));
     drop(answered);
     world.turn();
@@ -138,8 +120,7 @@ fn resync_events_do_not_pile_up() {
     let mut watcher = persistent(&mut world, &client, "/a");
 
     for _ in 0..5 {
-        world.cut();
-        world.connect(SESSION);
+        world.reconnect();
     }
 
     assert_eq!(kinds(&mut watcher), ["Resync /a"]);
@@ -176,8 +157,7 @@ fn an_old_server_ends_a_persistent_watch() {
     let (mut world, client) = World::connected();
     let mut watcher = persistent(&mut world, &client, "/a");
 
-    world.cut();
-    world.connect(SESSION);
+    world.reconnect();
     assert_eq!(world.ops(), [OpCode::SetWatches2]);
     world.refuse(ErrorCode::Unimplemented);
 

@@ -2,18 +2,9 @@
 //! or is too busy to set a watch; and what the checks for that cost. `every_recipe::unseen` has the
 //! plain case for each recipe.
 
-use std::{pin::pin, time::Duration};
+use std::pin::pin;
 
-use zk_proto::{
-    AuthInfo,
-    client::{Builder, Client},
-    code::{ErrorCode, OpCode},
-    recipes::*,
-    record::Acl,
-};
-use zk_testing::server::Version;
-
-use crate::scene::{Scene, run, run_unconnected};
+use crate::prelude::*;
 
 /// The default milliseconds between two checks of a client: a sixth of the session timeout.
 const TURN: u64 = 1_667;

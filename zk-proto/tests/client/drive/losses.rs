@@ -1,15 +1,9 @@
 //! Each way in which connections fail, and what the report and the error of `connect` say of it.
 
-use std::time::Duration;
-
-use zk_proto::{
-    Config,
-    client::{Builder, Client, ConnectFailure, Error},
-    session::{End, SessionReport},
-};
+use zk_proto::{client::ConnectFailure, session::SessionReport};
 
 use super::{ADDRESSES, Listener, Network, STEP, World, one_host, three_hosts, try_connect};
-use crate::support::TIMEOUT;
+use crate::prelude::*;
 
 /// A way to fail, the cause, whether that is certain, and the words of the error.
 const FAILURES: &[(Listener, &str, bool, &str)] = &[

@@ -9,17 +9,11 @@ mod losses;
 #[cfg(feature = "dns-srv")]
 mod services;
 
-use std::{pin::Pin, task::Poll, time::Duration};
-
-use zk_proto::{
-    Config,
-    client::{Builder, Client, Error, drive},
-    session::End,
-};
+use zk_proto::client::drive;
 
 use crate::{
     network::io::{Listener, Network, address},
-    support::{HeldDriver, Task},
+    prelude::*,
 };
 
 const ADDRESSES: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];

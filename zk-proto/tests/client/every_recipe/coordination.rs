@@ -1,20 +1,9 @@
 //! Scripts for locks, semaphores, elections, partitions, barriers, kept nodes and views.
 
-use std::{
-    cell::Cell,
-    time::{Duration, SystemTime},
-};
-
-use smol::future::zip;
-use zk_proto::{
-    client::{Client, Error},
-    recipes::*,
-};
+use std::cell::Cell;
 
 use super::each_request::{each_fault, each_refusal, each_request};
-use crate::scene::Scene;
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::prelude::*;
 
 async fn lock(scene: Scene, new: fn(&Client) -> Lock) {
     let (ours, theirs) = (new(&scene.client), new(&scene.other));

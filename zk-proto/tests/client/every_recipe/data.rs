@@ -1,10 +1,7 @@
 //! Scripts for updates, numbers, releases and trees: what a call reports is what the server has.
 
-use smol::future::zip;
-use zk_proto::{client::Error, recipes::*, request::Op};
-
 use super::each_request::{each_fault, each_refusal};
-use crate::scene::Scene;
+use crate::prelude::*;
 
 impl Scene {
     /// Checks that a write was applied, or that its reply was lost.

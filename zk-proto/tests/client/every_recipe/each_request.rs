@@ -1,14 +1,11 @@
 //! Runs a script again and again, with a fault at another of its requests each time.
 
-use std::{error::Error as StdError, time::Duration};
+use std::error::Error as StdError;
 
-use zk_proto::{
-    client::Error,
-    code::{ErrorCode, OpCode},
-    recipes::{EpochError, NumberError, SemaphoreError},
+use crate::{
+    prelude::*,
+    scene::{Loss, Request},
 };
-
-use crate::scene::{Fault, Loss, Request, Scene, run_with};
 
 /// How many requests after a lost reply are refused. They include the search for its effect.
 const AFTER_A_LOSS: usize = 5;

@@ -1,21 +1,10 @@
 //! When a client ends, all of its handles say so, and all of its futures return.
 
-use std::time::Duration;
-
-use smol::future::poll_once;
-use zk_proto::{
-    AuthInfo,
-    client::{Builder, OnExpiry},
-    code::{ErrorCode, OpCode},
-    recipes::KeptState,
-    session::State,
-};
-
 use super::{
     Cell,
     kinds::{Exclusive, Recipe, Shown},
 };
-use crate::scene::{Scene, run, run_with};
+use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug)]
 enum Way {

@@ -1,13 +1,10 @@
 //! Each request of a recipe in turn is refused or lost, or loses its reply or its session.
 
-use smol::future::{poll_once, zip};
-use zk_proto::{client::Client, code::AddWatchMode, recipes::delete_recursive};
-
 use super::{
     each_request::each_fault,
     kinds::{Calls, Exclusive, Fallible, Followed, Keeper, Missed, Recipe, Shown, Waiting},
 };
-use crate::scene::{Scene, run};
+use crate::prelude::*;
 
 /// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
 /// below its own path, missing ancestors aside.

@@ -1,21 +1,9 @@
 //! What the tables need to know about a recipe. All recipes have their nodes at and below `/a`.
 
-use std::{pin::Pin, rc::Rc};
+use smol::{Task, future::FutureExt};
+use zk_proto::{recipes::discovery::ServiceRegistration, request::OpResult};
 
-use smol::{
-    Task,
-    future::{FutureExt, zip},
-};
-use zk_proto::{
-    client::{Client, Error},
-    recipes::{
-        Candidate, Delivery, Kept, KeptState, Leadership, Lease, LockGuard, LockStatus, Membership, MultiLockGuard,
-        Partition, PartitionEnd, Share, Term, WriteGuard, discovery::ServiceRegistration,
-    },
-    request::OpResult,
-};
-
-use crate::scene::Scene;
+use crate::prelude::*;
 
 pub(super) type Work<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
 pub(super) type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;

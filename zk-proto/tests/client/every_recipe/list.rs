@@ -1,18 +1,9 @@
 //! The list of all recipes.
 
-use std::{
-    cell::Cell,
-    num::NonZeroU32,
-    rc::Rc,
-    time::{Duration, SystemTime},
-};
+use std::{cell::Cell, num::NonZeroU32};
 
 use smol::lock::Mutex;
-use zk_proto::{
-    client::{Client, Error},
-    recipes::{discovery::*, *},
-    request::Op,
-};
+use zk_proto::recipes::discovery::*;
 
 use super::{
     data::settings,
@@ -20,7 +11,7 @@ use super::{
         Action, Calls, Exclusive, Fallible, Followed, Holder, Keeper, Missed, Recipe, Shown, View, Waiting, action,
     },
 };
-use crate::scene::Scene;
+use crate::prelude::*;
 
 macro_rules! recipes {
     ($($name:ident: $recipe:expr;)*) => {$(
@@ -61,14 +52,14 @@ macro_rules! events {
         let handle = $handle;
         let state = Rc::new(Mutex::new((handle.events(), None, true, handle)));
         let waiting = state.clone();
-        let apply = |event, $text: &mut Option<bytes::Bytes>, $is_stale: &mut bool| match event {
+        let apply = |event, $text: &mut Option<Bytes>, $is_stale: &mut bool| match event {
             $($event => $effect,)*
             _ => {}
         };
         View {
             shown: Box::new(move || {
                 let (events, text, is_stale, _) = &mut *state.try_lock().expect("the stream has ended");
-                while let Some(Some(event)) = smol::future::block_on(smol::future::poll_once(events.next())) {
+                while let Some(Some(event)) = smol::future::block_on(poll_once(events.next())) {
                     apply(event, text, is_stale);
                 }
                 Shown::unless(*is_stale, text.as_ref())

@@ -1,12 +1,10 @@
 //! Operators delete and overwrite the nodes of recipes by hand.
 
-use zk_proto::recipes::delete_recursive;
-
 use super::{
     Cell,
     kinds::{Recipe, Shown},
 };
-use crate::scene::{Scene, run};
+use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug)]
 enum Damage {

@@ -1,16 +1,9 @@
 //! Scripts for queues: no item is lost or delivered twice.
 
-use std::time::{Duration, SystemTime};
-
-use smol::future::{poll_once, zip};
-use zk_proto::{
-    client::Error,
-    code::OpCode::{self, Check, Create2},
-    recipes::*,
-};
+use zk_proto::code::OpCode::{self, Check, Create2};
 
 use super::each_request::{each_fault, each_refusal};
-use crate::scene::{self, Fault, Scene, run};
+use crate::{prelude::*, scene};
 
 impl Scene {
     /// Puts one item into the queue whose entries are below `path`.

@@ -1,17 +1,10 @@
 //! When the servers go back in time, handles follow them.
 
-use std::time::Duration;
-
-use zk_proto::{
-    client::Client,
-    recipes::{Lock, LockStatus, Loss, delete_recursive},
-};
-
 use super::{
     Cell,
     kinds::{Calls, Exclusive, Followed, Keeper, Recipe, Shown, Waiting},
 };
-use crate::scene::{Backup, Scene, run, run_with};
+use crate::{prelude::*, scene::Backup};
 
 #[derive(Clone, Copy, Debug)]
 struct Restore {

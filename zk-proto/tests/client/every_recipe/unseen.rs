@@ -1,13 +1,11 @@
 //! Recipes notice a change whose events the server has withheld.
 
-use zk_proto::recipes::ensure_path;
-
 use super::{
     Cell,
     kinds::{Followed, Recipe, Shown},
 };
 use crate::{
-    scene::Scene,
+    prelude::*,
     withheld::{BOUND, MOMENT, on_both},
 };
 

@@ -1,0 +1,30 @@
+//! Imports that the tests share.
+
+pub(crate) use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::Pin,
+    rc::Rc,
+    sync::{Arc, Mutex},
+    task::{Context, Poll, Waker},
+    time::{Duration, SystemTime},
+};
+
+pub(crate) use bytes::Bytes;
+pub(crate) use smol::future::{poll_once, zip};
+pub(crate) use zk_proto::{
+    AuthInfo, Config, Machine, SessionId, Wants,
+    acl::Perms,
+    client::{Builder, Client, Error, OnExpiry, ResponseFuture},
+    code::{AddWatchMode, ErrorCode, EventType, OpCode},
+    recipes::*,
+    record::{Acl, Create2Response, ErrorResponse, ExistsResponse, Stat},
+    request::Op,
+    session::{End, Sent, State},
+};
+pub(crate) use zk_testing::server::Version;
+
+pub(crate) use crate::{
+    scene::{Fault, Scene, run, run_unconnected, run_with},
+    support::{HeldDriver, Nothing, SECOND, SESSION, TIMEOUT, Task, World, config, data, now},
+};
