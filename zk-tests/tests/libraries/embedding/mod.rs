@@ -1,27 +1,23 @@
 //! Tests of the examples that drive a session in a loop, on a server in memory.
 #![cfg(unix)]
 
-#[path = "../../../examples/calloop_loop.rs"]
-#[expect(dead_code, reason = "the tests call what its `main` calls")]
-mod calloop_loop;
-#[path = "../../../examples/compio_io.rs"]
-#[expect(dead_code, reason = "the tests call what its `main` calls")]
-mod compio_io;
-#[path = "../../../../zk-proto/examples/mio_loop/main.rs"]
-#[expect(dead_code, reason = "the tests call what its `main` calls")]
-mod mio_loop;
-#[path = "../../../../zk-proto/examples/one_thread.rs"]
-#[expect(dead_code, reason = "the tests call what its `main` calls")]
-mod one_thread;
-#[path = "../../../examples/printing_proxy.rs"]
-#[expect(dead_code, reason = "the tests call what its `main` calls")]
-mod printing_proxy;
-#[path = "../../../../zk-proto/examples/smol_io.rs"]
-#[expect(dead_code, reason = "the tests call what its `main` calls")]
-pub(crate) mod smol_io;
-#[path = "../../../../zk-proto/examples/toy_executor/main.rs"]
-#[expect(dead_code, reason = "the tests call what its `main` calls")]
-mod toy_executor;
+#[path = "../../../examples"]
+#[expect(dead_code, reason = "the tests call what each `main` calls")]
+mod examples {
+    pub(super) mod calloop_loop;
+    pub(super) mod compio_io;
+    pub(super) mod printing_proxy;
+}
+#[path = "../../../../zk-proto/examples"]
+#[expect(dead_code, reason = "the tests call what each `main` calls")]
+mod proto_examples {
+    #[path = "mio_loop/main.rs"]
+    pub(super) mod mio_loop;
+    pub(super) mod one_thread;
+    pub(crate) mod smol_io;
+    #[path = "toy_executor/main.rs"]
+    pub(super) mod toy_executor;
+}
 
 mod by_hand;
 mod clocks;
@@ -37,6 +33,12 @@ use zk_proto::{
     session::{DisconnectReason, State},
 };
 use zk_testing::TestServer;
+
+pub(crate) use self::proto_examples::smol_io;
+use self::{
+    examples::{calloop_loop, compio_io, printing_proxy},
+    proto_examples::{mio_loop, one_thread, toy_executor},
+};
 
 /// Returns an address that refuses connections.
 fn refusing_address() -> SocketAddr {

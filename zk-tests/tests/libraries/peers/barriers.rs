@@ -8,12 +8,7 @@ use zk_blocking::{
     recipes::{Barrier, DoubleBarrier, DoubleBarrierLayout},
 };
 
-use crate::peers::support::{
-    context::{connected, for_each},
-    languages::Library,
-    peer::Peer,
-    polled_future::{PolledFuture, block_on},
-};
+use super::prelude::*;
 
 #[test]
 fn any_client_removes_a_barrier_for_all_waiters() {

@@ -5,7 +5,7 @@ use zk_blocking::{
     recipes::{ElectionLayout, LeaderLatch, LeaderObserver, Observed},
 };
 
-use crate::peers::support::{context::for_each, languages::Library, peer::Peer, polled_future::block_on};
+use super::prelude::*;
 
 /// An election recipe of another library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,12 +9,7 @@ use zk_blocking::{
     },
 };
 
-use crate::peers::support::{
-    context::{TestContext, connected, for_each},
-    exclusion::{self, Contender, acquire_by_peer, assert_exclusion},
-    languages::Library,
-    polled_future::{PolledFuture, block_on},
-};
+use super::prelude::*;
 
 fn lock(client: &Client, layout: LockLayout) -> Lock {
     Lock::new(client, "/lock").unwrap().layout(layout)

@@ -11,7 +11,7 @@ use zk_blocking::{
     },
 };
 
-use crate::peers::support::{context::TestContext, languages::Library, polled_future::block_on};
+use super::prelude::*;
 
 fn group(client: &Client, layout: GroupLayout) -> Group {
     Group::new(client, "/g").unwrap().layout(layout)

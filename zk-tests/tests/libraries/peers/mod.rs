@@ -29,3 +29,14 @@ mod support {
     pub(crate) mod peer;
     pub(crate) mod polled_future;
 }
+
+/// What the tests use of `support`.
+mod prelude {
+    pub(super) use super::support::{
+        context::{TestContext, connected, for_each},
+        exclusion::{self, Acquisition, Contender, acquire_by_peer, assert_exclusion},
+        languages::Library,
+        peer::Peer,
+        polled_future::{PolledFuture, block_on},
+    };
+}

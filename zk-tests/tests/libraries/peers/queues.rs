@@ -11,11 +11,7 @@ use zk_blocking::{
     },
 };
 
-use crate::peers::support::{
-    context::{TestContext, connected, for_each},
-    languages::Library,
-    polled_future::{PolledFuture, block_on},
-};
+use super::prelude::*;
 
 /// Returns the text of what was taken.
 #[track_caller]

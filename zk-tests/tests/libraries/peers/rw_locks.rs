@@ -6,13 +6,7 @@ use zk_blocking::{
     recipes::{LockGuard, RwLock, RwLockLayout, WriteGuard},
 };
 
-use crate::peers::support::{
-    context::{TestContext, connected, for_each},
-    exclusion::{self, Acquisition, Contender, acquire_by_peer, assert_exclusion},
-    languages::Library,
-    peer::Peer,
-    polled_future::{PolledFuture, block_on},
-};
+use super::prelude::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Implementation {

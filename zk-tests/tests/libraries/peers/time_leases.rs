@@ -7,7 +7,7 @@ use zk_blocking::{
     recipes::{Leased, TimeLease},
 };
 
-use crate::peers::support::{context::connected, languages::Library, polled_future::block_on};
+use super::prelude::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
