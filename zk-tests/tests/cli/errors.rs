@@ -1,10 +1,6 @@
 //! Every exit code, with its message.
 
-use std::net::TcpListener;
-
-use zk_proto::code::OpCode;
-
-use crate::support::{ClosedPort, Zk, file, in_memory, on_each_server, values};
+use crate::prelude::*;
 
 #[test]
 fn a_wrong_command_line_exits_with_2() {

@@ -1,11 +1,9 @@
 //! `log` and `snapshot` with files that are missing or damaged. The files are those of an ensemble
 //! under three leaders, of which the later ones create `/epoch2` and `/epoch3`.
 
-use std::{fs, path::Path};
-
 use crate::{
+    prelude::*,
     server_files::{files, folder, offline},
-    support::values,
 };
 
 const LOGS: [&str; 4] = ["log.100000001", "log.100000004", "log.200000001", "log.300000001"];

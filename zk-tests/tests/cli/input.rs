@@ -1,6 +1,6 @@
 //! Text from people and other programs, in the encodings in which they save it.
 
-use crate::support::{file, in_memory};
+use crate::prelude::*;
 
 /// Returns a text in the forms in which editors save it.
 fn forms(text: &str) -> Vec<(&'static str, Vec<u8>)> {

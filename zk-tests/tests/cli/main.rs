@@ -9,6 +9,7 @@ mod errors;
 mod incomplete_files;
 mod input;
 mod interactive;
+mod prelude;
 mod security;
 mod server_files;
 mod server_memory;

@@ -1,18 +1,9 @@
 //! Files that servers write to disk: `log` and `snapshot`. They come from real servers of 3.4.13
 //! and 3.9.3, and are part of zk-proto's tests.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use zk_testing::ensemble::Builder;
 
-use serde_json::{Value, json};
-use zk_testing::{
-    TestServer,
-    ensemble::{Builder, skip},
-};
-
-use crate::support::{Outcome, Zk, in_memory, values};
+use crate::prelude::*;
 
 const OLD: &str = "3.4.13";
 const NEW: &str = "3.9.3";

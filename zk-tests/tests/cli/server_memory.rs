@@ -1,11 +1,11 @@
 //! Real servers survive what clients and `zk` combine. The servers end when they run out of memory,
 //! as `zkServer.sh` makes them do.
 
-use std::{process::Stdio, sync::Barrier, thread, time::Duration};
+use std::sync::Barrier;
 
 use bytes::Bytes;
 use zk_blocking::{
-    Acl, AuthInfo, Client, Wait,
+    AuthInfo,
     recipes::{BulkWrites, TreeCache, TreeWalk},
     request::{Create2, Op},
 };
@@ -14,7 +14,7 @@ use zk_testing::{
     sim::Rng,
 };
 
-use crate::support::Zk;
+use crate::prelude::*;
 
 const LARGE: usize = 1_000_000;
 const CLIENTS: usize = 10;

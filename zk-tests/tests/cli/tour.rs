@@ -1,8 +1,6 @@
 //! Runs the script of everyday jobs.
 
-use zk_testing::TestServer;
-
-use crate::support::{Outcome, on_each_server};
+use crate::prelude::*;
 
 #[test]
 fn everyday_jobs_are_done_as_the_script_says() {

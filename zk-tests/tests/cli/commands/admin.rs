@@ -1,11 +1,8 @@
 //! Four-letter words, and commands that show the state of the ensemble.
 
-use zk_testing::{
-    TestServer,
-    ensemble::{shared, skip},
-};
+use zk_testing::ensemble::shared;
 
-use crate::support::{ClosedPort, Zk, in_memory, values};
+use crate::prelude::*;
 
 /// Runs a test with words that a real server answers in the same way each time.
 fn on_both(test: impl Fn(&Zk)) {

@@ -2,11 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use std::{fs, io::Write};
-
-use zk_testing::ensemble::skip;
-
-use crate::support::{Running, Zk, file, in_memory, terminal, wait_until};
+use crate::prelude::*;
 
 /// A script that ends at SIGTERM. It starts a worker in the given way, which ignores that signal,
 /// and prints its process id and the node.

@@ -3,14 +3,9 @@
 use std::{
     fs::{self, Permissions},
     os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
-    path::{Path, PathBuf},
-    process::Command,
 };
 
-use crate::{
-    server_files::folder,
-    support::{in_memory, on_each_server},
-};
+use crate::{prelude::*, server_files::folder};
 
 const FILES: [(&str, &[u8]); 5] = [
     ("empty", b""),

@@ -1,21 +1,13 @@
 //! `doctor`, on healthy servers and on servers with a problem.
 
 use std::{
-    io::{Read, Write},
-    net::TcpListener,
     sync::atomic::{AtomicBool, Ordering},
-    thread,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
-use serde_json::Value;
-use zk_testing::{
-    Authority, TestServer,
-    ensemble::{Builder, skip},
-    server::ReadOnly,
-};
+use zk_testing::{ensemble::Builder, server::ReadOnly};
 
-use crate::support::{ClosedPort, Zk, file, in_memory, on_each_server, values};
+use crate::prelude::*;
 
 /// Findings that a busy machine can cause, although the server is healthy.
 const BUSY_MACHINE: [&str; 9] = [

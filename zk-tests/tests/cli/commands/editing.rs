@@ -1,11 +1,9 @@
 //! `edit`, and `--gzip`.
 
-use std::io::Read;
-
 use flate2::read::GzDecoder;
 
 use super::foreign_exports::gzip;
-use crate::support::{Outcome, Zk, in_memory};
+use crate::prelude::*;
 
 /// Runs `zk edit` with an editor.
 fn edit(zk: &Zk, path: &str, editor: &str) -> Outcome {

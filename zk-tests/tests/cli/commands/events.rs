@@ -1,10 +1,6 @@
 //! `watch` and `wait`.
 
-use std::os::unix::process::ExitStatusExt;
-
-use serde_json::{Value, json};
-
-use crate::support::{in_memory, on_each_server, values, wait_until};
+use crate::prelude::*;
 
 #[test]
 fn events_are_lines_until_interrupted() {

@@ -1,14 +1,8 @@
 //! `import` with compressed files, and with the exports of other programs.
 
-use std::io::Write;
-
 use flate2::{Compression, write::GzEncoder};
-use serde_json::{Value, json};
 
-use crate::{
-    server_files::files,
-    support::{Zk, file, in_memory, on_each_server},
-};
+use crate::{prelude::*, server_files::files};
 
 pub(crate) fn gzip(text: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());

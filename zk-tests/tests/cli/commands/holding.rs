@@ -1,8 +1,6 @@
 //! Ephemeral nodes, which exist as long as the command runs.
 
-use std::{os::unix::process::ExitStatusExt, process::Command};
-
-use crate::support::{Running, in_memory, on_each_server};
+use crate::prelude::*;
 
 #[test]
 fn an_ephemeral_node_lives_until_standard_input_ends() {

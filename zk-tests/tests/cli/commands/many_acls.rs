@@ -1,12 +1,6 @@
 //! Access control lists of large trees, which are read over several connections.
 
-use std::{collections::BTreeMap, process::Command};
-
-use serde_json::{Value, json};
-use zk_proto::code::OpCode;
-use zk_testing::TestServer;
-
-use crate::support::{Outcome, Zk, in_memory, on_each_server};
+use crate::prelude::*;
 
 const NODES: usize = 9_000;
 const LISTS: [&str; 3] = ["world:anyone:r", "world:anyone:ra", "world:anyone:rwa"];

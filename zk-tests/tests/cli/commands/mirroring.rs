@@ -1,20 +1,11 @@
 //! `diff` and `mirror`, between two trees and two ensembles.
 
-use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde_json::{Value, json};
-use zk_blocking::{Client, Error, ErrorCode, Wait};
-use zk_testing::{
-    TestServer,
-    ensemble::{shared, skip},
-    server::Version,
-};
+use zk_blocking::{Error, ErrorCode};
+use zk_testing::ensemble::shared;
 
-use crate::support::{Zk, in_memory, on_each_server};
+use crate::prelude::*;
 
 /// Runs `mirror`, which must succeed. Returns its result, and its notes.
 #[track_caller]

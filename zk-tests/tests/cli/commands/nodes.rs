@@ -1,8 +1,6 @@
 //! One node at a time.
 
-use zk_testing::{TestServer, ensemble::skip};
-
-use crate::support::{Zk, file, in_memory, on_each_server};
+use crate::prelude::*;
 
 #[test]
 fn a_node_is_created_read_replaced_and_deleted() {

@@ -1,8 +1,6 @@
 //! Commands that run while `zk` holds a lock or leads: `lock` and `elect`.
 
-use std::{io::Read, net::TcpListener, os::unix::process::ExitStatusExt, time::Duration};
-
-use crate::support::{Running, Zk, file, in_memory, on_each_server, wait_until};
+use crate::prelude::*;
 
 /// A command that prints its node, and runs until its standard input ends.
 const PATIENT: &str = "echo $ZK_NODE; read line; exit 7";

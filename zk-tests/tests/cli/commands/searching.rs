@@ -1,8 +1,6 @@
 //! `find`, `du` and `quota`.
 
-use serde_json::json;
-
-use crate::support::on_each_server;
+use crate::prelude::*;
 
 #[test]
 fn nodes_are_found_by_name_size_and_kind() {

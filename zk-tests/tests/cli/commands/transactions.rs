@@ -1,8 +1,6 @@
 //! `multi`.
 
-use serde_json::json;
-
-use crate::support::{file, in_memory, on_each_server};
+use crate::prelude::*;
 
 #[test]
 fn all_operations_are_carried_out_as_one() {

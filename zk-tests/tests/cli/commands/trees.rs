@@ -1,13 +1,6 @@
 //! Many nodes: listing, drawing, copying, deleting, exporting, importing.
 
-use std::{collections::BTreeMap, time::Duration};
-
-use serde_json::{Value, json};
-use zk_blocking::Wait;
-use zk_proto::code::OpCode;
-use zk_testing::{TestServer, server::NodeInfo};
-
-use crate::support::{Zk, file, in_memory, on_each_server, values, wait_until};
+use crate::prelude::*;
 
 /// Creates `/t` with some nodes below it.
 fn create_nodes(zk: &Zk) {

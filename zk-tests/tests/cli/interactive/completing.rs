@@ -1,10 +1,8 @@
 //! Completion by Tab: in other shells, and in the shell of `zk`. A test types lines on a terminal.
 
-use std::{env, process::Command};
+use std::env;
 
-use zk_testing::ensemble::skip;
-
-use crate::support::{Zk, in_memory, typed};
+use crate::prelude::*;
 
 /// Returns a shell that finds `zk`, uses English, and ignores the user's settings.
 fn shell(zk: &Zk, program: &str) -> Command {

@@ -1,13 +1,6 @@
 //! `shell`, and the completion of nodes.
 
-use std::{
-    io::{Read, Write},
-    process::Command,
-};
-
-use zk_testing::ensemble::skip;
-
-use crate::support::{Outcome, Running, Zk, in_memory, on_each_server, terminal, wait_until};
+use crate::prelude::*;
 
 #[test]
 fn lines_are_carried_out_in_one_session() {

@@ -1,10 +1,6 @@
 //! Scripts for `shell`: their mistakes, and those that were written for zkCli.
 
-use std::io::Write;
-
-use zk_testing::ensemble::skip;
-
-use crate::support::{in_memory, on_each_server, typed, values};
+use crate::prelude::*;
 
 #[test]
 fn a_path_with_an_unset_variable_is_not_the_current_node_or_a_parent() {

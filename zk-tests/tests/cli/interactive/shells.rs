@@ -1,10 +1,6 @@
 //! Pipes, help and completion.
 
-use std::process::{Command, Stdio};
-
-use zk_testing::ensemble::skip;
-
-use crate::support::{ClosedPort, Zk, in_memory, terminal};
+use crate::prelude::*;
 
 #[test]
 fn output_to_a_closed_pipe_ends_quietly() {

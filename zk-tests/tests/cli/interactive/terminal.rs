@@ -1,9 +1,6 @@
 //! Output and prompts on a terminal.
 
-use serde_json::json;
-use zk_testing::ensemble::skip;
-
-use crate::support::{file, in_memory};
+use crate::prelude::*;
 
 /// Clears the screen, by ESC and by its short form, reverses the direction of text, and ends a
 /// line.

@@ -1,6 +1,6 @@
 //! Credentials and access control lists.
 
-use crate::support::{file, in_memory, on_each_server};
+use crate::prelude::*;
 
 const BOB: &str = "--auth digest:bob:hunter2";
 

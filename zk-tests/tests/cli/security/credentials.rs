@@ -1,8 +1,6 @@
 //! TLS, SASL, ids of users, and commands that need a super user.
 
-use zk_testing::{Authority, TestServer};
-
-use crate::support::{Zk, file, in_memory};
+use crate::prelude::*;
 
 #[test]
 fn tls_is_spoken_with_the_files_that_are_named() {

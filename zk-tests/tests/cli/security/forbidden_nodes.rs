@@ -1,8 +1,6 @@
 //! Nodes that the credentials do not allow to read, or to create children of.
 
-use serde_json::Value;
-
-use crate::support::{Zk, on_each_server};
+use crate::prelude::*;
 
 /// Creates `/t`, in which `/t/b` is closed.
 fn create_nodes(zk: &Zk) {

@@ -1,10 +1,6 @@
 //! The Java client's files, key stores and encrypted keys.
 
-use std::process::Command;
-
-use zk_testing::{Authority, TestServer, ensemble::skip};
-
-use crate::support::{Outcome, Zk, file};
+use crate::prelude::*;
 
 pub(super) const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 

@@ -1,10 +1,8 @@
 //! Every security setting in each pair of layers: lines of the shell, options, variables and Java's
 //! properties.
 
-use zk_testing::{Authority, TestServer};
-
 use super::java_files::{DIGEST, run};
-use crate::support::{Outcome, Zk, file, in_memory};
+use crate::prelude::*;
 
 /// A setting as options, as variables and as properties; empty where a layer does not have it.
 type Setting = [String; 3];

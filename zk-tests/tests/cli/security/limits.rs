@@ -1,10 +1,7 @@
 //! Files of settings and secrets that are too large, or pipes.
 
-use std::{fs, process::Command, thread};
-
 use super::java_files::run;
-use crate::commands::foreign_exports::gzip;
-use crate::support::{Zk, file, in_memory};
+use crate::{commands::foreign_exports::gzip, prelude::*};
 
 fn pipe(name: &str) -> String {
     let path = file(name, b"");

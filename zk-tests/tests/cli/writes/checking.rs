@@ -1,16 +1,7 @@
 //! A command that fails a check has changed nothing, wherever in the tree the fault is.
 
-use std::fs;
-
-use serde_json::{Value, json};
-use zk_proto::code::OpCode;
-use zk_testing::{TestServer, server::Version};
-
 use super::{BOB, Reply, notes, owned_by, relay, strict_server};
-use crate::{
-    server_files::folder,
-    support::{Zk, file, in_memory, on_each_server},
-};
+use crate::{prelude::*, server_files::folder};
 
 /// Returns an export that changes the root and fills more than a batch before its last node.
 fn ending_with(last: Value) -> String {

@@ -1,11 +1,7 @@
 //! No command changes or deletes what was not meant.
 
-use zk_blocking::Wait;
-use zk_proto::code::OpCode;
-use zk_testing::{TestServer, ensemble::skip, server::Version};
-
 use super::{Reply, SUPER, notes, owned_by, relay, strict_server};
-use crate::support::{Outcome, Zk, in_memory, on_each_server, typed};
+use crate::prelude::*;
 
 #[test]
 fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {

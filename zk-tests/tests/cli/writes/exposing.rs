@@ -1,14 +1,7 @@
 //! No command leaves a node more open than its source.
 
-use std::sync::Arc;
-
-use serde_json::{Value, json};
-use zk_blocking::{Acl, Wait};
-use zk_proto::code::OpCode;
-use zk_testing::{TestServer, server::Version};
-
 use super::{BOB, EVE, Reply, SUPER, connect_as, list_of, notes, owned_by, relay, strict_server};
-use crate::support::{Zk, in_memory, on_each_server};
+use crate::prelude::*;
 
 /// Returns a node of an export that only bob may use.
 fn secret(path: &str) -> Value {

@@ -1,21 +1,15 @@
 //! Programs work on a copy as they did on the source.
 
-use std::time::Duration;
-
 use zk_blocking::{
-    Client, Error, ErrorCode, Wait,
+    Error, ErrorCode,
     acl::digest_id,
     path,
     recipes::{Lock, Put, Settled, WorkQueue},
 };
-use zk_testing::{
-    TestServer,
-    ensemble::{Builder, skip},
-    server::Version,
-};
+use zk_testing::ensemble::Builder;
 
 use super::{BOB, SUPER, connect_as, list_of, notes, owned_by, strict_server};
-use crate::support::{Zk, in_memory, on_each_server};
+use crate::prelude::*;
 
 /// Creates a log that keeps the last three of six entries, and a counter of ids without children.
 fn create_sequences(zk: &Zk) {

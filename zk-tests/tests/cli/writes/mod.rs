@@ -8,11 +8,10 @@ mod moving;
 mod random;
 mod relay;
 
-use zk_blocking::{Acl, AuthInfo, Client, Wait, acl::digest_id};
-use zk_testing::TestServer;
+use zk_blocking::{AuthInfo, acl::digest_id};
 
 use self::relay::{Reply, relay};
-use crate::support::{Outcome, Zk};
+use crate::prelude::*;
 
 const SUPER: &str = "--auth digest:super:test";
 const EVE: &str = "--auth digest:eve:pw";

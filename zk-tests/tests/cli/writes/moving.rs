@@ -1,12 +1,9 @@
 //! `mv`.
 
-use serde_json::json;
-use zk_blocking::{Acl, Client, Wait, acl::Perms};
-use zk_proto::code::OpCode;
-use zk_testing::{TestServer, server::Version};
+use zk_blocking::acl::Perms;
 
 use super::{BOB, Reply, relay};
-use crate::support::{Zk, in_memory, on_each_server};
+use crate::prelude::*;
 
 /// With this limit, the tree of [`create_tree`] does not fit into a request.
 const SMALL: &str = "--max-size 2k";

@@ -1,18 +1,17 @@
 //! Makes trees and a command from a seed.
 
-use std::{collections::BTreeMap, fmt, fs, net::SocketAddr, path::PathBuf, sync::Arc};
+use std::{fmt, net::SocketAddr};
 
-use serde_json::{Value, json};
 use zk_blocking::{
-    Acl, Client, CreateMode, Wait,
+    CreateMode,
     acl::{Perms, digest_id},
     path,
 };
-use zk_testing::{TestServer, server::NodeInfo, sim::Rng};
+use zk_testing::sim::Rng;
 
 use crate::{
+    prelude::*,
     server_files::folder,
-    support::file,
     writes::{BOB, EVE, SUPER, connect_as, entry_text, strict_server},
 };
 

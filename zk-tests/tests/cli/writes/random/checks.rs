@@ -1,17 +1,16 @@
 //! What must hold during and after a command.
 
-use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path, sync::Arc};
+use std::os::unix::fs::MetadataExt;
 
 use zk_blocking::{
-    Acl, Bytes,
+    Bytes,
     acl::{Perms, digest_id},
     path,
 };
-use zk_testing::server::NodeInfo;
 
 use super::case::{Case, Command, Nodes, copied, is_within, nodes_of, relative};
 use crate::{
-    support::Outcome,
+    prelude::*,
     writes::{SUPER, entry_text},
 };
 

@@ -10,15 +10,14 @@ mod checks;
 use std::{
     env,
     ops::Range,
-    process::Stdio,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Mutex, OnceLock},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use self::case::{Case, Random};
 use super::{Reply, relay};
-use crate::support::{Outcome, Zk};
+use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Interruption {

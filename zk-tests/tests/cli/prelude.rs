@@ -1,0 +1,25 @@
+//! Imports that the tests share.
+
+pub(crate) use std::{
+    collections::BTreeMap,
+    fs,
+    io::{Read, Write},
+    net::TcpListener,
+    os::unix::process::ExitStatusExt,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+pub(crate) use serde_json::{Value, json};
+pub(crate) use zk_blocking::{Acl, Client, Wait};
+pub(crate) use zk_proto::code::OpCode;
+pub(crate) use zk_testing::{
+    Authority, TestServer,
+    ensemble::skip,
+    server::{NodeInfo, Version},
+};
+
+pub(crate) use crate::support::*;
