@@ -8,11 +8,8 @@ use zk_blocking::{
     recipes::{AtomicNumber, Count, Gzip, NumberLayout, Outcome, Reason, SharedValue, Utf8, ValueCodec},
 };
 
-use crate::peers::support::{
-    context::connected,
-    languages::Library::{self, Curator, Kazoo},
-    polled_future::block_on,
-};
+use super::prelude::*;
+use Library::{Curator, Kazoo};
 
 /// Waits until our client shows a value.
 #[track_caller]

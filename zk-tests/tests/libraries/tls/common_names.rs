@@ -3,10 +3,7 @@
 use zk_proto::tls::Tls;
 use zk_testing::{Authority, ensemble};
 
-use crate::tls::{
-    data::{PASSWORD, assert_fails, assert_served, connect, path, read, store, trusting_root},
-    world::{ServerProtocol, showing, showing_pem},
-};
+use crate::tls::{data::*, world::*};
 
 fn server(certificates: &[&str]) -> ServerProtocol {
     let chain: Vec<u8> = certificates.iter().flat_map(|name| read(name)).collect();

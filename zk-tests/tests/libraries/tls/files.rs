@@ -4,12 +4,7 @@
 use zk_proto::tls::{KeyStore, Tls};
 use zk_testing::Authority;
 
-use crate::tls::{
-    data::{
-        PASSWORD, TempFile, assert_fails, connect, connect_with, demanding_server, path, read, store, trusting_root,
-    },
-    world::showing,
-};
+use crate::tls::{data::*, world::*};
 
 fn is_accepted(tls: &Tls) -> bool {
     connect_with("zk1", tls, demanding_server()).is_ok()

@@ -6,10 +6,7 @@ use zk_testing::{Authority, Identity};
 
 use crate::{
     search::{Printed, shows},
-    tls::{
-        data::{assert_fails, connect},
-        world::showing,
-    },
+    tls::{data::*, world::*},
 };
 
 /// A key on a curve that `ring` does not support, made for this test.

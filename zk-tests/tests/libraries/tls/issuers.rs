@@ -11,10 +11,7 @@ use rustls::{
 use zk_proto::tls::{Tls, TlsBuilder};
 use zk_testing::{Authority, ensemble};
 
-use crate::tls::{
-    data::{PASSWORD, assert_fails, assert_served, connect, path, read, store},
-    world::{ServerProtocol, World, provider, showing, showing_pem},
-};
+use crate::tls::{data::*, world::*};
 
 fn trusting() -> TlsBuilder {
     Tls::builder().roots_file(path("second-root.pem"))

@@ -20,8 +20,7 @@ use zk_proto::{
 };
 use zk_testing::{Authority, Identity};
 
-use data::{assert_fails, connect, connect_with};
-use world::{ServerProtocol, World, provider, showing};
+use self::{data::*, world::*};
 
 /// Returns an authority and a server that it has certified.
 fn certified(names: [&str; 2]) -> (Authority, Identity) {

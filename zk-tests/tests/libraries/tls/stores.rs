@@ -5,11 +5,7 @@ use allocation_counter::measure;
 use der::{AnyRef, Encode, Reader, SliceReader, Tag, Tagged};
 use zk_proto::tls::{KeyStore, Tls, TlsBuilder, TlsError};
 
-use crate::tls::{
-    data::{PASSWORD, assert_fails, connect, demanding_server, path, read, store, trusting_root},
-    forms::forms,
-    world::showing_pem,
-};
+use crate::tls::{data::*, forms::forms, world::*};
 
 fn present(store: KeyStore) -> Result<(), String> {
     connect("zk1", trusting_root().identity_store(store), demanding_server())

@@ -10,9 +10,8 @@ use zk_proto::{
 };
 use zk_testing::sim::Rng;
 
-use super::RecordedClient;
+use super::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::LOCKS;
-use crate::chaos::client_process::recorded_client::REQUEST_TIMEOUT;
 use crate::chaos::history::{Call, NodeRevision, Observation, Outcome, Returned, now};
 
 /// How often to look for a leftover node, four times a second, before it is a violation.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use zk_proto::session::State;
 use zk_testing::sim::Rng;
 
-use super::recorded_client::{Phase, RecordedClient};
+use super::recorded_client::{Phase, REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::history::{Observation, now};
 
 pub(super) use caches::caches;

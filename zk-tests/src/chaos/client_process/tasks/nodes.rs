@@ -6,8 +6,7 @@ use std::sync::Arc;
 use zk_proto::SessionId;
 use zk_testing::sim::Rng;
 
-use super::RecordedClient;
-use crate::chaos::client_process::recorded_client::REQUEST_TIMEOUT;
+use super::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::history::{Call, Kind, Outcome, Returned};
 use crate::chaos::{EPHEMERALS, NUMBERED};
 

@@ -9,8 +9,7 @@ use zk_proto::{
 };
 use zk_testing::sim::Rng;
 
-use super::RecordedClient;
-use crate::chaos::client_process::recorded_client::Phase;
+use super::{Phase, RecordedClient};
 use crate::chaos::history::{Call, Outcome, Returned, writer_of};
 use crate::chaos::{FIFO, WORK};
 

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use zk_proto::request::OpResult;
 use zk_testing::sim::Rng;
 
-use super::RecordedClient;
+use super::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::REGISTERS;
-use crate::chaos::client_process::recorded_client::REQUEST_TIMEOUT;
 use crate::chaos::history::{Call, NodeRevision, Outcome, Returned, Set};
 
 /// Reads, writes, compares and sets, syncs, and sets two registers at once.

@@ -14,8 +14,7 @@ use zk_proto::{
 };
 use zk_testing::sim::Rng;
 
-use super::{RecordedClient, nodes::node, registers::register};
-use crate::chaos::client_process::recorded_client::REQUEST_TIMEOUT;
+use super::{REQUEST_TIMEOUT, RecordedClient, nodes::node, registers::register};
 use crate::chaos::history::{Observation, now};
 
 /// Follows a register by a persistent watch, or all registers by a recursive one, until its session
