@@ -178,11 +178,9 @@ fn an_option_goes_before_the_environment() {
 
 #[test]
 fn a_web_server_is_called_that() {
-    use std::io::{Read, Write};
-
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let zk = Zk::on(listener.local_addr().unwrap().to_string());
-    std::thread::spawn(move || {
+    thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             _ = stream.read(&mut [0; 1024]);
             _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
@@ -196,9 +194,9 @@ fn a_web_server_is_called_that() {
 fn a_timeout_during_an_outage_names_its_cause() {
     let (server, zk) = in_memory();
     server.swallow_reply(OpCode::GetData);
-    let outcome = std::thread::scope(|scope| {
+    let outcome = thread::scope(|scope| {
         let reading = scope.spawn(|| zk.run("--timeout 3s get /"));
-        crate::support::wait_until(|| server.requests().contains_key(&OpCode::GetData));
+        wait_until(|| server.requests().contains_key(&OpCode::GetData));
         server.refuse_connections(true);
         server.cut_connections();
         reading.join().unwrap()

@@ -34,7 +34,7 @@ fn a_line_has_it_all_and_the_servers_log_adds_the_address() {
     assert!(outcome.stderr.contains("--server-log"), "{outcome}");
 
     let line = "Established session 0x100001af96c000a with negotiated timeout 30000 for client /10.0.0.7:40370";
-    let log = crate::support::file("server.log", line.as_bytes());
+    let log = file("server.log", line.as_bytes());
     let outcome = offline(&["log", "--path", "/config/db", "--server-log", &log, &folder]).ok();
 
     assert!(outcome.contains(" 0x100001af96c000a@10.0.0.7:40370 delete /config/db"), "{outcome}");
@@ -224,10 +224,8 @@ fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory(
         let exported = offline(&["snapshot", snapshot.to_str().unwrap(), "--export"]).ok();
         assert_eq!(sorted(&exported), sorted(&expected), "{method}");
 
-        let plain = crate::support::file(
-            &format!("plain-{method}"),
-            &offline(&["snapshot", snapshot.to_str().unwrap(), "--unpack"]).stdout,
-        );
+        let plain =
+            file(&format!("plain-{method}"), &offline(&["snapshot", snapshot.to_str().unwrap(), "--unpack"]).stdout);
         let memory = TestServer::builder().snapshot(plain).start().unwrap();
         let zk = Zk::on(memory.connect_string());
         assert_eq!(sorted(&zk.ok("export --acl /")), sorted(&expected), "{method}");
@@ -239,7 +237,7 @@ fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory(
 
 #[test]
 fn other_files_are_refused() {
-    let text = crate::support::file("text", b"hello");
+    let text = file("text", b"hello");
     offline(&["log", &text]).fails(2, &[&text, "neither a transaction log nor a snapshot"]);
     offline(&["snapshot", &text]).fails(2, &[&text, "neither a transaction log nor a snapshot"]);
     offline(&["log", "/nowhere"]).fails(1, &["/nowhere"]);

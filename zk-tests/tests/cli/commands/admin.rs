@@ -68,7 +68,7 @@ fn connections_and_ephemeral_nodes_are_listed_by_session() {
         let dump = zk.json("dump").remove(0);
         let connections = zk.json("cons").remove(0);
 
-        assert_eq!(dump["answer"][&owner], serde_json::json!(["/cli-dump-test"]));
+        assert_eq!(dump["answer"][&owner], json!(["/cli-dump-test"]));
         let mut sessions = connections["answer"].as_array().unwrap().iter().map(|connection| &connection["sid"]);
         assert!(sessions.any(|session| *session == owner.as_str()), "{connections}");
         drop(holder.stdin.take());

@@ -80,7 +80,7 @@ fn workers_that_outlive_a_command_are_reported_and_ended_orphans_are_reaped() {
     let (_server, zk) = in_memory();
     let mut running = zk.start(&format!("lock /a -- sh {}", job("job-ends", "(WORKER &); (WORKER &)")));
     let ((first, _), (second, _)) = (worker_and_node(&mut running), worker_and_node(&mut running));
-    let kill = |process: &str| std::process::Command::new("sh").args(["-c", &format!("kill -9 {process}")]).status();
+    let kill = |process: &str| Command::new("sh").args(["-c", &format!("kill -9 {process}")]).status();
     kill(&first).unwrap();
     wait_until(|| fs::metadata(format!("/proc/{first}")).is_err());
 
@@ -113,7 +113,7 @@ fn workers_have_ended_after_a_kill_of_the_command_and_after_a_second_signal() {
         let (command, (worker, _)) = (running.line(), worker_and_node(&mut running));
 
         if is_killed {
-            crate::support::send_signal(&command, "KILL");
+            send_signal(&command, "KILL");
         } else {
             running.signal("TERM");
             wait_until(|| fs::metadata(format!("/proc/{command}")).is_err());

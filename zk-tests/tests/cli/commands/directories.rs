@@ -156,5 +156,5 @@ fn an_upload_advances_no_counter_and_reads_directories_together() {
 
     assert_eq!(server.get("/t").unwrap().1.cversion, 301);
     // `exists` is the read that shares no request.
-    assert!(server.requests().get(&zk_proto::code::OpCode::Exists).is_none_or(|count| *count < 10));
+    assert!(server.requests().get(&OpCode::Exists).is_none_or(|count| *count < 10));
 }

@@ -53,8 +53,8 @@ fn a_text_that_came_too_late_is_kept_in_a_file() {
     assert_eq!(zk.ok("get /a"), "theirs");
     assert!(outcome.stderr.contains("/a: the node was changed meanwhile; your text is in "), "{outcome}");
     let file = outcome.stderr.split_once("your text is in ").unwrap().1.split(' ').next().unwrap().trim();
-    assert_eq!(std::fs::read(file).unwrap(), b"mine\n");
-    std::fs::remove_file(file).unwrap();
+    assert_eq!(fs::read(file).unwrap(), b"mine\n");
+    fs::remove_file(file).unwrap();
     outcome.fails(4, &[]);
 }
 

@@ -69,7 +69,7 @@ fn parents_that_a_file_does_not_have_keep_their_data() {
 #[test]
 fn other_formats_and_invalid_files_are_named_and_write_nothing() {
     let (server, zk) = in_memory();
-    let snapshot = std::fs::read(format!("{}/snapshot.20", files("3.9.3"))).unwrap();
+    let snapshot = fs::read(format!("{}/snapshot.20", files("3.9.3"))).unwrap();
     let compressed = gzip(ZK_SHELL.as_bytes());
     let changed = |old: &str, new: &str| ZK_SHELL.replace(old, new).into_bytes();
     for (contents, said) in [

@@ -44,7 +44,7 @@ fn an_interrupt_takes_the_node_away_at_once() {
 fn data_from_standard_input_leaves_only_the_interrupt() {
     let (server, zk) = in_memory();
     let mut holder = zk.start("create -e /a -");
-    std::io::Write::write_all(holder.stdin.as_mut().unwrap(), b"from input").unwrap();
+    Write::write_all(holder.stdin.as_mut().unwrap(), b"from input").unwrap();
     drop(holder.stdin.take());
 
     assert_eq!(holder.line(), "/a");

@@ -68,7 +68,7 @@ fn a_walk_that_times_out_ends_the_command_before_lists_are_requested() {
     zk.ok("create /t");
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
     for child in 0..200 {
-        zk_blocking::Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
+        Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
     }
     // The data of so many children travels together, after the walk has returned their parent.
     server.swallow_reply(OpCode::MultiRead);

@@ -26,7 +26,7 @@ fn results_in_json_tell_more() {
         assert_eq!((got["path"].as_str(), got["data"].as_str()), (Some("/a"), Some("hi")));
         assert_eq!(got["stat"], set["stat"]);
         assert_eq!(zk.json("stat /a")[0]["stat"], set["stat"]);
-        assert_eq!(zk.json("rm /a"), [] as [serde_json::Value; 0]);
+        assert_eq!(zk.json("rm /a"), [] as [Value; 0]);
     });
 }
 

@@ -324,7 +324,7 @@ fn nothing_more_runs_after_a_signal_that_the_command_has_handled() {
     ] {
         let (server, zk) = in_memory();
         let mut running = zk.start(&line);
-        std::io::Write::write_all(running.stdin.as_mut().unwrap(), input.as_bytes()).unwrap();
+        Write::write_all(running.stdin.as_mut().unwrap(), input.as_bytes()).unwrap();
         if line.starts_with("watch") {
             wait_until(|| !server.watches().is_empty());
             zk.ok("create /w");

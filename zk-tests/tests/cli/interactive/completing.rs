@@ -42,11 +42,11 @@ fn bash_and_zsh_complete_nodes_options_and_commands() {
             ("zk get '/app/config\t", "wanted"),
             ("zk --serv\t$ZK_SERVERS/app get /config\t", "wanted"),
         ] {
-            let file = crate::support::file("completed", b"");
+            let file = file("completed", b"");
 
             let shown = typed(&command, &format!("{setup}\n{line}>| {file}\nexit\n"));
 
-            assert_eq!(std::fs::read_to_string(&file).unwrap(), data, "{program}: {line:?}\n{shown}");
+            assert_eq!(fs::read_to_string(&file).unwrap(), data, "{program}: {line:?}\n{shown}");
         }
     }
 }
@@ -102,9 +102,9 @@ fn the_shell_of_zk_completes_and_keeps_its_history() {
     assert_eq!(zk.run_words(&["get", "/app/two words"]).ok(), "two", "{shown}");
     zk.run("get /app/other").fails(5, &[]);
     zk.run("get /app/confirm").fails(3, &[]);
-    let history = std::fs::read_to_string(home.join("zk/history")).unwrap();
+    let history = fs::read_to_string(home.join("zk/history")).unwrap();
     assert!(history.contains("set 'two words' two\n") && !history.contains("secret"), "{history}");
-    std::fs::remove_dir_all(home).unwrap();
+    fs::remove_dir_all(home).unwrap();
 }
 
 #[test]

@@ -116,7 +116,7 @@ fn nodes_are_completed_in_other_shells() {
     let line = format!("zk -s {} --json get /app/", server.connect_string());
     assert_eq!(elsewhere.run_words(&["complete", "--", &line]).ok(), "/app/10.0.0.1:9092\n");
 
-    let script = crate::support::file("completion.bash", zk.ok("completion bash").as_bytes());
+    let script = file("completion.bash", zk.ok("completion bash").as_bytes());
     let program = crate::program();
     let complete = |line: &str, words: &str| {
         let ask = format!(

@@ -210,7 +210,7 @@ fn a_script_ends_when_the_session_of_its_ephemeral_node_has_expired() {
     assert_eq!([shell.line(), shell.line()], ["/me", "/"]);
 
     server.expire_sessions();
-    crate::support::wait_until(|| !server.sessions().is_empty());
+    wait_until(|| !server.sessions().is_empty());
     input.write_all(b"create /after\n").unwrap();
 
     let (status, said) = shell.end();

@@ -23,7 +23,7 @@ fn output_to_a_closed_pipe_ends_quietly() {
 #[test]
 fn a_disk_that_is_full_is_an_error() {
     let (_server, zk) = in_memory();
-    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    let full = fs::File::options().write(true).open("/dev/full").unwrap();
 
     let output = zk.command(&["ls", "/"]).stdout(full).output().unwrap();
 
@@ -53,7 +53,7 @@ fn help_is_the_documentation() {
 }
 
 fn docs() -> String {
-    std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md")).unwrap()
+    fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md")).unwrap()
 }
 
 /// Returns the names of the commands that the help lists.
@@ -95,7 +95,7 @@ fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
     zk.run_with("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();
     zk.ok("cp -r /t /u");
     // Longer than the time after which the progress is shown, and each reply takes as long.
-    server.delay_replies(std::time::Duration::from_millis(500));
+    server.delay_replies(Duration::from_millis(500));
 
     let program = crate::program();
     let on_terminal = format!("{program} -s {} rm -r /t", server.connect_string());

@@ -63,7 +63,7 @@ fn whoami_prints_the_identities_of_the_connection() {
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();
         assert_eq!(lines, ["digest: bob", "ip: 127.0.0.1"]);
-        let bob = serde_json::json!({ "scheme": "digest", "user": "bob" });
+        let bob = json!({ "scheme": "digest", "user": "bob" });
         assert!(zk.json(&format!("{BOB} whoami")).contains(&bob));
     });
 }
@@ -78,10 +78,7 @@ fn lists_are_read_and_replaced() {
 
         assert_eq!(zk.ok("acl get /a"), "world:anyone:ra\ndigest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa\n");
         let json = &zk.json("acl get /a")[0];
-        assert_eq!(
-            json["acl"],
-            serde_json::json!(["world:anyone:ra", "digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa"])
-        );
+        assert_eq!(json["acl"], json!(["world:anyone:ra", "digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa"]));
         assert_eq!(json["aversion"], 1);
         zk.run("acl set /a world:anyone").fails(2, &["SCHEME:ID:PERMISSIONS"]);
         zk.run("acl set /a").fails(2, &[]);

@@ -87,8 +87,6 @@ fn passwords_of_stores_and_keys_come_from_variables_and_files() {
 #[cfg(feature = "kerberos")]
 #[ignore = "it starts a key server and a real server; .ci/nightly kerberos runs it"]
 fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
-    use std::time::Duration;
-
     use zk_testing::ensemble::{Builder, Kdc};
 
     let kdc = Kdc::start().unwrap();

@@ -27,7 +27,7 @@ fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<O
         let script = file(&format!("{name}.script"), format!("whoami {line}").as_bytes());
         let words = format!("{options} --client-config {config} {}", if high == 0 { "shell" } else { "whoami" });
         let mut command = zk.command(&words.split_whitespace().collect::<Vec<_>>());
-        let output = command.envs(variables).stdin(std::fs::File::open(script).unwrap()).output().unwrap();
+        let output = command.envs(variables).stdin(fs::File::open(script).unwrap()).output().unwrap();
         outcomes.push(Outcome::of(output));
     }
     assert!(!outcomes.is_empty(), "{higher:?} over {lower:?}");
@@ -106,7 +106,7 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
     let config = file("secure.properties", trusting.replace('@', "/no/such").as_bytes());
     let script = file("secure.script", format!("whoami --client-config {config}").as_bytes());
     let mut shell = plain.command(&["shell"]);
-    let output = shell.env("ZK_TLS", "false").stdin(std::fs::File::open(script).unwrap()).output().unwrap();
+    let output = shell.env("ZK_TLS", "false").stdin(fs::File::open(script).unwrap()).output().unwrap();
     Outcome::of(output).fails(2, &["TLS: ", "/no/such"]);
     let same = [("ZK_TLS", "false"), ("ZK_TLS_CA", "/no/such")];
     run(&plain, "--tls-ca /no/such whoami", &same).fails(2, &["/no/such"]);

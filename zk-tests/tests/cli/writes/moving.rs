@@ -148,7 +148,7 @@ fn its_own_deletions_and_nodes_that_it_may_not_write_do_not_stop_a_move() {
 fn an_interrupted_move_says_how_to_finish_it() {
     let (server, zk) = in_memory();
     create_wide_tree(&zk);
-    let (server, export) = (std::sync::Arc::new(server), zk.ok("export /a"));
+    let (server, export) = (Arc::new(server), zk.ok("export /a"));
     let watched = server.clone();
     let relay = relay(server.address(), move |_| match watched.get("/a/39") {
         Some(_) => Reply::Pass,

@@ -48,7 +48,7 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
             seen.violation = seen.violation.take().or_else(|| case.check_at_any_time().err());
             let signal = |signal| {
                 while process.get().is_none() {
-                    std::thread::yield_now();
+                    thread::yield_now();
                 }
                 _ = kill_process(*process.get().unwrap(), signal);
                 Reply::Pass
