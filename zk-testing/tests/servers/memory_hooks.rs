@@ -18,10 +18,15 @@ use crate::memory_client::{Client, create, read, text};
 /// Long enough for any reply that the server does not hold back.
 const A_WHILE: Duration = Duration::from_millis(200);
 
+fn connected() -> (TestServer, Client) {
+    let server = TestServer::start().unwrap();
+    let client = Client::connect(server.address());
+    (server, client)
+}
+
 #[test]
 fn a_server_is_one_line_and_its_end_closes_everything() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
+    let (server, mut client) = connected();
     assert_eq!(server.connect_string(), format!("127.0.0.1:{}", server.port()));
 
     let address = server.address();
@@ -33,8 +38,7 @@ fn a_server_is_one_line_and_its_end_closes_everything() {
 
 #[test]
 fn an_expired_session_is_refused_and_its_nodes_are_gone() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
+    let (server, mut client) = connected();
     client.create("/e", "data", CreateMode::Ephemeral);
     assert_eq!(server.sessions()[0].ephemerals, ["/e"]);
 
@@ -66,8 +70,7 @@ fn a_cut_connection_can_be_replaced() {
 
 #[test]
 fn refused_connections_end_at_once_and_others_stay() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
+    let (server, mut client) = connected();
 
     server.refuse_connections(true);
     let mut refused = TcpStream::connect(server.address()).unwrap();
@@ -80,8 +83,7 @@ fn refused_connections_end_at_once_and_others_stay() {
 
 #[test]
 fn a_paused_server_can_still_lose_its_connections() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
+    let (server, mut client) = connected();
     server.pause();
 
     server.cut_connections();
@@ -93,8 +95,7 @@ fn a_paused_server_can_still_lose_its_connections() {
 
 #[test]
 fn delayed_replies_come_late_and_in_order() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
+    let (server, mut client) = connected();
     server.delay_replies(A_WHILE);
 
     let begin = Instant::now();
@@ -111,8 +112,7 @@ fn delayed_replies_come_late_and_in_order() {
 
 #[test]
 fn a_cut_does_not_wait_for_delayed_replies() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
+    let (server, mut client) = connected();
     server.delay_replies(Duration::from_secs(3600));
     client.send(OpCode::Create, &create("/a", "", CreateMode::Persistent));
     while server.get("/a").is_none() {
@@ -126,8 +126,7 @@ fn a_cut_does_not_wait_for_delayed_replies() {
 
 #[test]
 fn nodes_and_watches_can_be_looked_at() {
-    let server = TestServer::start().unwrap();
-    let mut client = Client::connect(server.address());
+    let (server, mut client) = connected();
     client.create("/a", "1", CreateMode::Persistent);
     client.create("/a/b", "2", CreateMode::Persistent);
     client.call(OpCode::GetData, &read("/a", true));

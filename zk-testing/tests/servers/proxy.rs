@@ -104,10 +104,7 @@ fn a_dropped_proxy_leaves_nothing_open() -> io::Result<()> {
 
 #[test]
 fn a_client_is_closed_when_the_server_is_down() -> io::Result<()> {
-    let target = {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        listener.local_addr()?
-    };
+    let target = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
     let proxy = Proxy::start(target)?;
     assert!(is_closed(&mut connect(&proxy)?));
     Ok(())

@@ -13,10 +13,7 @@ use zk_tokio::{
     recipes::{Lock, WorkQueue},
 };
 
-use super::{
-    dashboard, export_tree, fenced_lock, graceful_shutdown, leader_worker, quickstart, sequential_ids, subtree,
-    sync_ensembles, work_queue,
-};
+use super::examples::*;
 use crate::explore::{Outcome, connected, count, pass, prepare};
 
 /// How long each reply takes, so that an outage can begin between any two.
