@@ -8,14 +8,19 @@ use super::{
 define_scenarios! {
     $
     create: Core {
+        an_ephemeral_node_belongs_to_the_session,
+        sequential_nodes_are_numbered_by_their_parent,
         a_container_is_deleted_after_its_last_child needs [DefaultSetting, ContainersAndTtls],
         a_node_with_a_ttl_is_deleted_when_it_is_unused needs [DefaultSetting, ContainersAndTtls],
         the_create_operation_of_old_servers_works_too,
+        the_server_refuses_nodes_that_do_not_fit_the_tree,
         invalid_arguments_are_refused_by_name_and_not_sent,
         a_server_without_extended_types_refuses_only_ttls needs [DefaultSetting, ContainersAndTtls, SlowIfReal],
     }
     nodes: Core {
+        data_is_replaced_only_at_the_expected_version,
         null_and_empty_data_are_different needs [NullData],
+        a_node_is_deleted_only_without_children_and_at_the_expected_version,
         version_minus_one_matches_any_version,
         paths_are_checked_for_every_operation,
         children_are_listed_and_all_descendants_are_counted needs [LaterReads],
@@ -74,6 +79,7 @@ define_scenarios! {
     }
     watches: Core {
         every_one_shot_watch_fires_once,
+        deletion_fires_every_one_shot_watch_of_the_node,
         the_event_of_another_clients_write_comes_before_a_reply_that_shows_it needs [KnownOperations],
         the_watch_of_a_dropped_watcher_is_removed needs [PersistentWatches],
         only_the_kind_of_watch_without_a_watcher_is_removed needs [WatchRemoval],

@@ -4,13 +4,37 @@ use std::time::Duration;
 
 use zk_proto::{
     SessionId,
+    acl::Perms,
     client::Error,
     code::{CreateMode, ErrorCode},
+    record::Acl,
     request::{Create, Create2, InvalidRequest, MAX_TTL},
     session::WatchedEventKind::NodeDeleted,
 };
 
 use crate::conformance::{Settings, TestContext, error_code, in_time, next_event};
+
+pub async fn an_ephemeral_node_belongs_to_the_session(context: TestContext) {
+    let client = context.client().await;
+
+    let (_, stat) = client.create("/node", b"").ephemeral().await.unwrap();
+    let (path, numbered) = client.create("/node-", b"").ephemeral().sequential().await.unwrap();
+
+    assert_eq!(Some(stat.ephemeral_owner), client.session());
+    assert_eq!(Some(numbered.ephemeral_owner), client.session());
+    assert_eq!(path, "/node-0000000001");
+}
+
+pub async fn sequential_nodes_are_numbered_by_their_parent(context: TestContext) {
+    let client = context.client().await;
+
+    let mut paths = Vec::new();
+    for prefix in ["/a-", "/b-", "/"] {
+        paths.push(client.create(prefix, b"").sequential().await.unwrap().0);
+    }
+
+    assert_eq!(paths, ["/a-0000000000", "/b-0000000001", "/0000000002"]);
+}
 
 pub async fn a_container_is_deleted_after_its_last_child(context: TestContext) {
     let client = context.client().await;
@@ -53,6 +77,21 @@ pub async fn the_create_operation_of_old_servers_works_too(context: TestContext)
     assert_eq!((plain.as_str(), numbered.as_str()), ("/plain", "/n-0000000001"));
     let expected = InvalidRequest::ModeNeedsCreate2(CreateMode::Container);
     assert_eq!(container.unwrap_err(), Error::Invalid(Box::new(expected)));
+}
+
+pub async fn the_server_refuses_nodes_that_do_not_fit_the_tree(context: TestContext) {
+    let client = context.client().await;
+    client.create("/node", b"").await.unwrap();
+    client.create("/ephemeral", b"").ephemeral().await.unwrap();
+
+    assert_eq!(error_code(client.create("/node", b"").await), ErrorCode::NodeExists);
+    assert_eq!(error_code(client.create("/", b"").await), ErrorCode::NodeExists);
+    assert_eq!(error_code(client.create("/no/parent", b"").await), ErrorCode::NoNode);
+    assert_eq!(error_code(client.create("/ephemeral/child", b"").await), ErrorCode::NoChildrenForEphemerals);
+    let unknown = [Acl::new(Perms::ALL, "no-such-scheme", "somebody")];
+    assert_eq!(error_code(client.create("/other", b"").acl(&unknown).await), ErrorCode::InvalidAcl);
+    assert_eq!(error_code(client.create("/other", b"").acl(&Acl::creator_all()).await), ErrorCode::InvalidAcl);
+    assert_eq!(client.exists("/other").await.unwrap(), None);
 }
 
 pub async fn invalid_arguments_are_refused_by_name_and_not_sent(context: TestContext) {

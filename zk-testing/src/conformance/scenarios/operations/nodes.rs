@@ -11,6 +11,22 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, error_code};
 
+pub async fn data_is_replaced_only_at_the_expected_version(context: TestContext) {
+    let client = context.client().await;
+    client.create("/node", b"0").await.unwrap();
+
+    let stat = client.set_data("/node", b"1").version(0).await.unwrap();
+    assert_eq!((stat.version, stat.data_length), (1, 1));
+    assert_eq!(error_code(client.set_data("/node", b"2").version(0).await), ErrorCode::BadVersion);
+    assert_eq!(error_code(client.set_data("/node", b"2").version(-2).await), ErrorCode::BadVersion);
+    assert_eq!(client.set_data("/node", b"").await.unwrap().version, 2);
+    assert_eq!(error_code(client.set_data("/missing", b"").await), ErrorCode::NoNode);
+
+    let (data, stat) = client.get_data("/node").await.unwrap();
+    assert!(data.is_empty());
+    assert_eq!(client.exists("/node").await.unwrap(), Some(stat));
+}
+
 pub async fn null_and_empty_data_are_different(context: TestContext) {
     let client = context.client().await;
     let null = || None::<&[u8]>.into();
@@ -23,6 +39,22 @@ pub async fn null_and_empty_data_are_different(context: TestContext) {
 
     client.request(SetData { path: "/empty", data: null(), version: Version::Any }).await.unwrap();
     assert_eq!(client.request(GetData::new("/empty")).await.unwrap().data, None);
+}
+
+pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version(context: TestContext) {
+    let client = context.client().await;
+    client.create("/node", b"").await.unwrap();
+    client.create("/node/child", b"").await.unwrap();
+
+    assert_eq!(error_code(client.delete("/node").await), ErrorCode::NotEmpty);
+    assert_eq!(error_code(client.delete("/node/child").version(3).await), ErrorCode::BadVersion);
+    assert_eq!(error_code(client.delete("/missing").await), ErrorCode::NoNode);
+    assert_eq!(error_code(client.delete("/").await), ErrorCode::BadArguments);
+    client.delete("/node/child").version(0).await.unwrap();
+    client.delete("/node").await.unwrap();
+
+    assert_eq!(client.exists("/node").await.unwrap(), None);
+    assert_eq!(error_code(client.get_data("/node").await), ErrorCode::NoNode);
 }
 
 pub async fn version_minus_one_matches_any_version(context: TestContext) {

@@ -7,7 +7,7 @@ use zk_proto::{
         ErrorCode, WatcherType,
     },
     request::CheckWatches,
-    session::WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged},
+    session::WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
 use crate::conformance::{TestContext, error_code, in_time, received_events};
@@ -40,6 +40,23 @@ pub async fn every_one_shot_watch_fires_once(context: TestContext) {
     for watcher in [data, present, absent, children] {
         assert_fired(watcher).await;
     }
+}
+
+pub async fn deletion_fires_every_one_shot_watch_of_the_node(context: TestContext) {
+    let client = context.client().await;
+    client.create("/node", b"").await.unwrap();
+    let (_, _, data) = client.get_data("/node").watch().await.unwrap();
+    let (_, exists) = client.exists("/node").watch().await.unwrap();
+    let (_, _, children) = client.get_children("/node").watch().await.unwrap();
+    let (_, _, mut parent) = client.get_children("/").watch().await.unwrap();
+
+    client.delete("/node").await.unwrap();
+
+    for mut watcher in [data, exists, children] {
+        assert_eq!(received_events(&mut watcher), [(NodeDeleted, "/node".to_string())]);
+        assert_fired(watcher).await;
+    }
+    assert_eq!(received_events(&mut parent), [(NodeChildrenChanged, "/".to_string())]);
 }
 
 pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_it(context: TestContext) {
