@@ -1,17 +1,7 @@
 //! How long a session is certain to be alive, and what a lost link means for it.
 
-use std::time::Duration;
+use crate::session::support::*;
 
-use zk_proto::{
-    AuthInfo, Instant, Machine,
-    code::{ErrorCode, EventType},
-    request::{AddWatch, GetData},
-    session::State,
-};
-
-use crate::session::support::{Handshake, Pair, data, event, reply, settings, settings_with};
-
-const SECOND: Duration = Duration::from_secs(1);
 /// A timeout of 30 s, less a quarter.
 const VALID: Duration = Duration::from_millis(22_500);
 
@@ -86,8 +76,7 @@ fn a_read_only_server_proves_nothing_of_a_session_of_the_whole_ensemble() {
     pair.pass(5 * SECOND);
     pair.cut();
     pair.connect(&Handshake::read_only());
-    pair.submit(&GetData::new("/a"), 'a');
-    pair.answer_next(&data(b""));
+    pair.complete_read("/a", 'a');
     assert_eq!(valid(&pair), before);
 }
 
@@ -162,7 +151,7 @@ fn an_outage_ends_the_session_where_that_is_asked_for() {
     pair.pass(5 * SECOND);
     pair.cut();
     let lost = pair.now;
-    while pair.session().state() != &State::Ended(zk_proto::session::End::Expired) {
+    while pair.session().state() != &State::Ended(End::Expired) {
         assert!(pair.now < lost + 40 * SECOND);
         if pair.link().is_some() {
             pair.cut();

@@ -1,11 +1,8 @@
 //! Four-letter words, and commands that show the state of the ensemble.
 
-use zk_testing::{
-    TestServer,
-    ensemble::{shared, skip},
-};
+use zk_testing::ensemble::shared;
 
-use crate::support::{ClosedPort, Zk, in_memory, values};
+use crate::prelude::*;
 
 /// Runs a test with words that a real server answers in the same way each time.
 fn on_both(test: impl Fn(&Zk)) {
@@ -71,7 +68,7 @@ fn connections_and_ephemeral_nodes_are_listed_by_session() {
         let dump = zk.json("dump").remove(0);
         let connections = zk.json("cons").remove(0);
 
-        assert_eq!(dump["answer"][&owner], serde_json::json!(["/cli-dump-test"]));
+        assert_eq!(dump["answer"][&owner], json!(["/cli-dump-test"]));
         let mut sessions = connections["answer"].as_array().unwrap().iter().map(|connection| &connection["sid"]);
         assert!(sessions.any(|session| *session == owner.as_str()), "{connections}");
         drop(holder.stdin.take());

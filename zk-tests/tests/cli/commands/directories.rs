@@ -3,14 +3,9 @@
 use std::{
     fs::{self, Permissions},
     os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
-    path::{Path, PathBuf},
-    process::Command,
 };
 
-use crate::{
-    server_files::folder,
-    support::{in_memory, on_each_server},
-};
+use crate::{prelude::*, server_files::folder};
 
 const FILES: [(&str, &[u8]); 5] = [
     ("empty", b""),
@@ -161,5 +156,5 @@ fn an_upload_advances_no_counter_and_reads_directories_together() {
 
     assert_eq!(server.get("/t").unwrap().1.cversion, 301);
     // `exists` is the read that shares no request.
-    assert!(server.requests().get(&zk_proto::code::OpCode::Exists).is_none_or(|count| *count < 10));
+    assert!(server.requests().get(&OpCode::Exists).is_none_or(|count| *count < 10));
 }

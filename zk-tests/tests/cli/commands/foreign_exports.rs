@@ -1,14 +1,8 @@
 //! `import` with compressed files, and with the exports of other programs.
 
-use std::io::Write;
-
 use flate2::{Compression, write::GzEncoder};
-use serde_json::{Value, json};
 
-use crate::{
-    server_files::files,
-    support::{Zk, file, in_memory, on_each_server},
-};
+use crate::{prelude::*, server_files::files};
 
 pub(crate) fn gzip(text: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
@@ -75,7 +69,7 @@ fn parents_that_a_file_does_not_have_keep_their_data() {
 #[test]
 fn other_formats_and_invalid_files_are_named_and_write_nothing() {
     let (server, zk) = in_memory();
-    let snapshot = std::fs::read(format!("{}/snapshot.20", files("3.9.3"))).unwrap();
+    let snapshot = fs::read(format!("{}/snapshot.20", files("3.9.3"))).unwrap();
     let compressed = gzip(ZK_SHELL.as_bytes());
     let changed = |old: &str, new: &str| ZK_SHELL.replace(old, new).into_bytes();
     for (contents, said) in [

@@ -1,8 +1,6 @@
 //! Ephemeral nodes, which exist as long as the command runs.
 
-use std::{os::unix::process::ExitStatusExt, process::Command};
-
-use crate::support::{Running, in_memory, on_each_server};
+use crate::prelude::*;
 
 #[test]
 fn an_ephemeral_node_lives_until_standard_input_ends() {
@@ -46,7 +44,7 @@ fn an_interrupt_takes_the_node_away_at_once() {
 fn data_from_standard_input_leaves_only_the_interrupt() {
     let (server, zk) = in_memory();
     let mut holder = zk.start("create -e /a -");
-    std::io::Write::write_all(holder.stdin.as_mut().unwrap(), b"from input").unwrap();
+    Write::write_all(holder.stdin.as_mut().unwrap(), b"from input").unwrap();
     drop(holder.stdin.take());
 
     assert_eq!(holder.line(), "/a");

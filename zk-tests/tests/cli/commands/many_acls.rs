@@ -1,12 +1,6 @@
 //! Access control lists of large trees, which are read over several connections.
 
-use std::{collections::BTreeMap, process::Command};
-
-use serde_json::{Value, json};
-use zk_proto::code::OpCode;
-use zk_testing::TestServer;
-
-use crate::support::{Outcome, Zk, in_memory, on_each_server};
+use crate::prelude::*;
 
 const NODES: usize = 9_000;
 const LISTS: [&str; 3] = ["world:anyone:r", "world:anyone:ra", "world:anyone:rwa"];
@@ -74,7 +68,7 @@ fn a_walk_that_times_out_ends_the_command_before_lists_are_requested() {
     zk.ok("create /t");
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
     for child in 0..200 {
-        zk_blocking::Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
+        Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
     }
     // The data of so many children travels together, after the walk has returned their parent.
     server.swallow_reply(OpCode::MultiRead);

@@ -1,8 +1,6 @@
 //! One node at a time.
 
-use zk_testing::{TestServer, ensemble::skip};
-
-use crate::support::{Zk, file, in_memory, on_each_server};
+use crate::prelude::*;
 
 #[test]
 fn a_node_is_created_read_replaced_and_deleted() {
@@ -28,7 +26,7 @@ fn results_in_json_tell_more() {
         assert_eq!((got["path"].as_str(), got["data"].as_str()), (Some("/a"), Some("hi")));
         assert_eq!(got["stat"], set["stat"]);
         assert_eq!(zk.json("stat /a")[0]["stat"], set["stat"]);
-        assert_eq!(zk.json("rm /a"), [] as [serde_json::Value; 0]);
+        assert_eq!(zk.json("rm /a"), [] as [Value; 0]);
     });
 }
 

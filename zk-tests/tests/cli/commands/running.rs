@@ -1,8 +1,6 @@
 //! Commands that run while `zk` holds a lock or leads: `lock` and `elect`.
 
-use std::{io::Read, net::TcpListener, os::unix::process::ExitStatusExt, time::Duration};
-
-use crate::support::{Running, Zk, file, in_memory, on_each_server, wait_until};
+use crate::prelude::*;
 
 /// A command that prints its node, and runs until its standard input ends.
 const PATIENT: &str = "echo $ZK_NODE; read line; exit 7";
@@ -326,7 +324,7 @@ fn nothing_more_runs_after_a_signal_that_the_command_has_handled() {
     ] {
         let (server, zk) = in_memory();
         let mut running = zk.start(&line);
-        std::io::Write::write_all(running.stdin.as_mut().unwrap(), input.as_bytes()).unwrap();
+        Write::write_all(running.stdin.as_mut().unwrap(), input.as_bytes()).unwrap();
         if line.starts_with("watch") {
             wait_until(|| !server.watches().is_empty());
             zk.ok("create /w");

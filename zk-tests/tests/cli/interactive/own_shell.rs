@@ -1,13 +1,6 @@
 //! `shell`, and the completion of nodes.
 
-use std::{
-    io::{Read, Write},
-    process::Command,
-};
-
-use zk_testing::ensemble::skip;
-
-use crate::support::{Outcome, Running, Zk, in_memory, on_each_server, terminal, wait_until};
+use crate::prelude::*;
 
 #[test]
 fn lines_are_carried_out_in_one_session() {
@@ -123,7 +116,7 @@ fn nodes_are_completed_in_other_shells() {
     let line = format!("zk -s {} --json get /app/", server.connect_string());
     assert_eq!(elsewhere.run_words(&["complete", "--", &line]).ok(), "/app/10.0.0.1:9092\n");
 
-    let script = crate::support::file("completion.bash", zk.ok("completion bash").as_bytes());
+    let script = file("completion.bash", zk.ok("completion bash").as_bytes());
     let program = crate::program();
     let complete = |line: &str, words: &str| {
         let ask = format!(

@@ -1,10 +1,6 @@
 //! Scripts for `shell`: their mistakes, and those that were written for zkCli.
 
-use std::io::Write;
-
-use zk_testing::ensemble::skip;
-
-use crate::support::{in_memory, on_each_server, typed, values};
+use crate::prelude::*;
 
 #[test]
 fn a_path_with_an_unset_variable_is_not_the_current_node_or_a_parent() {
@@ -214,7 +210,7 @@ fn a_script_ends_when_the_session_of_its_ephemeral_node_has_expired() {
     assert_eq!([shell.line(), shell.line()], ["/me", "/"]);
 
     server.expire_sessions();
-    crate::support::wait_until(|| !server.sessions().is_empty());
+    wait_until(|| !server.sessions().is_empty());
     input.write_all(b"create /after\n").unwrap();
 
     let (status, said) = shell.end();

@@ -1,12 +1,9 @@
 //! `mv`.
 
-use serde_json::json;
-use zk_blocking::{Acl, Client, Wait, acl::Perms};
-use zk_proto::code::OpCode;
-use zk_testing::{TestServer, server::Version};
+use zk_blocking::acl::Perms;
 
 use super::{BOB, Reply, relay};
-use crate::support::{Zk, in_memory, on_each_server};
+use crate::prelude::*;
 
 /// With this limit, the tree of [`create_tree`] does not fit into a request.
 const SMALL: &str = "--max-size 2k";
@@ -151,7 +148,7 @@ fn its_own_deletions_and_nodes_that_it_may_not_write_do_not_stop_a_move() {
 fn an_interrupted_move_says_how_to_finish_it() {
     let (server, zk) = in_memory();
     create_wide_tree(&zk);
-    let (server, export) = (std::sync::Arc::new(server), zk.ok("export /a"));
+    let (server, export) = (Arc::new(server), zk.ok("export /a"));
     let watched = server.clone();
     let relay = relay(server.address(), move |_| match watched.get("/a/39") {
         Some(_) => Reply::Pass,

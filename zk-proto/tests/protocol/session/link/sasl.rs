@@ -1,20 +1,15 @@
 //! SASL, which comes before credentials and requests. A refusal ends the session.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
-use bytes::Bytes;
 use zk_proto::{
-    AuthInfo, Config, Server, Stage,
-    code::{ErrorCode, OpCode},
     record::{GetSaslRequest, SetSaslResponse},
-    request::GetData,
     sasl::{DigestMd5, Factory, Mechanism, SaslFailure, Step},
-    session::{AuthFailure, Event},
     wire::Secret,
 };
 
 use super::credentials::accepted;
-use crate::session::support::{Handshake, Pair, ReceivedRequest, record, reply, settings, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn sasl_comes_before_credentials_and_requests() {
@@ -25,8 +20,7 @@ fn sasl_comes_before_credentials_and_requests() {
     pair.connect(&Handshake::default());
 
     for token in ["hello", "secret"] {
-        let asked = pair.ask();
-        assert_eq!(asked.op, OpCode::Sasl);
+        let asked = pair.ask_for(OpCode::Sasl);
         assert!(asked.xid > 0);
         assert_eq!(asked.record::<GetSaslRequest>().token.as_bytes(), token.as_bytes());
         pair.send(&challenge(&asked, Some("go on")));
@@ -225,15 +219,11 @@ fn challenge(asked: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
 
 /// Returns a session whose mechanism has taken the first of these steps.
 fn in_exchange(steps: &[Step]) -> Pair {
-    let mut pair = Pair::new(with_sasl(steps));
-    pair.connect(&Handshake::default());
-    pair
+    Pair::after_handshake(with_sasl(steps), &Handshake::default())
 }
 
 fn with_sasl(steps: &[Step]) -> Config {
-    let mut config = settings();
-    config.sasl = Some(Arc::new(Script(steps.to_vec())));
-    config
+    settings_with(|config| config.sasl = Some(Arc::new(Script(steps.to_vec()))))
 }
 
 /// A mechanism that follows a script.

@@ -6,16 +6,10 @@
 //! list of children, because servers report each child by the child's own ACL. Events of servers
 //! before 3.9 have no transaction id, which is how the session recognises them.
 
-use zk_proto::{
-    Zxid,
-    code::{AddWatchMode, ErrorCode, EventType, OpCode, WatcherType},
-    record::{AddWatchRequest, ExistsRequest, GetChildrenRequest, GetDataRequest, Stat},
-    request::{AddWatch, Exists, GetChildren, GetData},
-    session::{SubmitOptions, WatchId},
-};
+use zk_proto::record::ExistsRequest;
 
 use super::{NEW, OLD, answer_all, assert_removes, confirmed, give_up, new_server, persistent, recursive};
-use crate::session::support::{Pair, event, ops, paths_of, record, stat};
+use crate::session::support::*;
 
 #[test]
 fn a_one_shot_watch_beside_a_persistent_one_is_not_set_on_the_server() {
@@ -354,8 +348,7 @@ fn follow(pair: &mut Pair, cversion: i32) {
     assert_eq!((read.op, read.path().as_str()), (OpCode::Exists, "/a"));
     assert!(!read.record::<ExistsRequest>().watch, "it would take the place of the recursive one");
     pair.answer(&read, &record(&Stat { cversion, pzxid: Zxid(1), ..Stat::default() }));
-    let set = pair.ask();
-    assert_eq!(set.op, OpCode::SetWatches);
+    let set = pair.ask_for(OpCode::SetWatches);
     assert_eq!(paths_of(&set), (Zxid(1), [vec![], vec![], vec!["/a".into()], vec![], vec![]]));
     pair.answer(&set, &[]);
 }

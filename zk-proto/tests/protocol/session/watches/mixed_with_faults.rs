@@ -1,17 +1,8 @@
 //! Watches that a persistent one carries, as in [`mixed`](super::mixed), when that one is refused,
 //! withdrawn, or lost with its link.
 
-use std::time::Duration;
-
-use zk_proto::{
-    code::{AddWatchMode, ErrorCode, EventType, OpCode, WatcherType},
-    record::{AddWatchRequest, GetChildrenRequest, GetDataRequest},
-    request::{GetChildren, GetData},
-    session::{RequestId, SubmitOptions},
-};
-
 use super::{OLD, assert_removes, confirmed, give_up, new_server, persistent, recursive};
-use crate::session::support::{Handshake, Pair, data, event, ops, paths_of, reply, resent, stat};
+use crate::session::support::*;
 
 #[test]
 fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
@@ -27,8 +18,7 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
     pair.answer(&asked[1], &[0; 4]);
     assert_eq!(pair.reported(), ["x: Ok", "p: Server(ThrottledOp)", "o: Ok"]);
 
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::SetWatches);
+    let asked = pair.ask_for(OpCode::SetWatches);
     let (relative, paths) = paths_of(&asked);
     assert_eq!(paths[2], ["/a"]);
     assert!(relative >= known && relative < pair.session().last_zxid(), "what came in between fires at once");
@@ -42,8 +32,7 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
 #[test]
 fn one_deferred_watch_does_not_make_the_next_link_repeat_older_changes() {
     let mut pair = Pair::connected();
-    pair.submit(&GetData::new("/earlier"), 'x');
-    pair.answer_next(&data(b""));
+    pair.complete_read("/earlier", 'x');
     let known = pair.session().last_zxid();
     pair.watch(&persistent("/a"), 'p', "stays");
     pair.watch(&GetChildren::new("/a"), 'o', "once");
@@ -93,8 +82,7 @@ fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it()
         let mut pair = Pair::connected();
         assert_eq!(pair.ops(), []);
         let add = persistent("/a");
-        let options = SubmitOptions { timeout: Some(Duration::from_secs(1)), ..SubmitOptions::default() };
-        let (request, _) = pair.watch_with(&add, 'p', "stays", options);
+        let (request, _) = pair.watch_with(&add, 'p', "stays", within(Duration::from_secs(1)));
         pair.watch(&GetData::new("/a"), 'o', "once");
         take_back(&mut pair, request);
 

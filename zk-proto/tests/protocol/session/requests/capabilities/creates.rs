@@ -1,18 +1,10 @@
 //! Creates. Servers before 3.5 do not support those with a `Stat` in the reply, so a plain create
 //! replaces them.
 
-use std::time::Duration;
-
-use zk_proto::{
-    Zxid,
-    code::{CreateMode, OpCode},
-    record::{CreateRequest, Stat},
-    request::Create2,
-    session::{Event, SubmitOptions},
-};
+use zk_proto::record::CreateRequest;
 
 use super::{on_an_old_server, path};
-use crate::session::support::{Handshake, Pair, settings};
+use crate::session::support::*;
 
 #[test]
 fn a_plain_create_replaces_create2_on_servers_without_it() {
@@ -20,8 +12,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
         let mut pair = Pair::connected();
         let create = Create2::new("/job-", b"five!").mode(mode);
         pair.submit(&create, 'a');
-        let asked = pair.ask();
-        assert_eq!(asked.op, OpCode::Create2);
+        let asked = pair.ask_for(OpCode::Create2);
 
         pair.refuse_unknown(&asked);
         assert_eq!(pair.reported(), ["Suspended(Left)"], "the request is not over");
@@ -42,7 +33,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
             mzxid: zxid,
             pzxid: zxid,
             data_length: 5,
-            ephemeral_owner: zk_proto::SessionId(owner),
+            ephemeral_owner: SessionId(owner),
             ..Stat::default()
         };
         assert_eq!(created.stat, expected);
@@ -56,8 +47,7 @@ fn a_plain_create_with_large_data_replaces_create2_too() {
 
     pair.submit(&Create2::new("/large", &data[..]), 'a');
 
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::Create);
+    let asked = pair.ask_for(OpCode::Create);
     assert_eq!(asked.record::<CreateRequest>().data.as_deref(), Some(&data[..]));
 }
 
@@ -65,13 +55,13 @@ fn a_plain_create_with_large_data_replaces_create2_too() {
 fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_closed() {
     let mut pair = Pair::connected();
     pair.submit(&Create2::new("/a", b""), 'a');
-    pair.app(zk_proto::Session::close);
+    pair.app(Session::close);
     pair.tick();
     pair.refuse_next_as_unknown();
     pair.connect(&Handshake::default());
 
     let asked = pair.asked();
-    assert_eq!(asked.iter().map(|asked| asked.op).collect::<Vec<_>>(), [OpCode::Create, OpCode::CloseSession]);
+    assert_eq!(ops(&asked), [OpCode::Create, OpCode::CloseSession]);
     pair.answer(&asked[0], &path("/a"));
     pair.answer(&asked[1], &[]);
     assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed", "a: Ok", "Ended(Closed)"]);
@@ -80,8 +70,7 @@ fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_cl
 #[test]
 fn a_create_that_waits_to_go_again_has_not_been_sent() {
     let mut pair = Pair::connected();
-    let limit = SubmitOptions { timeout: Some(Duration::from_secs(1)), ..SubmitOptions::default() };
-    pair.submit_with(&Create2::new("/a", b""), 'a', limit).unwrap();
+    pair.submit_with(&Create2::new("/a", b""), 'a', within(Duration::from_secs(1))).unwrap();
     pair.refuse_next_as_unknown();
 
     pair.pass(Duration::from_secs(2));

@@ -3,15 +3,8 @@
 //! A server may close the connection instead of answering the first request of a kind, so no write
 //! is in flight beside such a request.
 
-use zk_proto::{
-    code::{AddWatchMode, CreateMode, ErrorCode, OpCode},
-    record::Stat,
-    request::{AddWatch, Create2, GetData, WhoAmI},
-    session::SubmitOptions,
-};
-
 use super::{created, on_an_old_server, path, set};
-use crate::session::support::{Handshake, Pair, data, record, servers, settings, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn no_request_is_lost_beside_the_first_create_on_an_old_server() {
@@ -52,8 +45,7 @@ fn writes_wait_for_the_first_create_and_it_for_them_until_the_server_has_answere
     pair.read("/3", '3');
 
     pair.answer_next(&record(&Stat::default()));
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::Create2);
+    let asked = pair.ask_for(OpCode::Create2);
     pair.answer(&asked, &created("/a"));
     assert_eq!(pair.ops(), [OpCode::SetData, OpCode::GetData]);
 
@@ -118,8 +110,7 @@ fn no_request_is_lost_beside_the_removal_of_a_watch_on_an_old_server() {
 
     pair.app(|session| session.unwatch(watch));
     pair.submit(&set("/a"), 's');
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::RemoveWatches);
+    let asked = pair.ask_for(OpCode::RemoveWatches);
     pair.refuse_unknown(&asked);
     pair.connect(&Handshake::default());
 
@@ -139,8 +130,7 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
     pair.reported();
 
     pair.submit(&set("/a"), 's');
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::SetWatches2);
+    let asked = pair.ask_for(OpCode::SetWatches2);
     pair.refuse_unknown(&asked);
     assert_eq!(pair.reported(), ["w: Unsupported /a", "Suspended(Left)"]);
 
@@ -151,7 +141,7 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
 #[test]
 fn a_write_also_waits_for_a_first_use_that_is_sent_again() {
     let mut pair = Pair::connected();
-    pair.submit_with(&WhoAmI, 'w', SubmitOptions { resend: true, ..SubmitOptions::default() }).unwrap();
+    pair.submit_with(&WhoAmI, 'w', resent()).unwrap();
     assert_eq!(pair.ops(), [OpCode::WhoAmI]);
 
     pair.reconnect();

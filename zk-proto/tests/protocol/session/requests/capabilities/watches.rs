@@ -1,12 +1,7 @@
 //! Persistent watches, and removing watches, on servers that support neither.
 
-use zk_proto::{
-    code::{AddWatchMode, ErrorCode, EventType, OpCode},
-    request::{AddWatch, GetData, WhoAmI},
-};
-
 use super::on_an_old_server;
-use crate::session::support::{Pair, data, event, servers, settings, settings_with};
+use crate::session::support::*;
 
 #[test]
 fn a_watch_is_not_removed_if_that_would_cost_the_link() {
@@ -66,8 +61,7 @@ fn a_persistent_watch_ends_where_it_cannot_be_set_again_and_the_others_live() {
     pair.reconnect();
     pair.reported();
 
-    let asked = pair.ask();
-    assert_eq!(asked.op, OpCode::SetWatches2);
+    let asked = pair.ask_for(OpCode::SetWatches2);
     pair.refuse(&asked, ErrorCode::MarshallingError);
 
     pair.send(&event(EventType::NodeDataChanged, "/a", -1));
