@@ -52,6 +52,8 @@ workload! {
 struct Stay {
     since: Zxid,
     until: Option<Zxid>,
+    /// Whether it was there when the room opened, or has marked its node while such a member was.
+    is_admitted: bool,
 }
 
 impl Stay {
@@ -92,9 +94,16 @@ impl Script for Rooms {
         let Some(index) = ROOMS.iter().position(|(room, _)| Some(*room) == parent) else { return Ok(()) };
         let room = &mut self.rooms.borrow_mut()[index];
         match (path::name(&change.path), change.kind) {
-            ("ready", WatchedEventKind::NodeCreated) => room.openings.push(change.zxid),
+            ("ready", WatchedEventKind::NodeCreated) => {
+                room.openings.push(change.zxid);
+                room.members.values_mut().for_each(|stay| stay.is_admitted |= stay.contains(change.zxid));
+            }
+            (_, WatchedEventKind::NodeDataChanged) => {
+                let is_occupied = room.members.values().any(|stay| stay.is_admitted && stay.contains(change.zxid));
+                room.members.entry(change.path.clone()).and_modify(|stay| stay.is_admitted = is_occupied);
+            }
             (_, WatchedEventKind::NodeCreated) => {
-                room.members.insert(change.path.clone(), Stay { since: change.zxid, until: None });
+                room.members.insert(change.path.clone(), Stay { since: change.zxid, until: None, is_admitted: false });
             }
             (_, WatchedEventKind::NodeDeleted) => {
                 room.members.entry(change.path.clone()).and_modify(|stay| stay.until = Some(change.zxid));
@@ -259,9 +268,7 @@ impl Worker<Rooms> {
             moments.filter_map(|at| Some((at, oracle.node_at(&ready, at)?.czxid))).collect()
         });
         let is_own_round = open.iter().any(|(_, opened)| created < Some(*opened));
-        let is_late =
-            open.iter().any(|(at, opened)| members.values().any(|stay| stay.since < *opened && stay.contains(*at)));
-        let is_right = created.is_some() && (is_own_round || is_late);
+        let is_right = !open.is_empty() && members.get(own.as_str()).is_some_and(|stay| stay.is_admitted);
         self.require(is_right, || format!("{own} has entered an empty room before its time"));
         self.count(if is_own_round { "entered" } else { "entered late" });
         let was_open = open.first().is_some_and(|(at, _)| *at == began);
