@@ -432,7 +432,7 @@ async fn neither_new_items_nor_other_nodes_among_the_claims_hide_a_hanging_worke
     let layouts: [fn(WorkQueue) -> WorkQueue; 3] =
         [|queue| queue, |queue| queue.layout(WorkLayout::Curator), |queue| queue.claims_below("/q/shared").unwrap()];
     for (configure, more_items) in layouts.into_iter().flat_map(|layout| [(layout, false), (layout, true)]) {
-        let (cluster, client) = connected().await;
+        let (_cluster, client) = connected().await;
         client.create("/q/taken/foreign", b"").parents().await.unwrap();
         let queue = configure(queue(&client));
         let mut hanging = pin!(queue.take());
@@ -461,7 +461,7 @@ async fn neither_new_items_nor_other_nodes_among_the_claims_hide_a_hanging_worke
 #[tokio::test(start_paused = true)]
 async fn a_worker_does_not_wait_behind_those_of_another_queue() {
     use WorkLayout::{Curator, CuratorPriority, Kazoo, Native};
-    let (cluster, client) = connected().await;
+    let (_cluster, client) = connected().await;
     let ids = IdQueue::new(&client, "/a/b").unwrap().claims_below("/claims").unwrap();
     let _first = tokio::spawn(async move { ids.take().await });
     let same_path = [("/q", Native), ("/q", Kazoo)];

@@ -270,7 +270,7 @@ async fn live_config_outlasts_an_outage_and_stops() {
 #[cfg(feature = "settings")]
 #[tokio::test(start_paused = true)]
 async fn service_outlasts_an_outage_and_stops() {
-    assert_outlasts_and_stops(async |client| Ok(super::service::campaign(client).await?)).await;
+    assert_outlasts_and_stops(async |client| Ok(service::campaign(client).await?)).await;
 }
 
 #[tokio::test(start_paused = true)]
