@@ -76,7 +76,7 @@ impl fmt::Debug for Input {
 
 impl Snapshot {
     pub(super) fn new(timeout: Duration) -> Self {
-        let folder = std::env::current_dir().unwrap_or_default();
+        let folder = fs::canonicalize(".").unwrap_or_default();
         Self { contents: BTreeMap::new(), pipes: BTreeSet::new(), timeout: Some(timeout), folder }
     }
 
