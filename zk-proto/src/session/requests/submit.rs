@@ -70,7 +70,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Queues a request as [`submit`](Self::submit) does, with the promise that the data of a
-    /// [`GetData`](crate::request::GetData), or the encoded names of a
+    /// [`GetData`], or the encoded names of a
     /// [`GetChildren`](crate::request::GetChildren), have at most `bytes`. For other requests, and
     /// above about 512 KiB, the promise means nothing.
     ///
