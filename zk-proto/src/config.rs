@@ -65,16 +65,18 @@ pub struct Config {
     ///
     /// The leader alone decides when a session expires, by the last message that it has heard of.
     /// The default covers a follower that answers a heartbeat, and fails before it reports that.
-    /// Two cases need more:
     ///
-    /// * Followers report every half tick. If the client sends further requests in that time after
-    ///   a heartbeat, the default can be short by as much.
-    /// * A follower that is cut off from its leader goes on answering for up to `syncLimit` ticks
-    ///   (10 s with `tickTime=2000` and `syncLimit=5`).
+    /// A follower that is cut off from its leader goes on answering for up to `syncLimit` ticks,
+    /// but not after a `sync`. So while a client has a guard of a recipe, it sends a `sync` every
+    /// eighth of the timeout, and the default covers that case too. These cases need more:
     ///
-    /// To be safe against both, add `syncLimit` ticks and a half to the default, and ask for a
-    /// session timeout of four times that addition, which may need a higher `maxSessionTimeout`. Or
-    /// rely on decisions of the leader: on a transaction with a check, or on fencing.
+    /// * Followers report every half tick. Add that much if the timeout is below four ticks (8 s by
+    ///   default), and an eighth of the timeout more for a follower that fails within half a tick
+    ///   after an idle client has got its guard.
+    /// * A `sync` waits behind earlier requests. Add the time that they spend in the send queue.
+    /// * Without a guard, no `sync` is sent. Send your own, or add `syncLimit` ticks and a half.
+    ///
+    /// A transaction with a check, or fencing, relies on no time at all.
     ///
     /// While a connection stays open, guards use at most half the timeout as the margin, so that a
     /// heartbeat can be answered in time.

@@ -21,7 +21,7 @@ pub(crate) struct Skipping {
 }
 
 impl Idling {
-    /// Holds back the checks for withheld events, or lets them begin.
+    /// Holds back the checks for withheld events and for the leader, or lets them begin.
     pub fn hold_rechecks(&self, is_held: bool) {
         let Some(shared) = self.0.upgrade() else { return };
         shared.with(|inner, wakes| {

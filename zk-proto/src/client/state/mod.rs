@@ -103,7 +103,6 @@ pub(crate) struct ClientState {
     pub(crate) round_waker: Option<Waker>,
     pub(crate) phase: Phase,
     /// Set by tests in virtual time only: see `Idling`.
-    #[cfg(feature = "recipes")]
     pub(super) holds_rechecks: bool,
     #[cfg(feature = "test-hooks")]
     pub(super) skipping: Option<Box<super::idle::Skipping>>,
@@ -160,7 +159,6 @@ impl ClientState {
             start_failure: None,
             round_waker: None,
             phase: Phase::Open,
-            #[cfg(feature = "recipes")]
             holds_rechecks: false,
             #[cfg(feature = "test-hooks")]
             skipping: None,
@@ -318,6 +316,9 @@ impl ClientState {
 
     /// Fires the timers and session deadlines that are due.
     pub(crate) fn handle_timeout(&mut self, wakes: &mut DeferredWakes) {
+        if self.leader_check_at().is_some_and(|at| at <= self.now) {
+            self.session.check_leader(self.now);
+        }
         if self.awaited_lapse().is_some_and(|at| at <= self.now) {
             self.timers.lapse(self.now);
         }
@@ -329,7 +330,13 @@ impl ClientState {
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let timers = self.timers.deadline(self.now);
-        session::earliest([self.session.poll_timeout(), timers, self.awaited_lapse(), self.drain_deadline()])
+        let holders = self.awaited_lapse().and_then(|lapse| session::earliest([Some(lapse), self.leader_check_at()]));
+        session::earliest([self.session.poll_timeout(), timers, holders, self.drain_deadline()])
+    }
+
+    /// Only a client that relies on its session's time checks for the leader.
+    fn leader_check_at(&self) -> Option<Instant> {
+        if self.timers.awaits_lapse() && !self.holds_rechecks { self.session.leader_check_at() } else { None }
     }
 
     fn awaited_lapse(&self) -> Option<Instant> {

@@ -12,6 +12,8 @@ pub(super) mod auth;
 mod dial;
 pub(super) mod handshake;
 pub(super) mod home;
+#[cfg(feature = "client")]
+mod leader;
 mod lifecycle;
 pub(super) mod phase;
 pub(super) mod probe;

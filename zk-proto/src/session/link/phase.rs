@@ -117,6 +117,9 @@ pub(in crate::session) struct Ready<T> {
     pub(in crate::session) excused_until: Instant,
     /// When a message that keeps the session alive was last sent.
     pub(in crate::session) sent: Instant,
+    /// When the server last had to ask its leader: for the handshake, or for a holder's `sync`.
+    #[cfg(feature = "client")]
+    pub(in crate::session) leader_checked: Instant,
     /// Whether reads do not keep the session alive: a follower of ClickHouse Keeper answers them
     /// without telling its leader.
     pub(in crate::session) ignores_reads: bool,
@@ -193,6 +196,8 @@ impl<T> Ready<T> {
             heard: now,
             excused_until: now,
             sent: outcome.sent,
+            #[cfg(feature = "client")]
+            leader_checked: outcome.sent,
             ignores_reads: outcome.foreign,
             ping_due: false,
             pings: VecDeque::new(),

@@ -115,6 +115,9 @@ pub(in crate::session) enum Internal {
     SetList(ListId),
     /// Asks the server for its features.
     Inquiry,
+    /// Checks that the server reaches its leader.
+    #[cfg_attr(not(feature = "client"), expect(dead_code, reason = "only a client knows of holders"))]
+    Sync,
     /// Credentials that were added at run time: an index into the session's list.
     Auth(usize),
     Close,

@@ -292,6 +292,7 @@ impl<T, W: Clone> Session<T, W> {
                 | Internal::SetWatch { .. }
                 | Internal::ReadList(_)
                 | Internal::Inquiry
+                | Internal::Sync
                 | Internal::Auth(_),
                 _,
             ) => {}

@@ -130,6 +130,7 @@ impl Scene {
             self.faults().iter().any(|fault| match fault {
                 Fault::Refuse(ErrorCode::ThrottledOp) => false,
                 Fault::Refuse(code) | Fault::RefuseEntry(_, code) => error.code() == Some(*code),
+                Fault::Stall => false,
                 Fault::Lose(_) => self.has_expired() && matches!(error, Error::Ended { .. } | Error::SessionChanged),
             })
         };

@@ -74,6 +74,7 @@ async fn end_with<T>(scene: &Scene, way: Way, moment: Moment, make: impl FnOnce(
 pub(super) fn check(recipe: &Recipe) {
     if let Recipe::Exclusive(recipe) = recipe {
         (1..8).for_each(|polls| run(async |scene| with_a_slow_caller(&scene, recipe, polls).await));
+        (0..4).for_each(|step| run(async |scene| without_a_leader(&scene, recipe, step * 4_000).await));
     }
     for way in [Way::Close, Way::Detach, Way::DropDriver, Way::Expire, Way::FailAuth, Way::GiveUp] {
         for moment in [Moment::Connected, Moment::Disconnected, Moment::AtOnce, Moment::Before] {
@@ -98,6 +99,22 @@ async fn with_a_slow_caller(scene: &Scene, recipe: &Exclusive, polls: usize) {
 
     if let Some(Ok(holder)) = poll_once(&mut taking).await {
         assert!(!holder.says_held() || scene.ephemerals().contains(&holder.node()), "after {polls} polls");
+    }
+}
+
+/// The server is cut off from its leader, which may expire the session a timeout after the last
+/// report. The holder keeps reading.
+async fn without_a_leader(scene: &Scene, recipe: &Exclusive, after_millis: u64) {
+    (recipe.supply)(&scene.other).await.unwrap();
+    let holder = (recipe.take)(&scene.client).await.unwrap();
+    scene.sleep(after_millis).await;
+    let promised = scene.client.driver_time() + 60 * SECOND * 7 / 8;
+    scene.set_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::Stall));
+
+    while holder.says_held() {
+        assert!(scene.client.valid_until() <= Some(promised), "cut off after {after_millis} ms");
+        let _read = scene.client.exists("/").send();
+        scene.sleep(1_000).await;
     }
 }
 

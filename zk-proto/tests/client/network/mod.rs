@@ -24,6 +24,7 @@ pub(crate) struct Connection {
     pub(crate) to_server: BytesMut,
     to_client: BytesMut,
     has_handshake: bool,
+    is_stalled: bool,
     /// The id on the server in memory, and how often that had been restored when it gave the id.
     accepted: Option<(ConnectionId, usize)>,
 }

@@ -46,6 +46,8 @@ pub(crate) enum Fault {
     RefuseEntry(usize, ErrorCode),
     /// The connection breaks.
     Lose(Loss),
+    /// Neither it nor any later message of the connection is answered.
+    Stall,
 }
 
 /// What is lost with a connection.
@@ -99,6 +101,9 @@ impl JournaledServer {
                 connection.to_client.extend_from_slice(&output);
             }
             let Some((frame, is_request)) = connection.receive() else { return !self.wants_close(id) };
+            if connection.is_stalled {
+                continue;
+            }
             let request = if is_request { Request::decode(&frame) } else { None };
             let Some((fault, Request { xid, entries, .. })) = request.as_ref().and_then(&filter).zip(request) else {
                 self.handle_frame(id, framed(&frame), now);
@@ -110,6 +115,7 @@ impl JournaledServer {
                     self.lose(id, loss, &frame, now);
                     return false;
                 }
+                Fault::Stall => connection.is_stalled = true,
                 Fault::Refuse(err) => connection.send(|out| out.put(&ReplyHeader { xid, zxid, err })),
                 Fault::RefuseEntry(failed, code) => connection.send(|out| {
                     out.put(&ReplyHeader { xid, zxid, err: ErrorCode::Ok });
