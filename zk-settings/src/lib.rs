@@ -58,4 +58,6 @@ pub use file::MAX_FILE_BYTES;
 pub use kerberos::{KerberosLogin, KerberosSettings};
 pub use limits::LimitSettings;
 pub use settings::Settings;
+#[doc(hidden)]
+pub use settings::lacks_hash;
 pub use tls::TlsSettings;

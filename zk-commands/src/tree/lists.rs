@@ -1,6 +1,5 @@
 //! What access control lists grant, and the hashes that servers hide in them.
 
-use base64::{Engine, prelude::BASE64_STANDARD};
 use zk_proto::{acl::Perms, record::Acl};
 
 use crate::{failure::Failure, session::Session};
@@ -11,14 +10,7 @@ pub(crate) const MASKED_ACL: &str = "the server hides hashes of passwords in the
 
 /// Refuses an entry of the scheme `digest` that no password can match. Servers accept it.
 pub(crate) fn check_hashes(acl: &[Acl]) -> Result<(), Failure> {
-    /// The sizes of MD5, SHA-1, SHA-2 and SHA-3, of which `digestAlg` of a server names one.
-    const SIZES: [usize; 6] = [16, 20, 28, 32, 48, 64];
-    let has_hash = |entry: &Acl| {
-        let hash = entry.id.id.as_deref().and_then(|id| id.split_once(':')).map_or("", |(_, hash)| hash);
-        let is_hex = hash.bytes().all(|byte| byte.is_ascii_hexdigit());
-        !is_hex && BASE64_STANDARD.decode(hash).is_ok_and(|hash| SIZES.contains(&hash.len()))
-    };
-    if acl.iter().all(|entry| !has_scheme(entry, "digest") || has_hash(entry)) {
+    if !acl.iter().any(zk_settings::lacks_hash) {
         return Ok(());
     }
     // The id may be a password.
