@@ -1,5 +1,5 @@
-//! What each fuzz target checks, apart from the fuzzer: `zk-proto/tests/protocol/fuzz_seeds` runs the same
-//! on the seeds.
+//! What each fuzz target checks, apart from the fuzzer: `zk-proto/tests/protocol/fuzz_seeds` runs
+//! the same on the seeds.
 
 pub mod admin;
 pub mod decode;

@@ -38,8 +38,8 @@ thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Runs a lookup that blocks. When no thread can be started, `spawn_blocking` would queue the lookup
-/// until the program starts another blocking task.
+/// Runs a lookup that blocks. When no thread can be started, `spawn_blocking` would queue the
+/// lookup until the program starts another blocking task.
 async fn in_thread<T: Send + 'static>(look_up: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     let (sender, receiver) = async_std::channel::bounded(1);
     std::thread::Builder::new().name("zk-lookup".into()).spawn(move || _ = sender.try_send(look_up()))?;

@@ -31,9 +31,9 @@ pub struct Config {
     /// Whether to accept a server that is cut off from the quorum, for reads. Default no.
     ///
     /// While connected to one, the session keeps looking for a writable server and moves there. Its
-    /// session id may change then. Such a server refuses a session that the whole ensemble knows, as
-    /// one that has created an ephemeral node: set [`give_up_after`](Self::give_up_after) to read
-    /// in a new session then.
+    /// session id may change then. Such a server refuses a session that the whole ensemble knows,
+    /// as one that has created an ephemeral node: set [`give_up_after`](Self::give_up_after) to
+    /// read in a new session then.
     pub read_only: bool,
     /// How long a link may take from dialling to being ready, including name lookup, TLS and SASL.
     ///

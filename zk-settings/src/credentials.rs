@@ -114,7 +114,8 @@ pub fn parse_auth(mut text: &[u8]) -> Result<AuthInfo, SettingsError> {
     let is_visible = |character: char| !character.is_whitespace() && !character.is_control();
     let mut parts = text.splitn(2, |byte| *byte == b':');
     match (parts.next().map(std::str::from_utf8), parts.next()) {
-        // Servers accept any password, so an unset variable would make an identity that all can guess.
+        // Servers accept any password, so an unset variable would make an identity that all can
+        // guess.
         (Some(Ok("digest")), Some(secret)) if matches!(secret.splitn(2, |byte| *byte == b':').last(), Some([])) => {
             Err(SettingsError::new("auth", "the password is empty"))
         }

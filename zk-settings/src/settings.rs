@@ -288,7 +288,8 @@ impl fmt::Debug for Settings {
 /// Returns whether an entry of the scheme `digest` has something else than a hash, such as a
 /// password. Servers accept that, and show it.
 pub fn lacks_hash(entry: &Acl) -> bool {
-    /// The digits in Base64 of MD5, SHA-1, SHA-2 and SHA-3, of which a server's `digestAlg` names one.
+    /// The digits in Base64 of MD5, SHA-1, SHA-2 and SHA-3, of which a server's `digestAlg` names
+    /// one.
     const LENGTHS: [usize; 6] = [22, 27, 38, 43, 64, 86];
     let hash = entry.id.id.as_deref().and_then(|id| id.split_once(':')).map_or("", |(_, hash)| hash);
     let digits = hash.trim_end_matches('=');

@@ -34,7 +34,8 @@
 //! [operations](guide::operating). Read two chapters before you go into production:
 //! [sessions](guide::sessions) says what happens to nodes and watches when the network fails, and
 //! [errors](guide::errors) which retries are safe. Locks, elections and caches are in [`recipes`].
-//! For tests, the crate `zk-testing` runs your program [with a fault at each request](guide::testing).
+//! For tests, the crate `zk-testing` runs your program [with a fault at each
+//! request](guide::testing).
 //!
 //! # Features
 //!

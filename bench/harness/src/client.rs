@@ -48,7 +48,8 @@ pub trait Client: Clone + Send + Sync + 'static {
     }
 }
 
-/// Returns tokio's runtime of the order's flavour: `mt` has two workers, `ct` is the current thread.
+/// Returns tokio's runtime of the order's flavour: `mt` has two workers, `ct` is the current
+/// thread.
 pub fn tokio_runtime(order: &Order) -> tokio::runtime::Runtime {
     let mut builder = match order.flavour.as_str() {
         "mt" => tokio::runtime::Builder::new_multi_thread(),

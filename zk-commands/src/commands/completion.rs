@@ -150,7 +150,8 @@ impl Complete {
             None => return Ok(()),
         };
         options.timeout = Some(options.timeout().min(TIMEOUT));
-        // An alias, an assignment or a word after the cursor may turn TLS on, and the line has none.
+        // An alias, an assignment or a word after the cursor may turn TLS on, and the line has
+        // none.
         options.drop_plain_auth()?;
         let (_, prefix) = last_word(&self.line);
         session::run(&options, |session| {

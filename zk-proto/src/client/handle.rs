@@ -91,8 +91,8 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// A request has up to [`bundled_reads`](crate::Limits::bundled_reads) reads, whose promises add
-    /// up to 1 MiB. No read is delayed to fill one, and results and order are those of single
+    /// A request has up to [`bundled_reads`](crate::Limits::bundled_reads) reads, whose promises
+    /// add up to 1 MiB. No read is delayed to fill one, and results and order are those of single
     /// reads. Servers before 3.6 get single reads; finding that out takes up to two round trips,
     /// once for each server.
     ///

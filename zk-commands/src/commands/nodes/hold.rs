@@ -24,7 +24,8 @@ thread_local! {
 /// then starts another session, in which a script would go on without its node.
 pub(crate) fn check_shell_session(session: &Session) -> Result<(), Failure> {
     let Some((path, owner)) = SHELL_NODE.with_borrow(Clone::clone) else { return Ok(()) };
-    // Asks the server, because this process may have been stopped for longer than the session lasts.
+    // Asks the server, because this process may have been stopped for longer than the session
+    // lasts.
     match session.read(session.without_chroot.sync("/").in_session(owner)) {
         Ok(_) | Err(ReadError(Error::Ended { end: End::Closed, .. })) => Ok(()),
         Err(ReadError(Error::SessionChanged | Error::Ended { end: End::Expired, .. })) => {

@@ -96,8 +96,8 @@ impl Term {
     }
 
     /// Returns an operation that makes a [multi](crate::client::Client::multi) fail when the term
-    /// is over. With a [`node_prefix`](super::LeaderLatch::node_prefix), a later leader's node can have
-    /// the same name: use [`Candidate::transaction`](super::Candidate::transaction) then.
+    /// is over. With a [`node_prefix`](super::LeaderLatch::node_prefix), a later leader's node can
+    /// have the same name: use [`Candidate::transaction`](super::Candidate::transaction) then.
     pub fn check(&self) -> Op<'_> {
         Op::Check { path: &self.path, version: Version::Any }
     }

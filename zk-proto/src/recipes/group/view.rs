@@ -53,8 +53,8 @@ impl Members {
     }
 
     /// Waits until the server shows something other than `known`, and returns the new view. A
-    /// refused join of this client changes nothing there: [`joined`](super::Membership::joined) reports
-    /// it. The future may be dropped at any moment.
+    /// refused join of this client changes nothing there: [`joined`](super::Membership::joined)
+    /// reports it. The future may be dropped at any moment.
     ///
     /// # Errors
     ///

@@ -151,7 +151,8 @@ pub enum OnForeign {
     /// Replace it in one transaction. Fails when the node has children.
     Steal,
     /// Fail: [`KeptState::Failed`] with [`NodeExists`](crate::code::ErrorCode::NodeExists). A
-    /// persistent node has no owner, so it is never foreign to a client that wants a persistent one.
+    /// persistent node has no owner, so it is never foreign to a client that wants a persistent
+    /// one.
     Fail,
 }
 

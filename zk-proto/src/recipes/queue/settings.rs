@@ -114,9 +114,10 @@ macro_rules! taking {
             /// Takes the first item, and waits for one if there is none.
             ///
             /// Dropping the future gives up. An item that was taken by then is lost, unless
-            /// every write leaves a [receipt](Self::exact) and the session lasts until the client has
-            /// put it back. `close` waits for that only briefly, so a worker that must lose nothing
-            /// calls [`take_timeout`](Self::take_timeout) in a loop, and stops between two calls.
+            /// every write leaves a [receipt](Self::exact) and the session lasts until the client
+            /// has put it back. `close` waits for that only briefly, so a worker that must lose
+            /// nothing calls [`take_timeout`](Self::take_timeout) in a loop, and stops between two
+            /// calls.
             ///
             /// # Errors
             ///

@@ -31,7 +31,8 @@ impl WriteGuard {
     ///
     /// The reader's node replaces the writer's in one transaction, under the writer's number
     /// (CURATOR-621), and keeps its [fencing token](LockGuard::fencing_token), which is lower than
-    /// that of every waiting writer. An earlier [revocation](LockGuard::revoked) does not carry over.
+    /// that of every waiting writer. An earlier [revocation](LockGuard::revoked) does not carry
+    /// over.
     ///
     /// # Errors
     ///

@@ -17,7 +17,8 @@ impl<T, W: Clone> Session<T, W> {
     /// intervals: one that the follower may not have reported, and one until it falls silent.
     pub(crate) fn leader_check_at(&self) -> Option<Instant> {
         let Phase::Ready(ready) = &self.phase else { return None };
-        // Keeper's heartbeats pass through its leader, and those of a read-only server do not count.
+        // Keeper's heartbeats pass through its leader, and those of a read-only server do not
+        // count.
         let is_needed = !ready.ignores_reads && ready.writable_search.is_none() && self.closing.is_none();
         is_needed.then(|| ready.leader_checked + self.timeout() / 8)
     }

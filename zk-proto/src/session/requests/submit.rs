@@ -75,8 +75,8 @@ impl<T, W: Clone> Session<T, W> {
     /// above about 512 KiB, the promise means nothing.
     ///
     /// Such reads share a request when they wait behind each other: up to
-    /// [`bundled_reads`](crate::Limits::bundled_reads) of them, whose promises add up to 1 MiB. Each
-    /// gets its own reply, and is [sent again](SubmitOptions::resend) if the link is lost.
+    /// [`bundled_reads`](crate::Limits::bundled_reads) of them, whose promises add up to 1 MiB.
+    /// Each gets its own reply, and is [sent again](SubmitOptions::resend) if the link is lost.
     ///
     /// A false promise can exhaust a server's heap, because it builds the reply in one piece. After
     /// a result that is larger than promised, the session ignores promises of less than that size,

@@ -1,5 +1,5 @@
-//! Names, addresses and sockets for the library's own loop. All addresses lead to one server, unless
-//! their [`Listener`] fails.
+//! Names, addresses and sockets for the library's own loop. All addresses lead to one server,
+//! unless their [`Listener`] fails.
 
 use std::{
     cell::{RefCell, RefMut},

@@ -68,8 +68,9 @@ impl Proxy {
         Self::listen(address, Relay::new(target, None))
     }
 
-    /// Starts a proxy that leaves the forwarding to a function, which gets the sockets of the client
-    /// and of the server, in a thread for each connection. The connection ends when it returns.
+    /// Starts a proxy that leaves the forwarding to a function, which gets the sockets of the
+    /// client and of the server, in a thread for each connection. The connection ends when it
+    /// returns.
     ///
     /// Black holes and pieces have no effect on such a proxy, and its port is not reserved.
     #[doc(hidden)]

@@ -93,8 +93,8 @@ fn a_member_whose_session_ended_has_left() {
         leaving.finish();
 
         let peer = context.peer(library);
-        // Curator's, if it were the last to come, would take word of its own `ready` for that of the
-        // one it waits for when it leaves.
+        // Curator's, if it were the last to come, would take word of its own `ready` for that of
+        // the one it waits for when it leaves.
         let entering = peer.start_request("double enter /double 2");
         entering.assert_waiting();
         let inside = block_on(double(&proxied_client.client, DoubleBarrierLayout::Curator, 2).enter()).unwrap();

@@ -183,8 +183,8 @@ fn waiters_get_the_lock_when_a_session_ends() {
         killable_peer.kill();
         let reading = reading.acquired();
 
-        // The session of our client ends in the middle of the queue, so that waiters behind it get the
-        // lock.
+        // The session of our client ends in the middle of the queue, so that waiters behind it get
+        // the lock.
         let proxied_client = context.proxied_client();
         let mut writing = acquire_by_client(&proxied_client.client, lock(&proxied_client.client), Write);
         writing.assert_waiting();

@@ -1,4 +1,5 @@
-//! Waiting reads of small nodes share a frame. Callers see no difference, but the server has less work.
+//! Waiting reads of small nodes share a frame. Callers see no difference, but the server has less
+//! work.
 
 use zk_proto::record::{
     ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiOp, MultiResponse, MultiResult,
