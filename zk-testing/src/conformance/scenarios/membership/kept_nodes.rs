@@ -201,14 +201,15 @@ pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: Test
         }
     };
     in_time(touched(1)).await;
-    // Another client deletes the child that keeps the node alive.
-    other.delete("/ttl/node/touch").await.unwrap();
-    in_time(touched(0)).await;
     assert_eq!(received_events(&mut parent), [], "the node does not change");
     let of_children = |heard: Vec<(WatchedEventKind, String)>| {
         heard.iter().all(|(kind, _)| *kind == WatchedEventKind::NodeChildrenChanged)
     };
     assert!(of_children(received_events(&mut node)));
+
+    // Another client deletes the child that keeps the node alive, so the server may delete both.
+    other.delete("/ttl/node/touch").await.unwrap();
+    in_time(touched(0)).await;
 
     in_time(kept.remove()).await.unwrap();
     in_time(other.sync("/")).await.unwrap();
