@@ -94,7 +94,7 @@ pub struct Config {
     ///
     /// The default is a marker of about 8 s that stands for a lower rate: one node in a sixth of
     /// the session timeout. An idle client then sends at most twice as many requests as its
-    /// heartbeats would be.
+    /// heartbeats would be, besides a holder's [`sync`](Self::validity_margin).
     pub recheck_interval: Option<Duration>,
     /// The limits on memory and queues.
     pub limits: Limits,

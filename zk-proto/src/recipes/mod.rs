@@ -127,7 +127,7 @@
 //! * **Cost.** A check stands in for a heartbeat, so an idle client sends at most twice as many
 //!   requests as without checks, whatever it watches. A cache also lists the children of a checked
 //!   node if they have changed since it last did. A check that the server refuses is repeated in
-//!   the next round.
+//!   the next round. Holders also send a [regular `sync`](crate::Config::validity_margin).
 //! * **A node that stays unreadable** is reported as [`NoAuth`](crate::code::ErrorCode::NoAuth) by
 //!   the second check, on servers that deny `exists`.
 //!

@@ -293,14 +293,17 @@ fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
     }
 }
 
-/// Returns the number of `exists` in some time, and checks that there are only heartbeats besides.
-async fn checks_in(millis: u64, scene: &Scene) -> u64 {
+/// Returns the number of `exists` in some time, and checks that only heartbeats and so many
+/// `sync` requests come besides.
+async fn checks_in(millis: u64, syncs: usize, scene: &Scene) -> u64 {
     scene.sleep(MOMENT).await;
     let before = scene.requests().len();
     scene.sleep(millis).await;
     let requests = scene.requests().split_off(before);
-    assert!(requests.iter().all(|request| request.op == OpCode::Exists), "{requests:?}");
-    requests.len() as u64
+    let (checks, others): (Vec<_>, Vec<_>) =
+        requests.iter().map(|request| request.op).partition(|op| *op == OpCode::Exists);
+    assert_eq!(others, vec![OpCode::Sync; syncs]);
+    checks.len() as u64
 }
 
 async fn hold_locks(scene: &Scene, count: u64) -> Vec<LockGuard> {
@@ -319,14 +322,14 @@ async fn watch_many(scene: &Scene) -> (TreeCache, Vec<NodeCache>) {
 }
 
 #[test]
-fn an_idle_client_sends_at_most_twice_as_many_requests_as_its_heartbeats() {
+fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
     for (seconds, locks, has_caches) in [(10, 1, false), (10, 0, true), (10, 20, true), (30, 20, true)] {
         on(Version::V3_9, defaults().session_timeout(Duration::from_secs(seconds)), async |scene| {
             let _caches = if has_caches { Some(watch_many(scene).await) } else { None };
             let _guards = hold_locks(scene, locks).await;
             let pings = scene.client.metrics().heartbeats.count();
 
-            let checks = checks_in(seconds * 20_000, scene).await;
+            let checks = checks_in(seconds * 20_000, if locks > 0 { 160 } else { 0 }, scene).await;
 
             let (requests, heartbeats) = (checks + scene.client.metrics().heartbeats.count() - pings, 80);
             let most = if has_caches { heartbeats * 3 / 2 } else { heartbeats * 5 / 4 };
@@ -380,7 +383,7 @@ fn a_program_gets_the_interval_that_it_sets_but_none_floods_the_server() {
             let _caches = watch_many(scene).await;
             scene.sleep(8_000).await;
 
-            let checks = checks_in(10_000, scene).await;
+            let checks = checks_in(10_000, 0, scene).await;
 
             assert!(expected.contains(&checks), "{checks} with {interval:?}");
         });

@@ -111,11 +111,12 @@ async fn without_a_leader(scene: &Scene, recipe: &Exclusive, after_millis: u64) 
     let promised = scene.client.driver_time() + 60 * SECOND * 7 / 8;
     scene.set_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::Stall));
 
-    while holder.says_held() {
-        assert!(scene.client.valid_until() <= Some(promised), "cut off after {after_millis} ms");
+    for _ in 0..30 {
         let _read = scene.client.exists("/").send();
         scene.sleep(1_000).await;
     }
+
+    assert!(holder.says_held() && scene.client.valid_until() <= Some(promised), "after {after_millis} ms");
 }
 
 async fn script(scene: &Scene, recipe: &Recipe, way: Way, moment: Moment) {
