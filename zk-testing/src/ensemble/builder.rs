@@ -175,6 +175,8 @@ impl Builder {
     /// Linux only, where all of 127.0.0.0/8 belongs to this machine: each member knows the others
     /// by addresses of its own, from a hosts file that Java 9 and later read in place of the
     /// system's. Dynamic reconfiguration must stay disabled, as it is by default.
+    ///
+    /// An election can take a minute: a proxy accepts a follower before the new leader listens.
     pub fn proxied_peers(mut self) -> Self {
         self.are_peers_proxied = true;
         self
