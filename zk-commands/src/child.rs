@@ -176,11 +176,15 @@ impl Run {
         }
     }
 
-    /// Warns if the command may still run when the server lets the next client in. A holder gives
-    /// up a quarter of the session timeout before that.
-    pub(crate) fn warn_of_long_grace(&self, client: &Client, path: &str) {
+    /// Makes guards give up `--grace` earlier, because a failing server can use up their usual
+    /// margin. Warns if the session timeout has no room for that.
+    pub(crate) fn reserve_grace(&self, client: &Client, path: &str) {
         let State::Connected { timeout, .. } = client.state() else { return };
-        if self.is_ended_by_loss() && self.signal != StopSignal::Kill && self.grace >= timeout / 4 {
+        if !self.is_ended_by_loss() || self.signal == StopSignal::Kill {
+            return;
+        }
+        client.set_validity_margin(timeout / 4 + self.grace.min(timeout / 4));
+        if self.grace >= timeout / 4 {
             note(format_args!(
                 "zk: {path}: --grace {:?} is too long for the session timeout of {timeout:?}: after a lost \
                  connection, the command may still run when the next holder begins; use less than {:?}, or a \

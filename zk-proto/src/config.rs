@@ -71,15 +71,19 @@ pub struct Config {
     /// eighth of the timeout, and the default covers that case too. These cases need more:
     ///
     /// * Followers report every half tick. Add that much if the timeout is below four ticks (8 s by
-    ///   default), and an eighth of the timeout more for a follower that fails within half a tick
-    ///   after an idle client has got its guard.
+    ///   default), and again for an observer behind a follower (`observerMasterPort`).
+    /// * A follower may fail right after an idle client has got its guard. Add half a tick and an
+    ///   eighth of the timeout.
+    /// * A leader that is cut off answers a `sync` itself, until it steps down after `syncLimit`
+    ///   ticks. Add those if the other servers can notice the cut sooner than it does.
     /// * A `sync` waits behind earlier requests. Add the time that they spend in the send queue.
     /// * Without a guard, no `sync` is sent. Send your own, or add `syncLimit` ticks and a half.
     ///
     /// A transaction with a check, or fencing, relies on no time at all.
     ///
     /// While a connection stays open, guards use at most half the timeout as the margin, so that a
-    /// heartbeat can be answered in time.
+    /// heartbeat can be answered in time. The client leaves a silent server as much earlier as
+    /// guards give up earlier than by default.
     pub validity_margin: Option<Duration>,
     /// How long a reply may take, from sending the request, before it counts as
     /// [slow](crate::metrics::Metrics::slow). With the feature `tracing`, slow replies are reported

@@ -169,6 +169,15 @@ impl Client {
         self.with_state(|inner| inner.session.valid_until())
     }
 
+    /// For `zk`, whose margin depends on the negotiated timeout. Not part of the API.
+    #[doc(hidden)]
+    pub fn set_validity_margin(&self, margin: Duration) {
+        self.session_ref.shared.with(|inner, wakes| {
+            inner.session.set_validity_margin(margin);
+            inner.wake_driver(wakes);
+        });
+    }
+
     /// Returns the latest time that the driver has passed in. This is the clock of
     /// [`valid_until`](Self::valid_until), and it may lag behind the present.
     pub fn driver_time(&self) -> Instant {

@@ -35,7 +35,8 @@ impl<T, W: Clone> Session<T, W> {
             if input.len() > ready.unparsed_len || ready.backpressured {
                 // The same holds if the process was suspended: bytes that came meanwhile may still
                 // be in the socket.
-                let was_suspended = ready.backpressured || timing::silence_deadline(timeout, ready.heard) <= now;
+                let was_suspended =
+                    ready.backpressured || timing::silence_deadline(&self.config, timeout, ready.heard) <= now;
                 ready.heard = now;
                 let parts = if ready.skipping.is_none() { parts(input) } else { ready.skip(input, &mut self.stats) };
                 if ready.frame_since.is_none() || was_suspended || parts > ready.parts {

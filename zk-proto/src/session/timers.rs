@@ -36,7 +36,7 @@ impl<T, W: Clone> Session<T, W> {
             }
             Phase::Ready(ready) if ready.leaving => None,
             Phase::Ready(ready) => {
-                let silence = ready.silence_deadline(self.timeout());
+                let silence = ready.silence_deadline(&self.config, self.timeout());
                 let ping = timing::ping_deadline(self.timeout(), ready.sent);
                 earliest([Some(silence), (!ready.ping_due).then_some(ping)])
             }
@@ -57,7 +57,7 @@ impl<T, W: Clone> Session<T, W> {
         let late = now.saturating_since(timing::ping_deadline(timeout, ready.sent));
         if late >= LATE && !ready.ping_due && ready.pings.is_empty() {
             let left = (confirmed + timeout).saturating_since(now);
-            ready.excused_until = (ready.silence_deadline(timeout) + late).min(now + left / 2);
+            ready.excused_until = (ready.silence_deadline(&self.config, timeout) + late).min(now + left / 2);
         }
     }
 
@@ -77,7 +77,7 @@ impl<T, W: Clone> Session<T, W> {
             }
             Phase::Ready(ready) if ready.leaving && !ready.has_unanswered() => Some(self.now),
             Phase::Ready(ready) => {
-                let silence = ready.silence_deadline(self.timeout());
+                let silence = ready.silence_deadline(&self.config, self.timeout());
                 let ping = timing::ping_deadline(self.timeout(), ready.sent);
                 let search =
                     ready.writable_search.as_ref().or(ready.preferred_search.as_ref()).filter(|_| self.probe.is_none());
@@ -102,6 +102,11 @@ impl<T, W: Clone> Session<T, W> {
         };
         let probe = self.probe.as_ref().map(|probe| probe.deadline);
         earliest([phase, closing, lost, probe, self.give_up_at(), self.deadlines.next()])
+    }
+
+    #[cfg(feature = "client")]
+    pub(crate) fn set_validity_margin(&mut self, margin: core::time::Duration) {
+        alloc::sync::Arc::make_mut(&mut self.config).validity_margin = Some(margin);
     }
 
     fn give_up_at(&self) -> Option<Instant> {
@@ -151,7 +156,7 @@ impl<T, W: Clone> Session<T, W> {
     fn run_heartbeat(&mut self) {
         let (now, timeout, room) = (self.now, self.timeout(), self.has_room());
         let Phase::Ready(ready) = &mut self.phase else { return };
-        if ready.silence_deadline(timeout) <= now {
+        if ready.silence_deadline(&self.config, timeout) <= now {
             // While the session takes no input, the server's silence proves nothing.
             let backpressured = core::mem::replace(&mut ready.backpressured, !room);
             if room && !backpressured {

@@ -84,7 +84,7 @@ impl Elect {
             Suspend::Expired => OnSuspend::UntilExpired,
         };
         in_session(options, |session| {
-            self.run.warn_of_long_grace(&session.client, &self.path);
+            self.run.reserve_grace(&session.client, &self.path);
             let latch = LeaderLatch::new(&session.client, &self.path).about(&self.path)?;
             let id = self.id.as_deref().unwrap_or_default();
             let candidacy = latch.layout(layout).on_suspend(on_suspend).data(id.as_bytes()).campaign();

@@ -35,9 +35,9 @@ Signals: SIGINT and SIGTERM are forwarded to the command and its children. After
 any that ends the command, and when the lock is lost, zk kills the processes that the command has \
 started and that outlast --grace. If zk itself is killed by SIGKILL, the command continues.
 
-When the connection is lost, the command continues until the session may have expired. That is a \
-quarter of the session timeout before the server can give the lock to another client. So with a \
---grace shorter than that, the command has ended by then. zk warns of a longer one.
+When the connection is lost, the command continues until --grace before the session may \
+expire, so that it has ended when another client gets the lock. That needs a --grace below a \
+quarter of the session timeout. zk warns of a longer one.
 
 Exit codes: that of the command, or 128 plus the signal that ended it, except
     2  the command line is wrong
@@ -92,7 +92,7 @@ impl Lock {
             if self.show {
                 return show(session, &self.path);
             }
-            self.run.warn_of_long_grace(&session.client, &self.path);
+            self.run.reserve_grace(&session.client, &self.path);
             let layout = match self.layout {
                 Layout::Curator => LockLayout::Curator,
                 Layout::Kazoo => LockLayout::Kazoo,

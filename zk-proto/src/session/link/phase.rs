@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{probe::Search, timing};
 use crate::{
-    Instant, LinkId, Server, Stage, Zxid,
+    Config, Instant, LinkId, Server, Stage, Zxid,
     code::OpCode,
     sasl::Mechanism,
     session::{
@@ -177,9 +177,9 @@ pub(in crate::session) struct Ready<T> {
 impl<T> Ready<T> {
     /// Returns when the server counts as dead. It is silent since its last byte, or since an
     /// incomplete frame has stopped making progress.
-    pub(in crate::session) fn silence_deadline(&self, timeout: Duration) -> Instant {
+    pub(in crate::session) fn silence_deadline(&self, config: &Config, timeout: Duration) -> Instant {
         let since = self.frame_since.map_or(self.heard, |since| since.min(self.heard));
-        timing::silence_deadline(timeout, since).max(self.excused_until)
+        timing::silence_deadline(config, timeout, since).max(self.excused_until)
     }
 
     pub(in crate::session) fn new(

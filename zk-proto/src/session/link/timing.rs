@@ -13,9 +13,12 @@ pub(in crate::session) fn ping_deadline(timeout: Duration, sent: Instant) -> Ins
 }
 
 /// Returns when a silent server counts as dead: two thirds of the session timeout after its last
-/// message. The remaining third is for reaching another server.
-pub(in crate::session) fn silence_deadline(timeout: Duration, heard: Instant) -> Instant {
-    heard.plus_nanos(nanos(timeout).saturating_mul(2) / 3)
+/// message. The remaining third is for reaching another server. If a larger margin makes guards
+/// give up earlier, this is as much earlier.
+pub(in crate::session) fn silence_deadline(config: &Config, timeout: Duration, heard: Instant) -> Instant {
+    let timeout = nanos(timeout);
+    let earlier = config.validity_margin.map_or(0, |margin| nanos(margin).min(timeout / 2).saturating_sub(timeout / 4));
+    heard.plus_nanos(timeout.saturating_mul(2) / 3 - earlier)
 }
 
 /// Every turn calls the two functions above, and dividing an integer is faster than dividing a

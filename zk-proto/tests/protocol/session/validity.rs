@@ -97,9 +97,15 @@ fn an_old_answer_does_not_take_back_what_a_newer_one_has_proved() {
 
 #[test]
 fn the_margin_can_be_chosen() {
-    for (margin, valid_for) in [(0, 30), (10, 20), (60, 0)] {
-        let pair = Pair::connected_with(settings_with(|config| config.validity_margin = Some(margin * SECOND)));
+    for (margin, valid_for, silent_ms) in [(0, 30, 20_000), (10, 20, 17_500), (60, 0, 12_500)] {
+        let mut pair = Pair::connected_with(settings_with(|config| config.validity_margin = Some(margin * SECOND)));
         assert_eq!(valid(&pair), pair.now + valid_for * SECOND);
+        for _ in 0..silent_ms / 500 {
+            assert!(matches!(pair.session().state(), State::Connected { .. }));
+            pair.flush();
+            pair.pass(SECOND / 2);
+        }
+        assert!(!matches!(pair.session().state(), State::Connected { .. }), "a silent server is left");
     }
 }
 

@@ -113,6 +113,21 @@ fn a_command_that_does_not_end_is_killed_with_its_children() {
 
 #[test]
 #[ignore = "nightly"]
+fn the_grace_period_ends_before_the_session_may_expire() {
+    let (server, zk) = in_memory();
+    let mut holders =
+        ["lock /a", "elect /b"].map(|line| start(&zk, &format!("--session-timeout 20s {line} --grace 4s"), OBEDIENT));
+    holders.iter_mut().for_each(|running| _ = running.line());
+
+    server.pause();
+    let paused = std::time::Instant::now();
+
+    assert_eq!(holders.each_mut().map(|running| running.line()), ["asked"; 2]);
+    assert!(paused.elapsed() < Duration::from_secs(12), "the session is valid for 15 s");
+}
+
+#[test]
+#[ignore = "nightly"]
 fn commands_end_when_a_changed_password_ends_the_client() {
     let login = |password| {
         let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
