@@ -143,9 +143,7 @@ impl World {
     /// Runs the world while faults happen, until it is at rest, and until all processes have ended.
     fn run_phases(&mut self) -> Result<(), Violation> {
         self.run_until(Instant::ORIGIN + self.config.trouble + RECOVERY_LIMIT)?;
-        if self.refusals.may_withhold() {
-            self.run_until_between_checks()?;
-        }
+        self.run_until_between_checks()?;
         let rest = self.now();
         let end = rest + LEFTOVER_SESSION_LIMIT;
         self.check_at_rest()?;
@@ -170,7 +168,7 @@ impl World {
     }
 
     /// Advances the time a little, until no client waits for the reply to a check for withheld
-    /// events. A request that hangs is still there afterwards.
+    /// events or for the leader. A request that hangs is still there afterwards.
     fn run_until_between_checks(&mut self) -> Result<(), Violation> {
         let limit = self.now() + Duration::from_secs(1);
         while self.check_all_idle().is_err() && self.now() < limit {
