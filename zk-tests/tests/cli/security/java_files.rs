@@ -120,6 +120,6 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
         assert!(as_user(&by_keytab, properties, &cache, "whoami").ok().contains("bob@EXAMPLE.COM"));
         assert!(as_user(&by_cache, properties, "MEMORY:empty", "whoami").ok().contains("ann@EXAMPLE.COM"));
     }
-    as_user(&by_keytab, "", &cache, "whoami").fails(5, &["zookeeper@localhost"]);
+    as_user(&by_keytab, "zookeeper.sasl.client=true", &cache, "whoami").fails(5, &["zookeeper@localhost"]);
     assert_eq!(as_user(&by_keytab, service, &cache, "lock /a -- printenv KRB5CCNAME").ok().trim(), cache);
 }
