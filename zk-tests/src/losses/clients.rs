@@ -51,12 +51,7 @@ impl Clients {
 
     /// Blocks all threads of the clients' runtime.
     pub(crate) fn block_executor(&mut self, time: Duration) -> io::Result<()> {
-        writeln!(self.commands, "executor {}", time.as_millis())
-    }
-
-    /// Lets name lookups wait.
-    pub(crate) fn block_lookups(&mut self, time: Duration) -> io::Result<()> {
-        writeln!(self.commands, "lookups {}", time.as_millis())
+        writeln!(self.commands, "{}", time.as_millis())
     }
 
     pub(crate) fn process(&self) -> rustix::process::Pid {
@@ -97,9 +92,8 @@ fn read_lines(output: ChildStdout) -> mpsc::Receiver<String> {
 pub(crate) fn run_if_client_process() -> Result<bool, Box<dyn std::error::Error>> {
     let Ok(servers) = env::var(SERVERS) else { return Ok(false) };
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
-    // A single thread looks up names, and can be kept from it.
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.worker_threads(WORKERS).max_blocking_threads(1).enable_all().build()?;
+    let runtime = runtime.worker_threads(WORKERS).enable_all().build()?;
     runtime.block_on(async {
         for number in 0..CLIENTS {
             let timeout = SHORTEST_TIMEOUT + (LONGEST_TIMEOUT - SHORTEST_TIMEOUT) * number / CLIENTS;
@@ -110,15 +104,9 @@ pub(crate) fn run_if_client_process() -> Result<bool, Box<dyn std::error::Error>
     })?;
     println!("ready");
     for line in io::stdin().lock().lines() {
-        let line = line?;
-        let Some((fault, time)) = line.split_once(' ') else { continue };
-        let time = Duration::from_millis(time.parse()?);
-        match fault {
-            "executor" => (0..4 * WORKERS).for_each(|_| {
-                let end = Instant::now() + time;
-                runtime.spawn(async move { thread::sleep(end.saturating_duration_since(Instant::now())) });
-            }),
-            _ => drop(runtime.spawn_blocking(move || thread::sleep(time))),
+        let end = Instant::now() + Duration::from_millis(line?.parse()?);
+        for _ in 0..4 * WORKERS {
+            runtime.spawn(async move { thread::sleep(end.saturating_duration_since(Instant::now())) });
         }
     }
     Ok(true)

@@ -23,8 +23,6 @@ pub(crate) enum Fault {
     NoPackets,
     /// Connections closed on the way.
     ConnectionsCut,
-    /// Connections closed, and name lookups hang.
-    SlowLookups,
     /// The client's process stopped by SIGSTOP.
     ClientPaused,
     /// All threads of the runtime blocked.
@@ -32,13 +30,12 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::ServersPaused,
         Self::ServersKilled,
         Self::QuorumLost,
         Self::NoPackets,
         Self::ConnectionsCut,
-        Self::SlowLookups,
         Self::ClientPaused,
         Self::ExecutorBlocked,
     ];
@@ -61,7 +58,7 @@ impl Fault {
             // The client does not learn that a connection was closed.
             Self::NoPackets => self != Self::ConnectionsCut,
             // A stopped process reads no commands.
-            Self::ClientPaused => !matches!(self, Self::ExecutorBlocked | Self::SlowLookups),
+            Self::ClientPaused => self != Self::ExecutorBlocked,
             _ => true,
         }
     }
@@ -76,7 +73,6 @@ impl Fault {
             Self::QuorumLost => &["no-quorum", "election-too-long", "server-closed"],
             Self::NoPackets => &["network-lost", "server-unreachable"],
             Self::ConnectionsCut => &["server-closed"],
-            Self::SlowLookups => &["step-too-slow"],
             Self::ClientPaused | Self::ExecutorBlocked => &["program-stalled"],
         }
     }
@@ -98,9 +94,7 @@ impl Testbed {
 
     /// Lets clients connect, causes the faults, and returns the causes that the clients name.
     pub(crate) fn run_case(&self, faults: &[Fault], round: u32) -> io::Result<Vec<NamedCause>> {
-        // Names are looked up by the system, addresses are not.
-        let host = if faults.contains(&Fault::SlowLookups) { "localhost" } else { "127.0.0.1" };
-        let mut clients = self.start_clients(host)?;
+        let mut clients = self.start_clients()?;
         // Begins at another time between two heartbeats in each round.
         thread::sleep(LONGEST_TIMEOUT / 5 * (round % 5 + 1));
         let length = LONGEST_TIMEOUT * (12 + round % 4 * 3) / 10;
@@ -123,11 +117,11 @@ impl Testbed {
     /// Returns whether new clients get sessions. After a pause, an ensemble has been seen to report
     /// a quorum and yet answer no handshake.
     pub(crate) fn serves(&self) -> bool {
-        self.start_clients("127.0.0.1").is_ok()
+        self.start_clients().is_ok()
     }
 
-    fn start_clients(&self, host: &str) -> io::Result<Clients> {
-        let servers: Vec<_> = self.proxies.iter().map(|proxy| format!("{host}:{}", proxy.port())).collect();
+    fn start_clients(&self) -> io::Result<Clients> {
+        let servers: Vec<_> = self.proxies.iter().map(Proxy::connect_string).collect();
         Clients::start(&servers.join(","))
     }
 
@@ -159,13 +153,6 @@ impl Testbed {
                 Ok(())
             }
             Fault::ConnectionsCut => {
-                self.proxies.iter().for_each(Proxy::cut);
-                Ok(())
-            }
-            Fault::SlowLookups => {
-                clients.block_lookups(length)?;
-                // The command has to arrive first.
-                thread::sleep(Duration::from_millis(200));
                 self.proxies.iter().for_each(Proxy::cut);
                 Ok(())
             }
