@@ -193,9 +193,11 @@ impl PendingReads {
         let state = self.open[pending.index as usize].as_mut()?;
         let mut flight = state.flight.take()?;
         // A round does not wait for nodes that are created while it lasts, or it might never end.
-        // But an event may also lead to an old node that the parent's list has yet to name.
-        flight.is_required =
-            state.is_required || path::parent(&pending.path).is_some_and(|parent| self.requires(parent));
+        // But an event may also lead to an old node that the parent's list has yet to name, or to a
+        // list that stands in for the round's own.
+        flight.is_required = state.is_required
+            || self.requires(&pending.path)
+            || path::parent(&pending.path).is_some_and(|parent| self.requires(parent));
         self.in_flight -= 1;
         Some(flight)
     }

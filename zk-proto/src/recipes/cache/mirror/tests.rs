@@ -121,6 +121,21 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
 }
 
 #[test]
+fn a_round_waits_for_the_children_in_a_list_that_overtakes_the_read_of_its_node() {
+    let mut mirror = filled(Watching::Each);
+    mirror.rescan();
+    mirror.touch_list("/r");
+    answer(&mut mirror, "/r", ReadKind::Node, Answer::Refused(Error::Server(ErrorCode::ThrottledOp)));
+    answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Absent);
+    answer(&mut mirror, "/r/a/b", ReadKind::Node, Answer::Absent);
+
+    answer(&mut mirror, "/r", ReadKind::Children, list(&["c"], stat(1, 1, 1, 9)));
+    answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 9)));
+
+    assert!(!mirror.is_complete(), "/r/c is missing");
+}
+
+#[test]
 fn many_events_during_a_read_cause_one_more_read() {
     let mut mirror = filled(Watching::Whole);
     mirror.touch("/r/a", ReadKind::Node);
