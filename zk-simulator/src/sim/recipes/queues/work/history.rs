@@ -87,12 +87,14 @@ impl History {
         Ok(())
     }
 
-    /// Checks that only the holder of its claim deletes an entry.
+    /// Checks that only the holder of a claim deletes it, or its entry.
     fn check_deleted(&self, work: &Work, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let parent = path::parent(&change.path);
-        let Some(paths) = work.paths.iter().find(|paths| parent == Some(&paths.entries)) else { return Ok(()) };
+        let is_parent = |paths: &&QueuePaths| parent == Some(&paths.entries) || parent == Some(&paths.claims);
+        let Some(paths) = work.paths.iter().find(is_parent) else { return Ok(()) };
         let before = Zxid(change.zxid.0 - 1);
-        let is_entry = self.items.contains_key(&content(oracle.data_at(&change.path, before)));
+        let entry = format!("{}/{}", paths.entries, path::name(&change.path));
+        let is_entry = self.items.contains_key(&content(oracle.data_at(&entry, before)));
         let Some(deed) = oracle.deed(change.zxid).filter(|_| is_entry) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
         let owner = oracle.node_at(&claim_path, before).map(|claim| claim.owner);
