@@ -151,6 +151,15 @@ fn a_session_moves_when_all_requests_are_answered() {
 }
 
 #[test]
+fn an_idle_session_asks_for_a_turn_to_move_to_a_new_list() {
+    let mut pair = Pair::connected();
+
+    pair.app(|session| session.set_servers(servers("c,d")));
+
+    assert_eq!(pair.session().poll_timeout(), Some(pair.now));
+}
+
+#[test]
 fn a_link_that_is_not_up_yet_is_left_at_once_for_a_new_list() {
     let mut pair = Pair::new(config("a,b"));
     pair.knock();

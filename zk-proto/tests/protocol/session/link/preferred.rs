@@ -69,6 +69,21 @@ fn a_session_stays_while_no_preferred_server_serves() {
 }
 
 #[test]
+fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
+    let mut pair = away();
+    pair.complete_read("/a", 'a');
+    let (probe, _) = next_probe(&mut pair);
+    pair.open_link(probe);
+    pair.flush_once(probe);
+    pair.pass(SECOND / 10);
+    pair.send_on(probe, b"Zxid: 0x0\nMode: follower\n");
+
+    pair.cut();
+
+    assert_eq!(pair.session().last_loss().unwrap().cause.name(), "server-closed");
+}
+
+#[test]
 fn a_new_list_is_no_reason_to_leave_a_preferred_server() {
     for seed in 0..20 {
         let mut pair = Pair::seeded(prefers("a,b", "a"), seed);
