@@ -68,7 +68,8 @@ pub struct Config {
     ///
     /// A follower that is cut off from its leader goes on answering for up to `syncLimit` ticks,
     /// but not after a `sync`. So while a client has a guard of a recipe, it sends a `sync` every
-    /// eighth of the timeout, and the default covers that case too. These cases need more:
+    /// eighth of the timeout, and the default covers that case too. A server that throttles these
+    /// requests for half the timeout can cost the guards. These cases need a larger margin:
     ///
     /// * Followers report every half tick. Add that much if the timeout is below four ticks (8 s by
     ///   default), and again for an observer behind a follower (`observerMasterPort`).
@@ -79,7 +80,8 @@ pub struct Config {
     /// * A `sync` waits behind earlier requests. Add the time that they spend in the send queue.
     /// * Without a guard, no `sync` is sent. Send your own, or add `syncLimit` ticks and a half.
     ///
-    /// A transaction with a check, or fencing, relies on no time at all.
+    /// Ask for a session timeout of at least four times what you add, which may need a higher
+    /// `maxSessionTimeout`. A transaction with a check, or fencing, relies on no time at all.
     ///
     /// While a connection stays open, guards use at most half the timeout as the margin, so that a
     /// heartbeat can be answered in time. The client leaves a silent server as much earlier as

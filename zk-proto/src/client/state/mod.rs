@@ -330,13 +330,13 @@ impl ClientState {
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let timers = self.timers.deadline(self.now);
-        let holders = self.awaited_lapse().and_then(|lapse| session::earliest([Some(lapse), self.leader_check_at()]));
+        let holders = session::earliest([self.awaited_lapse(), self.leader_check_at()]);
         session::earliest([self.session.poll_timeout(), timers, holders, self.drain_deadline()])
     }
 
     /// Only a client that relies on its session's time checks for the leader.
     fn leader_check_at(&self) -> Option<Instant> {
-        if self.timers.awaits_lapse() && !self.holds_rechecks { self.session.leader_check_at() } else { None }
+        self.session.leader_check_at(self.timers.awaits_lapse() && !self.holds_rechecks)
     }
 
     fn awaited_lapse(&self) -> Option<Instant> {

@@ -15,8 +15,11 @@ use crate::{
 impl<T, W: Clone> Session<T, W> {
     /// Returns when the next check is due. The default margin of `valid_until` covers two
     /// intervals: one that the follower may not have reported, and one until it falls silent.
-    pub(crate) fn leader_check_at(&self) -> Option<Instant> {
+    pub(crate) fn leader_check_at(&self, has_holders: bool) -> Option<Instant> {
         let Phase::Ready(ready) = &self.phase else { return None };
+        if !has_holders && !ready.is_leader_in_doubt {
+            return None;
+        }
         // Keeper's heartbeats pass through its leader, and those of a read-only server do not
         // count.
         let is_needed = !ready.ignores_reads && ready.writable_search.is_none() && self.closing.is_none();

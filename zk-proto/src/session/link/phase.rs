@@ -120,6 +120,9 @@ pub(in crate::session) struct Ready<T> {
     /// When the server last had to ask its leader: for the handshake, or for a holder's `sync`.
     #[cfg(feature = "client")]
     pub(in crate::session) leader_checked: Instant,
+    /// Whether the server has throttled a holder's `sync`, which it does without its leader. Its
+    /// replies then confirm nothing, until a `sync` or a write succeeds.
+    pub(in crate::session) is_leader_in_doubt: bool,
     /// Whether reads do not keep the session alive: a follower of ClickHouse Keeper answers them
     /// without telling its leader.
     pub(in crate::session) ignores_reads: bool,
@@ -198,6 +201,7 @@ impl<T> Ready<T> {
             sent: outcome.sent,
             #[cfg(feature = "client")]
             leader_checked: outcome.sent,
+            is_leader_in_doubt: false,
             ignores_reads: outcome.foreign,
             ping_due: false,
             pings: VecDeque::new(),

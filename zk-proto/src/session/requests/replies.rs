@@ -69,6 +69,9 @@ impl<T, W: Clone> Session<T, W> {
                 if header.xid != xid::SET_WATCHES && header.zxid > self.last_zxid {
                     self.last_zxid = header.zxid;
                 }
+                if ready.is_leader_in_doubt && header.err == ErrorCode::Ok {
+                    ready.is_leader_in_doubt = entry.op != OpCode::Sync && !is_write(entry.op);
+                }
                 if let Some(sent) = entry.sent {
                     let touches = !ready.ignores_reads || is_write(entry.op);
                     self.confirm_alive(sent, header.err, touches);
@@ -105,7 +108,7 @@ impl<T, W: Clone> Session<T, W> {
         // A read-only server is cut off from the servers that decide whether a session of the
         // ensemble has expired.
         let is_global = self.identity.as_ref().is_some_and(|identity| identity.global);
-        let is_cut_off = ready.writable_search.is_some() && is_global;
+        let is_cut_off = ready.is_leader_in_doubt || (ready.writable_search.is_some() && is_global);
         if touches && !is_cut_off && !matches!(error, ErrorCode::SessionExpired | ErrorCode::SessionMoved) {
             self.last_confirmed = self.last_confirmed.max(Some(sent));
         }
@@ -282,6 +285,11 @@ impl<T, W: Clone> Session<T, W> {
                 if error != ErrorCode::Ok =>
             {
                 return Err(Violation::Refused { operation: "set watches", error });
+            }
+            (Internal::Sync, ErrorCode::ThrottledOp) => {
+                if let Phase::Ready(ready) = &mut self.phase {
+                    ready.is_leader_in_doubt = true;
+                }
             }
             (Internal::SetList(list), _) => self.watches.get_or_create().list_was_set(list),
             // The server may not have this watch any more, or may be unable to remove its kind. No

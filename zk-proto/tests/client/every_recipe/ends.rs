@@ -6,6 +6,8 @@ use super::{
 };
 use crate::prelude::*;
 
+const THROTTLED: Fault = Fault::Refuse(ErrorCode::ThrottledOp);
+
 #[derive(Clone, Copy, Debug)]
 enum Way {
     Close,
@@ -74,7 +76,10 @@ async fn end_with<T>(scene: &Scene, way: Way, moment: Moment, make: impl FnOnce(
 pub(super) fn check(recipe: &Recipe) {
     if let Recipe::Exclusive(recipe) = recipe {
         (1..8).for_each(|polls| run(async |scene| with_a_slow_caller(&scene, recipe, polls).await));
-        (0..4).for_each(|step| run(async |scene| without_a_leader(&scene, recipe, step * 4_000).await));
+        for fault in [Fault::Stall, THROTTLED] {
+            (0..4).for_each(|step| run(async |scene| without_a_leader(&scene, recipe, fault, step * 4_000).await));
+        }
+        run(async |scene| with_throttled_syncs(&scene, recipe).await);
     }
     for way in [Way::Close, Way::Detach, Way::DropDriver, Way::Expire, Way::FailAuth, Way::GiveUp] {
         for moment in [Moment::Connected, Moment::Disconnected, Moment::AtOnce, Moment::Before] {
@@ -104,19 +109,35 @@ async fn with_a_slow_caller(scene: &Scene, recipe: &Exclusive, polls: usize) {
 
 /// The server is cut off from its leader, which may expire the session a timeout after the last
 /// report. The holder keeps reading.
-async fn without_a_leader(scene: &Scene, recipe: &Exclusive, after_millis: u64) {
+async fn without_a_leader(scene: &Scene, recipe: &Exclusive, fault: Fault, after_millis: u64) {
     (recipe.supply)(&scene.other).await.unwrap();
     let holder = (recipe.take)(&scene.client).await.unwrap();
     scene.sleep(after_millis).await;
     let promised = scene.client.driver_time() + 60 * SECOND * 7 / 8;
-    scene.set_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::Stall));
+    scene.set_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
 
     for _ in 0..30 {
         let _read = scene.client.exists("/").send();
         scene.sleep(1_000).await;
     }
 
-    assert!(holder.says_held() && scene.client.valid_until() <= Some(promised), "after {after_millis} ms");
+    assert!(holder.says_held() && scene.client.valid_until() <= Some(promised), "{fault:?} after {after_millis} ms");
+}
+
+async fn with_throttled_syncs(scene: &Scene, recipe: &Exclusive) {
+    (recipe.supply)(&scene.other).await.unwrap();
+    let holder = (recipe.take)(&scene.client).await.unwrap();
+    let is_valid = || scene.client.valid_until() > Some(scene.client.driver_time());
+
+    for (millis, survives) in [(29_000, true), (55_000, false)] {
+        scene.set_filter(|_, request| (request.op == OpCode::Sync).then_some(THROTTLED));
+        scene.sleep(millis).await;
+        assert_eq!(is_valid(), survives);
+        scene.set_filter(|_, _| None);
+        scene.sleep(60_000).await;
+        assert!(is_valid(), "replies count again");
+        assert!(holder.says_held() || !survives);
+    }
 }
 
 async fn script(scene: &Scene, recipe: &Recipe, way: Way, moment: Moment) {
