@@ -4,7 +4,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use allocation_counter::measure;
 use zk_proto::{
-    request::InvalidRequest,
+    acl::Perms,
+    record::Acl,
+    request::{InvalidRequest, SetAcl},
     wire::{DecodeError, Encoder},
 };
 
@@ -116,6 +118,20 @@ fn a_request_of_just_the_limit_is_sent_and_one_byte_more_is_refused() {
     assert_eq!(pair.session().backlog_len(), 0);
     pair.submit(&GetData::new("/b"), 'c');
     assert_eq!(pair.ask().path(), "/b", "and nothing is left of it");
+}
+
+#[test]
+fn several_auth_entries_may_fill_twice_the_limit_in_the_servers_log() {
+    // The frame has 26 bytes, and 16 for each entry. The log may need 256 more for each.
+    for (entries, limit, is_accepted) in [(2, 285, true), (2, 284, false), (1, 100, true)] {
+        let mut pair = Pair::connected_with(settings_with(|config| config.limits.send_frame_bytes = limit));
+        let acl = vec![Acl::creator(Perms::ALL); entries];
+
+        let submitted =
+            pair.submit_with(&SetAcl { path: "/a", acl: &acl, version: Version::Any }, 'a', Default::default());
+
+        assert_eq!(submitted.is_ok(), is_accepted, "{entries} entries, limit {limit}: {submitted:?}");
+    }
 }
 
 #[test]

@@ -240,11 +240,14 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
 fn a_long_path_that_is_watched_in_every_way_is_spread_over_frames() {
     let path = format!("/{}", "x".repeat(60_000));
     let mut pair = Pair::connected();
+    let earlier = pair.watch(&GetData::new("/leaves-a-gap"), 'a', "w");
+    pair.asked().iter().for_each(|asked| pair.answer(asked, &stat()));
     set(&mut pair, &GetData::new(&path), ErrorCode::Ok);
     set(&mut pair, &Exists::new(&path), ErrorCode::NoNode);
     set(&mut pair, &GetChildren::new(&path), ErrorCode::Ok);
     set(&mut pair, &persistent(&path), ErrorCode::Ok);
     set(&mut pair, &recursive(&path), ErrorCode::Ok);
+    pair.app(|session| session.unwatch(earlier));
 
     pair.reconnect();
 
