@@ -95,6 +95,7 @@ struct World {
     is_killed: bool,
     /// Whether the system tells which bytes were acknowledged.
     knows_delivery: bool,
+    retransmissions: u32,
 }
 
 struct Link {
@@ -130,6 +131,7 @@ impl World {
             heard: Duration::ZERO,
             is_killed: false,
             knows_delivery: seed % 2 == 0,
+            retransmissions: 3,
         }
     }
 
@@ -237,10 +239,10 @@ impl World {
             return;
         }
         // Without a network, the last heartbeat is sent again and again.
-        let count = if self.has(Fault::NoNetwork) { 3 } else { 0 };
+        let (unacknowledged, retransmissions) =
+            if self.has(Fault::NoNetwork) { (36, self.retransmissions) } else { (0, 0) };
         let last_acknowledged = self.timeout / 3;
-        self.session
-            .handle_delivery(id, Delivery { unacknowledged: count * 12, retransmissions: count, last_acknowledged });
+        self.session.handle_delivery(id, Delivery { unacknowledged, retransmissions, last_acknowledged });
     }
 
     fn dial(&mut self, id: LinkId, now: Instant) {
@@ -349,6 +351,18 @@ fn verdicts_name_one_of_two_causes() {
     println!("{} of {}, {} wrong with certainty", all.right, all.all, all.wrong_with_certainty);
     assert!(all.right * 100 >= all.all * 95);
     assert_eq!(all.wrong_with_certainty, 0);
+}
+
+#[test]
+fn bytes_that_are_still_on_their_way_change_no_verdict() {
+    for seed in 0..20 {
+        let verdict = |knows_delivery| {
+            let report = World { knows_delivery, retransmissions: 0, ..World::new(&[Fault::NoNetwork], seed) }.run();
+            report.map(|report| (report.cause.name(), report.is_certain))
+        };
+
+        assert_eq!(verdict(true), verdict(false), "seed {seed}");
+    }
 }
 
 #[test]

@@ -12,8 +12,9 @@ fn known_with(change: impl FnOnce(&mut Config)) -> Pair {
     let mut pair = Pair::connected_with(settings_with(change));
     read(&mut pair, "xy");
     let asked = pair.ask();
-    answer(&mut pair, &asked, &[Ok(b""), Ok(b"")]);
+    answer(&mut pair, &asked, &[Ok(b""), Ok(&[0; 100])]);
     assert_eq!(pair.reported(), ["x: Ok", "y: Ok"]);
+    assert_eq!(pair.session().metrics().oversized_node_bytes, 0, "a node may be as large as promised");
     pair
 }
 

@@ -79,6 +79,18 @@ fn a_persistent_watch_that_is_set_as_recursive_carries_an_earlier_one() {
 }
 
 #[test]
+fn a_persistent_watch_that_is_set_as_recursive_hears_of_a_child_once_on_a_new_server() {
+    let mut pair = Pair::connected();
+    confirmed(&mut pair, &recursive("/a"), "tree");
+    confirmed(&mut pair, &persistent("/a"), "list");
+
+    pair.send(&event(EventType::NodeCreated, "/a/b", NEW));
+    pair.send(&event(EventType::NodeChildrenChanged, "/a", NEW));
+
+    assert_eq!(pair.reported(), ["tree: NodeCreated /a/b", "list: NodeChildrenChanged /a"]);
+}
+
+#[test]
 fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_withdrawn() {
     let mut pair = Pair::connected();
     confirmed(&mut pair, &persistent("/a"), "stays");

@@ -433,6 +433,17 @@ fn frames_of_watches_shrink_after_one_has_cost_the_link() {
     assert_eq!((frames[0], frames[3]), (1, frames[4]), "down to 2 KiB");
 }
 
+#[test]
+fn a_frame_of_watches_of_2_kib_does_not_shrink() {
+    let mut pair = Pair::connected();
+    (0..2).for_each(|node| set(&mut pair, &GetData::new(&format!("/{node:01003}")), ErrorCode::Ok));
+
+    for _ in 0..2 {
+        pair.reconnect();
+        assert_eq!(pair.ask().body.len() + 12, 2048);
+    }
+}
+
 /// Returns a session that replays its watches in small frames, one in each transmit.
 fn in_small_chunks() -> Pair {
     let mut config = settings();
