@@ -10,7 +10,8 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 pub(super) struct Property {
     pub(super) line: usize,
     pub(super) key: String,
-    /// The words before the first `=` or `:`, joined by dots. A stray blank ends `key` earlier.
+    /// The words before the first `=` or `:`, or else all but the last, joined by dots. A stray
+    /// blank ends `key` earlier.
     pub(super) whole_key: String,
     pub(super) value: String,
     /// The value with its escapes.
@@ -24,8 +25,8 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
     let property = |(line, mut parts): (usize, Vec<String>)| {
         let text = parts.concat();
         let (key, written) = split(&text);
-        let head = text.split_once(['=', ':']).map_or(key, |(head, _)| head);
-        let whole_key = head.split_whitespace().collect::<Vec<_>>().join(".");
+        let halves = text.split_once(['=', ':']).or_else(|| text.trim_end().rsplit_once(BLANKS));
+        let whole_key = halves.map_or(key, |(head, _)| head).split_whitespace().collect::<Vec<_>>().join(".");
         match (unescape(key), unescape(written)) {
             (Some(key), Some(value)) => {
                 Ok(Property { line, key, whole_key, value, written: written.into(), continuations: parts.split_off(1) })

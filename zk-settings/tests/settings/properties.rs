@@ -150,7 +150,10 @@ fn a_security_setting_is_never_ignored() {
         assert_refused(read(&format!("zookeeper.client.secure=true\n{key}={value}")), &[&format!("line 2: {key}: ")]);
     }
     assert_refused(read("zookeeper.ssl.trustStore.location=a"), &["without zookeeper.client.secure"]);
-    assert_refused(read("zookeeper.client secure=true"), &["line 1: zookeeper.client: this security setting"]);
+    for line in ["zookeeper.client secure=true", "zookeeper.client secure true", "zookeeper.client\tsecure\ttrue "] {
+        assert_refused(read(line), &["line 1: zookeeper.client: this security setting"]);
+    }
+    assert!(read("zookeeper.path secure ").is_ok(), "a value is no part of its key");
     assert_refused(read("Client {\n};"), &["no property of a ZooKeeper client"]);
 }
 
