@@ -6,12 +6,15 @@ use crate::error::SettingsError;
 
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
+/// The beginnings of security keys. In a line without `=` or `:`, a key that ends within one of
+/// them was meant to reach up to the last blank.
+const STEMS: [&str; 4] = ["zookeeper.client.secure", "zookeeper.set.acl", "zookeeper.server.", "java.security."];
+
 /// A key and its value, with the line on which they begin.
 pub(super) struct Property {
     pub(super) line: usize,
     pub(super) key: String,
-    /// The words before the first `=` or `:`, or else all but the last, joined by dots. A stray
-    /// blank ends `key` earlier.
+    /// The words that were meant as the key, joined by dots. A stray blank ends `key` earlier.
     pub(super) whole_key: String,
     pub(super) value: String,
     /// The value with its escapes.
@@ -25,7 +28,8 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
     let property = |(line, mut parts): (usize, Vec<String>)| {
         let text = parts.concat();
         let (key, written) = split(&text);
-        let halves = text.split_once(['=', ':']).or_else(|| text.trim_end().rsplit_once(BLANKS));
+        let is_cut = STEMS.iter().any(|stem| stem.starts_with(key));
+        let halves = text.split_once(['=', ':']).or_else(|| text.trim_end().rsplit_once(BLANKS).filter(|_| is_cut));
         let whole_key = halves.map_or(key, |(head, _)| head).split_whitespace().collect::<Vec<_>>().join(".");
         match (unescape(key), unescape(written)) {
             (Some(key), Some(value)) => {

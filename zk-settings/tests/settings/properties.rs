@@ -150,10 +150,12 @@ fn a_security_setting_is_never_ignored() {
         assert_refused(read(&format!("zookeeper.client.secure=true\n{key}={value}")), &[&format!("line 2: {key}: ")]);
     }
     assert_refused(read("zookeeper.ssl.trustStore.location=a"), &["without zookeeper.client.secure"]);
-    for line in ["zookeeper.client secure=true", "zookeeper.client secure true", "zookeeper.client\tsecure\ttrue "] {
-        assert_refused(read(line), &["line 1: zookeeper.client: this security setting"]);
+    for rest in [".client secure=true", ".client secure true", " set\tacl\ttrue ", ".server realm A"] {
+        assert_refused(read(&format!("zookeeper{rest}")), &["line 1: zookeeper", "this security setting"]);
     }
-    assert!(read("zookeeper.path secure ").is_ok(), "a value is no part of its key");
+    for line in ["zookeeper.server secure ", "zookeeper.log.dir /mnt/secure disk/logs"] {
+        assert!(read(line).is_ok(), "a value is no part of its key: {line}");
+    }
     assert_refused(read("Client {\n};"), &["no property of a ZooKeeper client"]);
 }
 
