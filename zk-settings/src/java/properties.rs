@@ -6,9 +6,16 @@ use crate::error::SettingsError;
 
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
-/// The beginnings of security keys. In a line without `=` or `:`, a key that ends within one of
-/// them was meant to reach up to the last blank.
-const STEMS: [&str; 4] = ["zookeeper.client.secure", "zookeeper.set.acl", "zookeeper.server.", "java.security."];
+/// The beginnings of security keys. A line that spells one means it, wherever its blanks are.
+const STEMS: [&str; 7] = [
+    "zookeeper.client.secure",
+    "zookeeper.set.acl",
+    "zookeeper.server.principal",
+    "zookeeper.server.realm",
+    "zookeeper.ssl",
+    "zookeeper.sasl",
+    "java.security.",
+];
 
 /// A key and its value, with the line on which they begin.
 pub(super) struct Property {
@@ -28,9 +35,10 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
     let property = |(line, mut parts): (usize, Vec<String>)| {
         let text = parts.concat();
         let (key, written) = split(&text);
-        let is_cut = STEMS.iter().any(|stem| stem.starts_with(key));
-        let halves = text.split_once(['=', ':']).or_else(|| text.trim_end().rsplit_once(BLANKS).filter(|_| is_cut));
-        let whole_key = halves.map_or(key, |(head, _)| head).split_whitespace().collect::<Vec<_>>().join(".");
+        let letters = text.replace(BLANKS, "").replace('.', "");
+        let cut = STEMS.into_iter().find(|stem| key.len() < stem.len() && letters.starts_with(&stem.replace('.', "")));
+        let head = cut.unwrap_or_else(|| text.split_once(['=', ':']).map_or(key, |(head, _)| head));
+        let whole_key = head.split_whitespace().collect::<Vec<_>>().join(".");
         match (unescape(key), unescape(written)) {
             (Some(key), Some(value)) => {
                 Ok(Property { line, key, whole_key, value, written: written.into(), continuations: parts.split_off(1) })
