@@ -150,7 +150,8 @@ fn a_security_setting_is_never_ignored() {
         assert_refused(read(&format!("zookeeper.client.secure=true\n{key}={value}")), &[&format!("line 2: {key}: ")]);
     }
     assert_refused(read("zookeeper.ssl.trustStore.location=a"), &["without zookeeper.client.secure"]);
-    for rest in [".client secure=true", ".client.sec ure true # on", " set\tacl\ttrue ", ".server realm A"] {
+    assert_refused(read("zookeeper.client secure=true"), &["line 1: zookeeper.client: this security setting"]);
+    for rest in [".client secure true", ".client.sec ure true # on", " set\tacl\ttrue ", ".server realm A"] {
         assert_refused(read(&format!("zookeeper{rest}")), &["line 1: zookeeper", "this security setting"]);
     }
     for line in ["zookeeper.server secure ", "zookeeper.log.dir /mnt/secure disk/logs"] {
