@@ -15,7 +15,10 @@ use super::{
 use crate::{
     acl::DefaultAcl,
     code::CreateMode,
-    session::{End, SubmitErrorKind, late_writes::WriteMark},
+    session::{
+        End, SubmitErrorKind,
+        late_writes::{LONGEST_STALL, WriteMark},
+    },
 };
 
 /// The failures of a client's recipes, for its [`Metrics`](crate::metrics::Metrics).
@@ -97,7 +100,12 @@ impl Client {
 
     /// Returns the time after which no such write lands.
     pub(crate) fn late_writes_until(&self, mark: WriteMark) -> Option<crate::Instant> {
-        self.session_ref.shared.lock().session.late_writes_until(mark)
+        self.late_write_lost_at(mark).map(|lost| lost + LONGEST_STALL)
+    }
+
+    /// Returns when the last such write was lost.
+    pub(crate) fn late_write_lost_at(&self, mark: WriteMark) -> Option<crate::Instant> {
+        self.session_ref.shared.lock().session.late_write_lost_at(mark)
     }
 
     /// Adds one to a counter.

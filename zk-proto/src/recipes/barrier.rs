@@ -7,6 +7,7 @@ use super::{
     pause::Backoff,
     recheck::CheckedWatcher,
     session::{behind_sync, latest, over, recover, repeat},
+    stall::wait_out_stall,
 };
 use crate::{
     Zxid,
@@ -106,7 +107,12 @@ impl Barrier {
         let (client, acl) = (&self.client, self.acl.as_deref());
         let ensure = || ensure_ancestors(client, &self.path, acl);
         let create = || client.create(&self.path, b"").mode(self.mode).optional_acl(acl);
-        match client.limit_call(repeat(client, || with_parents(ensure, create))).await {
+        let mark = client.write_mark();
+        let set = || async {
+            wait_out_stall(client, mark).await;
+            with_parents(ensure, create).await
+        };
+        match client.limit_call(repeat(client, set)).await {
             Ok(_) | Err(Error::Server(ErrorCode::NodeExists)) => Ok(()),
             // Servers check the rights on the parent before they look whether the node exists.
             Err(Error::Server(ErrorCode::NoAuth)) if matches!(client.limit_call(self.find()).await, Ok(Some(_))) => {
@@ -127,6 +133,7 @@ impl Barrier {
 
     async fn remove_unlimited(&self) -> Result<bool, Error> {
         let Some(found) = self.find().await? else { return Ok(false) };
+        let mark = self.client.write_mark();
         loop {
             match self.client.delete(&self.path).await {
                 Ok(()) => return Ok(true),
@@ -136,6 +143,9 @@ impl Barrier {
             // The barrier may be gone by now, and another client may have set a new one, which must
             // stay.
             if self.find().await? != Some(found) {
+                return Ok(true);
+            }
+            if wait_out_stall(&self.client, mark).await && self.find().await? != Some(found) {
                 return Ok(true);
             }
         }

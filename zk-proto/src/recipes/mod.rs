@@ -171,7 +171,7 @@ use support::{
     protected, recheck, report,
     retry::{self, attempts, pause},
     revision::Revision,
-    search, session,
+    search, session, stall,
 };
 
 /// Locks, semaphores, leases and barriers.

@@ -14,7 +14,7 @@ use crate::Instant;
 
 /// How long after its loss a write can land. A leader drops a follower that stalls for `syncLimit`
 /// ticks, which servers do not tell their clients. This is four times the usual value.
-const LONGEST_STALL: Duration = Duration::from_secs(40);
+pub(crate) const LONGEST_STALL: Duration = Duration::from_secs(40);
 
 /// A connection that the other end closes sooner was turned away, as by a server without a leader.
 /// A later close may be the timeout of a balancer.
@@ -44,10 +44,10 @@ impl<T, W: Clone> Session<T, W> {
         WriteMark(self.stats.links_lost)
     }
 
-    /// Returns until when a lost write since `mark` can land in spite of a `sync`, if it ever could.
-    pub(crate) fn late_writes_until(&self, mark: WriteMark) -> Option<Instant> {
+    /// Returns when the last write since `mark` was lost that could land in spite of a `sync`.
+    pub(crate) fn late_write_lost_at(&self, mark: WriteMark) -> Option<Instant> {
         let lost = self.late_writes.as_ref()?.unsettled?;
-        (lost.mark >= mark).then(|| lost.at + LONGEST_STALL)
+        (lost.mark >= mark).then_some(lost.at)
     }
 
     /// Notes what the current link leaves unanswered, just before it is dropped.

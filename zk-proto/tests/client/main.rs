@@ -10,6 +10,7 @@ mod codecs;
 mod created_nodes;
 mod drive;
 mod every_recipe;
+mod late_writes;
 mod load;
 mod moved_sessions;
 mod network;

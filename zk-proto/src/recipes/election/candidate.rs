@@ -10,6 +10,7 @@ use super::{
         lock::failing_check,
         observable::{Subscription, publish},
         session::repeat_in_session,
+        stall::wait_out_stall,
     },
     LeaderLatch,
     campaign::campaign,
@@ -179,7 +180,14 @@ impl Candidate {
         }
         // No other client writes to this node, so a repeated write does no harm.
         let write = || self.client().set_data(term.path(), data).in_session(term.session());
-        self.client().limit_call(repeat_in_session(self.client(), write)).await.map(|_| ())
+        let proclaim = async {
+            let mark = self.client().write_mark();
+            repeat_in_session(self.client(), write).await?;
+            // A lost write must not land after the caller's next one.
+            wait_out_stall(self.client(), mark).await;
+            Ok(())
+        };
+        self.client().limit_call(proclaim).await
     }
 
     /// Lists the participants, the leader first; see [`LeaderLatch::participants`].

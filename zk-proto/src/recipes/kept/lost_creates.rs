@@ -38,6 +38,11 @@ impl Clone for LostCreates {
 }
 
 impl LostCreates {
+    /// Returns the mark before the oldest create.
+    pub(super) fn mark(&self) -> Option<WriteMark> {
+        self.lock().first().map(|(mark, _)| *mark)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<(WriteMark, Bytes)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

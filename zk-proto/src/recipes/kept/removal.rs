@@ -5,6 +5,7 @@ use super::{
         cleanup::{self, Removable, child},
         orphans::note_place,
         session::{exists_behind_sync, repeat, session},
+        stall::wait_out_stall,
     },
     KeptMode, TOUCH,
     lost_creates::Naming,
@@ -69,8 +70,14 @@ impl StepContext {
             let (session, until) = (self.session, client.last_zxid());
             return cleanup::remove(&client, session, Unkept { context: self, is_numbered, until }).await;
         }
-        repeat(&client, || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove().await })
-            .await
+        let mark = self.plan.lost_creates.mark().unwrap_or_else(|| client.write_mark());
+        let remove = || async {
+            let session = session(&client).await?;
+            // A late create would leave the node for ever.
+            wait_out_stall(&client, mark).await;
+            Self { session, ..self.clone() }.try_to_remove().await
+        };
+        repeat(&client, remove).await
     }
 
     async fn try_to_remove(&self) -> Result<(), Error> {

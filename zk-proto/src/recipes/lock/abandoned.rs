@@ -5,7 +5,7 @@
 
 use super::{
     super::{
-        cleanup::{Leftover, Removable, clean_up},
+        cleanup::{Leftover, Removable, clean_up, may_delete_shared},
         observable::Publisher,
         session::exists_behind_sync,
     },
@@ -34,11 +34,13 @@ impl Removable for Node {
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        match exists_behind_sync(client, session, &self.path).await? {
-            Some(stat) if self.is_shown_by(&stat) => {
-                Leftover::Node { path: self.path() }.try_remove(client, session).await
-            }
-            Some(_) | None => Ok(()),
+        let is_own = match self.shared_name {
+            Some(mark) => may_delete_shared(client, session, &self.path, self.created, mark).await?,
+            None => exists_behind_sync(client, session, &self.path).await?.is_some_and(|stat| self.is_shown_by(&stat)),
+        };
+        if !is_own {
+            return Ok(());
         }
+        Leftover::Node { path: self.path() }.try_remove(client, session).await
     }
 }

@@ -28,7 +28,7 @@ use crate::{
     code::ErrorCode,
     path,
     record::Stat,
-    session::{State, WatchedEventKind},
+    session::{State, WatchedEventKind, late_writes::WriteMark},
 };
 
 /// The data by which Curator's clients ask the owner of a node to release the lock.
@@ -123,9 +123,9 @@ pub(super) enum AfterPresumedLoss {
 pub(super) struct Node {
     pub(super) session: SessionId,
     pub(super) path: String,
-    created: Zxid,
-    /// Whether the session could own another node of the same path.
-    has_shared_name: bool,
+    pub(super) created: Zxid,
+    /// If the session could own another node of the same path: the mark before the holder's writes.
+    pub(super) shared_name: Option<WriteMark>,
 }
 
 /// What a read shows of the guarded node.
@@ -145,12 +145,12 @@ impl Node {
             session: own.session(),
             path: own.path().to_string(),
             created: own.created(),
-            has_shared_name: own.has_shared_name(),
+            shared_name: own.has_shared_name().then(|| own.client().write_mark()),
         }
     }
 
     pub(super) fn is_shown_by(&self, stat: &Stat) -> bool {
-        stat.ephemeral_owner == self.session && (!self.has_shared_name || self.created == stat.czxid)
+        stat.ephemeral_owner == self.session && (self.shared_name.is_none() || self.created == stat.czxid)
     }
 
     /// As [`read`](Self::read), and deletes the node unless the queue still admits it. That makes
@@ -194,7 +194,7 @@ impl Node {
         let (parent, name) = (path::parent(&self.path).unwrap_or("/"), path::name(&self.path));
         match search_for(client, self.session, parent, name, str::is_empty).await? {
             None => Ok(NodeState::Removed),
-            Some(_) if !self.has_shared_name => Ok(NodeState::Listed),
+            Some(_) if self.shared_name.is_none() => Ok(NodeState::Listed),
             // It may be a later node of the same path.
             Some(_) => Err(error),
         }

@@ -16,7 +16,7 @@ use super::{
         session::ErrorClass,
         update::{
             Found, Outcome, Reason,
-            conditional::{self, Transmission},
+            conditional::{self, Repeat, Transmission},
             lost_write::{self, Children, Content, CurrentState, PriorState, WriteEffect},
         },
     },
@@ -175,7 +175,7 @@ impl Store {
             }
         };
         loop {
-            match conditional::write(&self.client, send, check).await? {
+            match conditional::write(&self.client, Repeat::Lasts, send, check).await? {
                 Attempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
                 attempt => return Ok(attempt),
             }

@@ -14,12 +14,14 @@ use super::{
     retry::pause::{Backoff, after_throttling},
     search::{find_unclaimed, search, search_shared},
     session::{ErrorClass, exists_behind_sync},
+    stall::wait_out_stall,
 };
 use crate::{
-    SessionId,
+    SessionId, Zxid,
     client::{Client, Error, NodeClaim, UndeletedNode},
     code::ErrorCode,
     request::Op,
+    session::late_writes::WriteMark,
 };
 
 /// The longest back-off is at least this for each undeleted node, so that a client that is refused
@@ -182,13 +184,18 @@ impl Leftover {
             Self::Perhaps { parent, prefix } => search(client, session, parent, prefix).await?,
             Self::Unclaimed { .. } => None,
             Self::Claimed { path, claim } => {
-                let stat = exists_behind_sync(client, session, path).await?;
-                stat.filter(|stat| (stat.ephemeral_owner, stat.czxid) == (session, claim.created()))
-                    .map(|_| path.clone())
+                may_delete_shared(client, session, path, claim.created(), claim.mark()).await?.then(|| path.clone())
             }
             // Look each time: once this client's node is gone, the next one of that name belongs to
             // another client.
-            Self::Shared { path, token } => search_shared(client, session, path, token).await?.map(|_| path.clone()),
+            Self::Shared { path, token } => {
+                let Some(created) = search_shared(client, session, path, token).await? else { return Ok(None) };
+                let path = path.clone();
+                if let Some(claim) = NodeClaim::new(client, session, created) {
+                    *self = Self::Claimed { path: path.clone(), claim: claim.into() };
+                }
+                Some(path)
+            }
         })
     }
 }
@@ -213,6 +220,29 @@ impl Removable for Leftover {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Returns whether the node at `path` is still the one that the transaction `created`. If so, first
+/// waits for late writes since `mark`, which would take the next node of that name for this one.
+///
+/// # Errors
+///
+/// Those of the connection and the server.
+pub(crate) async fn may_delete_shared(
+    client: &Client,
+    session: SessionId,
+    path: &str,
+    created: Zxid,
+    mark: WriteMark,
+) -> Result<bool, Error> {
+    let is_own = || async {
+        let stat = exists_behind_sync(client, session, path).await?;
+        Ok::<_, Error>(stat.is_some_and(|stat| (stat.ephemeral_owner, stat.czxid) == (session, created)))
+    };
+    if !is_own().await? {
+        return Ok(false);
+    }
+    if wait_out_stall(client, mark).await { is_own().await } else { Ok(true) }
 }
 
 /// Returns the path of a child.

@@ -3,15 +3,14 @@
 //! A recipe takes a [mark](Client::write_mark) before a write. If the reply is lost and the write
 //! [may land late](Client::may_land_late), a read behind a sync does not prove that it never will.
 //! The recipe then repeats the write so that only one of the two can succeed, or removes what the
-//! first one creates.
+//! first one creates. If it can do neither, it [waits](super::stall) or reports an unknown outcome.
 
 use core::time::Duration;
 
 use super::{
     cleanup::{Leftover, Removable, child, clean_up},
-    futures::first,
     search::search_for,
-    session::wait_for_close,
+    session::sleep_while_open,
 };
 use crate::{
     SessionId,
@@ -30,7 +29,7 @@ pub(crate) fn keep_removing(client: &Client, session: SessionId, mark: WriteMark
     let Some(until) = client.late_writes_until(mark) else { return };
     let remains = remains.clone();
     client.for_recipe().spawn(move |client| async move {
-        while pause(&client, INTERVAL).await && client.session() == Some(session) {
+        while sleep_while_open(&client, INTERVAL).await && client.session() == Some(session) {
             let mut remains = remains.clone();
             if client.driver_time() >= until {
                 return clean_up(&client, session, remains);
@@ -68,24 +67,13 @@ impl<R: Removable + Clone> Removable for AlsoLate<R> {
 
 /// Removes an ephemeral node as soon as no write since `mark` can land late. Until then, it makes
 /// a write fail that would create it again.
-pub(crate) fn remove_when_settled(client: &Client, session: SessionId, mark: WriteMark, path: String) {
-    let node = Leftover::Node { path };
-    let Some(until) = client.late_writes_until(mark) else {
-        return clean_up(client, session, AlsoLate::new(node, mark));
-    };
+pub(crate) fn remove_when_settled(client: &Client, session: SessionId, mark: WriteMark, node: impl Removable) {
+    let Some(until) = client.late_writes_until(mark) else { return clean_up(client, session, node) };
     client.for_recipe().spawn(move |client| async move {
-        if pause(&client, until.saturating_since(client.driver_time())).await {
+        if sleep_while_open(&client, until.saturating_since(client.driver_time())).await {
             clean_up(&client, session, node);
         }
     });
-}
-
-/// Sleeps. Returns false as soon as the client is asked to close.
-async fn pause(client: &Client, time: Duration) -> bool {
-    first! {
-        slept = client.sleep(time) => slept.is_ok(),
-        () = wait_for_close(client) => false,
-    }
 }
 
 /// Removes the sequential nodes that late creates leave beside the one at `kept`. All their names

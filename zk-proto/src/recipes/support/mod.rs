@@ -68,5 +68,6 @@ pub(super) mod retry;
 pub(super) mod revision;
 pub(super) mod search;
 pub(super) mod session;
+pub(super) mod stall;
 pub(super) mod wakers;
 pub(super) mod write_budget;

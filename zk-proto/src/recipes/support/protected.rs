@@ -206,6 +206,13 @@ impl OwnNode {
         }
     }
 
+    /// Deletes the node in the background when its create can no longer land [`late`].
+    pub(crate) fn delete_when_settled(mut self, mark: WriteMark) {
+        if let Some(remains) = self.release() {
+            late::remove_when_settled(&self.client, self.session, mark, remains);
+        }
+    }
+
     fn release(&mut self) -> Option<Released> {
         Some(Released {
             remains: self.remains.take()?,

@@ -5,7 +5,10 @@ use core::{
     time::Duration,
 };
 
-use super::{futures::join, retry::pause::after_throttling};
+use super::{
+    futures::{first, join},
+    retry::pause::after_throttling,
+};
 use crate::{
     SessionId,
     client::{Call, Client, Error},
@@ -63,6 +66,14 @@ pub(crate) async fn in_time<T, E: From<Error>>(
 pub(crate) async fn wait_for_close(client: &Client) {
     let mut states = client.states();
     while states.next_while_open().await.is_some() {}
+}
+
+/// Sleeps. Returns false as soon as the client is asked to close.
+pub(crate) async fn sleep_while_open(client: &Client, time: Duration) -> bool {
+    first! {
+        slept = client.sleep(time) => slept.is_ok(),
+        () = wait_for_close(client) => false,
+    }
 }
 
 /// Waits until the client has had more [connections](Client::connections) than `known`, and updates

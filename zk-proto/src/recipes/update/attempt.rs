@@ -8,10 +8,10 @@ use super::{
         cleanup::create_removable,
         parents::ensure_parent,
         protected::OwnNode,
-        session::{ErrorClass, exists_now, recover_in_session, session},
+        session::{ErrorClass, exists_now, session},
     },
     Effect, Found, Update,
-    conditional::{self, Transmission},
+    conditional::{self, Repeat, Transmission},
     lost_write::{self, Children, CurrentState, PriorState, WriteEffect},
     marker::{self, marker},
 };
@@ -52,7 +52,8 @@ impl Update {
                 Ok(None) | Err(_) => Attempt::Unknown,
             }
         };
-        let attempt = conditional::write(&self.client, send, check).await?;
+        let repeat = Repeat::of(&[self.op(before, data)]);
+        let attempt = conditional::write(&self.client, repeat, send, check).await?;
         if matches!(attempt, Attempt::Retry) {
             not_applied();
         }
@@ -85,8 +86,8 @@ impl Update {
             return Ok(match retries.in_time(exists_now(&self.client, marker.session(), marker.path())).await {
                 Ok(Some(Some(_))) => Attempt::Applied(None),
                 Ok(Some(None)) if self.client.may_land_late(mark) => {
-                    let repeated = Box::pin(self.repeat_with(&marker, retries, before, data));
-                    retries.in_time(repeated).await.ok().flatten().unwrap_or(Attempt::Unknown)
+                    let void = Box::pin(marker::void(marker, mark, &self.path, self.acl.as_deref()));
+                    retries.in_time(void).await.ok().flatten().unwrap_or(WriteEffect::Unknown).into_attempt(None)
                 }
                 Ok(Some(None)) => Attempt::Retry,
                 // The marker vanishes with its session.
@@ -111,35 +112,6 @@ impl Update {
             _ if ErrorClass::of(&error) == ErrorClass::SessionOver => retries.next_session().await,
             _ if ErrorClass::of(&error) == ErrorClass::Throttled => retries.throttled().await,
             _ => Err(error),
-        }
-    }
-
-    /// Repeats a write that may land late, until the node has changed. Only one transmission can
-    /// succeed, and their common marker shows whether one has.
-    async fn repeat_with(
-        &self,
-        marker: &OwnNode,
-        retries: &RetryLoop<'_>,
-        before: PriorState,
-        data: Option<&Bytes>,
-    ) -> Result<Attempt<Option<Stat>>, Error> {
-        loop {
-            let error = match self.send(retries, before, data, Some(marker)).await {
-                Ok(stat) => return Ok(Attempt::Applied(stat)),
-                Err(error) => error,
-            };
-            if exists_now(&self.client, marker.session(), marker.path()).await?.is_some() {
-                return Ok(Attempt::Applied(None));
-            }
-            match error {
-                Error::Server(ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists) => {
-                    return Ok(Attempt::Retry);
-                }
-                Error::Multi(failure) if failure.error == ErrorCode::NoNode => {
-                    marker::ensure_parent(&self.client, &self.path, self.acl.as_deref()).await?;
-                }
-                error => recover_in_session(&self.client, error).await?,
-            }
         }
     }
 

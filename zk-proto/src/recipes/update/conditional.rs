@@ -4,18 +4,36 @@
 //! local to its server, which no client can tell from a global one. A write of that session may
 //! still arrive, so an unchanged node proves nothing. The client then repeats the write with the
 //! same conditions, which only one of the two can meet. It does the same for a write that may land
-//! [late](crate::recipes::late).
+//! [late](crate::recipes::late), if the [`Repeat`] makes that one fail for good.
 
 use core::future::Future;
 
 use super::super::attempts::Attempt;
-use crate::client::{Client, Error};
+use crate::{
+    client::{Client, Error},
+    request::Op,
+};
 
 /// Whether an earlier transmission of a write may still arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::recipes) enum Transmission {
     First,
     Repeated,
+}
+
+/// For how long a successful repeat makes the first transmission fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::recipes) enum Repeat {
+    /// It raises a version, or creates a node that stays.
+    Lasts,
+    /// It only creates or deletes nodes, which the next write may undo.
+    MayBeUndone,
+}
+
+impl Repeat {
+    pub(in crate::recipes) fn of(ops: &[Op<'_>]) -> Self {
+        if ops.iter().any(|op| matches!(op, Op::SetData(_))) { Self::Lasts } else { Self::MayBeUndone }
+    }
 }
 
 /// Writes by `send`, which returns [`Attempt::Unknown`] if it gets no reply. `check` then reads the
@@ -26,6 +44,7 @@ pub(in crate::recipes) enum Transmission {
 /// Those of the first transmission.
 pub(in crate::recipes) async fn write<T, S, C>(
     client: &Client,
+    repeat: Repeat,
     send: impl Fn(Transmission) -> S,
     check: impl Fn() -> C,
 ) -> Result<Attempt<T>, Error>
@@ -35,6 +54,7 @@ where
 {
     let (session, mark) = (client.session(), client.write_mark());
     let can_still_arrive = || session.is_none() || client.session() != session || client.may_land_late(mark);
+    let is_unsettled = || client.late_writes_until(mark).is_some_and(|until| client.driver_time() < until);
     let mut transmission = Transmission::First;
     loop {
         let can_still_apply = match send(transmission).await {
@@ -47,6 +67,7 @@ where
             Ok(Attempt::TimedOut) | Err(_) => return Ok(Attempt::Unknown),
         };
         match check().await {
+            Attempt::Retry if repeat == Repeat::MayBeUndone && is_unsettled() => return Ok(Attempt::Unknown),
             Attempt::Retry if can_still_apply && can_still_arrive() => {
                 transmission = Transmission::Repeated;
             }

@@ -13,7 +13,8 @@ use super::{
         retry::RetryPolicy,
         session::{ErrorClass, is_refusal, recover},
     },
-    Found, Outcome, Reason, conditional,
+    Found, Outcome, Reason,
+    conditional::{self, Repeat},
     lost_write::{self, Children, Content, CurrentState, PriorState, WriteEffect},
     reread::is_unchanged,
 };
@@ -278,7 +279,7 @@ impl Commit {
                 Ok(None) | Err(_) => Attempt::Unknown,
             }
         };
-        conditional::write(&client, |_| self.send(retries, &ops, checks), check).await
+        conditional::write(&client, Repeat::of(&ops), |_| self.send(retries, &ops, checks), check).await
     }
 
     /// Sends the operations once. The first `checks` of them change nothing.

@@ -59,6 +59,9 @@ pub(crate) enum Loss {
     ReplyOfLateCommit,
     RequestAndSession,
     ReplyAndSession,
+    /// A stalled server keeps the request and the next handshake, until
+    /// [`end_stall`](JournaledServer::end_stall).
+    RequestInStall,
 }
 
 type Input = Box<dyn Fn(&mut Server)>;
@@ -69,6 +72,8 @@ pub(crate) struct JournaledServer {
     journal: Vec<Input>,
     /// How often it was restored. The ids of earlier connections mean nothing afterwards.
     restores: usize,
+    stalled_write: Option<BytesMut>,
+    stalled_handshake: Option<BytesMut>,
 }
 
 /// The server's nodes and sessions at one moment.
@@ -77,7 +82,13 @@ pub(crate) struct Backup(usize);
 
 impl JournaledServer {
     pub(crate) fn new(options: Options) -> Self {
-        Self { server: Server::new(options, 1), journal: Vec::new(), restores: 0 }
+        Self {
+            server: Server::new(options, 1),
+            journal: Vec::new(),
+            restores: 0,
+            stalled_write: None,
+            stalled_handshake: None,
+        }
     }
 
     pub(crate) fn apply<T>(&mut self, input: impl Fn(&mut Server) -> T + 'static) -> T {
@@ -101,6 +112,10 @@ impl JournaledServer {
                 connection.to_client.extend_from_slice(&output);
             }
             let Some((frame, is_request)) = connection.receive() else { return !self.wants_close(id) };
+            if !is_request && self.stalled_write.is_some() && self.stalled_handshake.is_none() {
+                self.stalled_handshake = Some(framed(&frame));
+                connection.is_stalled = true;
+            }
             if connection.is_stalled {
                 continue;
             }
@@ -143,14 +158,24 @@ impl JournaledServer {
     fn lose(&mut self, id: ConnectionId, loss: Loss, request: &[u8], now: Instant) {
         let is_ours = |session: &SessionInfo| session.connection == Some(id);
         let (session, before) = (self.sessions().into_iter().find(is_ours).unwrap().id, self.zxid());
-        if !matches!(loss, Loss::Request | Loss::RequestAndSession) {
+        if !matches!(loss, Loss::Request | Loss::RequestAndSession | Loss::RequestInStall) {
             self.handle_frame(id, framed(request), now);
         }
         match loss {
             Loss::Request | Loss::Reply => {}
+            Loss::RequestInStall => self.stalled_write = Some(framed(request)),
             Loss::ReplyOfLateCommit => self.fall_behind(session, before),
             Loss::RequestAndSession | Loss::ReplyAndSession => _ = self.expire(session),
         }
+    }
+
+    /// Handles the handshake that a stalled server has kept, and then the write.
+    pub(crate) fn end_stall(&mut self, now: Instant) {
+        let id = self.apply(move |server| server.connect(([127, 0, 0, 1], 50_000).into(), now));
+        for frame in [self.stalled_handshake.take(), self.stalled_write.take()] {
+            self.handle_frame(id, frame.expect("the client has met the stall twice"), now);
+        }
+        self.apply(move |server| server.handle_disconnected(id));
     }
 
     fn handle_frame(&mut self, connection: ConnectionId, frame: BytesMut, now: Instant) {

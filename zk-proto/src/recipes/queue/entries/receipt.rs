@@ -19,7 +19,7 @@ use crate::{
     code::{CreateMode, ErrorCode},
     path,
     recipes::{
-        cleanup::{Removable, child, clean_up, create_removable},
+        cleanup::{Leftover, Removable, child, clean_up, create_removable},
         late::{AlsoLate, remove_when_settled},
         parents::ensure_path_as,
         session::{exists_behind_sync, exists_now},
@@ -105,7 +105,10 @@ impl Drop for Receipt {
         let (client, session) = (&self.client, self.session);
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
-            OnDrop::Delete => remove_when_settled(client, session, self.mark, std::mem::take(&mut self.path)),
+            OnDrop::Delete => {
+                let receipt = Leftover::Node { path: std::mem::take(&mut self.path) };
+                remove_when_settled(client, session, self.mark, AlsoLate::new(receipt, self.mark));
+            }
             OnDrop::PutBack(entry) => {
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
                 clean_up(client, session, AlsoLate::new(put_back, self.mark));

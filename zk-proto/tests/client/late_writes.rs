@@ -1,0 +1,204 @@
+//! Writes that a stalled server delivers after the client has gone on elsewhere.
+
+use crate::{
+    load::{run_short, timed},
+    network::server::Loss::{self, RequestInStall},
+    prelude::*,
+};
+
+/// Loses the next request of this operation.
+fn lose_next(scene: &Scene, op: OpCode, loss: Loss) {
+    let mut fault = Some(Fault::Lose(loss));
+    scene.set_filter(move |_, request| fault.take_if(|_| request.op == op));
+}
+
+/// Runs `work`, whose first request of this operation lands 10 s late.
+async fn with_late<T>(scene: &Scene, op: OpCode, work: impl Future<Output = T>) -> T {
+    lose_next(scene, op, RequestInStall);
+    let stall = async {
+        scene.sleep(10_000).await;
+        let now = scene.now();
+        scene.server().end_stall(now);
+    };
+    let (result, ()) = zip(work, stall).await;
+    scene.sleep(60_000).await;
+    result
+}
+
+fn named_lock(client: &Client) -> Lock {
+    Lock::new(client, "/l").unwrap().node_prefix("n_").unwrap()
+}
+
+/// Passes the lock to the other client, whose node gets the same name.
+async fn pass_on(scene: &Scene, held: LockGuard) -> LockGuard {
+    let path = held.path().to_owned();
+    held.release().await.unwrap();
+    // A server deletes an empty container in the same way.
+    scene.other.delete("/l").await.unwrap();
+    let next = named_lock(&scene.other).acquire().await.unwrap();
+    assert_eq!(next.path(), path);
+    next
+}
+
+#[test]
+fn a_late_release_leaves_the_next_holder_of_that_name_alone() {
+    run_short(async |scene| {
+        let held = named_lock(&scene.client).acquire().await.unwrap();
+
+        let next = with_late(&scene, OpCode::Delete, pass_on(&scene, held)).await;
+
+        assert_eq!(next.status(), LockStatus::Held);
+    });
+}
+
+#[test]
+fn a_late_transaction_does_not_overwrite_the_next_holder_of_that_name() {
+    run_short(async |scene| {
+        scene.other.create("/x", b"").await.unwrap();
+        let held = named_lock(&scene.client).acquire().await.unwrap();
+
+        let _next = with_late(&scene, OpCode::Multi, async {
+            assert_eq!(held.transaction().set_data("/x", b"first", None).await, Err(Error::Lost));
+            let next = pass_on(&scene, held).await;
+            next.transaction().set_data("/x", b"next", None).await.unwrap();
+            next
+        })
+        .await;
+
+        assert_eq!(scene.data("/x").unwrap(), "next");
+    });
+}
+
+#[test]
+fn a_release_waits_only_for_a_shared_name_and_an_abandoned_handshake() {
+    for (is_named, loss, seconds) in [(true, RequestInStall, 12), (true, Loss::Request, 0), (false, RequestInStall, 2)]
+    {
+        run_short(async |scene| {
+            let lock = if is_named { named_lock(&scene.client) } else { Lock::new(&scene.client, "/l").unwrap() };
+            let held = lock.acquire().await.unwrap();
+            scene.sleep(2_000).await;
+            lose_next(&scene, OpCode::Delete, loss);
+
+            let took = timed(&scene, async { held.release().await.unwrap() }).await;
+
+            assert_eq!((took.as_secs(), scene.ephemerals()), (seconds, vec![]), "{is_named}, {loss:?}");
+        });
+    }
+}
+
+#[test]
+fn a_late_nack_leaves_the_next_claim_alone() {
+    run_short(async |scene| {
+        let [first, second] = [&scene.client, &scene.other].map(|client| WorkQueue::new(client, "/q").unwrap());
+        assert_eq!(first.put(b"job").await, Ok(Put::Done));
+        let delivery = first.take().await.unwrap();
+
+        let (nacked, next) = with_late(&scene, OpCode::Delete, zip(delivery.nack(), second.take())).await;
+
+        assert_eq!((nacked, next.unwrap().ack().await), (Ok(()), Ok(Settled::Done)));
+    });
+}
+
+#[test]
+fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
+    run_short(async |scene| {
+        let [ours, theirs] = [&scene.client, &scene.other].map(|client| Barrier::new(client, "/b").unwrap());
+
+        with_late(&scene, OpCode::Create2, async {
+            ours.set().await.unwrap();
+            assert_eq!(theirs.remove().await, Ok(true));
+        })
+        .await;
+        assert_eq!(theirs.is_set().await, Ok(false));
+
+        theirs.set().await.unwrap();
+        with_late(&scene, OpCode::Delete, async {
+            assert_eq!(ours.remove().await, Ok(true));
+            theirs.set().await.unwrap();
+        })
+        .await;
+        assert_eq!(theirs.is_set().await, Ok(true));
+    });
+}
+
+#[test]
+fn a_late_proclamation_does_not_replace_the_next_one() {
+    run_short(async |scene| {
+        let leader = LeaderLatch::new(&scene.client, "/e").unwrap().campaign();
+        let term = leader.gained().await.unwrap();
+
+        with_late(&scene, OpCode::SetData, async {
+            leader.proclaim(&term, b"starting").await.unwrap();
+            leader.proclaim(&term, b"ready").await.unwrap();
+        })
+        .await;
+
+        assert_eq!(scene.data(term.path()).unwrap(), "ready");
+    });
+}
+
+#[test]
+fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
+    for mode in [KeptMode::Persistent, KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
+        run_short(async |scene| {
+            scene.other.create("/k", b"").await.unwrap();
+
+            with_late(&scene, OpCode::Create2, async {
+                let kept = KeptNode::new(&scene.client, "/k/n").unwrap().mode(mode).keep();
+                kept.established().await.unwrap();
+                kept.remove().await.unwrap();
+            })
+            .await;
+
+            assert_eq!(scene.children("/k"), [""; 0], "{mode:?}");
+        });
+    }
+}
+
+#[test]
+fn an_exact_update_does_not_bring_a_deleted_node_back() {
+    for has_parent in [false, true] {
+        run_short(async |scene| {
+            if has_parent {
+                scene.other.create("/x-ops", b"").await.unwrap();
+            }
+            let exact = Update::new(&scene.client, "/x").unwrap().effect(Effect::ExactlyOnce);
+
+            with_late(&scene, OpCode::Multi, async {
+                assert!(exact.run(|_| Change::set("once")).await.unwrap().applied().is_some());
+                scene.other.delete("/x").await.unwrap();
+            })
+            .await;
+
+            assert_eq!((scene.data("/x"), scene.ephemerals()), (None, vec![]));
+        });
+    }
+}
+
+#[test]
+fn an_update_repeats_a_late_write_only_if_that_raises_a_version() {
+    run_short(async |scene| {
+        let change = async |change: Change| {
+            let outcome = with_late(&scene, OpCode::Multi, update(&scene.client, "/x", |_| change.clone())).await;
+            (outcome.unwrap().map(drop), scene.other.exists("/x").await.unwrap().map(|stat| stat.version))
+        };
+
+        assert_eq!(change(Change::set("new")).await, (Outcome::Unknown, Some(0)));
+        assert_eq!(change(Change::set("changed")).await, (Outcome::Applied(()), Some(1)));
+        assert_eq!(change(Change::Delete).await, (Outcome::Unknown, None));
+    });
+}
+
+#[test]
+fn a_transaction_repeats_a_late_write_only_if_that_raises_a_version() {
+    run_short(async |scene| {
+        for (expected, version) in [(Outcome::Unknown, 0), (Outcome::Applied(()), 1)] {
+            let write = transact(&scene.client, RetryPolicy::default(), async |transaction: &mut Transaction| {
+                transaction.write("/x", "data")
+            });
+
+            assert_eq!(with_late(&scene, OpCode::Multi, write).await, Ok(expected));
+            assert_eq!(scene.other.exists("/x").await.unwrap().unwrap().version, version);
+        }
+    });
+}
