@@ -43,7 +43,8 @@ use crate::{
 ///   * while waiting: the client reads again over the next connection
 ///   * while setting or removing: the client tries again until the change is applied; it does not
 ///     remove a barrier that another client has set anew, but may set one again that another client
-///     has removed meanwhile
+///     has removed meanwhile; if a stalled server may still deliver the lost write, the client
+///     first waits for up to 12 s
 /// * **session expired**
 ///   * while waiting: the client reads again in the next session
 ///   * while setting or removing: the same; an [ephemeral](Self::ephemeral) barrier is gone

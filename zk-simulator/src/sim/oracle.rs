@@ -90,6 +90,8 @@ pub struct Deed {
 pub struct Oracle {
     /// Whether a lost write has reached the leader after later requests of its session.
     pub(crate) has_late_write: bool,
+    /// The session whose writes a stalled server holds back.
+    pub(crate) stalled: Option<SessionId>,
     nodes: BTreeMap<Arc<str>, Vec<(Zxid, Option<NodeState>)>>,
     children: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     sessions: BTreeMap<SessionId, Life>,

@@ -89,7 +89,7 @@ pub enum Outcome<T> {
     /// The write was not applied, and will not be.
     NotApplied(Reason),
     /// The write may or may not have been applied: the reply was lost, and others have written
-    /// since, or there was no time to find out.
+    /// since, there was no time to find out, or a stalled server may still deliver the write.
     Unknown,
 }
 

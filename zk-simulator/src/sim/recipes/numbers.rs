@@ -18,7 +18,7 @@ use zk_proto::{
         AtomicNumber, Change, Effect, IdAllocator, NumberError, NumberLayout, Outcome, Reason, RetryPolicy,
         Transaction, Update, transact,
     },
-    session::State,
+    session::{State, WatchedEventKind},
 };
 
 use super::script::{Script, Worker, check_none_left};
@@ -161,28 +161,50 @@ struct NodeChanges {
     counted: Zxid,
     /// How many may still be carried out, because the client did not wait for them.
     late: usize,
+    stalled: StalledWrite,
+}
+
+/// What a write in a stalled server may still do, after the client's later changes.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum StalledWrite {
+    #[default]
+    Nothing,
+    /// Set the data of a later node of the same name and version, which only a marker rules out.
+    SetData,
+    /// The client has not claimed to know its outcome.
+    Anything,
 }
 
 impl Audit {
     /// Compares the reported outcome of a change with the number of changes that the client's
     /// sessions have committed since the last call. Returns that number.
     fn check(&mut self, task: &Task, path: &'static str, reported: Reported, effect: Effect) -> usize {
+        let mut has_met_stall = false;
         while let Some(Some(state)) = now_or_never(self.states.next()) {
             if let State::Connected { session, .. } = state {
                 self.sessions.insert(session);
+                has_met_stall |= task.oracle(|oracle| oracle.stalled == Some(session));
             }
+        }
+        if has_met_stall {
+            self.note_stall(path, reported, effect);
         }
         let account = self.accounts.entry(path).or_default();
         let is_own =
             |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|deed| self.sessions.contains(&deed.session));
-        let (changes, last) = task.oracle(|oracle| {
+        let (kinds, last) = task.oracle(|oracle| {
             let changes = oracle.changes_since(account.counted).iter().filter(|change| &*change.path == path);
-            (changes.filter(|change| is_own(oracle, change.zxid)).count(), oracle.last())
+            let own = changes.filter(|change| is_own(oracle, change.zxid));
+            (Vec::from_iter(own.map(|change| change.kind)), oracle.last())
         });
+        let changes = kinds.len();
+        let stalled = match account.stalled {
+            StalledWrite::Nothing => 0,
+            StalledWrite::SetData => usize::from(kinds.contains(&WatchedEventKind::NodeDataChanged)),
+            StalledWrite::Anything => 1,
+        };
         task.note(|| format!("{reported:?} of {path}, changed {changes} times, {} may be late", account.late));
-        // Once the log was deleted, the conditions of a late write can hold again.
-        let revived = usize::from(path == LOG && task.oracle(|oracle| oracle.has_late_write));
-        let is_true = (0..=(account.late + revived).min(changes)).any(|late| reported.matches(changes - late, effect));
+        let is_true = (0..=(account.late + stalled).min(changes)).any(|late| reported.matches(changes - late, effect));
         task.ensure(is_true, "outcome", || format!("{reported:?} of {path}, which was carried out {changes} times"));
         account.counted = last;
         account.late = match reported {
@@ -193,6 +215,19 @@ impl Audit {
             Reported::Unknown | Reported::Dropped => (account.late + 1).saturating_sub(changes),
         };
         changes
+    }
+
+    /// Notes that the client has left a stalled server during this change. Only the log is ever
+    /// deleted, so only there can the conditions of an overtaken write hold again.
+    fn note_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
+        let log = self.accounts.entry(LOG).or_default();
+        log.stalled = log.stalled.max(match (reported, effect) {
+            _ if log.late > 0 => StalledWrite::Anything,
+            _ if path != LOG => StalledWrite::Nothing,
+            (Reported::Unknown | Reported::Dropped, _) | (_, Effect::AtLeastOnce) => StalledWrite::Anything,
+            (_, Effect::AtMostOnce) => StalledWrite::SetData,
+            _ => StalledWrite::Nothing,
+        });
     }
 }
 

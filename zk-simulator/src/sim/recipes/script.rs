@@ -124,9 +124,7 @@ impl<S> Running<S> {
     /// Holders write their fencing tokens to the node that their lock guards. If one wrote after it
     /// had lost the lock, the tokens in that node would go back.
     fn check_fencing_token(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        // Where names are not unique, a late transaction may take a later node for that of its lock.
-        let is_excused = oracle.has_late_write && &*change.path == "/guarded-named";
-        if !change.path.starts_with("/guarded") || is_excused {
+        if !change.path.starts_with("/guarded") {
             return Ok(());
         }
         let text = std::str::from_utf8(oracle.data_at(&change.path, change.zxid)).ok();

@@ -31,6 +31,7 @@ impl World {
         self.schedule(end, SimEvent::Recovery(Recovery::LateHandshake));
         let until = self.now() + end;
         let mut net = self.net.borrow_mut();
+        net.wire.oracle.stalled = Some(session);
         net.obstruct(process, until);
         net.note(|| format!("S{} stalls with the next write of P{process}", endpoint.server));
         true
@@ -51,6 +52,7 @@ impl World {
 
     pub(super) fn end_late_handshake(&mut self) {
         let Some(LateHandshake { server, is_abandoned, .. }) = self.late_handshake.take() else { return };
+        self.net.borrow_mut().wire.oracle.stalled = None;
         if is_abandoned && self.ensemble.holds_write(server) {
             self.net.borrow_mut().coverage.count("fault", "late-handshake");
             self.net.borrow_mut().wire.oracle.has_late_write = true;

@@ -102,6 +102,7 @@ impl Delivery {
     }
 
     /// Releases the claim. The item keeps its place in the queue, and another worker gets it.
+    /// If a stalled server may still deliver a lost write, this waits for up to 12 s.
     ///
     /// # Errors
     ///
