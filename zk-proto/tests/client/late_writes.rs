@@ -122,6 +122,37 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
 }
 
 #[test]
+fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier() {
+    run_short(async |scene| {
+        scene.other.create("/b", b"").await.unwrap();
+        let [ours, theirs] = [&scene.client, &scene.other].map(|client| DoubleBarrier::new(client, "/b", 2).unwrap());
+        let pass = async |barrier: &DoubleBarrier| barrier.enter().await.unwrap().leave().await.unwrap();
+        let stall_end = scene.now() + SECOND * 10;
+
+        let alone = with_late(&scene, OpCode::Create2, async {
+            zip(pass(&ours), pass(&theirs)).await;
+            scene.other.sleep_until(stall_end).await.unwrap();
+            theirs.enter_timeout(SECOND).await.unwrap()
+        })
+        .await;
+
+        assert!(alone.is_none());
+    });
+}
+
+#[test]
+fn an_ack_that_may_land_late_still_reports_a_deleted_item() {
+    run_short(async |scene| {
+        let queue = WorkQueue::new(&scene.client, "/q").unwrap();
+        assert_eq!(queue.put(b"job").await, Ok(Put::Done));
+        let delivery = queue.take().await.unwrap();
+        scene.other.delete(delivery.item().path()).await.unwrap();
+
+        assert_eq!(with_late(&scene, OpCode::Multi, delivery.ack()).await, Ok(Settled::Gone));
+    });
+}
+
+#[test]
 fn a_late_proclamation_does_not_replace_the_next_one() {
     run_short(async |scene| {
         let leader = LeaderLatch::new(&scene.client, "/e").unwrap().campaign();

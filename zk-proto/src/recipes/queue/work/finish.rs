@@ -61,7 +61,7 @@ impl Case<'_> {
         // The repeat may have failed because the first transaction has landed, or that may still.
         let is_unsettled = is_reply_lost && self.store.client.may_land_late(mark);
         match settled {
-            Ok(Settled::Done) => settled,
+            Ok(Settled::Done | Settled::Gone) => settled,
             Ok(Settled::ClaimLost) if is_unsettled && self.store.is_there(self.item).await == Ok(true) => settled,
             _ if is_unsettled => Ok(Settled::Unknown),
             _ => settled,
