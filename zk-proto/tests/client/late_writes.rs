@@ -123,21 +123,38 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
 
 #[test]
 fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier() {
-    run_short(async |scene| {
-        scene.other.create("/b", b"").await.unwrap();
-        let [ours, theirs] = [&scene.client, &scene.other].map(|client| DoubleBarrier::new(client, "/b", 2).unwrap());
-        let pass = async |barrier: &DoubleBarrier| barrier.enter().await.unwrap().leave().await.unwrap();
-        let stall_end = scene.now() + SECOND * 10;
+    for is_dropped in [false, true] {
+        run_short(async |scene| {
+            scene.other.create("/b", b"").await.unwrap();
+            let [ours, theirs] =
+                [&scene.client, &scene.other].map(|client| DoubleBarrier::new(client, "/b", 2).unwrap());
+            let pass = async |barrier: &DoubleBarrier| {
+                let inside = barrier.enter_timeout(SECOND * 5).await.unwrap().unwrap();
+                if !is_dropped {
+                    inside.leave().await.unwrap();
+                }
+            };
+            let stall_end = scene.now() + SECOND * 10;
 
-        let alone = with_late(&scene, OpCode::Create2, async {
-            zip(pass(&ours), pass(&theirs)).await;
-            scene.other.sleep_until(stall_end).await.unwrap();
-            theirs.enter_timeout(SECOND).await.unwrap()
-        })
-        .await;
+            let alone = with_late(&scene, OpCode::Create2, async {
+                zip(pass(&ours), pass(&theirs)).await;
+                let round = scene.zxid();
+                scene.other.sleep_until(stall_end).await.unwrap();
+                // Until the first member is gone, another one would join its round.
+                while scene
+                    .children("/b")
+                    .iter()
+                    .any(|name| name != "ready" && scene.created(&format!("/b/{name}")) <= Some(round))
+                {
+                    scene.sleep(10).await;
+                }
+                theirs.enter_timeout(SECOND).await.unwrap()
+            })
+            .await;
 
-        assert!(alone.is_none());
-    });
+            assert!(alone.is_none(), "dropped: {is_dropped}");
+        });
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ use super::{
         protected::OwnNode,
         recheck::CheckedWatcher,
         session::{ErrorClass, recover},
+        stall::wait_out_stall,
     },
     DoubleBarrier, is_race,
     state::{NextStep, members, next_step},
@@ -51,6 +52,10 @@ impl DoubleBarrierGuard {
     /// When the client has ended, or the server returns an error.
     pub async fn leave(mut self) -> Result<(), Error> {
         let (client, path) = (self.barrier.client.clone(), self.barrier.path.clone());
+        // A late create fails while the node exists. Afterwards, it would count in the next round.
+        if let Some(mark) = self.own.as_ref().and_then(OwnNode::late_create) {
+            wait_out_stall(&client, mark).await;
+        }
         loop {
             let list = client.get_children(&path).resend();
             let ready = client.exists(&self.barrier.ready).watch().resend();
@@ -150,5 +155,13 @@ impl DoubleBarrierGuard {
             (_, own) => self.own = own,
         }
         result.map(|_| ())
+    }
+}
+
+impl Drop for DoubleBarrierGuard {
+    fn drop(&mut self) {
+        if let Some(own) = self.own.take() {
+            own.delete_after_stall();
+        }
     }
 }

@@ -18,7 +18,6 @@ use super::{
     protected::{self, OwnNode, Plan},
     recheck::CheckedWatcher,
     session::{ErrorClass, recover_in_session, repeat_in_session, session},
-    stall::wait_out_stall,
 };
 use crate::{
     SessionId, Zxid,
@@ -248,13 +247,7 @@ impl DoubleBarrier {
         let (acl, mode) = (self.acl.as_deref(), CreateMode::Ephemeral);
         let plan =
             Plan { parent: &self.path, is_nested: false, prefix: &name, is_unique: true, data: &self.data, acl, mode };
-        let mark = self.client.write_mark();
         let own = protected::create(&self.client, session, &plan).await?;
-        // A late create fails while the node exists. After the member has left, it would count again.
-        *is_late = first! {
-            _ = wait_out_stall(&self.client, mark) => false,
-            () = time_up(end) => true,
-        };
         loop {
             let mut view = match repeat_in_session(&self.client, || self.read(session, &own)).await {
                 Ok(view) => view,
@@ -302,10 +295,16 @@ impl DoubleBarrier {
     async fn wait(&self, own: &OwnNode, view: &mut View, end: &mut Option<Sleep>) -> Result<bool, Error> {
         let (_, stat, watcher) = self.client.get_data(own.path()).watch().in_session(own.session()).resend().await?;
         let mut removed = CheckedWatcher::of_data(&self.client, own.path(), Some(stat), watcher);
+        let time_up = async {
+            match end {
+                Some(end) => end.await,
+                None => std::future::pending().await,
+            }
+        };
         first! {
             _ = view.watcher.changed() => Ok(false),
             _ = removed.changed() => Ok(false),
-            () = time_up(end) => Ok(true),
+            _ = time_up => Ok(true),
         }
     }
 
@@ -364,12 +363,5 @@ impl DoubleBarrier {
     async fn withdraw(&self, session: SessionId, own: &OwnNode, version: i32) -> Result<(), Error> {
         let multi = self.client.multi().check(&self.path, version);
         multi.delete(own.path(), None).in_session(session).await.map(|_| ())
-    }
-}
-
-async fn time_up(end: &mut Option<Sleep>) {
-    match end {
-        Some(end) => _ = end.await,
-        None => std::future::pending().await,
     }
 }

@@ -18,6 +18,7 @@ use super::{
     parents::{ensure_container, ensure_nested_container, with_parents},
     search,
     session::{ErrorClass, WriteError, write_once},
+    stall::wait_out_stall,
 };
 use crate::{
     SessionId, Zxid,
@@ -204,6 +205,21 @@ impl OwnNode {
             Some(remains) => cleanup::remove(&self.client, self.session, remains).await,
             None => Ok(()),
         }
+    }
+
+    /// Returns the mark before the node's create, if an attempt of that may land [`late`].
+    pub(crate) fn late_create(&self) -> Option<WriteMark> {
+        self.unsettled.as_ref().map(|unsettled| unsettled.0)
+    }
+
+    /// As dropping it, but a late create of the same name must fail during the usual stall.
+    pub(crate) fn delete_after_stall(mut self) {
+        let (Some(mark), session) = (self.late_create(), self.session) else { return };
+        let Some(remains) = self.release() else { return };
+        self.client.spawn(move |client| async move {
+            wait_out_stall(&client, mark).await;
+            cleanup::clean_up(&client, session, remains);
+        });
     }
 
     /// Deletes the node in the background when its create can no longer land [`late`].
