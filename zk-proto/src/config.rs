@@ -78,13 +78,13 @@ pub struct Config {
     /// follower answers them first, and reports them later. If it fails in between, the leader
     /// counts from an earlier message.
     ///
-    /// A follower that has lost its leader even goes on answering, until it gets a `sync`. So a
-    /// client with a guard sends one every eighth of the timeout. The default margin covers the
-    /// time until then.
+    /// A follower that has lost its leader even goes on answering reads and heartbeats. But it
+    /// cannot answer a `sync`, or any request after one. So a client with a guard sends a `sync`
+    /// every eighth of the timeout, and the default margin covers the time between two.
     ///
     /// # When to raise it
     ///
-    /// A *tick* is the servers' `tickTime`, usually 2 s.
+    /// A *tick* is the servers' `tickTime`, usually 2 s. Add up the rows that apply.
     ///
     /// | to be safe when | set a quarter of the timeout, plus |
     /// |---|---|

@@ -43,8 +43,8 @@ use crate::{
 ///   * while waiting: the client reads again over the next connection
 ///   * while setting or removing: the client tries again until the change is applied; it does not
 ///     remove a barrier that another client has set anew, but may set one again that another client
-///     has removed meanwhile; if a stalled server may still deliver the lost write, the client
-///     first waits for up to 12 s
+///     has removed meanwhile; if a stalled server may still deliver the lost write, the call takes
+///     up to 12 s longer
 /// * **session expired**
 ///   * while waiting: the client reads again in the next session
 ///   * while setting or removing: the same; an [ephemeral](Self::ephemeral) barrier is gone
@@ -109,12 +109,17 @@ impl Barrier {
         let ensure = || ensure_ancestors(client, &self.path, acl);
         let create = || client.create(&self.path, b"").mode(self.mode).optional_acl(acl);
         let mark = client.write_mark();
-        let set = || async {
+        let mut is_set = false;
+        let set = async {
+            repeat(client, || with_parents(ensure, create)).await?;
+            is_set = true;
+            // A lost create must not land after the removal that follows this call.
             wait_out_stall(client, mark).await;
-            with_parents(ensure, create).await
+            Ok(())
         };
-        match client.limit_call(repeat(client, set)).await {
-            Ok(_) | Err(Error::Server(ErrorCode::NodeExists)) => Ok(()),
+        match client.limit_call(set).await {
+            Ok(()) | Err(Error::Server(ErrorCode::NodeExists)) => Ok(()),
+            Err(_) if is_set => Ok(()),
             // Servers check the rights on the parent before they look whether the node exists.
             Err(Error::Server(ErrorCode::NoAuth)) if matches!(client.limit_call(self.find()).await, Ok(Some(_))) => {
                 Ok(())

@@ -1,8 +1,10 @@
 //! Writes that a stalled server delivers after the client has gone on elsewhere.
 
+use smol::future::FutureExt;
+
 use crate::{
     load::{run_short, timed},
-    network::server::Loss::{self, RequestInStall},
+    network::server::Loss::{self, ReplyInStall, RequestInStall},
     prelude::*,
 };
 
@@ -171,18 +173,20 @@ fn an_ack_that_may_land_late_still_reports_a_deleted_item() {
 
 #[test]
 fn a_late_proclamation_does_not_replace_the_next_one() {
-    run_short(async |scene| {
-        let leader = LeaderLatch::new(&scene.client, "/e").unwrap().campaign();
-        let term = leader.gained().await.unwrap();
+    for (limit, is_in_time) in [(SECOND, false), (SECOND * 5, true)] {
+        run_short(async |scene| {
+            let leader = LeaderLatch::new(&scene.client, "/e").unwrap().campaign();
+            let term = leader.gained().await.unwrap();
 
-        with_late(&scene, OpCode::SetData, async {
-            leader.proclaim(&term, b"starting").await.unwrap();
-            leader.proclaim(&term, b"ready").await.unwrap();
-        })
-        .await;
+            with_late(&scene, OpCode::SetData, async {
+                assert_eq!(scene.client.timeout(limit, leader.proclaim(&term, b"starting")).await.is_ok(), is_in_time);
+                leader.proclaim(&term, b"ready").await.unwrap();
+            })
+            .await;
 
-        assert_eq!(scene.data(term.path()).unwrap(), "ready");
-    });
+            assert_eq!(scene.data(term.path()).unwrap(), "ready");
+        });
+    }
 }
 
 #[test]
@@ -249,4 +253,77 @@ fn a_transaction_repeats_a_late_write_only_if_that_raises_a_version() {
             assert_eq!(scene.other.exists("/x").await.unwrap().unwrap().version, version);
         }
     });
+}
+
+#[test]
+fn the_first_addition_to_a_number_is_applied_once() {
+    run_short(async |scene| {
+        let number = AtomicNumber::new(&scene.client, "/n").unwrap();
+
+        let added = with_late(&scene, OpCode::Multi, number.add(1)).await;
+
+        assert_eq!(
+            (added.unwrap().map(|counted| counted.after), number.get().await.unwrap()),
+            (Outcome::Applied(1), 1)
+        );
+    });
+}
+
+#[test]
+fn no_call_waits_for_a_write_that_has_landed() {
+    run_short(async |scene| {
+        let client = &scene.client;
+        let kept = KeptNode::new(client, "/k").unwrap().mode(KeptMode::Persistent).keep();
+        kept.established().await.unwrap();
+        client.create("/d", b"").await.unwrap();
+        let (barrier, double) = (Barrier::new(client, "/b").unwrap(), DoubleBarrier::new(client, "/d", 1).unwrap());
+        let calls = [
+            (OpCode::Delete, kept.remove().boxed_local()),
+            (OpCode::Create2, barrier.set().boxed_local()),
+            (OpCode::Delete, async { barrier.remove().await.map(drop) }.boxed_local()),
+            (OpCode::Create2, async { double.enter().await?.leave().await }.boxed_local()),
+            (OpCode::Delete, async { named_lock(client).acquire().await?.release().await }.boxed_local()),
+        ];
+        for (index, (op, call)) in calls.into_iter().enumerate() {
+            scene.sleep(60_000).await;
+            lose_next(&scene, op, ReplyInStall);
+
+            let took = timed(&scene, async { call.await.unwrap() }).await;
+
+            assert_eq!(took.as_secs(), 2, "call {index} takes as long as the reconnect");
+            let now = scene.now();
+            scene.server().end_stall(now);
+        }
+    });
+}
+
+#[test]
+fn the_removal_of_a_kept_node_spares_a_node_that_was_created_while_it_waited() {
+    run_short(async |scene| {
+        let kept = KeptNode::new(&scene.client, "/k").unwrap().mode(KeptMode::Persistent).keep();
+        kept.established().await.unwrap();
+        let successor = async {
+            scene.sleep(11_000).await;
+            scene.other.create("/k", b"next").await.unwrap();
+        };
+
+        let (removed, ()) = with_late(&scene, OpCode::Delete, zip(kept.remove(), successor)).await;
+
+        assert_eq!((removed, scene.data("/k")), (Ok(()), Some("next".into())));
+    });
+}
+
+#[test]
+fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
+    run_with(
+        |builder| builder.session_timeout(SECOND * 10).request_timeout(SECOND * 5),
+        async |scene| {
+            let barrier = Barrier::new(&scene.client, "/b").unwrap();
+            lose_next(&scene, OpCode::Create2, RequestInStall);
+
+            let took = timed(&scene, async { barrier.set().await.unwrap() }).await;
+
+            assert_eq!((took, barrier.is_set().await), (SECOND * 5, Ok(true)));
+        },
+    );
 }

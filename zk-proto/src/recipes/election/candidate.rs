@@ -1,7 +1,10 @@
 //! The handle of a participant, which contends in the background: see
 //! [`campaign`](super::campaign).
 
-use std::future::Future;
+use std::{
+    future::Future,
+    sync::{Mutex, PoisonError},
+};
 
 use super::{
     super::{
@@ -21,7 +24,7 @@ use crate::{
     client::{Call, Client, Error},
     code::ErrorCode,
     request::{Multi, OpResult},
-    session::{End, Sent},
+    session::{End, Sent, late_writes::WriteMark},
 };
 
 /// A candidate for leadership, returned by [`LeaderLatch::campaign`]. It waits or leads until it is
@@ -34,6 +37,8 @@ use crate::{
 pub struct Candidate {
     status: Subscription<Status>,
     latch: LeaderLatch,
+    /// The mark before a proclamation that may still land.
+    unsettled: Mutex<Option<WriteMark>>,
 }
 
 /// The result of [`Candidate::lead`].
@@ -50,7 +55,7 @@ impl Candidate {
         let (publisher, status) = publish(&latch.contenders.client, Status::STANDING);
         let (contenders, on_suspend) = (latch.contenders.clone(), latch.on_suspend);
         latch.contenders.client.spawn(|client| campaign(client, contenders, on_suspend, publisher));
-        Self { status, latch }
+        Self { status, latch, unsettled: Mutex::default() }
     }
 
     fn client(&self) -> &Client {
@@ -163,7 +168,7 @@ impl Candidate {
 
     /// Replaces the data of the leader's node, which [observers](super::LeaderObserver) see, for
     /// the rest of the term. Later terms begin with the [data](LeaderLatch::data) of the latch
-    /// again.
+    /// again. Waits for up to 12 s if a stalled server may still deliver the previous data.
     ///
     /// Do not use it when the next candidate may be a Curator `LeaderLatch`. That one watches the
     /// data of the leader's node, ignores the change, and does not set its watch again, so it
@@ -174,20 +179,29 @@ impl Candidate {
     /// Those of the server; [`NoNode`](ErrorCode::NoNode) or [`Error::SessionChanged`]
     /// when the term is over.
     pub async fn proclaim(&self, term: &Term, data: &[u8]) -> Result<(), Error> {
+        self.client().limit_call(self.proclaim_unlimited(term, data)).await
+    }
+
+    async fn proclaim_unlimited(&self, term: &Term, data: &[u8]) -> Result<(), Error> {
+        let client = self.client();
+        let unsettled = || self.unsettled.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = *unsettled();
+        if let Some(earlier) = earlier.filter(|_| self.status.may_have_node(term)) {
+            client.connected().await?;
+            wait_out_stall(client, earlier).await;
+        }
         // A later leader's node may have the same name.
         if !self.status.may_have_node(term) {
             return Err(Error::Server(ErrorCode::NoNode));
         }
+        let mark = client.write_mark();
+        *unsettled() = Some(mark);
         // No other client writes to this node, so a repeated write does no harm.
-        let write = || self.client().set_data(term.path(), data).in_session(term.session());
-        let proclaim = async {
-            let mark = self.client().write_mark();
-            repeat_in_session(self.client(), write).await?;
-            // A lost write must not land after the caller's next one.
-            wait_out_stall(self.client(), mark).await;
-            Ok(())
-        };
-        self.client().limit_call(proclaim).await
+        repeat_in_session(client, || client.set_data(term.path(), data).in_session(term.session())).await?;
+        if !client.may_land_late(mark) {
+            *unsettled() = None;
+        }
+        Ok(())
     }
 
     /// Lists the participants, the leader first; see [`LeaderLatch::participants`].

@@ -137,14 +137,15 @@ impl Kept {
     /// until the server has deleted the node, over lost connections too.
     ///
     /// An ephemeral node is deleted only if this session owns it; another session's node stays. A
-    /// persistent node is deleted whichever client created it.
+    /// persistent node is deleted whichever client created it, but up to 12 s later if a stalled
+    /// server may still deliver a lost write.
     ///
     /// # Errors
     ///
     /// Those of the server, such as [`NoAuth`](crate::code::ErrorCode::NoAuth);
     /// [`Error::TimedOut`] after the [`request_timeout`](crate::client::Builder::request_timeout);
     /// [`Error::Ended`] when the client had already ended. The client goes on deleting an ephemeral
-    /// node in the background, until its session ends. A persistent node stays.
+    /// node in the background, until its session ends. A persistent node stays if the server refuses.
     pub async fn remove(self) -> Result<(), Error> {
         let sent = if self.state() == KeptState::Ended { Sent::No } else { Sent::Perhaps };
         self.end(EndReason::Remove);

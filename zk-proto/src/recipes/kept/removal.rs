@@ -16,6 +16,7 @@ use crate::{
     client::{Client, Error, Place},
     code::ErrorCode,
     request::Version,
+    session::late_writes::WriteMark,
 };
 
 /// An ephemeral node that is no longer kept.
@@ -43,7 +44,7 @@ impl Removable for Unkept {
 
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.is_numbered {
-            return self.context.try_to_remove().await.inspect(|()| self.context.remove_late_nodes(Naming::Fixed));
+            return self.context.try_to_remove(None).await.inspect(|()| self.context.remove_late_nodes(Naming::Fixed));
         }
         if let Some((path, _)) = self.context.find_numbered().await? {
             self.context.delete(&path, Version::Any).await?;
@@ -71,21 +72,26 @@ impl StepContext {
             return cleanup::remove(&client, session, Unkept { context: self, is_numbered, until }).await;
         }
         let mark = self.plan.lost_creates.mark().unwrap_or_else(|| client.write_mark());
-        let remove = || async {
-            let session = session(&client).await?;
-            // A late create would leave the node for ever.
-            wait_out_stall(&client, mark).await;
-            Self { session, ..self.clone() }.try_to_remove().await
-        };
+        let remove =
+            || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(Some(mark)).await };
         repeat(&client, remove).await
     }
 
-    async fn try_to_remove(&self) -> Result<(), Error> {
+    /// With a mark, keeps the node while a write since then can land late. That write would create
+    /// the node again, or delete the next one.
+    async fn try_to_remove(&self, mut mark: Option<WriteMark>) -> Result<(), Error> {
+        let mut waited_with = None;
         loop {
             let Some(stat) = exists_behind_sync(&self.client, self.session, &self.path).await? else { return Ok(()) };
             let owner = if self.plan.mode.is_ephemeral() { self.session } else { SessionId(0) };
-            if stat.ephemeral_owner != owner {
+            if stat.ephemeral_owner != owner || waited_with.is_some_and(|created| created != stat.czxid) {
                 return Ok(());
+            }
+            if let Some(mark) = mark.take() {
+                if wait_out_stall(&self.client, mark).await {
+                    waited_with = Some(stat.czxid);
+                    continue;
+                }
             }
             if let KeptMode::Ttl(_) = self.plan.mode {
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;

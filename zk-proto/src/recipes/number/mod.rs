@@ -134,7 +134,7 @@ impl AtomicNumber {
     ///
     /// [`Error::Invalid`] when the path is not valid.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
-        Ok(Self { update: Update::new(client, path)?, layout: NumberLayout::default() })
+        Ok(Self { update: Update::new(client, path)?.never_deleted(), layout: NumberLayout::default() })
     }
 
     /// Sets the format of the node's data. Default: that of Curator's `DistributedAtomicLong`.

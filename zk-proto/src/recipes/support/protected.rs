@@ -127,16 +127,23 @@ impl OwnNode {
     /// As [`write_once`].
     pub(crate) async fn create<T, W, F>(
         &mut self,
-        write: impl FnMut() -> W,
+        mut write: impl FnMut() -> W,
         find: impl FnMut() -> F,
     ) -> Result<T, Error>
     where
         W: Future<Output = Result<Option<T>, Error>>,
         F: Future<Output = Result<Option<T>, Error>>,
     {
+        let mut attempts = 0_usize;
+        let write = || {
+            attempts += 1;
+            write()
+        };
         let error = match write_once(&self.client, write, find).await {
             Ok(created) => {
-                self.unsettled.take_if(|unsettled| !self.client.may_land_late(unsettled.0));
+                // An unclaimed node may be the work of another caller.
+                let has_landed = attempts == 1 && !matches!(self.remains, Some(Leftover::Unclaimed { .. }));
+                self.unsettled.take_if(|unsettled| has_landed || !self.client.may_land_late(unsettled.0));
                 return Ok(created);
             }
             Err(error) => error,

@@ -52,7 +52,7 @@ impl Update {
                 Ok(None) | Err(_) => Attempt::Unknown,
             }
         };
-        let repeat = Repeat::of(&[self.op(before, data)]);
+        let repeat = if self.is_never_deleted { Repeat::Lasts } else { Repeat::of(&[self.op(before, data)]) };
         let attempt = conditional::write(&self.client, repeat, send, check).await?;
         if matches!(attempt, Attempt::Retry) {
             not_applied();

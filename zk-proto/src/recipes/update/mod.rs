@@ -139,6 +139,7 @@ pub struct Update {
     effect: Effect,
     content: Content,
     above: CreateMode,
+    is_never_deleted: bool,
 }
 
 impl Update {
@@ -158,6 +159,7 @@ impl Update {
             effect: Effect::default(),
             content: Content::Shared,
             above: client.ancestor_mode(),
+            is_never_deleted: false,
         })
     }
 
@@ -187,6 +189,12 @@ impl Update {
     /// deletes a container with its last child, even if it contains data.
     pub(super) fn below_lasting(mut self) -> Self {
         self.above = CreateMode::Persistent;
+        self
+    }
+
+    /// Notes that the recipe never deletes the node, so a repeated create makes a late one fail.
+    pub(super) fn never_deleted(mut self) -> Self {
+        self.is_never_deleted = true;
         self
     }
 
@@ -221,8 +229,9 @@ impl Update {
 
     /// Returns whether another update of the same session has the same node and options.
     pub(super) fn writes_like(&self, other: &Self) -> bool {
-        let Self { client, callers_client: _, path, acl, retry, effect, content, above } = self;
+        let Self { client, callers_client: _, path, acl, retry, effect, content, above, is_never_deleted } = self;
         (client.root(), path, acl) == (other.client.root(), &other.path, &other.acl)
+            && *is_never_deleted == other.is_never_deleted
             && self.time_limit() == other.time_limit()
             && (*retry, *effect, *content, *above) == (other.retry, other.effect, other.content, other.above)
     }

@@ -115,7 +115,7 @@ impl<C: ValueCodec> SharedValue<C> {
     ///
     /// [`Error::Invalid`] when `path` is not a valid path.
     pub fn new(client: &Client, path: &str, codec: C) -> Result<Self, Error> {
-        let update = Update::new(client, path)?;
+        let update = Update::new(client, path)?.never_deleted();
         let cache = NodeCache::new(client, path)?;
         let codec = Arc::new(codec);
         let (publisher, handle) = publish(client, Published::default());

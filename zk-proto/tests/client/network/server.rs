@@ -62,6 +62,8 @@ pub(crate) enum Loss {
     /// A stalled server keeps the request and the next handshake, until
     /// [`end_stall`](JournaledServer::end_stall).
     RequestInStall,
+    /// The same stall begins right after the request was applied.
+    ReplyInStall,
 }
 
 type Input = Box<dyn Fn(&mut Server)>;
@@ -164,6 +166,7 @@ impl JournaledServer {
         match loss {
             Loss::Request | Loss::Reply => {}
             Loss::RequestInStall => self.stalled_write = Some(framed(request)),
+            Loss::ReplyInStall => self.stalled_write = Some(BytesMut::new()),
             Loss::ReplyOfLateCommit => self.fall_behind(session, before),
             Loss::RequestAndSession | Loss::ReplyAndSession => _ = self.expire(session),
         }
