@@ -298,19 +298,22 @@ fn no_call_waits_for_a_write_that_has_landed() {
 }
 
 #[test]
-fn the_removal_of_a_kept_node_spares_a_node_that_was_created_while_it_waited() {
-    run_short(async |scene| {
-        let kept = KeptNode::new(&scene.client, "/k").unwrap().mode(KeptMode::Persistent).keep();
-        kept.established().await.unwrap();
-        let successor = async {
-            scene.sleep(11_000).await;
-            scene.other.create("/k", b"next").await.unwrap();
-        };
+fn a_late_removal_of_a_kept_node_spares_its_successor() {
+    for mode in [KeptMode::Persistent, KeptMode::Ephemeral] {
+        run_short(async |scene| {
+            let kept = KeptNode::new(&scene.client, "/k").unwrap().mode(mode).keep();
+            kept.established().await.unwrap();
+            let successor = async {
+                while scene.other.create("/k", b"next").await.is_err() {
+                    scene.sleep(500).await;
+                }
+            };
 
-        let (removed, ()) = with_late(&scene, OpCode::Delete, zip(kept.remove(), successor)).await;
+            let (removed, ()) = with_late(&scene, OpCode::Delete, zip(kept.remove(), successor)).await;
 
-        assert_eq!((removed, scene.data("/k")), (Ok(()), Some("next".into())));
-    });
+            assert_eq!((removed, scene.data("/k")), (Ok(()), Some("next".into())), "{mode:?}");
+        });
+    }
 }
 
 #[test]

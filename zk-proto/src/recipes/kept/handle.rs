@@ -137,8 +137,8 @@ impl Kept {
     /// until the server has deleted the node, over lost connections too.
     ///
     /// An ephemeral node is deleted only if this session owns it; another session's node stays. A
-    /// persistent node is deleted whichever client created it, but up to 12 s later if a stalled
-    /// server may still deliver a lost write.
+    /// persistent node is deleted whichever client created it. If a stalled server may still deliver
+    /// a lost write, the deletion waits for up to 12 s.
     ///
     /// # Errors
     ///

@@ -25,6 +25,8 @@ struct Unkept {
     is_numbered: bool,
     /// The last transaction that the client had seen when it stopped keeping the node.
     until: Zxid,
+    /// The mark before the first deletion.
+    mark: WriteMark,
 }
 
 /// A restore may bring the node back.
@@ -44,7 +46,11 @@ impl Removable for Unkept {
 
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.is_numbered {
-            return self.context.try_to_remove(None).await.inspect(|()| self.context.remove_late_nodes(Naming::Fixed));
+            return self
+                .context
+                .try_to_remove(self.mark)
+                .await
+                .inspect(|()| self.context.remove_late_nodes(Naming::Fixed));
         }
         if let Some((path, _)) = self.context.find_numbered().await? {
             self.context.delete(&path, Version::Any).await?;
@@ -69,17 +75,21 @@ impl StepContext {
         let client = self.client.clone();
         if self.plan.mode.is_ephemeral() {
             let (session, until) = (self.session, client.last_zxid());
-            return cleanup::remove(&client, session, Unkept { context: self, is_numbered, until }).await;
+            return cleanup::remove(
+                &client,
+                session,
+                Unkept { context: self, is_numbered, until, mark: client.write_mark() },
+            )
+            .await;
         }
         let mark = self.plan.lost_creates.mark().unwrap_or_else(|| client.write_mark());
-        let remove =
-            || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(Some(mark)).await };
+        let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(mark).await };
         repeat(&client, remove).await
     }
 
-    /// With a mark, keeps the node while a write since then can land late. That write would create
-    /// the node again, or delete the next one.
-    async fn try_to_remove(&self, mut mark: Option<WriteMark>) -> Result<(), Error> {
+    /// Keeps the node while a write since `mark` can land late. That write would create the node
+    /// again, or delete the next one.
+    async fn try_to_remove(&self, mark: WriteMark) -> Result<(), Error> {
         let mut waited_with = None;
         loop {
             let Some(stat) = exists_behind_sync(&self.client, self.session, &self.path).await? else { return Ok(()) };
@@ -87,11 +97,9 @@ impl StepContext {
             if stat.ephemeral_owner != owner || waited_with.is_some_and(|created| created != stat.czxid) {
                 return Ok(());
             }
-            if let Some(mark) = mark.take() {
-                if wait_out_stall(&self.client, mark).await {
-                    waited_with = Some(stat.czxid);
-                    continue;
-                }
+            if waited_with.is_none() && wait_out_stall(&self.client, mark).await {
+                waited_with = Some(stat.czxid);
+                continue;
             }
             if let KeptMode::Ttl(_) = self.plan.mode {
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;
