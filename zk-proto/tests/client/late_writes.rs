@@ -228,6 +228,28 @@ fn an_exact_update_does_not_bring_a_deleted_node_back() {
 }
 
 #[test]
+fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
+    // While the second write is throttled, the first one lands.
+    for fault in [Fault::Refuse(ErrorCode::ThrottledOp), Fault::Lose(Loss::Reply)] {
+        run_short(async |scene| {
+            scene.other.create("/n-ops", b"").await.unwrap();
+            let number = AtomicNumber::new(&scene.client, "/n").unwrap().effect(Effect::ExactlyOnce);
+            let disturb = async {
+                scene.sleep(1_000).await;
+                scene.set_filter(move |_, request| (request.op == OpCode::Create2).then_some(fault));
+                scene.sleep(9_500).await;
+                scene.stop_refusing();
+            };
+
+            let (added, ()) = with_late(&scene, OpCode::Multi, zip(number.add(1), disturb)).await;
+
+            assert_eq!(added.unwrap().map(|counted| counted.after), Outcome::Applied(1), "{fault:?}");
+            assert_eq!((number.get().await.unwrap(), scene.ephemerals()), (1, vec![]), "{fault:?}");
+        });
+    }
+}
+
+#[test]
 fn an_update_repeats_a_late_write_only_if_that_raises_a_version() {
     run_short(async |scene| {
         let change = async |change: Change| {

@@ -137,15 +137,15 @@ impl Kept {
     /// until the server has deleted the node, over lost connections too.
     ///
     /// An ephemeral node is deleted only if this session owns it; another session's node stays. A
-    /// persistent node is deleted whichever client created it. If a stalled server may still deliver
-    /// a lost write, the deletion waits for up to 12 s.
+    /// persistent node is deleted whichever client created it. If a stalled server may still
+    /// deliver a lost write, the deletion waits for up to 12 s.
     ///
     /// # Errors
     ///
     /// Those of the server, such as [`NoAuth`](crate::code::ErrorCode::NoAuth);
     /// [`Error::TimedOut`] after the [`request_timeout`](crate::client::Builder::request_timeout);
     /// [`Error::Ended`] when the client had already ended. The client goes on deleting an ephemeral
-    /// node in the background, until its session ends. A persistent node stays if the server refuses.
+    /// node in the background, until its session ends. A persistent node stays after a refusal.
     pub async fn remove(self) -> Result<(), Error> {
         let sent = if self.state() == KeptState::Ended { Sent::No } else { Sent::Perhaps };
         self.end(EndReason::Remove);

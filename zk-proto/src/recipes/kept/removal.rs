@@ -46,11 +46,9 @@ impl Removable for Unkept {
 
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.is_numbered {
-            return self
-                .context
-                .try_to_remove(self.mark)
-                .await
-                .inspect(|()| self.context.remove_late_nodes(Naming::Fixed));
+            self.context.try_to_remove(self.mark).await?;
+            self.context.remove_late_nodes(Naming::Fixed);
+            return Ok(());
         }
         if let Some((path, _)) = self.context.find_numbered().await? {
             self.context.delete(&path, Version::Any).await?;
@@ -75,12 +73,8 @@ impl StepContext {
         let client = self.client.clone();
         if self.plan.mode.is_ephemeral() {
             let (session, until) = (self.session, client.last_zxid());
-            return cleanup::remove(
-                &client,
-                session,
-                Unkept { context: self, is_numbered, until, mark: client.write_mark() },
-            )
-            .await;
+            let unkept = Unkept { context: self, is_numbered, until, mark: client.write_mark() };
+            return cleanup::remove(&client, session, unkept).await;
         }
         let mark = self.plan.lost_creates.mark().unwrap_or_else(|| client.write_mark());
         let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(mark).await };

@@ -191,6 +191,7 @@ impl Leftover {
             Self::Shared { path, token } => {
                 let Some(created) = search_shared(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
+                // The claim remembers the mark, in case this deletion is lost.
                 if let Some(claim) = NodeClaim::new(client, session, created) {
                     *self = Self::Claimed { path: path.clone(), claim: claim.into() };
                 }

@@ -1,7 +1,7 @@
 //! Waits until a stalled server can no longer deliver a [late](super::late) write.
 //!
-//! This is the last resort, for a write that no repeat can make fail. No condition tells a node from
-//! a later one of the same name, so that node must not appear while the write can land.
+//! This is the last resort, for a write that no repeat can make fail. No condition tells a node
+//! from a later one of the same name, so that node must not appear while the write can land.
 
 use core::time::Duration;
 

@@ -282,3 +282,13 @@ fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
         assert!(running <= new + 30 * SECOND, "{list}, {delay:?}: {running:?} against {new:?}");
     }
 }
+
+#[test]
+fn a_running_client_gives_a_slow_server_the_whole_link_timeout() {
+    let mut pair = Pair::connected_with(settings_with(|config| config.link_timeout = Some(16 * SECOND)));
+    pair.cut();
+
+    pair.dial();
+
+    assert_eq!(pair.session().link_deadline(pair.link_id()), Some(pair.now + 16 * SECOND));
+}
