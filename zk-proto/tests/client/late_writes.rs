@@ -199,6 +199,8 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
                 let kept = KeptNode::new(&scene.client, "/k/n").unwrap().mode(mode).keep();
                 kept.established().await.unwrap();
                 kept.remove().await.unwrap();
+                // The numbers begin again.
+                scene.other.multi().delete("/k", None).create("/k", b"").await.unwrap();
             })
             .await;
 

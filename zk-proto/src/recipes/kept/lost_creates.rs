@@ -69,7 +69,11 @@ impl StepContext {
 
     /// Removes the node whenever one of the lost creates lands.
     pub(super) fn remove_late_nodes(&self, naming: Naming) {
-        let lost = std::mem::take(&mut *self.plan.lost_creates.lock());
+        let lost = match naming {
+            // Once that node and its parent are gone, a late create can get the same number.
+            Naming::Numbered { kept: Some(_) } => self.plan.lost_creates.lock().clone(),
+            Naming::Numbered { kept: None } | Naming::Fixed => std::mem::take(&mut *self.plan.lost_creates.lock()),
+        };
         for (mark, data) in lost.into_iter().filter(|(mark, _)| self.client.may_land_late(*mark)) {
             // The removal of a node with a fixed name notes its place itself.
             if let Naming::Numbered { .. } = naming {

@@ -75,7 +75,8 @@ pub enum Effect {
     /// Exactly once. The same transaction also creates an ephemeral marker node with a unique name
     /// below `<path>-ops`, so that the client can look for it, and a background task deletes it.
     /// This costs two more writes for each change. The outcome can be [`Unknown`](Outcome::Unknown)
-    /// only when the session ends before the client could look, or the server refuses that.
+    /// only when the session ends before the client could look, or the server refuses to show or
+    /// create the marker after a lost reply.
     /// A client that may not delete its markers gets `NoAuth` after the first refused deletion.
     ExactlyOnce,
 }
