@@ -326,6 +326,7 @@ impl Worker<Ledger> {
         let (delta, declines) = (self.choose(&[1, 1, 1, 2]), self.once_in(20));
 
         let session = self.client.session();
+        let failed_links = self.failed_links();
         record.borrow_mut().perhaps += delta;
         let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
         let outcome = for_some_polls(adding, self.rarely_few_polls(8, 8)).await;
@@ -345,9 +346,12 @@ impl Worker<Ledger> {
         if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
             self.count("unknown, of what was to be once");
             let had_no_time = retry.pause(1, Duration::MAX, 0).is_none();
-            self.ensure(had_no_time || self.client.session() != session || self.is_over(), "exactly once", || {
-                format!("the outcome of {path} is unknown, in the same session and with time enough")
-            });
+            let was_refused = self.may_have_refused_repeat(failed_links);
+            self.ensure(
+                had_no_time || was_refused || self.client.session() != session || self.is_over(),
+                "exactly once",
+                || format!("the outcome of {path} is unknown, in the same session and with time enough"),
+            );
         }
         if let Some(Ok(Outcome::Applied(counted))) = outcome {
             let is_right = record.borrow_mut().results.insert(counted.after) && counted.after == counted.before + delta;

@@ -207,6 +207,18 @@ impl Task {
         self.is_refusal(error) && error.code() != Some(ErrorCode::ThrottledOp)
     }
 
+    /// Returns how many attempts of the client to connect have failed.
+    pub(super) fn failed_links(&self) -> u64 {
+        self.client.metrics().links_failed
+    }
+
+    /// Returns whether a server may have refused to repeat a write that can land late, so that no
+    /// client can know its outcome. That takes a [failed link](Self::failed_links) during the call.
+    pub(super) fn may_have_refused_repeat(&self, failed_before: u64) -> bool {
+        let is_refused = |code| self.is_refusal(&Error::Server(code));
+        self.failed_links() > failed_before && (is_refused(ErrorCode::QuotaExceeded) || is_refused(ErrorCode::NoAuth))
+    }
+
     /// Reports a violation, unless the client has ended or a server has refused.
     pub(super) fn check_error(&self, error: &Error) {
         self.note(|| format!("has a call that fails: {error}"));

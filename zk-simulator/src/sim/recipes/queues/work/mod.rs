@@ -315,8 +315,10 @@ impl Worker<Work> {
     async fn ack(&self, delivery: Delivery) {
         let (entry, id) = (delivery.item().path().to_owned(), delivery.item().id());
         let (claim, session) = (delivery.claim().to_owned(), delivery.session());
+        let failed_links = self.failed_links();
         match delivery.ack().await {
             Ok(Settled::Done) => self.check_acked(entry, id),
+            Ok(Settled::Unknown) if self.may_have_refused_repeat(failed_links) => self.count("acked perhaps"),
             Ok(refused) => self.check_refusal(&refused, &entry, id, &claim, session),
             Err(error) => self.check_error(&error),
         }
