@@ -153,6 +153,8 @@ pub use workload::{Application, Phase, Process, Workload};
 pub use crate::renamed::{Dice, Truth};
 
 use world::World;
+#[doc(hidden)]
+pub use world::scripted;
 
 /// Returns all workloads.
 pub fn workloads() -> impl Iterator<Item = &'static dyn Workload> {

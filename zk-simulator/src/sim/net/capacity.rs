@@ -1,15 +1,15 @@
-//! The bandwidth of connections and the rate of servers.
+//! The bandwidth of connections, the rate of servers, and their disks.
 //!
 //! Each direction of a connection has the whole bandwidth. All connections of a server share its
 //! rate, in the order of their requests. A request stays in transit until its server has time for
-//! it, and a server holds a reply until the client has received it.
+//! it, and a write until the disk has it. A server holds a reply until the client has received it.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::Instant;
+use zk_proto::{Instant, code::OpCode, record::RequestHeader, wire::Decoder};
 
-use super::{Net, SimEvent};
+use super::{Net, OPERATOR, SimEvent};
 use crate::sim::{
     Rng,
     report::{Violation, ensure},
@@ -21,17 +21,29 @@ const SEGMENT_BYTES: usize = 8 << 10;
 /// In a load test, a server may hold as many replies as a connection carries in this time.
 const HELD_SECONDS: usize = 3;
 
+/// The size of a frame's length field, and of that field with a request header.
+const LENGTH_BYTES: usize = 4;
+const HEAD_BYTES: usize = 12;
+
 /// How fast the connections and servers of a world are.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Capacity {
-    pub(crate) bytes_per_second: usize,
-    pub(crate) requests_per_second: usize,
+pub struct Capacity {
+    /// The bandwidth of each connection.
+    pub bytes_per_second: usize,
+    /// The rate of each server.
+    pub requests_per_second: usize,
+    /// How long a disk takes to commit a group of writes.
+    pub fsync: Duration,
 }
 
 impl Capacity {
     /// Draws a capacity that a few thousand requests fill for longer than a session timeout.
     pub(crate) fn slow(rng: &mut Rng) -> Self {
-        Self { bytes_per_second: rng.between(100_000, 1_000_000), requests_per_second: rng.between(400, 1_000) }
+        Self {
+            bytes_per_second: rng.between(100_000, 1_000_000),
+            requests_per_second: rng.between(400, 1_000),
+            fsync: Duration::ZERO,
+        }
     }
 
     /// Draws the capacity of a data centre.
@@ -39,8 +51,29 @@ impl Capacity {
         Self {
             bytes_per_second: rng.between(100, 1_000) * 1_000_000,
             requests_per_second: rng.between(20_000, 200_000),
+            fsync: Duration::ZERO,
         }
     }
+
+    /// Returns when a write is committed. It waits for the group that the disk is busy with, and
+    /// shares the next one with all writes that have arrived meanwhile.
+    fn committed(self, arrival: Instant) -> Instant {
+        let next_group = arrival.as_nanos().checked_next_multiple_of(self.fsync.as_nanos() as u64);
+        next_group.map_or(arrival, Instant::from_nanos) + self.fsync
+    }
+}
+
+/// What the connections with a [`Capacity`] have carried.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// All frames of clients, heartbeats included.
+    pub requests: usize,
+    /// The requests that ask to change nodes.
+    pub writes: usize,
+    /// The bytes of both directions.
+    pub bytes: usize,
+    /// The most bytes that a server has held for one connection.
+    pub held_bytes: usize,
 }
 
 /// A link or a server, which does one thing at a time.
@@ -63,26 +96,32 @@ impl Resource {
 pub(super) struct Usage {
     up: Resource,
     down: Resource,
-    /// The length field of the current request, as far as the client has written it.
-    length: Vec<u8>,
-    /// The bytes of that request that the client has written after the length field.
+    /// The length field and the header of the current request, as far as they are written.
+    head: Vec<u8>,
+    /// How many bytes of that request the client has written.
     written: usize,
 }
 
 impl Usage {
-    /// Takes bytes up to the end of the current request. Returns their number if it ends in them.
-    fn end_of_request(&mut self, bytes: &[u8]) -> Option<usize> {
-        let (length, rest) = bytes.split_at(bytes.len().min(4 - self.length.len()));
-        self.length.extend(length);
-        let missing = u32::from_be_bytes(*self.length.first_chunk()?) as usize - self.written;
-        if rest.len() < missing {
-            self.written += rest.len();
+    /// Takes bytes up to the end of the current request. If it ends in them, returns their number,
+    /// and whether the request is a write.
+    fn end_of_request(&mut self, bytes: &[u8]) -> Option<(usize, bool)> {
+        self.head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES - self.head.len())]);
+        let total = self.head.first_chunk().map(|length| LENGTH_BYTES + u32::from_be_bytes(*length) as usize);
+        let Some(missing) = total.map(|total| total - self.written).filter(|missing| *missing <= bytes.len()) else {
+            self.written += bytes.len();
             return None;
-        }
-        self.length.clear();
+        };
         self.written = 0;
-        Some(length.len() + missing)
+        let header = Bytes::from(std::mem::take(&mut self.head)).slice(LENGTH_BYTES..);
+        Some((missing, Decoder::new(header).get().is_ok_and(is_write)))
     }
+}
+
+fn is_write(RequestHeader { xid, op }: RequestHeader) -> bool {
+    use OpCode::{Create, Create2, CreateContainer, CreateTtl, Delete, Multi, SetAcl, SetData};
+    // A connect request has no header, and begins with a zero.
+    xid > 0 && matches!(op, Create | Create2 | CreateContainer | CreateTtl | Delete | Multi | SetAcl | SetData)
 }
 
 impl Net {
@@ -91,13 +130,19 @@ impl Net {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         while !bytes.is_empty() {
             let (mut count, mut done) = (bytes.len(), self.now);
-            if let Some(capacity) = self.capacity {
+            if let Some(capacity) = self.capacity.filter(|_| connection.process != OPERATOR) {
                 let end = connection.usage.end_of_request(&bytes);
-                count = end.unwrap_or(count);
+                count = end.map_or(count, |(count, _)| count);
                 done = connection.usage.up.occupy(self.now, count, capacity.bytes_per_second);
-                if let (Some(_), Some(endpoint)) = (end, connection.endpoint) {
+                self.traffic.bytes += count;
+                if let (Some((_, is_write)), Some(endpoint)) = (end, connection.endpoint) {
                     let server = self.servers.entry(endpoint.server).or_default();
                     done = done.max(server.occupy(self.now, 1, capacity.requests_per_second));
+                    self.traffic.requests += 1;
+                    if is_write {
+                        done = capacity.committed(done);
+                        self.traffic.writes += 1;
+                    }
                 }
             }
             if let Some(at) = connection.up.send(bytes.split_to(count), done + connection.latency) {
@@ -111,10 +156,12 @@ impl Net {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         while !bytes.is_empty() {
             let (mut count, mut done) = (bytes.len(), self.now);
-            if let Some(capacity) = self.capacity {
+            if let Some(capacity) = self.capacity.filter(|_| connection.process != OPERATOR) {
                 // On a fast link, a piece in a millisecond is enough.
                 count = count.min(SEGMENT_BYTES.max(capacity.bytes_per_second / 1_000));
                 done = connection.usage.down.occupy(self.now, count, capacity.bytes_per_second);
+                self.traffic.bytes += count;
+                self.traffic.held_bytes = self.traffic.held_bytes.max(connection.down.len() + count);
             }
             if let Some(at) = connection.down.send(bytes.split_to(count), done + connection.latency) {
                 self.event_queue.add(at, SimEvent::ArriveDown(id));
@@ -140,10 +187,10 @@ mod tests {
 
     #[test]
     fn the_end_of_a_request_is_found_wherever_it_is_split() {
-        let (bytes, mut usage) = (b"\0\0\0\x03abc\0\0", Usage::default());
-        for split in 0..7 {
+        let (bytes, mut usage) = (b"\0\0\0\x0b\0\0\0\x01\0\0\0\x05abc\0\0", Usage::default());
+        for split in 0..15 {
             assert_eq!(usage.end_of_request(&bytes[..split]), None);
-            assert_eq!(usage.end_of_request(&bytes[split..]), Some(7 - split));
+            assert_eq!(usage.end_of_request(&bytes[split..]), Some((15 - split, true)));
         }
     }
 }

@@ -10,9 +10,6 @@ use zk_proto::Instant;
 use super::{Close, Net, SimEvent, capacity::Usage, pipe::Pipe};
 use crate::sim::{check::wire::Notes, ensemble::Endpoint, faults::Fault};
 
-/// The most bytes in transit before a writer has to wait.
-const WINDOW: usize = 64 * 1024;
-
 /// A connection between a process and a server.
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -78,7 +75,7 @@ impl Net {
         if connection.down.closed == Some(Close::Reset) {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
-        let room = WINDOW.saturating_sub(connection.up.len());
+        let room = self.send_buffer.saturating_sub(connection.up.len());
         if room == 0 {
             connection.writer = Some(waker.clone());
             return Poll::Pending;

@@ -46,7 +46,7 @@ impl Drop for SimTimer {
 
 impl SimIo {
     /// Waits until `at` by the simulation's clock, not by that of the process.
-    async fn until(&self, at: Instant) {
+    pub(crate) async fn until(&self, at: Instant) {
         let alarm = self.timer();
         poll_fn(|cx| self.net.borrow_mut().poll_until(alarm.timer, at, cx.waker())).await;
     }

@@ -29,14 +29,18 @@ use super::{
     faults::{Fault, Faults},
     report::{Coverage, Trace, Violation},
 };
-pub(crate) use capacity::Capacity;
 use capacity::Resource;
+pub use capacity::{Capacity, Traffic};
 pub(crate) use conditions::NetworkConditions;
 use conditions::Obstacles;
 use connections::Connection;
 use dials::Dial;
 pub(crate) use io::{Clock, SimIo};
 pub(crate) use pipe::Close;
+
+/// The process that prepares and observes a [scripted](super::scripted) world. No [`Capacity`]
+/// limits it. Other processes count from 1.
+pub(crate) const OPERATOR: u32 = 0;
 
 /// An event that is due at a certain time.
 #[derive(Debug)]
@@ -131,6 +135,9 @@ pub(crate) struct Net {
     pub(crate) conditions: NetworkConditions,
     /// `None` if only the latency takes time.
     pub(crate) capacity: Option<Capacity>,
+    pub(crate) traffic: Traffic,
+    /// The most bytes in transit before a writer has to wait.
+    pub(crate) send_buffer: usize,
     servers: BTreeMap<usize, Resource>,
     /// Since when a server with a quorum has served clients.
     pub(crate) serves_since: Option<Instant>,
@@ -160,6 +167,8 @@ impl Net {
             resumed: BTreeMap::new(),
             conditions,
             capacity: None,
+            traffic: Traffic::default(),
+            send_buffer: 64 << 10,
             servers: BTreeMap::new(),
             serves_since: None,
             obstacles: Obstacles::default(),

@@ -2,13 +2,15 @@
 //!
 //! Begin with [`World::run`]. `processes` starts and stops the clients, `transport` moves bytes
 //! between them and the servers, and `faults` and `refusals` make things go wrong. `checks` finds
-//! out whether the world is as it should be.
+//! out whether the world is as it should be. In a [`scripted`] world, a test decides instead of
+//! the seed.
 
 mod checks;
 mod faults;
 mod late_handshake;
 mod processes;
 mod refusals;
+pub mod scripted;
 mod transport;
 
 use std::cell::RefCell;

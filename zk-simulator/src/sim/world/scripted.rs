@@ -1,0 +1,158 @@
+//! A world with one server, in which a script starts the clients and causes the faults.
+//!
+//! The project's table of costs uses it. It is no part of the API.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use zk_proto::{
+    Instant,
+    client::{Builder, Client, Error, drive},
+};
+
+use super::World;
+pub use crate::sim::net::{Capacity, Traffic};
+use crate::sim::{
+    Application, Config, Fault, Faults, Process, Rng, Violation, Workload,
+    executor::NewJobs,
+    net::{Clock, Close, Net, OPERATOR, SimIo},
+};
+
+/// A script that takes longer hangs.
+const TIME_LIMIT: Duration = Duration::from_secs(600);
+
+/// How long the world runs before it looks whether the script has ended.
+const STEP: Duration = Duration::from_millis(100);
+
+/// Three names of the server, so that clients dial at the pace that they have with an ensemble.
+const SERVERS: &str = "zk1,zk01,zk001";
+
+/// Runs a script to its end. It gets the client of an operator, whose requests take no time, meet
+/// no fault, and do not count as [`Traffic`].
+///
+/// # Errors
+///
+/// When the script hangs, or a check fails that applies to every world.
+pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> T + 'static) -> Result<T, Violation> {
+    let config =
+        Config { clients: 0..=0, servers: 1..=1, trouble: TIME_LIMIT, faults: Faults::NONE, ..Config::default() };
+    let mut world = World::new(seed, &config, &NoWorkload);
+    // A real server reads requests as fast as they come.
+    world.net.borrow_mut().send_buffer = usize::MAX;
+    let controls = Controls {
+        net: world.net.clone(),
+        jobs: world.executor.new_jobs(),
+        rng: world.rng.fork().into(),
+        next_process: OPERATOR.into(),
+    };
+    let output = Rc::new(Cell::new(None));
+    let slot = output.clone();
+    let main = async move {
+        controls.set_round_trip(Duration::ZERO);
+        let operator = controls.connect().await.expect("no fault has happened");
+        slot.set(Some(script(controls, operator).await));
+    };
+    world.executor.new_jobs().borrow_mut().push((OPERATOR, Box::pin(main)));
+    while world.now() < Instant::ORIGIN + TIME_LIMIT {
+        world.run_until(world.now() + STEP)?;
+        if let Some(output) = output.take() {
+            return Ok(output);
+        }
+    }
+    Err(Violation::new("progress", format!("the script has not ended after {TIME_LIMIT:?}")))
+}
+
+/// A script's handle to its world.
+pub struct Controls {
+    net: Rc<RefCell<Net>>,
+    jobs: NewJobs,
+    rng: RefCell<Rng>,
+    next_process: Cell<u32>,
+}
+
+impl Controls {
+    /// Connects a client with default options.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Client::connected`].
+    pub async fn connect(&self) -> Result<Client, Error> {
+        let process = self.next_process.replace(self.next_process.get() + 1);
+        let (client, driver) = Builder::new(SERVERS)?.build(self.rng.borrow_mut().seed());
+        let io = self.io(process);
+        self.jobs.borrow_mut().push((process, Box::pin(async move { _ = drive(driver, io).await })));
+        client.connected().await?;
+        Ok(client)
+    }
+
+    /// Runs a future beside the script.
+    pub fn spawn(&self, future: impl Future<Output = ()> + 'static) {
+        self.jobs.borrow_mut().push((OPERATOR, Box::pin(future)));
+    }
+
+    /// Returns the time of the world.
+    pub fn now(&self) -> Instant {
+        self.net.borrow().now
+    }
+
+    /// Waits for some time.
+    pub async fn sleep(&self, time: Duration) {
+        self.io(OPERATOR).until(self.now() + time).await;
+    }
+
+    /// Sets the round trip of new connections.
+    pub fn set_round_trip(&self, time: Duration) {
+        self.net.borrow_mut().conditions.latency = (time / 2, time / 2);
+    }
+
+    /// Sets how fast the server and all connections are.
+    pub fn set_capacity(&self, capacity: Capacity) {
+        self.net.borrow_mut().capacity = Some(capacity);
+    }
+
+    /// Returns the traffic since the last call.
+    pub fn take_traffic(&self) -> Traffic {
+        std::mem::take(&mut self.net.borrow_mut().traffic)
+    }
+
+    /// Imitates a restart of the server: resets the connections, and refuses new ones for some time.
+    pub async fn restart(&self, downtime: Duration) {
+        self.for_each_connection(|net, id| net.cut(id, Close::Reset));
+        self.net.borrow_mut().conditions.percents.insert(Fault::RefusedDial, 100);
+        self.sleep(downtime).await;
+        self.net.borrow_mut().conditions.percents.clear();
+    }
+
+    /// Imitates a pause of the server: it reads nothing from its connections for some time.
+    pub fn pause(&self, time: Duration) {
+        self.for_each_connection(|net, id| net.stall(id, true, net.now + time));
+    }
+
+    fn for_each_connection(&self, fault: impl Fn(&mut Net, u32)) {
+        let net = &mut *self.net.borrow_mut();
+        let spared = net.live(Some(OPERATOR));
+        net.live(None).into_iter().filter(|id| !spared.contains(id)).for_each(|id| fault(net, id));
+    }
+
+    fn io(&self, process: u32) -> SimIo {
+        SimIo { net: self.net.clone(), process, clock: Clock::new(0, Clock::EXACT) }
+    }
+}
+
+/// The workload of a world that starts no process by itself.
+struct NoWorkload;
+
+impl Workload for NoWorkload {
+    fn name(&self) -> &'static str {
+        "scripted"
+    }
+
+    fn begin(&self, _: Rng) -> Box<dyn Application> {
+        Box::new(Self)
+    }
+}
+
+impl Application for NoWorkload {
+    fn start(&mut self, _: Process, _: Client) {}
+}

@@ -1,0 +1,49 @@
+//! The conditions under which each program runs. A scale above 1 makes them harder.
+
+use std::time::Duration;
+
+use zk_simulator::sim::scripted::{Capacity, Controls};
+
+use self::Condition::{Busy, Disk, Far, Near, Pause, Restart, Thin};
+
+pub(crate) const CONDITIONS: [Condition; 7] = [Near, Far, Thin, Busy, Disk, Restart, Pause];
+
+/// Each differs from `Near` in one respect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Condition {
+    Near,
+    Far,
+    Thin,
+    Busy,
+    Disk,
+    Restart,
+    Pause,
+}
+
+impl Condition {
+    pub(crate) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    pub(crate) fn round_trip(self, scale: f64) -> Duration {
+        if self == Far { Duration::from_millis(50).mul_f64(scale) } else { Duration::from_millis(10) }
+    }
+
+    pub(crate) fn capacity(self, scale: f64) -> Capacity {
+        let ample = Capacity { bytes_per_second: 100_000_000, requests_per_second: 200_000, fsync: Duration::ZERO };
+        match self {
+            Thin => Capacity { bytes_per_second: (2e6 / scale) as usize, ..ample },
+            Busy => Capacity { requests_per_second: (500.0 / scale) as usize, ..ample },
+            Disk => Capacity { fsync: Duration::from_millis(600).mul_f64(scale), ..ample },
+            Near | Far | Restart | Pause => ample,
+        }
+    }
+
+    pub(crate) async fn cause_fault(self, world: &Controls, scale: f64) {
+        match self {
+            Restart => world.restart(Duration::from_secs(1).mul_f64(scale)).await,
+            Pause => world.pause(Duration::from_secs(2).mul_f64(scale)),
+            Near | Far | Thin | Busy | Disk => {}
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Measures what ordinary programs cost under ordinary conditions, and compares that with
+//! `table.txt`. The README beside this file explains the table.
+
+mod conditions;
+mod programs;
+mod run;
+mod table;
+
+use std::{env, fs, num::NonZero, process::ExitCode, sync::Mutex, thread};
+
+use conditions::{CONDITIONS, Condition};
+use programs::{PROGRAMS, Program};
+use run::{Fallible, Measured};
+use table::{Key, Table};
+
+const USAGE: &str = "usage: cargo test -p zk-simulator --test costs -- [--write | --scale 1..1.5] [PROGRAM...]";
+const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs/table.txt");
+
+/// What to do with the figures. Harm is a failure in each mode.
+#[derive(Clone, Copy)]
+enum Mode {
+    Compare,
+    Write,
+    /// Prints them, for programs and conditions that are so many times as large.
+    Scale(f64),
+}
+
+fn main() -> ExitCode {
+    let problems = find_problems().unwrap_or_else(|error| vec![error.to_string()]);
+    problems.iter().for_each(|problem| eprintln!("{problem}"));
+    if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn find_problems() -> Fallible<Vec<String>> {
+    let arguments = Vec::from_iter(env::args().skip(1));
+    let (mode, prefixes) = match &arguments[..] {
+        [flag, rest @ ..] if flag == "--write" => (Mode::Write, rest),
+        [flag, scale, rest @ ..] if flag == "--scale" => {
+            (Mode::Scale(scale.parse().ok().filter(|scale| (1.0..=1.5).contains(scale)).ok_or(USAGE)?), rest)
+        }
+        all => (Mode::Compare, all),
+    };
+    let programs = choose(prefixes)?;
+    // A whole new table does not need the old one, which may have a merge conflict.
+    let mut stored = match (mode, prefixes) {
+        (Mode::Write, []) => Table::default(),
+        _ => fs::read_to_string(STORED)?.parse()?,
+    };
+
+    let mut table = Table::default();
+    let mut problems = Vec::new();
+    for (key, Measured { costs, harm }) in
+        measure_all(&programs, if let Mode::Scale(scale) = mode { scale } else { 1.0 })
+    {
+        problems.extend(harm.map(|harm| format!("{key}: harm: {harm}")));
+        table.rows.insert(key, costs);
+    }
+
+    match mode {
+        Mode::Scale(_) => print!("{table}"),
+        Mode::Write => {
+            stored.rows.extend(table.rows);
+            fs::write(STORED, stored.to_string())?;
+        }
+        Mode::Compare => {
+            let changed = table.rows.iter().filter(|(key, costs)| stored.rows.get(key) != Some(costs)).count();
+            println!("{changed} of {} rows differ from the stored table; --write stores them", table.rows.len());
+            problems.extend(table.regressions(&stored));
+        }
+    }
+    problems.sort();
+    Ok(problems)
+}
+
+/// Returns the programs whose names begin with one of the prefixes, or all without a prefix.
+fn choose(prefixes: &[String]) -> Fallible<Vec<Program>> {
+    if let Some(unknown) =
+        prefixes.iter().find(|prefix| !PROGRAMS.iter().any(|program| program.name.starts_with(*prefix)))
+    {
+        return Err(format!("no program begins with {unknown:?}\n{USAGE}").into());
+    }
+    let is_chosen =
+        |program: &Program| prefixes.is_empty() || prefixes.iter().any(|prefix| program.name.starts_with(prefix));
+    Ok(PROGRAMS.iter().copied().filter(is_chosen).collect())
+}
+
+/// Measures each program under each condition, on all processors.
+fn measure_all(programs: &[Program], scale: f64) -> Vec<(Key, Measured)> {
+    let pairs = Mutex::new(programs.iter().flat_map(|program| CONDITIONS.map(|condition| (*program, condition))));
+    let measure = |(program, condition): (Program, Condition)| {
+        (Key { program: program.name.into(), condition }, run::measure(program, condition, scale))
+    };
+    let work = || Vec::from_iter(std::iter::from_fn(|| pairs.lock().unwrap().next()).map(measure));
+    thread::scope(|scope| {
+        let processors = thread::available_parallelism().map_or(1, NonZero::get);
+        let threads = Vec::from_iter((0..processors).map(|_| scope.spawn(work)));
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    })
+}

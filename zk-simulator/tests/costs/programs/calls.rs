@@ -1,0 +1,91 @@
+//! Plain calls of one client.
+
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use zk_proto::client::{Client, ResponseFuture};
+
+use crate::run::{Fallible, Run, ensure};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) async fn steady_reads(run: &Run, client: &Client) -> Fallible {
+    steady(run, || client.get_data("/node").timeout(TIMEOUT).send()).await
+}
+
+pub(super) async fn steady_writes(run: &Run, client: &Client) -> Fallible {
+    steady(run, || client.set_data("/node", b"x").timeout(TIMEOUT).send()).await
+}
+
+/// Makes 300 calls a second for 15 s, whether or not the earlier ones have ended.
+async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible {
+    run.operator.create("/node", vec![0; 1_000]).await?;
+    run.begin(5_005).await;
+    let tick = async |number: usize| {
+        run.sleep(number * 30).await;
+        join_all((0..run.scaled(9)).map(|_| run.call(send()))).await
+    };
+    join_all((0..500).map(tick)).await;
+    Ok(())
+}
+
+pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
+    run.operator.create("/node", vec![0; 1_000]).await?;
+    run.begin(2).await;
+    join_all((0..run.scaled(1_000)).map(|_| run.call(client.get_data("/node").send()))).await;
+    Ok(())
+}
+
+/// Reads a large index, and then 30 small nodes at once.
+pub(super) async fn large_then_small(run: &Run, client: &Client) -> Fallible {
+    run.operator.create("/index", vec![0; 900_000]).await?;
+    let paths = run.create_tree(run.scaled(30), 100).await?;
+    run.begin(2).await;
+    client.get_data("/index").await?;
+    join_all(paths.iter().map(|path| run.call(client.get_data(path).send()))).await;
+    Ok(())
+}
+
+pub(super) async fn small_write_burst(run: &Run, client: &Client) -> Fallible {
+    write_burst(run, client, run.scaled(1_000), &[0; 5]).await
+}
+
+pub(super) async fn large_write_burst(run: &Run, client: &Client) -> Fallible {
+    write_burst(run, client, run.scaled(6_000), &[0; 3_000]).await
+}
+
+/// Pipelines writes, and a marker that tells readers that all are there. Repeats those that fail.
+async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> Fallible {
+    run.operator.multi().create("/node", b"").create("/marker", b"").await?;
+    let paths = [vec!["/node"; count], vec!["/marker"]].concat();
+    let write = |path| client.set_data(path, data).send();
+    let applied = async |path| run.operator.get_data(path).await.map(|(_, stat)| stat.version as usize);
+    run.begin(2).await;
+    let began = run.now();
+
+    let results = join_all(paths.iter().copied().map(write)).await;
+    let has_hole = applied("/marker").await? > 0 && applied("/node").await? < count;
+
+    let failed = paths.iter().zip(results).filter(|(_, result)| result.is_err());
+    join_all(failed.map(|(path, _)| run.call(write(path)))).await;
+    run.note_wait(began);
+    ensure(!has_hole, "the marker is written, and writes before it are missing")
+}
+
+/// Closes behind many reads and a last write, while a successor waits for the session to end.
+pub(super) async fn close(run: &Run, client: &Client) -> Fallible {
+    client.create("/member", vec![0; 10_000]).ephemeral().await?;
+    run.begin(2).await;
+    let began = run.now();
+    let _reads = Vec::from_iter((0..run.scaled(3_000)).map(|_| client.get_data("/member").send()));
+    let _last_write = client.create("/checkpoint", b"").send();
+
+    let successor = async {
+        while run.operator.exists("/member").await?.is_some() {
+            run.sleep(20).await;
+        }
+        ensure(run.now() < began + Duration::from_secs(8), "the session was left to expire")
+    };
+    join(client.close(), run.timed(successor)).await.1?;
+    ensure(run.operator.exists("/checkpoint").await?.is_some(), "the last write was dropped")
+}

@@ -1,0 +1,108 @@
+//! Numbers, updates, walks and combined writes.
+
+use std::num::NonZeroU32;
+
+use zk_proto::{
+    client::Client,
+    recipes::{
+        AtomicNumber, BulkWrites, Change, Found, IdAllocator, RetryPolicy, Transaction, TreeWalk, WriteBatcher,
+        transact, update,
+    },
+    request::Op,
+};
+
+use super::locks::contend;
+use crate::run::{Fallible, Run, ensure};
+
+pub(super) async fn counter(run: &Run) -> Fallible {
+    contend(run, async |client, _| {
+        run.note_call(AtomicNumber::new(client, "/number")?.add(1).await?.applied().is_some());
+        Ok(())
+    })
+    .await
+}
+
+/// Each turn takes one block of ids.
+pub(super) async fn id_allocator(run: &Run) -> Fallible {
+    const BLOCK: NonZeroU32 = NonZeroU32::new(50).unwrap();
+    contend(run, async |client, _| {
+        let mut ids = IdAllocator::new(AtomicNumber::new(client, "/ids")?, BLOCK);
+        for _ in 0..BLOCK.get() {
+            run.call(ids.take()).await;
+        }
+        Ok(())
+    })
+    .await
+}
+
+pub(super) async fn updates(run: &Run) -> Fallible {
+    let append = |found: Option<&Found>| Change::set(vec![0; found.map_or(0, |found| found.data.len()) + 1]);
+    contend(run, async |client, _| {
+        run.note_call(update(client, "/log", append).await?.applied().is_some());
+        Ok(())
+    })
+    .await
+}
+
+/// Each client swaps the data of its node with that of its neighbour's.
+pub(super) async fn transactions(run: &Run) -> Fallible {
+    let paths = run.create_tree(20, 100).await?;
+    contend(run, async |client, number| {
+        let swap = async |nodes: &mut Transaction| {
+            let ours = nodes.read(&paths[number]).await?.unwrap_or_default();
+            let theirs = nodes.read(&paths[number + 1]).await?.unwrap_or_default();
+            nodes.write(&paths[number], theirs)?;
+            nodes.write(&paths[number + 1], ours)
+        };
+        run.note_call(transact(client, RetryPolicy::default(), swap).await?.applied().is_some());
+        Ok(())
+    })
+    .await
+}
+
+pub(super) async fn small_walk(run: &Run, client: &Client) -> Fallible {
+    walk(run, client, run.scaled(1_000), 100).await
+}
+
+pub(super) async fn large_walk(run: &Run, client: &Client) -> Fallible {
+    walk(run, client, run.scaled(200), 100_000).await
+}
+
+async fn walk(run: &Run, client: &Client, children: usize, bytes: usize) -> Fallible {
+    run.create_tree(children, bytes).await?;
+    run.begin(40).await;
+    let began = run.now();
+    let mut walk = TreeWalk::new(client, "/tree")?;
+    let mut found = 0;
+    while let Some(walked) = walk.next().await {
+        found += usize::from(walked?.node.is_ok());
+    }
+    run.note_wait(began);
+    ensure(found == children + 1, "the walk has missed nodes")
+}
+
+pub(super) async fn bulk_writes(run: &Run, client: &Client) -> Fallible {
+    run.begin(22).await;
+    let began = run.now();
+    let creates = (0..run.scaled(2_000)).map(|number| Op::create(format!("/n{number}"), &[0; 1_000]));
+    let mut writes = BulkWrites::new(client, creates);
+    while let Some(written) = writes.next().await {
+        run.note_call(written.result.is_ok());
+    }
+    run.note_wait(began);
+    Ok(())
+}
+
+/// A hundred tasks write ten times each.
+pub(super) async fn write_batcher(run: &Run, client: &Client) -> Fallible {
+    let paths = run.create_tree(run.scaled(100), 0).await?;
+    let batcher = WriteBatcher::new(client);
+    let task = async |path: &String| {
+        for _ in 0..10 {
+            run.call(batcher.write(Op::set_data(path, &[0; 1_000], None))).await;
+        }
+        Ok(())
+    };
+    run.begin(22).await;
+    run.each(&paths, task).await.map(drop)
+}

@@ -1,0 +1,105 @@
+//! Fleets whose members all start at once.
+
+use std::cell::Cell;
+
+use futures_util::future::{try_join, try_join_all};
+use zk_proto::{
+    client::Client,
+    recipes::{
+        Barrier, DoubleBarrier, Group, KeptNode, Partitioner, Share,
+        discovery::{Discovery, ServiceInstance},
+    },
+};
+
+use crate::run::{Fallible, Run, beside};
+
+const MEMBERS: usize = 20;
+
+/// Starts each member with its name, and keeps what it returns until all have started.
+async fn start_fleet<T>(run: &Run, start: impl AsyncFn(&Client, &str) -> Fallible<T>) -> Fallible {
+    let clients = run.clients(MEMBERS).await?;
+    run.begin(22).await;
+    run.each(clients.iter().enumerate(), async |(number, client)| start(client, &format!("m{number}")).await).await?;
+    Ok(())
+}
+
+/// Each member waits until it sees all others.
+pub(super) async fn group(run: &Run) -> Fallible {
+    start_fleet(run, async |client, name| {
+        let group = Group::new(client, "/group")?;
+        let membership = group.join(name, [0; 500])?;
+        let members = group.members()?;
+        run.until(|| members.snapshot().len() == run.scaled(MEMBERS)).await;
+        Ok((membership, members))
+    })
+    .await
+}
+
+/// Each instance waits until it sees all others.
+pub(super) async fn discovery(run: &Run) -> Fallible {
+    start_fleet(run, async |client, name| {
+        let discovery = Discovery::new(client, "/services")?;
+        let registration = discovery.register(&ServiceInstance::new("db", name).address(name))?;
+        let directory = discovery.directory("db")?;
+        run.until(|| directory.snapshot().len() == run.scaled(MEMBERS)).await;
+        Ok((registration, directory))
+    })
+    .await
+}
+
+pub(super) async fn kept_node(run: &Run) -> Fallible {
+    start_fleet(run, async |client, name| {
+        let kept = KeptNode::new(client, &format!("/nodes/{name}"))?.data(name).keep();
+        kept.established().await?;
+        Ok(kept.remove().await?)
+    })
+    .await
+}
+
+/// The operator removes the barrier after 100 ms.
+pub(super) async fn barrier(run: &Run) -> Fallible {
+    let barrier = Barrier::new(&run.operator, "/barrier")?;
+    barrier.set().await?;
+    let clients = run.clients(MEMBERS).await?;
+    run.begin(22).await;
+    let open = async {
+        run.sleep(100).await;
+        Ok(barrier.remove().await?)
+    };
+    let wait = run.each(&clients, async |client| Ok(Barrier::new(client, "/barrier")?.wait().await?));
+    try_join(open, wait).await.map(drop)
+}
+
+pub(super) async fn double_barrier(run: &Run) -> Fallible {
+    start_fleet(run, async |client, _| {
+        let guard = DoubleBarrier::new(client, "/barrier", run.scaled(MEMBERS))?.enter().await?;
+        run.sleep(100).await;
+        Ok(guard.leave().await?)
+    })
+    .await
+}
+
+/// Five members share 30 partitions. The wait lasts until each partition has a holder.
+pub(super) async fn partitioner(run: &Run) -> Fallible {
+    let partitions = Vec::from_iter((0..30).map(|number| format!("p{number}")));
+    let clients = run.clients(5).await?;
+    let held = Cell::new(0);
+    let hold = async |share: &Share| -> Fallible {
+        loop {
+            let partition = share.next().await?;
+            held.set(held.get() + 1);
+            partition.ended().await;
+            held.set(held.get() - 1);
+        }
+    };
+    let member = async |(number, client)| {
+        let share = Partitioner::new(client, "/partitions", &partitions)?.join(&format!("m{number}"))?;
+        try_join_all(partitions.iter().map(|_| hold(&share))).await
+    };
+    run.begin(22).await;
+    beside(try_join_all(clients.iter().enumerate().map(member)), async {
+        run.timed(run.until(|| held.get() == partitions.len())).await;
+        Ok(())
+    })
+    .await
+}

@@ -1,0 +1,229 @@
+//! Queues. Each item says when it was put, and a wait lasts until a consumer has it.
+
+use std::{
+    cell::Cell,
+    time::{Duration, SystemTime},
+};
+
+use futures_util::future::try_join_all;
+use zk_proto::{
+    Instant,
+    client::{Client, Error},
+    recipes::{DelayQueue, IdQueue, Item, PriorityQueue, Put, Queue, WorkQueue},
+};
+
+use crate::run::{Fallible, Run, beside, ensure};
+
+const PATH: &str = "/queue";
+
+/// The load on a work queue.
+pub(super) struct Load {
+    workers: usize,
+    puts: usize,
+    items_per_put: usize,
+    millis_between_puts: usize,
+    millis_per_item: usize,
+}
+
+pub(super) const SINGLE_ITEMS: Load =
+    Load { workers: 60, puts: 20, items_per_put: 1, millis_between_puts: 500, millis_per_item: 100 };
+pub(super) const BATCHES: Load =
+    Load { workers: 60, puts: 3, items_per_put: 30, millis_between_puts: 6_000, millis_per_item: 1_000 };
+pub(super) const BACKLOG: Load =
+    Load { workers: 10, puts: 1, items_per_put: 150, millis_between_puts: 0, millis_per_item: 20 };
+
+fn new_item(run: &Run) -> [u8; 8] {
+    run.now().as_nanos().to_be_bytes()
+}
+
+fn note_taken(run: &Run, item: &Item, taken: &Cell<usize>) -> Fallible {
+    run.note_wait(Instant::from_nanos(u64::from_be_bytes(item.data()[..].try_into()?)));
+    taken.set(taken.get() + 1);
+    Ok(())
+}
+
+/// A work queue that the operator fills.
+struct Jobs<'a> {
+    run: &'a Run,
+    queue: WorkQueue,
+    taken: Cell<usize>,
+}
+
+impl<'a> Jobs<'a> {
+    /// Passes one item through the queue, so that its nodes exist.
+    async fn new(run: &'a Run) -> Fallible<Self> {
+        let jobs = Self { run, queue: WorkQueue::new(&run.operator, PATH)?, taken: Cell::new(0) };
+        jobs.put(1).await?;
+        _ = jobs.queue.take().await?.ack().await?;
+        Ok(jobs)
+    }
+
+    async fn put(&self, count: usize) -> Fallible {
+        ensure(self.queue.put_all(&vec![&new_item(self.run)[..]; count]).await? == Put::Done, "a put has failed")
+    }
+
+    async fn work(&self, client: &Client, millis_per_item: usize) -> Fallible {
+        let queue = WorkQueue::new(client, PATH)?;
+        loop {
+            let delivery = queue.take().await?;
+            note_taken(self.run, delivery.item(), &self.taken)?;
+            self.run.sleep(millis_per_item).await;
+            self.run.note_call(delivery.ack().await.is_ok());
+        }
+    }
+
+    /// Lets workers wait, puts the items, and ends when so many have been taken.
+    async fn serve(&self, load: Load, wanted: usize) -> Fallible {
+        let clients = self.run.clients(load.workers).await?;
+        beside(try_join_all(clients.iter().map(|client| self.work(client, load.millis_per_item))), async {
+            self.run.begin(52).await;
+            for _ in 0..load.puts {
+                self.put(load.items_per_put).await?;
+                self.run.sleep(load.millis_between_puts).await;
+            }
+            self.run.until(|| self.taken.get() >= wanted).await;
+            Ok(())
+        })
+        .await
+    }
+}
+
+pub(super) async fn work(run: &Run, load: Load) -> Fallible {
+    let items = load.puts * load.items_per_put;
+    Jobs::new(run).await?.serve(load, items).await
+}
+
+/// Many long jobs arrive at once. The program ends when each worker has one.
+pub(super) async fn flood(run: &Run) -> Fallible {
+    let load = Load { workers: 40, puts: 1, items_per_put: 500, millis_between_puts: 0, millis_per_item: 1_000_000 };
+    let workers = run.scaled(load.workers);
+    Jobs::new(run).await?.serve(load, workers).await
+}
+
+pub(super) async fn idle(run: &Run) -> Fallible {
+    wait_in_vain(run, 60, async |queue| queue.take().await).await
+}
+
+pub(super) async fn polling(run: &Run) -> Fallible {
+    wait_in_vain(run, 20, async |queue| queue.take_timeout(Duration::from_secs(1)).await).await
+}
+
+/// Lets workers wait at an empty queue for 20 s.
+async fn wait_in_vain<T>(run: &Run, workers: usize, take: impl AsyncFn(&WorkQueue) -> Result<T, Error>) -> Fallible {
+    Jobs::new(run).await?;
+    let worker = async |client| -> Fallible {
+        let queue = WorkQueue::new(&client, PATH)?;
+        loop {
+            take(&queue).await?;
+        }
+    };
+    beside(try_join_all(run.clients(workers).await?.into_iter().map(worker)), async {
+        run.begin(52).await;
+        run.sleep(20_000).await;
+        Ok(())
+    })
+    .await
+}
+
+/// While four items a second arrive, one worker after the other is killed and replaced.
+pub(super) async fn deploy(run: &Run) -> Fallible {
+    let jobs = Jobs::new(run).await?;
+    let killed = Cell::new(0);
+    let worker = async |(number, client): (usize, Client)| {
+        let kill = async {
+            run.until(|| killed.get() > number).await;
+            _ = client.detach();
+            Ok(())
+        };
+        beside(jobs.work(&client, 20), kill).await?;
+        jobs.work(&run.client().await?, 20).await
+    };
+    beside(try_join_all(run.clients(10).await?.into_iter().enumerate().map(worker)), async {
+        run.begin(52).await;
+        for round in 1..=10 {
+            for _ in 0..12 {
+                jobs.put(1).await?;
+                run.sleep(250).await;
+            }
+            // The claim of a killed worker would last until its session expires.
+            while !jobs.queue.is_empty().await? {
+                run.sleep(50).await;
+            }
+            killed.set(round);
+            run.sleep(20).await;
+        }
+        Ok(())
+    })
+    .await
+}
+
+pub(super) async fn plain(run: &Run) -> Fallible {
+    pass_items(
+        run,
+        |client| Queue::new(client, PATH),
+        async |queue, item| queue.put(item).await,
+        async |queue| Ok(queue.take().await?.into_item()),
+    )
+    .await
+}
+
+pub(super) async fn priority(run: &Run) -> Fallible {
+    pass_items(
+        run,
+        |client| PriorityQueue::new(client, PATH),
+        async |queue, item| queue.put(1, item).await,
+        async |queue| Ok(queue.take().await?.into_item()),
+    )
+    .await
+}
+
+/// All items are due at once.
+pub(super) async fn delay(run: &Run) -> Fallible {
+    let clock = || SystemTime::UNIX_EPOCH;
+    pass_items(
+        run,
+        |client| DelayQueue::new(client, PATH, clock),
+        async |queue, item| queue.put(clock(), item).await,
+        async |queue| Ok(queue.take().await?.into_item()),
+    )
+    .await
+}
+
+pub(super) async fn id(run: &Run) -> Fallible {
+    let take = async |queue: &IdQueue| {
+        let delivery = queue.take().await?;
+        let item = delivery.item().clone();
+        delivery.ack().await.map(|_| item)
+    };
+    pass_items(run, |client| IdQueue::new(client, PATH), async |queue, item| queue.put("id", item).await, take).await
+}
+
+/// One producer passes 30 items to ten consumers.
+async fn pass_items<Q>(
+    run: &Run,
+    open: impl Fn(&Client) -> Result<Q, Error>,
+    put: impl AsyncFn(&Q, &[u8]) -> Result<Put, Error>,
+    take: impl AsyncFn(&Q) -> Result<Item, Error>,
+) -> Fallible {
+    let taken = Cell::new(0);
+    let consumer = async |client| -> Fallible {
+        let queue = open(&client)?;
+        loop {
+            note_taken(run, &take(&queue).await?, &taken)?;
+        }
+    };
+    let producer = open(&run.client().await?)?;
+    beside(try_join_all(run.clients(10).await?.into_iter().map(consumer)), async {
+        run.begin(302).await;
+        let mut stored = 0;
+        while stored < 30 {
+            let is_stored = put(&producer, &new_item(run)).await? == Put::Done;
+            run.note_call(is_stored);
+            stored += usize::from(is_stored);
+            run.sleep(100).await;
+        }
+        run.until(|| taken.get() >= stored).await;
+        Ok(())
+    })
+    .await
+}

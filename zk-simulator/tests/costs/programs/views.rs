@@ -1,0 +1,99 @@
+//! Caches and configuration.
+
+use bytes::Bytes;
+use zk_proto::{
+    client::{Client, Error},
+    recipes::{ConfigReleases, NodeCache, RawSettings, Settings, SharedMap, SharedValue, TreeCache, Utf8},
+};
+
+use crate::run::{Fallible, Run, ensure};
+
+pub(super) async fn large_cache(run: &Run, client: &Client) -> Fallible {
+    load_cache(run, client, run.scaled(400), 60_000).await
+}
+
+pub(super) async fn small_cache(run: &Run, client: &Client) -> Fallible {
+    load_cache(run, &client.with_small_nodes(100), run.scaled(2_000), 100).await
+}
+
+async fn load_cache(run: &Run, client: &Client, children: usize, bytes: usize) -> Fallible {
+    run.create_tree(children, bytes).await?;
+    run.begin(40).await;
+    let view = run.timed(TreeCache::new(client, "/tree")?.synced()).await?;
+    ensure(view.len() == children + 1, "the cache lacks nodes")
+}
+
+pub(super) async fn large_release(run: &Run, client: &Client) -> Fallible {
+    let published = settings(run.scaled(200), vec![0; 60_000].into());
+    _ = ConfigReleases::new(&run.operator, "/config", RawSettings)?.publish(&published).await?;
+    run.begin(40).await;
+    let view = run.timed(ConfigReleases::new(client, "/config", RawSettings)?.follow()?.ready()).await?;
+    ensure(view.value() == Some(&published), "the release differs from the published one")
+}
+
+fn settings(count: usize, value: Bytes) -> Settings {
+    (0..count).map(|key| (key.to_string(), value.clone())).collect()
+}
+
+pub(super) async fn node_cache(run: &Run) -> Fallible {
+    run.operator.create("/node", b"").await?;
+    follow_changes(
+        run,
+        |client| NodeCache::new(client, "/node"),
+        async |text| run.operator.set_data("/node", text.as_bytes()).await,
+        |cache, text| cache.current().data().is_some_and(|data| data == text),
+    )
+    .await
+}
+
+pub(super) async fn shared_value(run: &Run) -> Fallible {
+    let open = |client: &Client| SharedValue::new(client, "/value", Utf8);
+    let writer = open(&run.client().await?)?;
+    follow_changes(run, open, async |text| writer.set(text).await, |value, text| value.current().value() == Some(text))
+        .await
+}
+
+pub(super) async fn shared_map(run: &Run) -> Fallible {
+    run.create_tree(50, 100).await?;
+    let open = |client: &Client| SharedMap::new(client, "/tree", Utf8);
+    let writer = open(&run.client().await?)?;
+    follow_changes(
+        run,
+        open,
+        async |text| writer.set("7", text).await,
+        |map, text| map.current().get("7") == Some(text),
+    )
+    .await
+}
+
+pub(super) async fn releases(run: &Run) -> Fallible {
+    let open = |client: &Client| ConfigReleases::new(client, "/config", RawSettings);
+    let writer = open(&run.client().await?)?;
+    follow_changes(
+        run,
+        |client| open(client)?.follow(),
+        async |text| writer.publish(&settings(10, text.clone().into())).await,
+        |release, text| release.current().value().is_some_and(|settings| settings["7"] == text),
+    )
+    .await
+}
+
+/// Ten clients follow five changes. A wait lasts from a write until all of them show it.
+async fn follow_changes<V, T>(
+    run: &Run,
+    follow: impl Fn(&Client) -> Result<V, Error>,
+    write: impl AsyncFn(&String) -> Result<T, Error>,
+    shows: impl Fn(&V, &String) -> bool,
+) -> Fallible {
+    let views = run.clients(10).await?.iter().map(follow).collect::<Result<Vec<_>, _>>()?;
+    run.begin(450).await;
+    for version in 0..5 {
+        let text = format!("version {version}");
+        let began = run.now();
+        write(&text).await?;
+        run.until(|| views.iter().all(|view| shows(view, &text))).await;
+        run.note_wait(began);
+        run.sleep(500).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,194 @@
+//! One run of a program: what the program can use, and what is measured.
+
+use std::{
+    cell::{Cell, RefCell},
+    error::Error,
+    pin::pin,
+    rc::Rc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::future::{Either, select, try_join_all};
+use zk_proto::{Instant, client::Client};
+use zk_simulator::sim::scripted::{self, Controls};
+
+use crate::{conditions::Condition, programs::Program, table::Costs};
+
+/// It is harm if a server holds more for one connection. This is twice what the window aims at.
+const HELD_BYTES_LIMIT: usize = 16 << 20;
+
+/// An error that ends a program is harm.
+pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
+
+pub(crate) fn ensure(holds: bool, harm: &str) -> Fallible {
+    if holds { Ok(()) } else { Err(harm.into()) }
+}
+
+pub(crate) struct Measured {
+    pub(crate) costs: Costs,
+    pub(crate) harm: Option<String>,
+}
+
+pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Measured {
+    let seed = (scale * 1_000.0) as u64;
+    let measured = scripted::run(seed, async move |world, operator| {
+        world.set_round_trip(condition.round_trip(scale));
+        world.set_capacity(Condition::Near.capacity(scale));
+        let run = Run {
+            operator,
+            world: world.into(),
+            condition,
+            scale,
+            clients: RefCell::default(),
+            tally: Tally::default(),
+        };
+        run.finish((program.run)(&run).await)
+    });
+    measured.unwrap_or_else(|violation| Measured { costs: [1, 0, 0, 0, 0, 0, 0, 0], harm: Some(violation.to_string()) })
+}
+
+pub(crate) struct Run {
+    /// Prepares nodes and checks results. No condition affects it, and its requests cost nothing.
+    pub(crate) operator: Client,
+    world: Rc<Controls>,
+    condition: Condition,
+    scale: f64,
+    clients: RefCell<Vec<Client>>,
+    tally: Tally,
+}
+
+/// What the network cannot count.
+#[derive(Default)]
+struct Tally {
+    failed_calls: Cell<usize>,
+    longest_wait: Cell<Duration>,
+    events_of_setup: Cell<usize>,
+}
+
+impl Run {
+    pub(crate) fn scaled(&self, count: usize) -> usize {
+        (count as f64 * self.scale) as usize
+    }
+
+    pub(crate) async fn client(&self) -> Fallible<Client> {
+        let client = self.world.connect().await?;
+        self.clients.borrow_mut().push(client.clone());
+        Ok(client)
+    }
+
+    /// Connects a [scaled](Self::scaled) number of clients.
+    pub(crate) async fn clients(&self, count: usize) -> Fallible<Vec<Client>> {
+        try_join_all((0..self.scaled(count)).map(|_| self.client())).await
+    }
+
+    /// Creates `/tree` with children of this size. Returns their paths.
+    pub(crate) async fn create_tree(&self, children: usize, bytes: usize) -> Fallible<Vec<String>> {
+        let data = Bytes::from(vec![0; bytes]);
+        let paths = Vec::from_iter((0..children).map(|number| format!("/tree/{number}")));
+        self.operator.create("/tree", b"").await?;
+        for path in &paths {
+            self.operator.create(path, data.clone()).await?;
+        }
+        Ok(paths)
+    }
+
+    /// Ends the setup: from now on the condition applies, and costs count. A restart or a pause
+    /// comes after `fault_millis`, which a program chooses to be in the middle of its work.
+    pub(crate) async fn begin(&self, fault_millis: usize) {
+        // Lets the clients become idle. Then waits for the same point in the rhythm of the disk,
+        // however long the setup has taken.
+        self.sleep(2_000).await;
+        self.sleep(6_000 - self.millis() % 6_000).await;
+        self.tally.events_of_setup.set(self.events());
+        self.world.take_traffic();
+        self.world.set_capacity(self.condition.capacity(self.scale));
+        let (world, condition, scale) = (self.world.clone(), self.condition, self.scale);
+        self.world.spawn(async move {
+            world.sleep(Duration::from_millis(fault_millis as u64)).await;
+            condition.cause_fault(&world, scale).await;
+        });
+    }
+
+    pub(crate) fn now(&self) -> Instant {
+        self.world.now()
+    }
+
+    fn millis(&self) -> usize {
+        self.now().saturating_since(Instant::ORIGIN).as_millis() as usize
+    }
+
+    pub(crate) async fn sleep(&self, millis: usize) {
+        self.world.sleep(Duration::from_millis(millis as u64)).await;
+    }
+
+    /// Waits until a condition holds.
+    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+        while !holds() {
+            self.sleep(10).await;
+        }
+    }
+
+    /// Counts a wait that ends now.
+    pub(crate) fn note_wait(&self, since: Instant) {
+        self.tally.longest_wait.set(self.tally.longest_wait.get().max(self.now().saturating_since(since)));
+    }
+
+    /// Counts a call as failed unless it has succeeded.
+    pub(crate) fn note_call(&self, has_succeeded: bool) {
+        self.tally.failed_calls.set(self.tally.failed_calls.get() + usize::from(!has_succeeded));
+    }
+
+    /// Counts the time that a future takes as a wait.
+    pub(crate) async fn timed<T>(&self, future: impl IntoFuture<Output = T>) -> T {
+        let began = self.now();
+        let output = future.await;
+        self.note_wait(began);
+        output
+    }
+
+    /// Makes a call whose failure is a cost, but no harm.
+    pub(crate) async fn call<T, E>(&self, call: impl IntoFuture<Output = Result<T, E>>) {
+        self.note_call(self.timed(call).await.is_ok());
+    }
+
+    /// Runs `work` for all items at once, and counts the time until the last has ended as a wait.
+    pub(crate) async fn each<I: IntoIterator, T>(
+        &self,
+        items: I,
+        work: impl AsyncFn(I::Item) -> Fallible<T>,
+    ) -> Fallible<Vec<T>> {
+        self.timed(try_join_all(items.into_iter().map(|item| work(item)))).await
+    }
+
+    fn events(&self) -> usize {
+        self.clients.borrow().iter().map(|client| client.metrics().watch_events as usize).sum()
+    }
+
+    fn finish(&self, result: Fallible) -> Measured {
+        let traffic = self.world.take_traffic();
+        let result = result.and(ensure(traffic.held_bytes <= HELD_BYTES_LIMIT, "replies pile up in the server"));
+        let costs = [
+            usize::from(result.is_err()),
+            self.tally.failed_calls.get(),
+            self.tally.longest_wait.get().as_millis() as usize,
+            traffic.requests,
+            traffic.writes,
+            self.events() - self.tally.events_of_setup.get(),
+            traffic.bytes / 1_000,
+            traffic.held_bytes / 1_000,
+        ];
+        Measured { costs, harm: result.err().map(|harm| harm.to_string()) }
+    }
+}
+
+/// Runs `main` beside work that only ends by an error.
+pub(crate) async fn beside<T>(
+    background: impl Future<Output = Fallible<T>>,
+    main: impl Future<Output = Fallible>,
+) -> Fallible {
+    match select(pin!(background), pin!(main)).await {
+        Either::Left((ended, _)) => ended.and(Err("the background work has ended".into())),
+        Either::Right((result, _)) => result,
+    }
+}

@@ -1,0 +1,87 @@
+//! The table as text, and the comparison of two tables.
+
+use std::{collections::BTreeMap, fmt, str::FromStr};
+
+use crate::conditions::{CONDITIONS, Condition};
+
+/// The name of each column, and its slack: what a cell may grow by beyond a quarter.
+const COLUMNS: [(&str, usize); 8] = [
+    ("harm", 0),
+    ("failed", 2),
+    ("wait_ms", 50),
+    ("requests", 20),
+    ("writes", 10),
+    ("events", 20),
+    ("kB", 20),
+    ("held_kB", 200),
+];
+
+/// The cells of a row, in the order of [`COLUMNS`].
+pub(crate) type Costs = [usize; COLUMNS.len()];
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    pub(crate) program: String,
+    pub(crate) condition: Condition,
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.program, self.condition.name())
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Table {
+    pub(crate) rows: BTreeMap<Key, Costs>,
+}
+
+impl Table {
+    /// Describes each cell that is too much worse than the stored one, and each row that is new.
+    pub(crate) fn regressions(&self, stored: &Self) -> Vec<String> {
+        let mut found = Vec::new();
+        for (key, costs) in &self.rows {
+            let Some(stored) = stored.rows.get(key) else {
+                found.push(format!("{key}: the stored table has no such row"));
+                continue;
+            };
+            for ((column, slack), (now, before)) in COLUMNS.iter().zip(costs.iter().zip(stored)) {
+                if *now > before + before / 4 + slack {
+                    found.push(format!("{key}: {column} rose from {before} to {now}"));
+                }
+            }
+        }
+        found
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:<20}{:<9}", "program", "condition")?;
+        COLUMNS.iter().try_for_each(|(name, _)| write!(f, " {name:>8}"))?;
+        for (Key { program, condition }, costs) in &self.rows {
+            write!(f, "\n{program:<19} {:<9}", condition.name())?;
+            costs.iter().try_for_each(|cell| write!(f, " {cell:>8}"))?;
+        }
+        writeln!(f)
+    }
+}
+
+impl FromStr for Table {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let lines = text.lines().zip(1..).skip(1).filter(|(line, _)| !line.trim().is_empty());
+        let rows = lines.map(|(line, number)| parse_row(line).ok_or(format!("table.txt:{number}: no row of costs")));
+        Ok(Self { rows: rows.collect::<Result<_, _>>()? })
+    }
+}
+
+fn parse_row(line: &str) -> Option<(Key, Costs)> {
+    let mut words = line.split_whitespace();
+    let program = words.next()?.into();
+    let name = words.next()?;
+    let condition = CONDITIONS.into_iter().find(|condition| condition.name() == name)?;
+    let cells: Vec<usize> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
+    Some((Key { program, condition }, cells.try_into().ok()?))
+}
