@@ -17,7 +17,10 @@ use super::{
 };
 use crate::{
     AuthInfo, Backoff, Config, ConnectString, ConnectStringError, Limits, Preference, Server, SessionTicket,
-    acl::DefaultAcl, record::Acl, sasl, session::LossCause,
+    acl::DefaultAcl,
+    record::Acl,
+    sasl,
+    session::{LossCause, State},
 };
 #[cfg(feature = "tls")]
 use crate::{
@@ -454,6 +457,12 @@ impl Client {
         let servers =
             inner.session.config().servers.iter().map(|server| (server.clone(), Some(cause.into()))).collect();
         Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: true }.into())
+    }
+
+    /// Returns why the client has no connection, if it is trying to get one.
+    pub(super) fn no_connection(&self) -> Option<ConnectFailure> {
+        let is_dialling = matches!(self.state(), State::Connecting | State::Suspended { .. } | State::PresumedLost);
+        is_dialling.then(|| self.connect_failure(self.metrics().disconnected))
     }
 
     fn connect_failure(&self, waited: Duration) -> ConnectFailure {

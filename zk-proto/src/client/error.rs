@@ -242,7 +242,7 @@ impl From<ConnectStringError> for Error {
 
 /// The client got no session within its time limit. Lists what went wrong with each server.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no session within {waited:?}: {}{}", Causes(servers), ShortCause(cause.as_ref(), *is_certain))]
+#[error("no session within {waited:?}: {}", self.causes())]
 #[non_exhaustive]
 pub struct ConnectFailure {
     /// How long the client tried.
@@ -255,6 +255,13 @@ pub struct ConnectFailure {
     pub cause: Option<LossCause>,
     /// Whether the evidence excludes other causes.
     pub is_certain: bool,
+}
+
+impl ConnectFailure {
+    /// Returns what went wrong with each server, and what that has in common.
+    pub(super) fn causes(&self) -> String {
+        format!("{}{}", Causes(&self.servers), ShortCause(self.cause.as_ref(), self.is_certain))
+    }
 }
 
 /// The end of a message: the cause in a few words.

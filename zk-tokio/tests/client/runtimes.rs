@@ -127,3 +127,18 @@ async fn the_error_of_a_connector_is_named() -> Result<(), Box<dyn std::error::E
     assert!(refused.to_string().ends_with(expected), "{refused}");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_detailed_timeout_of_a_lazy_client_names_the_cause_for_each_server() {
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = closed.local_addr().unwrap().to_string();
+    let client = zk_tokio::builder(&address).unwrap().request_timeout(Duration::from_millis(10)).connect_lazy();
+    while client.metrics().dials < 2 {
+        assert!(client.exists("/").await.is_err());
+    }
+
+    let message = client.get_data("/a").detailed().await.unwrap_err().to_string();
+
+    assert!(message.contains(&format!("; not connected: {address}: ")) && message.contains("refused"), "{message}");
+}

@@ -172,6 +172,10 @@ impl<'a, R: Request, T> Call<'a, R, T> {
         Subject::new(&self.request, &self.client.root)
     }
 
+    pub(crate) fn client(&self) -> &'a Client {
+        self.client
+    }
+
     /// Makes the call fail with `error` when it is made.
     pub(super) fn fail_with(&mut self, error: Error) {
         self.options.error.get_or_insert(Box::new(error));

@@ -3,11 +3,17 @@
 use core::fmt;
 
 use super::call::Call;
-use crate::{Chroot, client::Error, code::OpCode, request::Request};
+use crate::{
+    Chroot,
+    client::{Client, ConnectFailure, Error},
+    code::OpCode,
+    request::Request,
+};
 
 /// An [`Error`] with the operation and the path of its call. Returned by [`Call::detailed`].
 ///
-/// It prints as `getData "/jobs/7" below the chroot "/app": no such node`, also by `Debug`.
+/// It prints as `getData "/jobs/7" below the chroot "/app": no such node`, also by `Debug`. If
+/// the call has timed out without a connection, it adds what went wrong with each server.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CallError {
@@ -19,6 +25,7 @@ pub struct CallError {
     pub root: Chroot,
     /// What went wrong.
     pub error: Error,
+    no_connection: Option<Box<ConnectFailure>>,
 }
 
 impl fmt::Display for CallError {
@@ -30,7 +37,8 @@ impl fmt::Display for CallError {
                 write!(f, " below the chroot {:?}", self.root.as_str())?;
             }
         }
-        write!(f, ": {}", self.error)
+        write!(f, ": {}", self.error)?;
+        self.no_connection.iter().try_for_each(|failure| write!(f, "; not connected: {}", failure.causes()))
     }
 }
 
@@ -59,7 +67,7 @@ impl<'a, R: Request, T> Call<'a, R, T> {
     /// # }
     /// ```
     pub fn detailed(self) -> impl Future<Output = Result<T, CallError>> + use<'a, R, T> {
-        self.subject().explain(self)
+        self.subject().explain(self.client(), self)
     }
 }
 
@@ -79,12 +87,21 @@ impl Subject {
     }
 
     /// Makes a call, and adds the subject to its error.
-    pub(crate) fn explain<T, C>(self, call: C) -> impl Future<Output = Result<T, CallError>> + use<T, C>
+    pub(crate) fn explain<'a, T, C>(
+        self,
+        client: &'a Client,
+        call: C,
+    ) -> impl Future<Output = Result<T, CallError>> + use<'a, T, C>
     where
         C: IntoFuture<Output = Result<T, Error>>,
     {
         let call = call.into_future();
-        async move { call.await.map_err(|error| self.failed(error)) }
+        async move {
+            call.await.map_err(|error| {
+                let no_connection = matches!(error, Error::TimedOut { .. }).then(|| client.no_connection()).flatten();
+                CallError { no_connection: no_connection.map(Box::new), ..self.failed(error) }
+            })
+        }
     }
 
     pub(super) fn failed(self, error: Error) -> CallError {
@@ -93,6 +110,6 @@ impl Subject {
             _ => (self.operation != OpCode::Multi).then_some(0),
         };
         let (operation, path) = index.and_then(|index| self.nodes.into_iter().nth(index)).unzip();
-        CallError { operation: operation.unwrap_or(self.operation), path, root: self.root, error }
+        CallError { operation: operation.unwrap_or(self.operation), path, root: self.root, error, no_connection: None }
     }
 }

@@ -99,7 +99,7 @@ mod on {
                 (None, _) => self.span.record("error", "not sent, or not understood"),
             };
             let Some(subject) = self.subject else { return };
-            let CallError { operation, path, root, error } = subject.failed(error.clone());
+            let CallError { operation, path, root, error, .. } = subject.failed(error.clone());
             let path = path.as_deref().map(|path| field::debug(root.to_server(path)));
             // Recipes expect missing nodes and conflicts. Background tasks retry a refusal for as
             // long as it lasts, and report it themselves.

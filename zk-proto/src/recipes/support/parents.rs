@@ -96,7 +96,7 @@ impl<'a, T> CreateWithParents<'a, T> {
     where
         T: 'a,
     {
-        self.call.subject().explain(self)
+        self.call.subject().explain(self.call.client(), self)
     }
 }
 
