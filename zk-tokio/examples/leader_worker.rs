@@ -24,7 +24,11 @@ pub(crate) async fn work(name: &str, client: &Client, done: mpsc::Sender<Session
         // The future of the work is dropped when the term ends.
         match candidate.lead(|term| lead(name, client, &candidate, term, &done)).await? {
             LeadOutcome::Done(Ok(())) => return Ok(()),
-            LeadOutcome::Done(Err(error)) => println!("{name}  fails: {error}"),
+            LeadOutcome::Done(Err(error)) => {
+                println!("{name}  fails: {error}");
+                // Each term costs two writes, and the work may fail again at once.
+                time::sleep(Duration::from_secs(1)).await;
+            }
             LeadOutcome::Lost(reason) => println!("{name}  no longer leads: {reason:?}"),
         }
     }
