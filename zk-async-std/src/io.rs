@@ -64,10 +64,11 @@ impl AsyncStdIo {
         }
     }
 
-    /// Creates an `Io`, and tells the driver when its clock has started.
+    /// Creates an `Io`, and tells the driver about its clock.
     pub(crate) fn for_driver(driver: &mut Driver) -> Self {
         let io = Self::new();
         driver.set_origin(io.origin);
+        driver.set_clock(move || io.now());
         io
     }
 

@@ -93,7 +93,9 @@ impl MioDriver {
         drive: impl FnOnce(Driver, MioIo) -> Driving,
     ) -> io::Result<Self> {
         let reactor = Arc::new(Reactor::new(registry.try_clone()?, tokens));
-        driver.set_origin(reactor.origin);
+        let origin = reactor.origin;
+        driver.set_origin(origin);
+        driver.set_clock(move || zk_proto::Instant::ORIGIN + origin.elapsed());
         let driving = drive(driver, MioIo::new(reactor.clone(), None));
         Ok(Self { reactor, driving: Some(driving), waker, end: None })
     }

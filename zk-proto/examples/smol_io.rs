@@ -46,8 +46,10 @@ impl Runtime for OnSmol {
         seed
     }
 
-    fn start(&self, driver: Driver) {
-        smol::spawn(drive(driver, SmolIo { origin: std::time::Instant::now() })).detach();
+    fn start(&self, mut driver: Driver) {
+        let origin = std::time::Instant::now();
+        driver.set_clock(move || Instant::ORIGIN + origin.elapsed());
+        smol::spawn(drive(driver, SmolIo { origin })).detach();
     }
 }
 

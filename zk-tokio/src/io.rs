@@ -15,6 +15,7 @@ use socket2::{Socket, Type};
 use tokio::{
     io::{AsyncReadExt, AsyncWrite},
     net::TcpStream,
+    runtime::Handle,
     time::Sleep,
 };
 #[cfg(target_os = "linux")]
@@ -43,12 +44,23 @@ impl TokioIo {
         }
     }
 
-    /// Creates an `Io`, and tells the driver when its clock has started.
+    /// Creates an `Io`, and tells the driver about its clock.
     pub(crate) fn for_driver(driver: &mut Driver) -> Self {
         let io = Self::new();
         driver.set_origin(io.origin);
         driver.set_origin(io.origin.into_std());
+        io.lend_clock(driver);
         io
+    }
+
+    /// Lends the clock of the current runtime, if there is one. Callers in other threads must read
+    /// that same clock, because a test may have paused it, or their own.
+    pub(crate) fn lend_clock(self, driver: &mut Driver) {
+        let Ok(runtime) = Handle::try_current() else { return };
+        driver.set_clock(move || {
+            let _clock = runtime.enter();
+            self.now()
+        });
     }
 
     /// Asks this DNS server for SRV records, instead of the system's.

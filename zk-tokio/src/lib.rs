@@ -152,7 +152,11 @@ pub fn builder_from_env() -> Result<Builder, settings::SettingsError> {
 /// on another runtime. Returns how the session ended.
 pub fn drive(mut driver: Driver) -> impl Future<Output = End> + Send {
     let io = TokioIo::for_driver(&mut driver);
-    zk_proto::client::drive(driver, io)
+    async move {
+        // Only the first poll shows which runtime drives the client.
+        io.lend_clock(&mut driver);
+        zk_proto::client::drive(driver, io).await
+    }
 }
 
 /// Starts the driver on the current tokio runtime. Panics outside a runtime.
@@ -168,8 +172,9 @@ impl Runtime for Tokio {
         seed
     }
 
-    fn start(&self, driver: Driver) {
-        tokio::spawn(drive(driver));
+    fn start(&self, mut driver: Driver) {
+        let io = TokioIo::for_driver(&mut driver);
+        tokio::spawn(zk_proto::client::drive(driver, io));
     }
 
     fn start_in_own_thread(&self, driver: Driver) {

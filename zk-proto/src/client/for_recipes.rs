@@ -108,6 +108,12 @@ impl Client {
         self.session_ref.shared.lock().session.late_write_lost_at(mark)
     }
 
+    /// Returns whether the create of this ephemeral node has succeeded for any caller, so that it
+    /// was no late one.
+    pub(crate) fn has_created(&self, path: &str, created: crate::Zxid) -> bool {
+        self.session_ref.shared.lock().session.has_created(&self.root.to_server(path), created)
+    }
+
     /// Adds one to a counter.
     pub(crate) fn count_failure(&self, counter: fn(&mut FailureCounts) -> &mut u64) {
         *counter(&mut self.session_ref.shared.lock().recipe_failures) += 1;

@@ -167,6 +167,11 @@ impl Client {
     ///
     /// Each answered request or heartbeat moves it forward. A clock that stops while the machine is
     /// suspended, as Linux's monotonic clock does, misses that time.
+    ///
+    /// **It is weaker while the client has no guard or leadership.** A follower that is cut off from
+    /// its leader goes on answering for `syncLimit` ticks, while the leader can expire the session.
+    /// Only a client with a guard sends the periodic `sync` that shows this. If you rely on an
+    /// ephemeral node of your own, call [`sync`](Self::sync) every eighth of the session timeout.
     pub fn valid_until(&self) -> Option<Instant> {
         self.with_state(|inner| inner.session.valid_until())
     }

@@ -89,6 +89,8 @@ mod shared_values;
 mod sleep;
 mod state;
 mod states;
+#[cfg(feature = "recipes")]
+mod validity;
 mod watcher;
 
 pub use adapter::{Io, Runtime};

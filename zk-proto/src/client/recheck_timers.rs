@@ -1,12 +1,9 @@
-//! The timers of recipes: when they check for withheld events, and when holders give up.
+//! The timers of recipes: when they check for withheld events.
 
 use core::time::Duration;
 
 use super::{Client, Sleep, state::timers::When};
-use crate::{
-    Config, Instant,
-    session::{Lapse, State},
-};
+use crate::{Config, session::State};
 
 /// The shortest interval, so that a mistaken setting does not flood the server.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -22,32 +19,6 @@ struct Rate {
 }
 
 impl Client {
-    /// Waits until the session [lapses](crate::Session::lapses_at), or there is none.
-    pub(crate) fn lapse(&self) -> Sleep {
-        Sleep::new(&self.session_ref.shared, When::Lapse)
-    }
-
-    /// Returns why a guard or leadership of this client was last
-    /// [presumed lost](crate::recipes::Loss::Presumed), or `None` if none was. The session may have
-    /// survived that, even on the same connection: [`last_loss`](Self::last_loss) knows nothing of
-    /// it then.
-    pub fn last_lapse(&self) -> Option<Lapse> {
-        self.session_ref.shared.lock().last_lapse
-    }
-
-    /// Notes that a guard is presumed lost now. Returns when a server may expire the session.
-    pub(crate) fn note_lapse(&self) -> Instant {
-        let mut state = self.session_ref.shared.lock();
-        let (lapse, expiry) = state.session.lapse();
-        state.last_lapse = Some(lapse);
-        expiry
-    }
-
-    pub(crate) fn has_lapsed(&self) -> bool {
-        let state = self.session_ref.shared.lock();
-        state.session.lapses_at().is_some_and(|at| at <= state.now())
-    }
-
     /// Returns the pause before a recipe's next check, or `None` if checks are turned off. It is
     /// random, so that clients which one event has woken do not check together. A test cluster
     /// holds it back until its server can withhold an event.

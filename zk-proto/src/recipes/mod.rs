@@ -168,7 +168,7 @@ mod walk;
 use support::{
     cleanup, futures, guid, late, observable, orphans, parents,
     persistent_map::PersistentMap,
-    protected, recheck, report,
+    protected, recheck, registry, report,
     retry::{self, attempts, pause},
     revision::Revision,
     search, session, stall,

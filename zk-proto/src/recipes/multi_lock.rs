@@ -5,7 +5,7 @@ use core::time::Duration;
 use super::{
     contention::WhenBusy,
     futures::{first, select_all},
-    lock::{Lock, LockGuard, LockLayout, LockStatus, Loss},
+    lock::{Lock, LockGuard, LockLayout, LockStatus, Loss, abandon_lost_guards},
     session::{ErrorClass, in_time, session},
 };
 use crate::{
@@ -160,6 +160,7 @@ impl MultiLock {
 
     /// Takes all the locks, again when one was lost while waiting for the others.
     async fn take(&self, when_busy: WhenBusy) -> Result<Option<MultiLockGuard>, Error> {
+        self.paths().for_each(|path| abandon_lost_guards(&self.client, path));
         let (mut retries, mut before) = (MAX_ATTEMPTS, None);
         loop {
             let session = session(&self.client).await?;
@@ -267,22 +268,23 @@ impl MultiLockGuard {
         self.held.iter().fold(multi, |multi, (_, held)| multi.op(held.check()))
     }
 
-    /// Waits until one of the locks is lost, and returns its path and the reason.
+    /// Waits until one of the locks is lost, and returns its path and the reason. A presumed loss
+    /// then gives up all nodes, as [`LockGuard::lost`] does.
     pub async fn lost(&self) -> (&str, Loss) {
         let mut losses = Vec::with_capacity(self.held.len());
         for (path, held) in &self.held {
             losses.push(loss_of(path, held));
         }
         let (path, loss) = select_all(losses).await;
-        for (_, held) in &self.held {
-            held.tell(LockStatus::Lost(loss));
+        if loss == Loss::Presumed {
+            self.held.iter().for_each(|(_, held)| held.abandon());
         }
         (path, loss)
     }
 
     /// Returns why one of the locks is lost, if one is.
     fn loss(&self) -> Option<Loss> {
-        self.held.iter().find_map(|(_, held)| match held.peek_status() {
+        self.held.iter().find_map(|(_, held)| match held.status() {
             LockStatus::Lost(loss) => Some(loss),
             LockStatus::Held | LockStatus::InDoubt { .. } => None,
         })

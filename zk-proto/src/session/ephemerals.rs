@@ -16,9 +16,10 @@ use bytes::Bytes;
 
 use super::requests::entry::RequestId;
 use crate::{
-    Chroot,
+    Chroot, Zxid,
     code::{ErrorCode, OpCode},
     hash::HashKey,
+    record::ReplyHeader,
     request::{Create, EphemeralChange, Multi, OpResult, Request},
     wire::Decoder,
 };
@@ -38,14 +39,23 @@ pub(super) struct Ephemerals(Option<Box<Counted>>);
 
 #[derive(Default)]
 struct Counted {
-    /// What each node adds to the list, by the hash of its path on the server.
-    nodes: BTreeMap<u64, usize>,
+    /// By the hash of the path on the server.
+    nodes: BTreeMap<u64, Node>,
     bytes: usize,
     /// The changes of unanswered requests, in their order.
     pending: VecDeque<(RequestId, Change)>,
     warning: Warning,
     /// Whether a create has never got its reply.
     has_unknown: bool,
+}
+
+/// A node whose create has succeeded. Another client may have deleted it since.
+struct Node {
+    /// What it adds to the list.
+    bytes: usize,
+    /// The transaction in the reply's header. It is not before the one that created the node.
+    #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes ask"))]
+    seen: Zxid,
 }
 
 enum Change {
@@ -76,6 +86,16 @@ impl Ephemerals {
             counted.bytes > 0
                 || counted.has_unknown
                 || counted.pending.iter().any(|(_, change)| matches!(change, Change::Create(_)))
+        })
+    }
+
+    /// Returns whether a reply has shown the create of this node, which transaction `created` made.
+    /// Also true if there are too many nodes to know.
+    #[cfg(feature = "recipes")]
+    pub(super) fn has_created(&self, path: &str, created: Zxid, key: HashKey) -> bool {
+        self.0.as_ref().is_some_and(|counted| {
+            let node = counted.nodes.get(&key.hash(path.as_bytes()));
+            counted.bytes >= COUNTED_BYTES || node.is_some_and(|node| created <= node.seen)
         })
     }
 
@@ -112,10 +132,10 @@ impl Ephemerals {
 
     /// Applies the changes of a request that was answered, and forgets those of earlier ones.
     #[inline]
-    pub(super) fn note_reply(&mut self, id: RequestId, op: OpCode, err: ErrorCode, body: &Bytes, key: HashKey) {
+    pub(super) fn note_reply(&mut self, id: RequestId, op: OpCode, header: &ReplyHeader, body: &Bytes, key: HashKey) {
         let Some(counted) = &mut self.0 else { return };
         if counted.pending.front().is_some_and(|(first, _)| *first <= id) {
-            counted.apply(id, created_paths(op, err, body), key);
+            counted.apply(id, created_paths(op, header.err, body), header.zxid, key);
         }
     }
 
@@ -129,18 +149,18 @@ impl Ephemerals {
 }
 
 impl Counted {
-    fn apply(&mut self, id: RequestId, created: Option<Vec<Option<String>>>, key: HashKey) {
+    fn apply(&mut self, id: RequestId, created: Option<Vec<Option<String>>>, seen: Zxid, key: HashKey) {
         while self.pending.front().is_some_and(|(first, _)| *first <= id) {
             let Some((request, change)) = self.pending.pop_front() else { break };
             self.has_unknown |= request != id && matches!(change, Change::Create(_));
             let Some(created) = created.as_ref().filter(|_| request == id) else { continue };
             match change {
-                Change::Delete(hash) => self.bytes -= self.nodes.remove(&hash).unwrap_or(0),
+                Change::Delete(hash) => self.bytes -= self.nodes.remove(&hash).map_or(0, |node| node.bytes),
                 Change::Create(index) if self.bytes < COUNTED_BYTES => {
                     let Some(Some(path)) = created.get(index) else { continue };
                     // The list has a length in front of each path.
                     let bytes = 4 + path.len();
-                    if self.nodes.insert(key.hash(path.as_bytes()), bytes).is_none() {
+                    if self.nodes.insert(key.hash(path.as_bytes()), Node { bytes, seen }).is_none() {
                         self.bytes += bytes;
                     }
                 }
@@ -177,7 +197,7 @@ mod tests {
         let mut counted = Counted::default();
         let is_warned = [WARNING_BYTES - 1, WARNING_BYTES, WARNING_BYTES / 2, WARNING_BYTES / 2 - 1].map(|bytes| {
             counted.bytes = bytes;
-            counted.apply(RequestId(1), None, HashKey::new([1, 2]));
+            counted.apply(RequestId(1), None, Zxid(1), HashKey::new([1, 2]));
             counted.warning != Warning::NotNeeded
         });
 

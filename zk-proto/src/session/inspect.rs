@@ -46,10 +46,25 @@ impl<T, W: Clone> Session<T, W> {
         self.liveness.lapses_at()
     }
 
-    /// Returns why the session is not confirmed, and when a server may expire it.
+    /// Returns when the latest message was sent whose answer proves that the session was alive.
     #[cfg(feature = "recipes")]
-    pub(crate) fn lapse(&self) -> (super::Lapse, Instant) {
-        (self.liveness.lapse(), self.liveness.earliest_expiry().unwrap_or(self.now))
+    pub(crate) fn last_confirmed(&self) -> Option<Instant> {
+        self.liveness.confirmed()
+    }
+
+    /// Returns why the session is not confirmed at `now`, which the driver may not have reached.
+    #[cfg(feature = "recipes")]
+    pub(crate) fn lapse(&self, now: Instant) -> super::Lapse {
+        let confirmed = self.last_confirmed().unwrap_or(now);
+        let late = self.history.late_since(confirmed) + self.delay(now);
+        let is_stalled = super::loss::is_program_stalled(late, now.saturating_since(confirmed), self.timeout());
+        if is_stalled { super::Lapse::Late } else { self.liveness.lapse() }
+    }
+
+    /// Returns whether a reply has shown the create of an ephemeral node, at a path of the server.
+    #[cfg(feature = "recipes")]
+    pub(crate) fn has_created(&self, path: &str, created: Zxid) -> bool {
+        self.ephemerals.has_created(path, created, self.watches.key)
     }
 
     /// Returns a ticket to resume the session elsewhere, or `None` if there is no session yet.

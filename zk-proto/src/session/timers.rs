@@ -1,5 +1,7 @@
 //! Heartbeats, timeouts and reconnect delays.
 
+use core::time::Duration;
+
 use super::{
     Session,
     error::{DisconnectReason, End, RequestError, Sent},
@@ -41,6 +43,11 @@ impl<T, W: Clone> Session<T, W> {
     /// Notes how late the driver is, if it had something to do before `now`.
     #[cold]
     fn note_delay(&mut self, now: Instant) {
+        self.history.driver_late(self.delay(now), now, self.liveness.confirmed());
+    }
+
+    /// Returns how late a driver is that runs at `now`.
+    pub(super) fn delay(&self, now: Instant) -> Duration {
         let due = match &self.phase {
             Phase::Offline { until } => *until,
             Phase::Dialing(_) | Phase::Handshake { .. } | Phase::Sasl { .. } | Phase::Auth { .. } => {
@@ -50,10 +57,8 @@ impl<T, W: Clone> Session<T, W> {
             Phase::Ready(_) => earliest([self.liveness.leave_at(), self.liveness.ping_at()]),
             Phase::Ended(_) => None,
         };
-        if let Some(due) = due {
-            // The driver could not have noticed this before the time that it passed in last.
-            self.history.driver_late(now.saturating_since(due.max(self.now)), now, self.liveness.confirmed());
-        }
+        // The driver could not have noticed this before the time that it passed in last.
+        due.map_or(Duration::ZERO, |due| now.saturating_since(due.max(self.now)))
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -91,7 +96,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     #[cfg(feature = "client")]
-    pub(crate) fn set_validity_margin(&mut self, margin: core::time::Duration) {
+    pub(crate) fn set_validity_margin(&mut self, margin: Duration) {
         alloc::sync::Arc::make_mut(&mut self.config).validity_margin = Some(margin);
         self.liveness.set_timeout(&self.config, self.timeout());
     }

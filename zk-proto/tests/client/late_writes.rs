@@ -354,3 +354,27 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
         },
     );
 }
+
+#[test]
+fn the_sweep_for_a_late_membership_leaves_the_clients_next_node_alone() {
+    for is_plain in [false, true] {
+        run_short(async |scene| {
+            scene.other.create("/g", b"").await.unwrap();
+            let join = || Group::new(&scene.client, "/g").unwrap().join("me", "address").unwrap();
+            lose_next(&scene, OpCode::Create2, ReplyInStall);
+            let given_up = join();
+            scene.sleep(100).await;
+            drop(given_up);
+            let _next = (!is_plain).then(join);
+            scene.sleep(8_000).await;
+            if is_plain {
+                scene.client.create("/g/me", "address").ephemeral().await.unwrap();
+            }
+            let created = scene.created("/g/me").unwrap();
+
+            scene.sleep(60_000).await;
+
+            assert_eq!(scene.created("/g/me"), Some(created));
+        });
+    }
+}

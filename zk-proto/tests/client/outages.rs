@@ -35,19 +35,138 @@ fn a_holder_that_knows_of_its_loss_acquires_again_when_the_session_could_have_ex
     });
 }
 
-#[test]
-fn a_holder_keeps_its_node_until_it_learns_of_its_loss() {
+/// Takes something, loses it in a blocked runtime, and takes it again before the driver has run.
+fn take_again<T>(take: impl AsyncFn(&Client) -> T) {
     run_short(async |scene| {
-        let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
-        scene.offline(scene.sleep(8_000)).await;
-        scene.sleep(60_000).await;
-        assert_eq!(scene.ephemerals(), [held.path()]);
-
-        assert_eq!(held.status(), LockStatus::Lost(Loss::Presumed));
-
+        let (_lost, session) = (take(&scene.client).await, scene.client.session());
         scene.sleep(1).await;
-        assert_eq!(scene.ephemerals(), [""; 0]);
-        held.release().await.unwrap();
+        scene.set_blocked(true);
+        scene.sleep(7_999).await;
+        scene.set_blocked(false);
+
+        let took = timed(&scene, take(&scene.client)).await;
+
+        assert_eq!((took.as_secs(), scene.client.session()), (2, session));
+    });
+}
+
+#[test]
+fn acquiring_again_frees_the_nodes_of_lost_guards_that_were_never_asked() {
+    take_again(async |client| Lock::new(client, "/l").unwrap().acquire().await.unwrap());
+    take_again(async |client| RwLock::new(client, "/l").unwrap().write().await.unwrap());
+    take_again(async |client| MultiLock::new(client, ["/l", "/m"]).unwrap().acquire().await.unwrap());
+    take_again(async |client| Semaphore::new(client, "/s", 2).unwrap().acquire_many(2).await.unwrap());
+    take_again(async |client| {
+        let lock = Lock::new(&client.chroot("/app").unwrap(), "/l").unwrap();
+        loop {
+            match lock.try_acquire().await.unwrap() {
+                Some(held) => return held,
+                None => client.sleep(SECOND / 2).await.unwrap(),
+            }
+        }
+    });
+}
+
+#[test]
+fn a_lost_guard_keeps_its_node_for_earlier_waiters_and_other_paths() {
+    run_short(async |scene| {
+        let lock = Lock::new(&scene.client, "/l").unwrap();
+        let held = lock.acquire().await.unwrap();
+        let waiter = scene.spawn(async move { lock.acquire().await });
+        scene.offline(scene.sleep(8_000)).await;
+
+        let _other = Lock::new(&scene.client, "/l2").unwrap().acquire().await.unwrap();
+        scene.sleep(60_000).await;
+
+        assert_eq!((held.status(), waiter.is_finished()), (LockStatus::Lost(Loss::Presumed), false));
+        drop(held);
+        assert!(waiter.await.is_ok());
+    });
+}
+
+#[test]
+fn a_worker_that_reads_its_status_after_an_outage_still_acknowledges() {
+    run_short(async |scene| {
+        let queue = WorkQueue::new(&scene.client, "/q").unwrap();
+        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        let delivery = queue.take().await.unwrap();
+        scene.offline(scene.sleep(8_000)).await;
+
+        assert_eq!(delivery.status(), LockStatus::Lost(Loss::Presumed));
+        assert!(scene.client.timeout(30 * SECOND, queue.take()).await.is_err());
+
+        assert_eq!(delivery.ack().await, Ok(Settled::Done));
+    });
+}
+
+#[test]
+fn a_paused_process_blames_no_server_for_its_lost_guard() {
+    for (millis, asks_first) in [(8_000, true), (8_000, false), (30_000, true), (30_000, false)] {
+        run_short(async |scene| {
+            let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
+            scene.sleep(1).await;
+            scene.set_blocked(true);
+            scene.sleep(millis).await;
+            let answer = || (held.status(), scene.client.last_lapse());
+            let expected = (LockStatus::Lost(Loss::Presumed), Some(Lapse::Late));
+
+            assert!(!asks_first || answer() == expected);
+            scene.set_blocked(false);
+            scene.settle().await;
+
+            assert_eq!((answer(), scene.client.metrics().locks_lost), (expected, 1));
+        });
+    }
+}
+
+/// Returns a leader with its term, and its standby.
+async fn elect(scene: &Scene) -> (Candidate, Term, Candidate) {
+    let leader = LeaderLatch::new(&scene.client, "/e").unwrap().campaign();
+    let term = leader.gained().await.unwrap();
+    let standby = LeaderLatch::new(&scene.other, "/e").unwrap().campaign();
+    scene.sleep(1).await;
+    (leader, term, standby)
+}
+
+#[test]
+fn a_term_that_is_given_up_during_an_interruption_does_not_go_on() {
+    run_short(async |scene| {
+        let (leader, term, standby) = elect(&scene).await;
+
+        scene.offline(async { leader.relinquish(&term) }).await;
+        scene.settle().await;
+
+        assert_eq!((leader.is_leading(), standby.is_leading()), (false, true));
+    });
+}
+
+#[test]
+fn work_that_is_cancelled_during_an_interruption_gives_up_the_term() {
+    run_short(async |scene| {
+        let (leader, _, standby) = elect(&scene).await;
+        let mut leading = Box::pin(leader.lead(|_| std::future::pending::<()>()));
+        assert!(poll_once(&mut leading).await.is_none());
+
+        scene.offline(async { drop(leading) }).await;
+        scene.settle().await;
+
+        assert_eq!((leader.is_leading(), standby.is_leading()), (false, true));
+    });
+}
+
+#[test]
+fn a_slow_caller_learns_of_an_interruption_after_the_term_has_gone_on() {
+    run_short(async |scene| {
+        let (leader, term, _standby) = elect(&scene).await;
+        let known = leader.leadership();
+        scene.offline(async {}).await;
+        scene.settle().await;
+
+        let lost = leader.changed(&known).await;
+        let again = leader.changed(&lost).await;
+
+        assert_eq!((&lost, &again), (&Leadership::Lost(term.fencing_token(), LeadershipLoss::Suspended), &known));
+        assert_eq!((poll_once(leader.changed(&again)).await, poll_once(leader.lost(&term)).await), (None, None));
     });
 }
 

@@ -7,7 +7,7 @@ use std::{
     mem,
     pin::pin,
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, Mutex},
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -49,19 +49,35 @@ struct Shared {
     /// The drivers, in the order of their clients.
     processes: RefCell<Vec<Process>>,
     executor: LocalExecutor<'static>,
-    now: Cell<Instant>,
+    now: Clock,
     filter: RefCell<Filter>,
     requests: RefCell<Vec<Request>>,
     /// With the positions of their requests.
     faults: RefCell<Vec<(usize, Fault)>>,
     /// Whether the first client is kept from connecting.
     is_cut_off: Cell<bool>,
+    /// Whether the first client's driver is kept from running.
+    is_blocked: Cell<bool>,
     /// How many of the first clients are kept from connecting after a restore.
     excluded: Cell<usize>,
     delivers_singly: Cell<bool>,
     /// The least time between two frames for the first client, and when it may get the next one.
     reply_interval: Cell<Option<Duration>>,
     next_reply: Cell<Instant>,
+}
+
+/// The virtual time, which clients can read too.
+#[derive(Clone)]
+struct Clock(Arc<Mutex<Instant>>);
+
+impl Clock {
+    fn get(&self) -> Instant {
+        *self.0.lock().unwrap()
+    }
+
+    fn set(&self, now: Instant) {
+        *self.0.lock().unwrap() = now;
+    }
 }
 
 impl Scene {
@@ -126,6 +142,11 @@ impl Scene {
 
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
         self.shared.is_cut_off.set(is_cut_off);
+    }
+
+    /// Keeps the first client's driver from running, as a blocked runtime does.
+    pub(crate) fn set_blocked(&self, is_blocked: bool) {
+        self.shared.is_blocked.set(is_blocked);
     }
 
     /// Lets each client react to a frame before it gets the next one.
@@ -290,11 +311,12 @@ pub(crate) fn run_unconnected<F: Future>(
         server: RefCell::new(JournaledServer::new(options)),
         processes: RefCell::default(),
         executor: LocalExecutor::new(),
-        now: Cell::new(Instant::ORIGIN),
+        now: Clock(Arc::new(Mutex::new(Instant::ORIGIN))),
         filter: RefCell::new(Box::new(|_, _| None)),
         requests: RefCell::default(),
         faults: RefCell::default(),
         is_cut_off: Cell::new(true),
+        is_blocked: Cell::new(false),
         excluded: Cell::new(0),
         delivers_singly: Cell::new(false),
         reply_interval: Cell::new(None),
@@ -317,7 +339,8 @@ pub(crate) fn run_unconnected<F: Future>(
         }
         let mut is_busy = false;
         let mut processes = shared.processes.borrow_mut();
-        for (index, process) in processes.iter_mut().enumerate() {
+        let blocked = usize::from(shared.is_blocked.get());
+        for (index, process) in processes.iter_mut().enumerate().skip(blocked) {
             is_busy |= process.turn(index, &shared, &mut cx);
         }
         if wakes.take() > 0 || is_busy {
@@ -327,7 +350,7 @@ pub(crate) fn run_unconnected<F: Future>(
         }
         turns_at_once = 0;
         let mut server = shared.server.borrow_mut();
-        let deadlines = processes.iter_mut().map(|process| process.running()?.poll_timeout());
+        let deadlines = processes.iter_mut().skip(blocked).map(|process| process.running()?.poll_timeout());
         let next_reply = Some(shared.next_reply.get()).filter(|at| *at > shared.now.get());
         let next = deadlines.chain([server.poll_timeout(), next_reply]).flatten().min().expect("heartbeats are due");
         assert!(next < Instant::ORIGIN + TIME_LIMIT, "the script hangs");
@@ -342,7 +365,9 @@ impl Shared {
         config.recheck_interval = None;
         let builder = Builder::from_config(config).session_timeout(Duration::from_secs(60)).read_only();
         let mut processes = self.processes.borrow_mut();
-        let (client, driver) = configure(builder).build([u8::try_from(processes.len() + 1).unwrap(); 32]);
+        let (client, mut driver) = configure(builder).build([u8::try_from(processes.len() + 1).unwrap(); 32]);
+        let clock = self.now.clone();
+        driver.set_clock(move || clock.get());
         processes.push(Process { driver: Some(driver), link: Link::default() });
         client
     }

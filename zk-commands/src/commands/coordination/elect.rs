@@ -93,7 +93,10 @@ impl Elect {
                 let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
                 let lost = lost(&session.client, &self.path, &candidacy, &term);
                 let ending = self.run.run(options, &session.client, &held_node, lost)?;
-                candidacy.relinquish(&term);
+                // A term that is still interrupted goes on when the connection is back.
+                if !matches!(ending, Ending::Lost(_)) || candidacy.is_leading() {
+                    candidacy.relinquish(&term);
+                }
                 let may_repeat = matches!(ending, Ending::Exited(0) | Ending::Lost(_));
                 if !self.again || !may_repeat || child::forwarded().is_some() {
                     return Err(ending.into_failure(&self.path));

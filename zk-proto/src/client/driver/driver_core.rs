@@ -65,6 +65,14 @@ impl DriverCore {
         origins.push(Box::new(origin));
     }
 
+    /// Only guards read the clock.
+    #[cfg_attr(not(feature = "recipes"), expect(unused_variables, reason = "there are no guards"))]
+    pub(crate) fn set_clock(&self, clock: Option<Box<dyn Fn() -> Instant + Send + Sync>>) {
+        // Dropped after the lock is released.
+        #[cfg(feature = "recipes")]
+        let _former = core::mem::replace(&mut self.shared.lock().lapses.clock, clock);
+    }
+
     pub(crate) fn unanswered(&self) -> impl Fn() -> usize + Send + Sync + use<> {
         let shared = Arc::downgrade(&self.shared);
         move || shared.upgrade().map_or(0, |shared| shared.lock().session.in_flight_len())
@@ -96,6 +104,8 @@ impl Machine for DriverCore {
     fn handle_input(&mut self, link: LinkId, input: &mut BytesMut, now: Instant) {
         self.with(|inner, wakes| {
             inner.advance_time(now);
+            #[cfg(feature = "recipes")]
+            inner.check_holders();
             loop {
                 inner.session.handle_input(link, input, now);
                 // The session stops when its event queue is full. Empty the queue, so that it can
@@ -240,5 +250,7 @@ impl Drop for DriverCore {
             inner.detach_session(wakes);
         });
         self.drop_tasks();
+        // It may keep the resources of a runtime alive.
+        self.set_clock(None);
     }
 }

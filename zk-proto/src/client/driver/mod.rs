@@ -81,6 +81,16 @@ impl Driver {
         self.core().set_origin(origin);
     }
 
+    /// Lends the client the driver's clock, so that guards and candidates end at their
+    /// `valid_until` even while the driver does not run, as in a blocked runtime. Without it, they
+    /// learn the time only from the driver. The adapters call this for the drivers that they start.
+    ///
+    /// `clock` must return, in any thread, the time that the loop would pass in now. It runs under
+    /// the client's lock, so it must not use the client.
+    pub fn set_clock(&mut self, clock: impl Fn() -> Instant + Send + Sync + 'static) {
+        self.core().set_clock(Some(Box::new(clock)));
+    }
+
     /// Returns a function that counts the requests that were sent and not answered yet; zero once
     /// the driver is gone.
     ///

@@ -92,7 +92,7 @@ pub(crate) struct ClientState {
     #[cfg(feature = "recipes")]
     pub(super) jobs: Option<std::sync::Arc<()>>,
     #[cfg(feature = "recipes")]
-    pub(super) last_lapse: Option<session::Lapse>,
+    pub(super) lapses: super::validity::Lapses,
     /// Kept for its counter. Boxed, because most clients have none.
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<Box<crate::tls::Tls>>,
@@ -166,7 +166,7 @@ impl ClientState {
             #[cfg(feature = "recipes")]
             write_credit: 0,
             #[cfg(feature = "recipes")]
-            last_lapse: None,
+            lapses: Default::default(),
             #[cfg(feature = "tls")]
             tls: None,
             #[cfg(feature = "recipes")]
@@ -336,6 +336,8 @@ impl ClientState {
 
     /// Fires the timers and session deadlines that are due.
     pub(crate) fn handle_timeout(&mut self, wakes: &mut DeferredWakes) {
+        #[cfg(feature = "recipes")]
+        self.check_holders();
         if self.awaited_lapse().is_some_and(|at| at <= self.now) {
             self.timers.lapse(self.now);
             self.count_holders();

@@ -6,38 +6,22 @@
 //! lost connections: two participants that delete and create theirs whenever a connection is lost
 //! would do so for ever (CURATOR-504, -644).
 
+use core::future::pending;
+
 use super::{
     super::{
         contention::ContenderQueue,
         futures::first,
-        lock::{LockGuard, LockStatus, Loss},
+        lock::{LockGuard, LockStatus},
         observable::Publisher,
         pause::Backoff,
         report::Report,
         session::wait_for_close,
     },
+    on_suspend::{OnSuspend, TermState, term_state},
     status::{Leadership, LeadershipLoss, SharedStatus, Status, Term},
 };
 use crate::client::{Background, Client, Error};
-
-/// When a leader counts its leadership as lost while it has no connection.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum OnSuspend {
-    /// As soon as the connection is lost, as Curator does. The server keeps the node, so the same
-    /// term goes on when the client reconnects in time.
-    #[default]
-    GiveUpNow,
-    /// When the session may have expired: at
-    /// [`Client::valid_until`](crate::client::Client::valid_until). No other candidate can lead
-    /// before that, unless another client deletes the node. For programs in which a change of
-    /// leaders is expensive.
-    UntilPresumedLost,
-    /// When the server says so. Another candidate may lead while the connection is lost: **two
-    /// leaders at once**, which only [transactions](super::Candidate::transaction) and
-    /// [fencing tokens](Term::fencing_token) tell apart.
-    UntilExpired,
-}
 
 /// Contends until the candidate is dropped or the client closes. The client then deletes the task's
 /// node in the background.
@@ -84,6 +68,7 @@ async fn compete(client: &Client, contenders: &ContenderQueue, on_suspend: OnSus
 async fn lead(held: LockGuard, on_suspend: OnSuspend, status: &SharedStatus) -> Result<(), Error> {
     let term = Term::of(&held);
     let mut reporter = TermReporter { client: held.client().clone(), term: &term, is_leading: false };
+    status.follow(held.status_reader(), on_suspend);
     let mut lock_status = held.status();
     // The candidate leads only after the server has shown the node as this session's (CURATOR-696).
     let mut is_confirmed = false;
@@ -93,21 +78,23 @@ async fn lead(held: LockGuard, on_suspend: OnSuspend, status: &SharedStatus) -> 
             TermState::Leading if is_confirmed => status.gain(&term),
             TermState::Leading => {}
             TermState::Interrupted(loss) => status.lose(loss),
+            // Another thread has just closed the client, which is no failure. That ends this task.
+            TermState::Ended(_) if held.client().was_closed() => pending().await,
             TermState::Ended(loss) => {
                 status.lose(loss);
                 break Ok(());
             }
         }
-        reporter.note(&status.leadership());
+        reporter.note(&status.published());
         first! {
             () = status.given_up() => {
-                reporter.note(&status.leadership());
+                reporter.note(&status.published());
                 break held.release().await;
             },
             now = held.changed(lock_status) => lock_status = now,
         }
     };
-    reporter.note(&status.leadership());
+    reporter.note(&status.published());
     status.end_term();
     outcome
 }
@@ -137,54 +124,5 @@ impl Drop for TermReporter<'_> {
         let is_voluntary = self.client.was_closed() || self.client.ensure_open().is_ok();
         let loss = if is_voluntary { LeadershipLoss::GivenUp } else { LeadershipLoss::SessionOver };
         self.note(&Leadership::Lost(self.term.fencing_token(), loss));
-    }
-}
-
-/// Whether the candidate with the first node leads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TermState {
-    Leading,
-    /// Not now, but perhaps later with the same node.
-    Interrupted(LeadershipLoss),
-    /// Not again with this node.
-    Ended(LeadershipLoss),
-}
-
-fn term_state(on_suspend: OnSuspend, lock_status: LockStatus) -> TermState {
-    match (lock_status, on_suspend) {
-        (LockStatus::Held, _)
-        | (LockStatus::InDoubt { .. }, OnSuspend::UntilPresumedLost | OnSuspend::UntilExpired)
-        | (LockStatus::Lost(Loss::Presumed), OnSuspend::UntilExpired) => TermState::Leading,
-        (LockStatus::InDoubt { .. }, OnSuspend::GiveUpNow) => TermState::Interrupted(LeadershipLoss::Suspended),
-        (LockStatus::Lost(Loss::Presumed), OnSuspend::GiveUpNow | OnSuspend::UntilPresumedLost) => {
-            TermState::Interrupted(LeadershipLoss::Presumed)
-        }
-        (LockStatus::Lost(Loss::SessionOver), _) => TermState::Ended(LeadershipLoss::SessionOver),
-        (LockStatus::Lost(Loss::Removed), _) => TermState::Ended(LeadershipLoss::Removed),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Instant;
-
-    #[test]
-    fn each_policy_decides_how_long_a_leader_without_a_connection_leads() {
-        use LeadershipLoss::{Presumed, Removed, SessionOver, Suspended};
-        use OnSuspend::{GiveUpNow, UntilExpired, UntilPresumedLost};
-        use TermState::{Ended, Interrupted, Leading};
-        let in_doubt = LockStatus::InDoubt { valid_until: Instant::ORIGIN };
-        let lost = LockStatus::Lost;
-        for (lock_status, expected) in [
-            (LockStatus::Held, [Leading, Leading, Leading]),
-            (in_doubt, [Interrupted(Suspended), Leading, Leading]),
-            (lost(Loss::Presumed), [Interrupted(Presumed), Interrupted(Presumed), Leading]),
-            (lost(Loss::SessionOver), [Ended(SessionOver); 3]),
-            (lost(Loss::Removed), [Ended(Removed); 3]),
-        ] {
-            let states = [GiveUpNow, UntilPresumedLost, UntilExpired].map(|policy| term_state(policy, lock_status));
-            assert_eq!(states, expected, "{lock_status:?}");
-        }
     }
 }

@@ -17,7 +17,7 @@ use super::{
     },
     LeaderLatch,
     campaign::campaign,
-    status::{Leadership, LeadershipLoss, SharedStatus, Status, Term},
+    status::{Leadership, LeadershipLoss, Status, Term},
 };
 use crate::{
     Instant,
@@ -64,10 +64,11 @@ impl Candidate {
 
     /// Returns whether the candidate waits, leads or has lost.
     pub fn leadership(&self) -> Leadership {
-        self.status.leadership()
+        self.status.leadership(self.client())
     }
 
-    /// Returns whether the candidate leads now.
+    /// Returns whether the candidate leads now. Unless [`OnSuspend`](super::OnSuspend) allows more,
+    /// that ends at [`valid_until`](Self::valid_until), even if the caller blocks the runtime.
     pub fn is_leading(&self) -> bool {
         self.leadership().is_leading()
     }
@@ -75,11 +76,11 @@ impl Candidate {
     /// Waits until the state differs from `known`, and returns it. The future may be dropped at any
     /// moment.
     ///
-    /// A caller that passes each result to the next call sees gains and losses in turn: between two
-    /// terms there is always a state without one, however slow the caller is. It does not see terms
-    /// that began and ended between two calls.
+    /// A caller that passes each result to the next call sees gains and losses in turn, however slow
+    /// it is: also the interruption of a term that has gone on since. It does not see terms that
+    /// began and ended between two calls.
     pub async fn changed(&self, known: &Leadership) -> Leadership {
-        self.status.changed(known).await
+        self.status.changed(self.client(), known).await
     }
 
     /// Waits until the candidate leads.
@@ -105,7 +106,7 @@ impl Candidate {
 
     /// Waits until the term is over or interrupted, and returns why.
     pub async fn lost(&self, term: &Term) -> LeadershipLoss {
-        self.status.term_ended(term).await
+        self.status.term_ended(self.client(), term).await
     }
 
     /// Waits until the candidate leads, does `work` while it leads, and
@@ -113,19 +114,23 @@ impl Candidate {
     /// and this one goes to the end of the queue.
     ///
     /// Called in a loop, this is Curator's `LeaderSelector` with `autoRequeue`, and kazoo's
-    /// `Election.run`. When the term ends first, the work is dropped at the point it has reached.
-    /// Dropping this future drops the work and gives up the term. Concurrent calls share the term,
-    /// so tasks that must take turns need a candidate each.
+    /// `Election.run`. When the term ends or is interrupted first, the work is dropped at the point
+    /// it has reached; the next call goes on with an interrupted term. Dropping this future drops
+    /// the work and gives up the term. Concurrent calls share the term, so tasks that must take
+    /// turns need a candidate each.
     ///
     /// # Errors
     ///
     /// As [`gained`](Self::gained). The work has not begun then.
     pub async fn lead<T, F: Future<Output = T>>(&self, work: impl FnOnce(Term) -> F) -> Result<LeadOutcome<T>, Error> {
         let term = self.gained().await?;
-        let turn = Turn { status: &self.status, term: &term };
+        let mut turn = Turn { candidate: self, term: Some(&term) };
         // The loss comes first, so the work does not run any further once the term is over.
         let led = first! {
-            loss = self.lost(&term) => LeadOutcome::Lost(loss),
+            loss = self.lost(&term) => {
+                turn.term = None;
+                LeadOutcome::Lost(loss)
+            },
             done = work(term.clone()) => LeadOutcome::Done(done),
         };
         drop(turn);
@@ -135,10 +140,10 @@ impl Candidate {
     /// Gives up the term, and goes to the end of the queue. This candidate stops leading at once.
     /// The others learn of it when the server has deleted the node.
     ///
-    /// Does nothing when the term is already over or interrupted, so a late call never ends a later
-    /// term.
+    /// An interrupted term ends too. Does nothing when the term is already over, so a late call
+    /// never ends a later term.
     pub fn relinquish(&self, term: &Term) {
-        self.status.give_up(term);
+        self.status.give_up(self.client(), term);
     }
 
     /// Returns until when the candidate certainly leads, unless another client deletes its node:
@@ -227,12 +232,15 @@ impl Drop for Candidate {
 
 /// Gives up the term when the work has ended, even by a panic.
 struct Turn<'a> {
-    status: &'a SharedStatus,
-    term: &'a Term,
+    candidate: &'a Candidate,
+    /// `None` after a loss: an interrupted term may go on.
+    term: Option<&'a Term>,
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.status.give_up(self.term);
+        if let Some(term) = self.term {
+            self.candidate.relinquish(term);
+        }
     }
 }

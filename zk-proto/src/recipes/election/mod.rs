@@ -11,6 +11,7 @@ mod candidate;
 mod epoch;
 mod layout;
 mod observer;
+mod on_suspend;
 mod status;
 
 use super::contention::ContenderQueue;
@@ -20,11 +21,11 @@ use crate::{
 };
 
 pub use super::contention::Participant;
-pub use campaign::OnSuspend;
 pub use candidate::{Candidate, LeadOutcome};
 pub use epoch::EpochError;
 pub use layout::ElectionLayout;
 pub use observer::{LeaderObserver, Observation, Observed};
+pub use on_suspend::OnSuspend;
 pub use status::{Leadership, LeadershipLoss, Term};
 
 /// An election among clients on any machine. One of them leads at a time, in the order in which
@@ -103,7 +104,7 @@ pub use status::{Leadership, LeadershipLoss, Term};
 /// * **[`relinquish`](Candidate::relinquish)**
 ///   * while waiting: nothing
 ///   * while leading: [`LeadershipLoss::GivenUp`] at once, then the candidate goes to the end of
-///     the queue
+///     the queue; so it does while the term is interrupted
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: [`Leadership::Refused`], and
 ///   retries after 0.1 to 10 s; a leader that cannot read its node does as [`OnSuspend`] says
 /// * **the client is closed**: [`Leadership::Over`]

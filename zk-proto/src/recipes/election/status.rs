@@ -5,13 +5,16 @@
 
 use std::sync::Arc;
 
-use super::super::{
-    lock::{FencingToken, LockGuard},
-    observable::{self, Observable},
+use super::{
+    super::{
+        lock::{FencingToken, LockGuard, StatusReader},
+        observable::{self, Observable},
+    },
+    on_suspend::{OnSuspend, TermState, term_state},
 };
 use crate::{
     SessionId,
-    client::Error,
+    client::{Client, Error},
     request::{Op, Version},
 };
 
@@ -67,17 +70,28 @@ pub enum LeadershipLoss {
     GivenUp,
 }
 
-/// A term of leadership, which lasts as long as one node exists.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A term of leadership, which lasts as long as one node exists. It stays equal to itself when it
+/// goes on after an interruption.
+#[derive(Clone, Debug)]
 pub struct Term {
     token: FencingToken,
     path: Arc<str>,
     session: SessionId,
+    /// How often the candidate had stopped leading before it returned this value.
+    losses: u64,
 }
+
+impl PartialEq for Term {
+    fn eq(&self, other: &Self) -> bool {
+        self.token == other.token && self.path == other.path && self.session == other.session
+    }
+}
+
+impl Eq for Term {}
 
 impl Term {
     pub(super) fn of(held: &LockGuard) -> Self {
-        Self { token: held.fencing_token(), path: held.path().into(), session: held.session() }
+        Self { token: held.fencing_token(), path: held.path().into(), session: held.session(), losses: 0 }
     }
 
     /// Returns the fencing token, which is higher than that of every earlier term of any leader.
@@ -109,13 +123,17 @@ pub(super) type SharedStatus = Observable<Status>;
 #[derive(Clone, Debug)]
 pub(super) struct Status {
     leadership: Leadership,
-    /// How the latest term ended.
+    /// How the latest term ended or was interrupted.
     lost: Option<(FencingToken, LeadershipLoss)>,
+    /// How often the candidate has stopped leading.
+    losses: u64,
+    /// The term that goes on or is interrupted, until its node is gone.
+    term: Option<Term>,
+    /// The guard of the latest term's node, and what its status means.
+    guard: Option<(StatusReader, OnSuspend)>,
     /// The candidate has given up the term, so the task must delete the node although it is the
     /// first.
     is_given_up: bool,
-    /// The node of the latest term is gone, or is being deleted.
-    is_term_over: bool,
 }
 
 impl observable::Status for Status {
@@ -127,68 +145,100 @@ impl observable::Status for Status {
 
 impl Status {
     pub(super) const STANDING: Self =
-        Self { leadership: Leadership::Standing, lost: None, is_given_up: false, is_term_over: false };
+        Self { leadership: Leadership::Standing, lost: None, losses: 0, term: None, guard: None, is_given_up: false };
 
     fn lose(&mut self, loss: LeadershipLoss) -> bool {
         let Leadership::Leading(term) = &self.leadership else { return false };
         let token = term.token;
         self.lost = Some((token, loss));
+        self.losses += 1;
         self.leadership = Leadership::Lost(token, loss);
         true
+    }
+
+    /// Returns the status that the task publishes when it has caught up with the client.
+    fn current(&self, client: &Client) -> Self {
+        let mut status = self.clone();
+        let (Leadership::Leading(_), Some((guard, on_suspend))) = (&self.leadership, &self.guard) else {
+            return status;
+        };
+        match term_state(*on_suspend, guard.status(client)) {
+            TermState::Leading => {}
+            _ if !client.validity().is_open => observable::Status::end(&mut status),
+            TermState::Interrupted(loss) | TermState::Ended(loss) => _ = status.lose(loss),
+        }
+        status
     }
 }
 
 /// Methods for the handle.
 impl SharedStatus {
-    pub(super) fn leadership(&self) -> Leadership {
-        self.get().leadership
+    pub(super) fn leadership(&self, client: &Client) -> Leadership {
+        self.with(|status| status.current(client).leadership)
     }
 
-    /// Waits until the state differs from `known`. Between two terms it always returns the end of
-    /// the first.
-    pub(super) async fn changed(&self, known: &Leadership) -> Leadership {
-        self.find(|status| match (known, &status.leadership) {
-            (known, now) if known == now => None,
-            (Leadership::Leading(_), Leadership::Leading(_)) => {
-                status.lost.map(|(token, loss)| Leadership::Lost(token, loss))
+    /// Waits until the state differs from `known`. Between two gains it always returns a loss.
+    pub(super) async fn changed(&self, client: &Client, known: &Leadership) -> Leadership {
+        self.find(|status| {
+            let status = status.current(client);
+            match (known, status.leadership) {
+                (Leadership::Leading(known), Leadership::Leading(now))
+                    if *known != now || known.losses != now.losses =>
+                {
+                    status.lost.map(|(token, loss)| Leadership::Lost(token, loss))
+                }
+                (known, now) => (*known != now).then_some(now),
             }
-            (_, now) => Some(now.clone()),
         })
         .await
     }
 
-    /// Waits for the end of a term.
-    pub(super) async fn term_ended(&self, term: &Term) -> LeadershipLoss {
-        let ended = |status: &Status| match &status.leadership {
-            Leadership::Leading(now) if now == term => None,
-            _ => Some(status.lost.map_or(LeadershipLoss::SessionOver, |(_, loss)| loss)),
-        };
-        self.find(ended).await
+    /// Waits for the end of a term, or for its next interruption.
+    pub(super) async fn term_ended(&self, client: &Client, term: &Term) -> LeadershipLoss {
+        let losses = self.with(|status| status.losses);
+        self.find(|status| {
+            let status = status.current(client);
+            let goes_on = status.leadership.term() == Some(term) && status.losses == losses;
+            (!goes_on).then(|| status.lost.map_or(LeadershipLoss::SessionOver, |(_, loss)| loss))
+        })
+        .await
     }
 
     /// Returns false if the term's node is known to be gone.
     pub(super) fn may_have_node(&self, term: &Term) -> bool {
         self.with(|status| match (status.leadership.term(), status.lost) {
             (Some(current), _) => current == term,
-            (None, Some((token, loss))) => {
-                token == term.token && loss != LeadershipLoss::Removed && !status.is_term_over
-            }
+            (None, Some((_, loss))) => loss != LeadershipLoss::Removed && status.term.as_ref() == Some(term),
             (None, None) => true,
         })
     }
 
-    /// Gives up the term, if it is the current one.
-    pub(super) fn give_up(&self, term: &Term) {
+    /// Gives up the term, if it goes on or is interrupted.
+    pub(super) fn give_up(&self, client: &Client, term: &Term) {
         self.update(|status| {
-            let is_given_up = status.leadership.term() == Some(term) && status.lose(LeadershipLoss::GivenUp);
-            status.is_given_up |= is_given_up;
-            is_given_up
+            if status.term.as_ref() != Some(term) {
+                return false;
+            }
+            // An interruption that the task has not seen yet stays the reason, and is counted.
+            *status = status.current(client);
+            status.lose(LeadershipLoss::GivenUp);
+            status.is_given_up = true;
+            true
         });
     }
 }
 
 /// Methods for the background task.
 impl SharedStatus {
+    pub(super) fn published(&self) -> Leadership {
+        self.with(|status| status.leadership.clone())
+    }
+
+    /// Lets the handle ask the guard of the next term, without waiting for the task.
+    pub(super) fn follow(&self, guard: StatusReader, on_suspend: OnSuspend) {
+        self.with(|status| status.guard = Some((guard, on_suspend)));
+    }
+
     /// Waits until the candidate gives up the term.
     pub(super) async fn given_up(&self) {
         self.find(|status| status.is_given_up.then_some(())).await;
@@ -199,8 +249,8 @@ impl SharedStatus {
         self.update(|status| {
             let is_new = !status.is_given_up && status.leadership.term() != Some(term);
             if is_new {
-                status.leadership = Leadership::Leading(term.clone());
-                status.is_term_over = false;
+                status.leadership = Leadership::Leading(Term { losses: status.losses, ..term.clone() });
+                status.term = Some(term.clone());
             }
             is_new
         });
@@ -215,7 +265,7 @@ impl SharedStatus {
     pub(super) fn end_term(&self) {
         self.with(|status| {
             status.is_given_up = false;
-            status.is_term_over = true;
+            status.term = None;
         });
     }
 
@@ -250,7 +300,11 @@ mod tests {
     use super::*;
 
     fn term(token: u64) -> Term {
-        Term { token: FencingToken(token), path: format!("/e/latch-{token}").into(), session: SessionId(1) }
+        Term { token: FencingToken(token), path: format!("/e/latch-{token}").into(), session: SessionId(1), losses: 0 }
+    }
+
+    fn client() -> Client {
+        crate::client::Builder::new("server").unwrap().build([0; 32]).0
     }
 
     fn now<T>(future: impl Future<Output = T>) -> Option<T> {
@@ -264,50 +318,50 @@ mod tests {
     fn a_slow_listener_sees_the_end_of_a_term_between_two_terms() {
         let (status, _handle) = observable::promise(Status::STANDING);
         status.gain(&term(1));
-        let known = status.leadership();
-        assert_eq!(now(status.changed(&known)), None);
+        let known = status.published();
+        assert_eq!(now(status.changed(&client(), &known)), None);
 
         status.lose(LeadershipLoss::Removed);
         status.gain(&term(2));
 
-        let lost = now(status.changed(&known)).unwrap();
+        let lost = now(status.changed(&client(), &known)).unwrap();
         assert_eq!(lost, Leadership::Lost(FencingToken(1), LeadershipLoss::Removed));
-        assert_eq!(now(status.changed(&lost)), Some(Leadership::Leading(term(2))));
-        assert_eq!(now(status.term_ended(&term(1))), Some(LeadershipLoss::Removed));
-        assert_eq!(now(status.term_ended(&term(2))), None);
+        assert_eq!(now(status.changed(&client(), &lost)), Some(Leadership::Leading(term(2))));
+        assert_eq!(now(status.term_ended(&client(), &term(1))), Some(LeadershipLoss::Removed));
+        assert_eq!(now(status.term_ended(&client(), &term(2))), None);
     }
 
     #[test]
     fn a_term_that_was_given_up_does_not_come_back() {
         let (status, _handle) = observable::promise(Status::STANDING);
         status.gain(&term(1));
-        status.give_up(&term(1));
+        status.give_up(&client(), &term(1));
         let given_up = Leadership::Lost(FencingToken(1), LeadershipLoss::GivenUp);
-        assert_eq!(status.leadership(), given_up);
+        assert_eq!(status.published(), given_up);
 
         status.lose(LeadershipLoss::Suspended);
         status.gain(&term(1));
 
-        assert_eq!(status.leadership(), given_up);
+        assert_eq!(status.published(), given_up);
         assert_eq!(now(status.given_up()), Some(()));
         status.end_term();
         assert_eq!(now(status.given_up()), None);
         status.gain(&term(2));
-        assert_eq!(status.leadership(), Leadership::Leading(term(2)));
+        assert_eq!(status.published(), Leadership::Leading(term(2)));
     }
 
     #[test]
     fn only_the_current_term_can_be_given_up() {
         let (status, _handle) = observable::promise(Status::STANDING);
-        status.give_up(&term(1));
+        status.give_up(&client(), &term(1));
         status.gain(&term(2));
-        status.give_up(&term(1));
-        assert_eq!(status.leadership(), Leadership::Leading(term(2)));
+        status.give_up(&client(), &term(1));
+        assert_eq!(status.published(), Leadership::Leading(term(2)));
         status.lose(LeadershipLoss::Suspended);
 
-        status.give_up(&term(2));
+        status.give_up(&client(), &term(2));
 
-        assert_eq!(now(status.given_up()), None);
-        assert_eq!(status.leadership(), Leadership::Lost(FencingToken(2), LeadershipLoss::Suspended));
+        assert_eq!(now(status.given_up()), Some(()));
+        assert_eq!(status.published(), Leadership::Lost(FencingToken(2), LeadershipLoss::Suspended));
     }
 }

@@ -1,5 +1,6 @@
 //! Removes the ephemeral node of a [late](crate::recipes::late) create: the twin of a sequential
-//! node, or a node that the client no longer keeps. It must have the data of that create.
+//! node, or a node that the client no longer keeps. It must have the data of that create. A node
+//! stays if the client keeps it, or has seen its create succeed.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -10,14 +11,14 @@ use super::{
         cleanup::{Leftover, Removable},
         contention::Number,
         late::keep_removing,
-        orphans::note_place,
+        registry::Registry,
         search::search_for,
     },
     steps::StepContext,
 };
 use crate::{
     SessionId,
-    client::{Client, Error, Place},
+    client::{Client, Error},
     code::ErrorCode,
     path,
     session::late_writes::WriteMark,
@@ -75,11 +76,6 @@ impl StepContext {
             Naming::Numbered { kept: None } | Naming::Fixed => std::mem::take(&mut *self.plan.lost_creates.lock()),
         };
         for (mark, data) in lost.into_iter().filter(|(mark, _)| self.client.may_land_late(*mark)) {
-            // The removal of a node with a fixed name notes its place itself.
-            if let Naming::Numbered { .. } = naming {
-                let now = self.client.last_zxid();
-                note_place(&self.client, self.session, Place::Node, &self.path, now..=now);
-            }
             keep_removing(
                 &self.client,
                 self.session,
@@ -89,6 +85,10 @@ impl StepContext {
         }
     }
 }
+
+/// Marks the path of a node that the client keeps, in a [`Registry`].
+#[derive(Clone)]
+pub(super) struct KeptPath;
 
 /// How a create names its node.
 #[derive(Clone)]
@@ -113,28 +113,37 @@ impl Removable for LateNode {
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        let Some(path) = self.locate(client, session).await? else { return Ok(()) };
-        match client.get_data(&path).in_session(session).await {
-            Ok((data, stat)) if stat.ephemeral_owner == session && data == self.data && !self.is_kept_again(client) => {
-                Leftover::Node { path }.try_remove(client, session).await
-            }
-            Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(()),
-            Err(error) => Err(error),
+        let Naming::Numbered { kept } = &self.naming else {
+            return self.remove_if_late(client, session, &self.path).await;
+        };
+        let (parent, prefix) = (path::parent(&self.path).unwrap_or("/"), path::name(&self.path));
+        let mut checked = Vec::from_iter(kept.clone());
+        loop {
+            let is_suspect = |number: &str| {
+                let path = [&self.path, number].concat();
+                Number::parse(number).is_some() && !checked.contains(&path) && !is_kept(client, &path)
+            };
+            let Some(path) = search_for(client, session, parent, prefix, is_suspect).await? else { return Ok(()) };
+            self.remove_if_late(client, session, &path).await?;
+            checked.push(path);
         }
     }
 }
 
 impl LateNode {
-    async fn locate(&self, client: &Client, session: SessionId) -> Result<Option<String>, Error> {
-        let Naming::Numbered { kept } = &self.naming else { return Ok(Some(self.path())) };
-        let kept = kept.as_ref().and_then(|kept| kept.strip_prefix(&*self.path));
-        let is_twin = |number: &str| Number::parse(number).is_some() && Some(number) != kept;
-        search_for(client, session, path::parent(&self.path).unwrap_or("/"), path::name(&self.path), is_twin).await
+    async fn remove_if_late(&self, client: &Client, session: SessionId, path: &str) -> Result<(), Error> {
+        let (data, stat) = match client.get_data(path).in_session(session).await {
+            Err(Error::Server(ErrorCode::NoNode)) => return Ok(()),
+            read => read?,
+        };
+        let is_wanted = client.has_created(path, stat.czxid) || is_kept(client, path);
+        if stat.ephemeral_owner != session || data != self.data || is_wanted {
+            return Ok(());
+        }
+        Leftover::Node { path: path.to_owned() }.try_remove(client, session).await
     }
+}
 
-    /// The ledger forgets a place when the client keeps a node there again.
-    fn is_kept_again(&self, client: &Client) -> bool {
-        let place = Place::Node(client.root().to_server(&self.path).into());
-        !client.with_ledger(|ledger| ledger.places.contains_key(&place))
-    }
+fn is_kept(client: &Client, path: &str) -> bool {
+    Registry::<KeptPath>::at(client, path).next().is_some()
 }

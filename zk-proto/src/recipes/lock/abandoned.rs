@@ -6,20 +6,45 @@
 use super::{
     super::{
         cleanup::{Leftover, Removable, clean_up, may_delete_shared},
-        observable::Publisher,
+        observable::{Observable, Publisher},
+        protected::OwnNode,
+        registry::{Entry, Registry},
         session::exists_behind_sync,
     },
-    tracking::{Deleter, Node, Published},
+    status::{Deleter, LockStatus, Published, StatusReader},
+    tracking::Node,
 };
 use crate::{
     Instant, SessionId,
     client::{Client, Error},
+    path,
 };
 
-/// Waits until the program knows of the loss, because it may be working until then, and until the
-/// `expiry` that it has had to reckon with. Then deletes the node, unless the guard does.
-pub(super) async fn delete_when_known(client: &Client, node: &Node, published: &Publisher<Published>, expiry: Instant) {
-    published.find(|published| published.is_loss_known.then_some(())).await;
+/// Lets [`abandon_lost_guards`] find a guard.
+pub(super) fn register(own: &OwnNode, published: &Observable<Published>) -> Entry<StatusReader> {
+    Registry::add(own.client(), path::parent(own.path()).unwrap_or("/"), StatusReader(published.clone()))
+}
+
+/// Gives up the nodes of the client's lost guards below `parent`, where it begins to acquire.
+pub(crate) fn abandon_lost_guards(client: &Client, parent: &str) {
+    // A lapse ends all guards of a client, so the lost ones are the oldest.
+    let guards = Registry::<StatusReader>::at(client, parent);
+    guards.take_while(|guard| matches!(guard.status(client), LockStatus::Lost(_))).for_each(|guard| abandon(&guard.0));
+}
+
+pub(super) fn abandon(published: &Observable<Published>) {
+    published.update(|published| !std::mem::replace(&mut published.is_abandoned, true));
+}
+
+/// Waits until the program has given up the node, because it may be working until then, and until
+/// the `expiry` that it has had to reckon with. Then deletes the node, unless the guard does.
+pub(super) async fn delete_when_abandoned(
+    client: &Client,
+    node: &Node,
+    published: &Publisher<Published>,
+    expiry: Instant,
+) {
+    published.find(|published| published.is_abandoned.then_some(())).await;
     if client.sleep_until(expiry).await.is_err() || client.session() != Some(node.session) {
         return;
     }

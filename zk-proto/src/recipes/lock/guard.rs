@@ -3,18 +3,20 @@
 use super::{
     super::{
         contention::{Admission, FencingToken, Names, Number, Turn},
+        futures::first,
         observable::{Subscription, publish},
         protected::OwnNode,
         report::Report,
     },
-    tracking::{AfterPresumedLoss, Deleter, LockStatus, Loss, Node, Published, REVOKE, Tracker},
+    abandoned::abandon,
+    status::{AfterPresumedLoss, Deleter, LockStatus, Loss, Published, StatusReader},
+    tracking::{Node, REVOKE, Tracker},
 };
 use crate::{
     Instant, SessionId, Zxid,
     client::{Call, Client, Error},
     record::Stat,
     request::{Multi, Op, OpResult, Version},
-    session::State,
 };
 
 /// Returns the check for a guard whose node is gone. It fails as the check of that node would,
@@ -71,11 +73,11 @@ impl LockGuard {
     ) -> Self {
         // The caller may have polled its future long after the reply.
         let has_lapsed = own.client().has_lapsed();
-        let lock_status = match own.client().state() {
-            _ if own.client().session() != Some(own.session()) => LockStatus::Lost(Loss::SessionOver),
-            State::Connected { read_only: false, .. } if !has_lapsed => lock_status,
-            State::Suspended { valid_until, .. } => LockStatus::InDoubt { valid_until },
-            _ => LockStatus::InDoubt { valid_until: own.client().driver_time() },
+        let now = own.client().validity();
+        let lock_status = match now.connection {
+            _ if now.session != Some(own.session()) => LockStatus::Lost(Loss::SessionOver),
+            Some(_) if !has_lapsed => lock_status,
+            Some(_) | None => LockStatus::InDoubt { valid_until: now.valid_until },
         };
         let watch = watch.map(|watch| *watch);
         let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE);
@@ -83,7 +85,16 @@ impl LockGuard {
         let watch = watch.filter(|_| !has_lapsed);
         let (publisher, published) = publish(
             own.client(),
-            Published { lock_status, after_presumed_loss, is_revoked, is_loss_known: false, deleter: None },
+            Published {
+                lock_status,
+                session: own.session(),
+                connection: now.connection,
+                held_since: now.confirmed,
+                after_presumed_loss,
+                is_revoked,
+                is_abandoned: false,
+                deleter: None,
+            },
         );
         own.client().spawn(|client| Tracker::new(client, &own, admission, publisher).run(watch));
         let held = Self { published, own: Some(own), number: None };
@@ -115,28 +126,24 @@ impl LockGuard {
     fn take_own(&mut self) -> OwnNode {
         let mut own = self.own.take().expect("only calls that consume the guard take it");
         self.begin_release();
-        if self.is_abandoned() && own.has_shared_name() {
+        if self.is_left_to_tracker() && own.has_shared_name() {
             own.leave_to_other();
         }
         own
     }
 
     /// Returns whether the background task deletes the node.
-    fn is_abandoned(&self) -> bool {
+    fn is_left_to_tracker(&self) -> bool {
         self.published.get().deleter == Some(Deleter::Tracker)
     }
 
-    /// Returns the status to a recipe, which does not pass it on to the program.
-    pub(crate) fn peek_status(&self) -> LockStatus {
-        self.published.get().lock_status
+    /// Lets the background task delete the node after a presumed loss.
+    pub(crate) fn abandon(&self) {
+        abandon(&self.published);
     }
 
-    /// Notes that the program learns of this status.
-    pub(crate) fn tell(&self, status: LockStatus) -> LockStatus {
-        if status == LockStatus::Lost(Loss::Presumed) {
-            self.published.update(|published| !std::mem::replace(&mut published.is_loss_known, true));
-        }
-        status
+    pub(crate) fn status_reader(&self) -> StatusReader {
+        StatusReader(self.published.clone())
     }
 
     /// Returns the number of the node, if it has one.
@@ -146,7 +153,7 @@ impl LockGuard {
 
     /// Returns whether `stat` is that of the guard's node.
     pub(crate) fn is_shown_by(&self, stat: &Stat) -> bool {
-        Node::of(self.own()).is_shown_by(stat) && !self.is_abandoned()
+        Node::of(self.own()).is_shown_by(stat) && !self.is_left_to_tracker()
     }
 
     /// Returns the fencing token, which is higher than that of every earlier holder.
@@ -195,7 +202,7 @@ impl LockGuard {
     /// Returns an operation that makes a [multi](crate::client::Client::multi) fail when the lock
     /// is lost.
     pub fn check(&self) -> Op<'_> {
-        match self.peek_status() {
+        match self.status() {
             LockStatus::Lost(Loss::Removed) => failing_check(),
             LockStatus::Lost(_) if self.own().has_shared_name() => failing_check(),
             _ => Op::Check { path: self.path(), version: Version::Any },
@@ -216,34 +223,46 @@ impl LockGuard {
         self.own().client().multi().op(self.check()).in_session(self.session())
     }
 
-    /// Returns the current status.
+    /// Returns the current status. It is lost from [`valid_until`](Self::valid_until) on, even if
+    /// the caller blocks the runtime. Asking has no effect on the lock.
     pub fn status(&self) -> LockStatus {
-        self.tell(self.peek_status())
+        self.published.with(|published| published.status(self.client()))
     }
 
     /// Waits until the status differs from `known`, and returns it. Nothing follows a loss. The
-    /// future may be dropped at any moment.
+    /// future may be dropped at any moment, and has no effect on the lock.
     pub async fn changed(&self, known: LockStatus) -> LockStatus {
-        let changed = |published: &Published| (published.lock_status != known).then_some(published.lock_status);
-        self.tell(self.published.find(changed).await)
+        self.published.find(|published| Some(published.status(self.client())).filter(|status| *status != known)).await
     }
 
     /// Waits until the lock is lost, and returns why.
+    ///
+    /// **Its return gives up the node.** If the session survives a [presumed](Loss::Presumed) loss,
+    /// the client deletes the node once the session could have expired, and the next holder begins.
+    /// A holder that must finish its work first waits by [`changed`](Self::changed) instead.
     pub async fn lost(&self) -> Loss {
-        let lost = |published: &Published| match published.lock_status {
+        let loss = self.loss().await;
+        self.abandon();
+        loss
+    }
+
+    /// As [`lost`](Self::lost), but keeps the node.
+    pub(crate) async fn loss(&self) -> Loss {
+        let lost = |published: &Published| match published.status(self.client()) {
             LockStatus::Lost(loss) => Some(loss),
             LockStatus::Held | LockStatus::InDoubt { .. } => None,
         };
-        let loss = self.published.find(lost).await;
-        self.tell(LockStatus::Lost(loss));
-        loss
+        self.published.find(lost).await
     }
 
     /// Waits until another client asks for the lock by [`revoke`]. The holder decides whether to
     /// [release](Self::release) it. Also returns when the lock is lost, because no request can
     /// arrive then: the [status](Self::status) tells which has happened.
     pub async fn revoked(&self) {
-        self.published.find_or_end(|published| published.is_revoked.then_some(())).await;
+        first! {
+            () = self.published.find(|published| published.is_revoked.then_some(())) => {},
+            _ = self.loss() => {},
+        }
     }
 
     /// Releases the lock, and waits until the server has done so, over lost connections too.

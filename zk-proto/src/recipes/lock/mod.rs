@@ -8,6 +8,7 @@
 mod abandoned;
 mod guard;
 mod layout;
+mod status;
 mod tracking;
 
 use core::time::Duration;
@@ -23,10 +24,12 @@ use crate::{
 };
 
 pub use super::contention::FencingToken;
+pub(crate) use abandoned::abandon_lost_guards;
 pub(crate) use guard::failing_check;
 pub use guard::{LockGuard, revoke};
 pub use layout::LockLayout;
-pub use tracking::{LockStatus, Loss};
+pub(crate) use status::StatusReader;
+pub use status::{LockStatus, Loss};
 
 /// A lock that clients on any machine contend for. One of them holds it at a time, in the order in
 /// which they came.
@@ -199,6 +202,7 @@ impl Lock {
     /// When the client has ended, or the server returns an error such as
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth).
     pub async fn acquire(&self) -> Result<LockGuard, Error> {
+        abandon_lost_guards(&self.0.client, self.path());
         Ok(LockGuard::new(self.0.wait().await?, self.0.names))
     }
 
@@ -210,6 +214,7 @@ impl Lock {
     ///
     /// As [`acquire`](Self::acquire). It does wait for a connection.
     pub async fn try_acquire(&self) -> Result<Option<LockGuard>, Error> {
+        abandon_lost_guards(&self.0.client, self.path());
         Ok(self.0.try_now().await?.map(|turn| LockGuard::new(turn, self.0.names)))
     }
 

@@ -5,23 +5,28 @@
 //! node that is ahead, with its session and its holder.
 
 use std::{
-    future::{Future, pending},
+    future::{Future, pending, poll_fn},
     pin::Pin,
+    task::Poll,
 };
 
 use super::super::{
     cleanup::{self, Leftover, child},
     contention::{Admission, OwnWatch},
     futures::{first, join},
-    observable::{Publisher, Status},
+    observable::Publisher,
     pause::Backoff,
     protected::OwnNode,
     recheck::CheckedWatcher,
+    registry::Entry,
     report::Report,
     search::search_for,
     session::{ErrorClass, wait_for_close},
 };
-use super::abandoned::delete_when_known;
+use super::{
+    abandoned::{delete_when_abandoned, register},
+    status::{AfterPresumedLoss, LockStatus, Loss, Published, StatusReader},
+};
 use crate::{
     Instant, SessionId, Zxid,
     client::{Background, Error, Sleep, States},
@@ -33,90 +38,6 @@ use crate::{
 
 /// The data by which Curator's clients ask the owner of a node to release the lock.
 pub(super) const REVOKE: &[u8] = b"__REVOKE__";
-
-/// The state of a lock, as far as its holder can know.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LockStatus {
-    /// The lock is held.
-    Held,
-    /// The connection is lost, or the server refuses to show the node. Unless another client
-    /// deletes the node, the lock is held until `valid_until` at least, by the clock of
-    /// [`Client::driver_time`](crate::client::Client::driver_time). When a server shows the node in
-    /// time, the status is [`Held`](Self::Held) again.
-    InDoubt {
-        /// The earliest time at which the server could expire the session, less a margin.
-        valid_until: Instant,
-    },
-    /// The lock is lost.
-    Lost(Loss),
-}
-
-/// Why a lock was lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Loss {
-    /// No server answered before the session could expire. [`Client::last_lapse`] says why.
-    ///
-    /// The server may still count the lock as held. The client then deletes the node when the guard
-    /// has told the program of the loss, and the session could have expired. A guard that was never
-    /// asked keeps its node until it is dropped, because its holder may still be working.
-    ///
-    /// [`Client::last_lapse`]: crate::client::Client::last_lapse
-    Presumed,
-    /// The session is over, or the client has ended: it was closed or detached, its authentication
-    /// has failed, or its driver was dropped. The server deletes the node with the session.
-    SessionOver,
-    /// Another client has deleted the node. Or the servers were restored from a backup that lacks
-    /// it, or that has an earlier holder: the client deletes the node then.
-    Removed,
-}
-
-/// What the background task publishes for the guard, and the guard for the task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Published {
-    pub(super) lock_status: LockStatus,
-    pub(super) after_presumed_loss: AfterPresumedLoss,
-    pub(super) is_revoked: bool,
-    /// Whether the guard has returned a presumed loss to the program.
-    pub(super) is_loss_known: bool,
-    pub(super) deleter: Option<Deleter>,
-}
-
-/// Which side has begun to delete the node. A second deletion could hit a later node of its name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Deleter {
-    Guard,
-    Tracker,
-}
-
-impl Published {
-    /// Returns whether the lock is lost for good.
-    fn is_final(&self) -> bool {
-        match self.lock_status {
-            LockStatus::Held | LockStatus::InDoubt { .. } => false,
-            LockStatus::Lost(Loss::Presumed) => self.after_presumed_loss == AfterPresumedLoss::Stop,
-            LockStatus::Lost(Loss::SessionOver | Loss::Removed) => true,
-        }
-    }
-}
-
-impl Status for Published {
-    fn end(&mut self) {
-        if !self.is_final() {
-            self.lock_status = LockStatus::Lost(Loss::SessionOver);
-        }
-    }
-}
-
-/// What follows when the session is presumed lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AfterPresumedLoss {
-    /// The lock stays lost.
-    Stop,
-    /// [`LockStatus::Held`] may follow [`Loss::Presumed`], when the client reaches a server in time
-    /// after all.
-    Continue,
-}
 
 /// The guarded node.
 #[derive(Clone)]
@@ -223,7 +144,7 @@ enum Event {
     /// The node has changed, or the next read is due.
     Outdated,
     Late,
-    /// The connection is open, but the server has answered nothing recent.
+    /// No server has answered anything recent.
     Lapsed,
     SessionOver,
 }
@@ -264,6 +185,7 @@ pub(super) struct Tracker {
     refused_until: Option<Instant>,
     /// After a presumed loss: when a server may expire the session.
     expiry: Option<Instant>,
+    _entry: Option<Entry<StatusReader>>,
 }
 
 impl Tracker {
@@ -275,6 +197,7 @@ impl Tracker {
     ) -> Self {
         let after_presumed_loss = published.get().after_presumed_loss;
         Self {
+            _entry: (after_presumed_loss == AfterPresumedLoss::Stop).then(|| register(own, &published)),
             client,
             node: Node::of(own),
             admission,
@@ -312,20 +235,24 @@ impl Tracker {
             first! {
                 () = self.published.unwanted() => {},
                 () = wait_for_close(&self.client) => {},
-                () = Box::pin(delete_when_known(&self.client, &self.node, &self.published, expiry)) => {},
+                () = Box::pin(delete_when_abandoned(&self.client, &self.node, &self.published, expiry)) => {},
             }
         }
     }
 
     async fn next_event(&self, states: &mut States, awaited: &mut Awaited) -> Event {
+        let is_lost = matches!(self.published.get().lock_status, LockStatus::Lost(_));
+        // A getter may have reported this loss, so it goes before all news. `lapse` wakes the task.
+        let has_lapsed = poll_fn(|_| if !is_lost && self.has_lapsed() { Poll::Ready(()) } else { Poll::Pending });
         let lapse = async {
-            if matches!(self.published.get().lock_status, LockStatus::Lost(_)) {
+            if is_lost {
                 return pending().await;
             }
             self.client.lapse().await.map_or(Event::SessionOver, |()| Event::Lapsed)
         };
         first! {
             () = self.published.unwanted() => Event::Dropped,
+            () = has_lapsed => Event::Lapsed,
             // Returns when the client is about to close, so that closing does not wait for this task.
             state = states.next_while_open() => state.map_or(Event::SessionOver, Event::State),
             event = awaited.event() => event,
@@ -384,6 +311,11 @@ impl Tracker {
         }
     }
 
+    /// Returns whether the session has lapsed since the guard began to hold.
+    fn has_lapsed(&self) -> bool {
+        self.client.validity().has_lapsed_since(self.published.get().held_since)
+    }
+
     fn lapse(&mut self) -> Option<Awaited> {
         self.publish(LockStatus::Lost(Loss::Presumed));
         (self.after_presumed_loss == AfterPresumedLoss::Continue).then(|| self.retry())
@@ -402,14 +334,23 @@ impl Tracker {
         // A leader may go on while it is in doubt, but not for longer than without a connection.
         // For other holders a loss is final, and the session is alive.
         let is_overdue = self.refused_until.is_some_and(|until| until <= self.client.driver_time());
-        let is_lost = is_overdue && self.after_presumed_loss == AfterPresumedLoss::Continue;
+        let is_lost = (is_overdue || self.has_lapsed()) && self.after_presumed_loss == AfterPresumedLoss::Continue;
         self.publish(if is_lost { LockStatus::Lost(Loss::Presumed) } else { LockStatus::InDoubt { valid_until } });
     }
 
     fn confirm(&mut self) {
         self.admitted_at = self.read_at;
         self.refused_until = None;
-        self.publish(LockStatus::Held);
+        let now = self.client.validity();
+        self.published.update(|published| {
+            let before = published.clone();
+            if published.lock_status == LockStatus::Lost(Loss::Presumed) {
+                published.held_since = now.confirmed;
+            }
+            published.connection = now.connection;
+            published.lock_status = LockStatus::Held;
+            *published != before
+        });
     }
 
     fn lose(&mut self, loss: Loss) -> Option<Awaited> {
@@ -419,7 +360,7 @@ impl Tracker {
 
     fn publish(&mut self, lock_status: LockStatus) {
         if lock_status == LockStatus::Lost(Loss::Presumed) && self.published.get().lock_status != lock_status {
-            self.expiry = Some(self.client.note_lapse());
+            self.expiry = Some(self.client.note_lapse(self.published.get().held_since));
         }
         // Before the holder is woken, which may drop the guard.
         if let LockStatus::Lost(loss) = lock_status {

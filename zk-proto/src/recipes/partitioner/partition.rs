@@ -56,10 +56,11 @@ impl Partition {
     /// dropped at any moment.
     ///
     /// The shares may change again before the member has released it, so that it should keep it
-    /// after all. The member still has to release it, and then gets it again.
+    /// after all. The member still has to release it, and then gets it again. Even a lost
+    /// partition keeps its node until it is released, if the session has survived.
     pub async fn ended(&self) -> PartitionEnd {
         first! {
-            loss = self.acquired.held.lost() => PartitionEnd::Lost(loss),
+            loss = self.acquired.held.loss() => PartitionEnd::Lost(loss),
             reason = self.status.unwanted(&self.name) => match reason {
                 None => PartitionEnd::Reassigned,
                 Some(EndReason::Left | EndReason::Over) => PartitionEnd::Left,

@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use super::{
     contention::{ContenderQueue, Names},
-    lock::LockGuard,
+    lock::{LockGuard, abandon_lost_guards},
     session::in_time,
 };
 use crate::{
@@ -144,6 +144,7 @@ impl RwLock {
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth).
     pub async fn read(&self) -> Result<LockGuard, Error> {
         let contenders = self.readers();
+        abandon_lost_guards(&contenders.client, &contenders.path);
         Ok(LockGuard::new(contenders.wait().await?, contenders.names))
     }
 
@@ -154,6 +155,7 @@ impl RwLock {
     /// As [`read`](Self::read). It does wait for a connection.
     pub async fn try_read(&self) -> Result<Option<LockGuard>, Error> {
         let contenders = self.readers();
+        abandon_lost_guards(&contenders.client, &contenders.path);
         Ok(contenders.try_now().await?.map(|own| LockGuard::new(own, contenders.names)))
     }
 
@@ -173,6 +175,7 @@ impl RwLock {
     /// As [`read`](Self::read).
     pub async fn write(&self) -> Result<WriteGuard, Error> {
         let contenders = self.writers();
+        abandon_lost_guards(&contenders.client, &contenders.path);
         let held = LockGuard::new(contenders.wait().await?, contenders.names);
         Ok(WriteGuard::new(held, self.readers()))
     }
@@ -184,6 +187,7 @@ impl RwLock {
     /// As [`read`](Self::read). It does wait for a connection.
     pub async fn try_write(&self) -> Result<Option<WriteGuard>, Error> {
         let contenders = self.writers();
+        abandon_lost_guards(&contenders.client, &contenders.path);
         let own = contenders.try_now().await?;
         Ok(own.map(|own| WriteGuard::new(LockGuard::new(own, contenders.names), self.readers())))
     }

@@ -64,7 +64,8 @@ impl Lease {
         self.0.changed(known).await
     }
 
-    /// Waits until the lease is lost, and returns why.
+    /// Waits until the lease is lost, and returns why. That gives up its node, as
+    /// [`LockGuard::lost`] does.
     pub async fn lost(&self) -> Loss {
         self.0.lost().await
     }

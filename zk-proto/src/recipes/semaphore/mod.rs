@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use super::{
     contention::{ContenderQueue, WhenBusy},
-    lock::LockGuard,
+    lock::{LockGuard, abandon_lost_guards},
     parents::ensure_ancestors,
     session::{in_time, recover_in_session},
 };
@@ -250,6 +250,7 @@ impl Semaphore {
             Maximum::Fixed(max) if count > max => return Err(SemaphoreError::TooMany { wanted: count, max }),
             Maximum::Fixed(_) | Maximum::Node(_) => {}
         }
+        abandon_lost_guards(&self.contenders.client, &self.leases);
         let taken = self.take(count as usize, when_busy).await?;
         let Some((nodes, max)) = taken else { return Ok(None) };
         let guard = |own| Lease(LockGuard::without_number(own, self.layout.admission(max)));

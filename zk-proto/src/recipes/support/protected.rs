@@ -19,6 +19,7 @@ use super::{
     search,
     session::{ErrorClass, WriteError, write_once},
     stall::wait_out_stall,
+    unused_container::UnusedContainer,
 };
 use crate::{
     SessionId, Zxid,
@@ -288,7 +289,9 @@ pub(crate) async fn create(client: &Client, session: SessionId, plan: &Plan<'_>)
     let remains =
         if plan.is_unique { Leftover::Perhaps { parent, prefix } } else { Leftover::Unclaimed { parent, prefix } };
     let mut own = OwnNode::expected(client, session, String::new(), remains);
+    let container = UnusedContainer::new(client, plan.parent, plan.is_nested);
     let ensure = || async {
+        container.note_missing();
         if plan.is_nested {
             ensure_nested_container(client, plan.parent, plan.acl).await
         } else {
@@ -314,5 +317,6 @@ pub(crate) async fn create(client: &Client, session: SessionId, plan: &Plan<'_>)
         // The claim tells this node from its twins, so they can go at once.
         own.remove_late_nodes();
     }
+    container.note_used();
     Ok(own)
 }

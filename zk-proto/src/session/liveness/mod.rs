@@ -38,7 +38,7 @@ pub enum Lapse {
     /// The server has no quorum.
     #[error("the server is read-only, and cannot confirm the session")]
     ReadOnly,
-    /// The connection was open, but replies were late or the client did not run.
+    /// The client did not run, or replies were late on an open connection.
     #[error("replies came too late: the connection or the server is too slow, or the program was paused")]
     Late,
 }

@@ -73,6 +73,14 @@ impl History {
         }
     }
 
+    /// Returns by how much the driver has run late since a time.
+    #[cfg(feature = "recipes")]
+    pub(in crate::session) fn late_since(&self, since: Instant) -> Duration {
+        let facts = self.observations.iter().flat_map(|observations| &observations.facts);
+        let delay = |fact: &Fact| if let FactKind::DriverLate(by) = fact.what { Some(by) } else { None };
+        facts.filter(|fact| fact.at > since).filter_map(delay).sum()
+    }
+
     /// Records the wall clock's time since 1970.
     pub(in crate::session) fn wall_clock(&mut self, wall: Duration, now: Instant, last_confirmed: Option<Instant>) {
         let nanos = i64::try_from(wall.as_nanos()).unwrap_or(i64::MAX);

@@ -60,8 +60,7 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
         }
     }
     let unheard = until.saturating_since(lost.last_confirmed);
-    // An idle client sends a heartbeat in every quarter of the timeout.
-    let others = unheard.saturating_sub(late).saturating_sub(timeout / 4);
+    let others = share_of_others(late, unheard, timeout);
     // The client also ends a session by itself, after `give_up_after`.
     let (mut at_home, mut elsewhere) = (false, false);
     for attempts in Attempts::since(facts, lost).filter(|attempts| attempts.obstacle == Obstacle::UnknownSession) {
@@ -90,10 +89,21 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
     if asleep >= timeout / 4 && (is_proven || asleep > late.max(others)) {
         return (LossCause::MachineSuspended { asleep }, is_proven);
     }
-    if late >= timeout / 4 && late >= others {
+    if is_program_stalled(late, unheard, timeout) {
         return (LossCause::ProgramStalled { late }, others <= late / 2);
     }
     judge_others(facts, lost, end, until)
+}
+
+/// Returns whether a driver that ran `late` explains most of the time in which no server heard it.
+pub(in crate::session) fn is_program_stalled(late: Duration, unheard: Duration, timeout: Duration) -> bool {
+    late >= timeout / 4 && late >= share_of_others(late, unheard, timeout)
+}
+
+/// Returns the part of `unheard` that the servers or the network have caused.
+fn share_of_others(late: Duration, unheard: Duration, timeout: Duration) -> Duration {
+    // An idle client sends a heartbeat in every quarter of the timeout.
+    unheard.saturating_sub(late).saturating_sub(timeout / 4)
 }
 
 /// Judges a loss by how the attempts to connect failed.
@@ -184,11 +194,13 @@ fn judge_others(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -
     let slowest = attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Slow(_)));
     match slowest.max_by_key(|attempts| attempts.spent) {
         Some(Attempts { server, obstacle: Obstacle::Slow(stage), spent, .. }) => {
-            let cause = if *stage == Stage::Handshake {
-                let silent = until.saturating_since(lost.heard);
-                LossCause::ServerSilent { server: (*server).clone(), silent }
-            } else {
+            let cause = if *stage != Stage::Handshake {
                 LossCause::StepTooSlow { stage: *stage, waited: *spent }
+            } else if !silent.is_zero() || server.same_place(&lost.server) {
+                // The others may only be waiting for this one, if it is their leader.
+                LossCause::ServerSilent { server: lost.server.clone(), silent: until.saturating_since(lost.heard) }
+            } else {
+                LossCause::ServerSilent { server: (*server).clone(), silent: *spent }
             };
             (cause, all_prove(Obstacle::Slow(*stage)))
         }

@@ -15,6 +15,8 @@ use super::DisconnectReason;
 use crate::{Delivery, Instant, LinkId, Server, Stage};
 
 pub(super) use history::{History, LATE};
+#[cfg(feature = "recipes")]
+pub(super) use judge::is_program_stalled;
 pub use report::{LossCause, Observation, SessionReport};
 
 /// What a session records for its reports on losses.

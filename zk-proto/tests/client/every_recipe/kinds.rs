@@ -3,6 +3,7 @@
 use smol::{Task, future::FutureExt};
 use zk_proto::{recipes::discovery::ServiceRegistration, request::OpResult};
 
+use super::questions::Questions;
 use crate::prelude::*;
 
 pub(super) type Work<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -70,7 +71,7 @@ pub(super) struct Waiting {
     pub(super) unblock: Action,
 }
 
-pub(super) trait Holder {
+pub(super) trait Holder: Questions {
     fn node(&self) -> String;
 
     fn says_held(&self) -> bool;

@@ -2,7 +2,8 @@
 //! down: nothing says held, leading or fresh when it is not, and no future waits for ever.
 //!
 //! [`list`] has an entry for each recipe, which describes it as one of the [`kinds`]. The test of
-//! an entry runs five tables: [`ends`], [`restores`], [`operators`], [`unseen`] and [`faults`].
+//! an entry runs six tables: [`ends`], [`losses`], [`restores`], [`operators`], [`unseen`] and
+//! [`faults`].
 //!
 //! [`each_request`] is the engine of the last one. [`coordination`], [`data`] and [`queues`] have
 //! scripts for it with the calls that only one recipe has.
@@ -14,7 +15,9 @@ mod ends;
 mod faults;
 mod kinds;
 mod list;
+mod losses;
 mod operators;
+mod questions;
 mod queues;
 mod restores;
 mod unseen;
@@ -22,6 +25,7 @@ mod unseen;
 fn check(name: &str, recipe: &kinds::Recipe) {
     unseen::check(recipe);
     ends::check(recipe);
+    losses::check(name, recipe);
     restores::check(recipe);
     operators::check(recipe);
     faults::check(name, recipe);

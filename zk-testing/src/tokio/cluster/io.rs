@@ -32,11 +32,12 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
     driver.set_origin(shared.clock.origin());
     driver.set_origin(shared.clock.origin().into_std());
     let (clock, runtime) = (shared.clock, Handle::current());
-    let clock_of_callers = Arc::new(move || {
+    let clock_of_callers = move || {
         let _clock = runtime.enter();
         clock.now()
-    });
-    let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), clock_of_callers };
+    };
+    driver.set_clock(clock_of_callers.clone());
+    let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), clock_of_callers: Arc::new(clock_of_callers) };
     let driving = pin!(client::drive(driver, io));
     let mut living = pin!(peer.life.run(driving, WAKE_DELAY));
     let ended = poll_fn(|cx| {

@@ -169,6 +169,25 @@ fn a_lost_lock_may_be_reported_only() {
 }
 
 #[test]
+fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
+    let (server, zk) = in_memory();
+    let mut running = start(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", PATIENT);
+    let node = running.line();
+
+    server.refuse_connections(true);
+    server.cut_connections();
+    while !running.note().ends_with("the command continues") {}
+    // A restarted server gives the session a new timeout.
+    server.restart();
+    server.refuse_connections(false);
+
+    assert_eq!(end(start(&zk, "lock /a --wait 4s", "true")).0, Some(124));
+    assert!(server.get(&node).is_some());
+    drop(running.stdin.take());
+    assert_eq!(end(running).0, Some(7));
+}
+
+#[test]
 fn a_lost_connection_is_reported_and_the_command_runs_on() {
     let (server, zk) = in_memory();
     let mut running = start(&zk, "lock /locks/a", PATIENT);

@@ -14,9 +14,11 @@ use super::{
         orphans::forget_place,
         pause::{Backoff, jittered},
         recheck::CheckedWatcher,
+        registry::Registry,
     },
     KeptMode, OnChange, Plan,
     action::{Action, View, next_action},
+    lost_creates::KeptPath,
     status::{EndReason, KeptState, Presence, SharedStatus},
     steps::{Attempt, DesiredData, Effect, Outcome, Step, StepContext},
 };
@@ -124,6 +126,8 @@ impl Reconciler {
     async fn run(&mut self) -> Option<EndReason> {
         let mut states = self.client.states();
         loop {
+            // Each event may change the path. No other task of the client runs between two entries.
+            let _entry = self.path.as_ref().map(|path| Registry::add(&self.client, path, KeptPath));
             match self.next_event(&mut states).await {
                 Event::EndReason(ending) => return Some(ending),
                 Event::State(None) => return None,

@@ -65,7 +65,8 @@ impl Delivery {
     }
 
     /// Waits until the claim is lost, and returns the reason. From then on, another worker may get
-    /// the item.
+    /// the item, even if the session has survived: see [`LockGuard::lost`]. A worker that must
+    /// finish its item waits by [`changed`](Self::changed) instead.
     pub async fn lost(&self) -> Loss {
         self.held.lost().await
     }
@@ -83,7 +84,7 @@ impl Delivery {
     /// To prevent that, let all workers [count](super::WorkQueue::divert_after) their claims. The
     /// first operation then fails with `BadVersion` if the item was claimed again.
     pub fn transaction(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
-        if !self.is_counted || matches!(self.held.peek_status(), LockStatus::Lost(_)) {
+        if !self.is_counted || matches!(self.held.status(), LockStatus::Lost(_)) {
             return self.held.transaction();
         }
         let unclaimed_since = self.store.client.multi().check(self.item.path(), self.item.version());

@@ -1,0 +1,68 @@
+//! Lets the recipes of one client find each other by a path.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use crate::client::Client;
+
+/// A path on the server, and a number that grows with each entry.
+type Key = (Arc<str>, u64);
+
+/// The values of one type that a client's recipes have registered.
+pub(crate) struct Registry<T>(Mutex<Table<T>>);
+
+struct Table<T> {
+    values: BTreeMap<Key, T>,
+    last_number: u64,
+}
+
+/// Keeps a value in its registry until it is dropped.
+pub(crate) struct Entry<T> {
+    registry: Arc<Registry<T>>,
+    key: Key,
+}
+
+impl<T> Default for Registry<T> {
+    fn default() -> Self {
+        Self(Mutex::new(Table { values: BTreeMap::new(), last_number: 0 }))
+    }
+}
+
+impl<T> Registry<T> {
+    fn lock(&self) -> MutexGuard<'_, Table<T>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T: Clone + Send + 'static> Registry<T> {
+    pub(crate) fn add(client: &Client, path: &str, value: T) -> Entry<T> {
+        let registry = client.shared_value::<Self>();
+        let mut table = registry.lock();
+        table.last_number += 1;
+        let key = (client.root().to_server(path).into(), table.last_number);
+        table.values.insert(key.clone(), value);
+        drop(table);
+        Entry { registry, key }
+    }
+
+    /// Returns the values at a path, the oldest first. Holds no lock between them.
+    pub(crate) fn at(client: &Client, path: &str) -> impl Iterator<Item = T> + use<T> {
+        let registry = client.shared_value::<Self>();
+        let mut next: Key = (client.root().to_server(path).into(), 0);
+        std::iter::from_fn(move || {
+            let table = registry.lock();
+            let ((_, number), value) = table.values.range(&next..).next().filter(|((path, _), _)| *path == next.0)?;
+            next.1 = number + 1;
+            Some(value.clone())
+        })
+    }
+}
+
+impl<T> Drop for Entry<T> {
+    fn drop(&mut self) {
+        // Dropped after the lock is released.
+        let _value = self.registry.lock().values.remove(&self.key);
+    }
+}

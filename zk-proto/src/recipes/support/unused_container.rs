@@ -1,0 +1,77 @@
+//! Lets the server delete a container whose first child was never created.
+//!
+//! By default, servers delete only containers that have had a child (ZOOKEEPER-3546). So after a
+//! call was given up between the two creates, the client adds and removes a child in one
+//! transaction. It cannot delete the node itself: no reply tells a container from a persistent node
+//! that another client has just created.
+
+use std::sync::OnceLock;
+
+use super::{
+    cleanup::child,
+    session::{behind_sync, repeat},
+};
+use crate::{
+    Zxid,
+    client::{Client, Error},
+    code::CreateMode,
+    path,
+};
+
+/// Covers the time between the creates of a container and of its child. Dropping it cleans up in
+/// the background.
+pub(super) struct UnusedContainer<'a> {
+    client: &'a Client,
+    path: &'a str,
+    /// Whether the node above is the recipe's container too.
+    is_nested: bool,
+    /// The last transaction that the client had seen when it found the container missing.
+    missing_at: OnceLock<Zxid>,
+}
+
+impl<'a> UnusedContainer<'a> {
+    pub(super) fn new(client: &'a Client, path: &'a str, is_nested: bool) -> Self {
+        Self { client, path, is_nested, missing_at: OnceLock::new() }
+    }
+
+    /// Notes that the client is about to create the container.
+    pub(super) fn note_missing(&self) {
+        self.missing_at.get_or_init(|| self.client.last_zxid());
+    }
+
+    /// Notes that the container has had a child.
+    pub(super) fn note_used(mut self) {
+        self.missing_at.take();
+    }
+}
+
+impl Drop for UnusedContainer<'_> {
+    fn drop(&mut self) {
+        let Some(missing_at) = self.missing_at.take() else { return };
+        let path = self.path.to_owned();
+        let levels = match self.client.ancestor_mode() {
+            CreateMode::Container => usize::MAX,
+            _ => 1 + usize::from(self.is_nested),
+        };
+        self.client.spawn(|client| async move {
+            // An empty node blocks no client, so a refusal is final.
+            _ = repeat(&client, || use_deepest(&client, &path, levels, missing_at)).await;
+        });
+    }
+}
+
+/// Uses the deepest of the containers that exists, if it is new and has had no child.
+async fn use_deepest(client: &Client, mut path: &str, levels: usize, missing_at: Zxid) -> Result<(), Error> {
+    for _ in 0..levels {
+        let Some(parent) = path::parent(path) else { break };
+        match behind_sync(client.sync(path), client.exists(path)).await? {
+            None => path = parent,
+            Some(stat) if stat.cversion == 0 && stat.czxid > missing_at => {
+                let child = child(path, "unused");
+                return client.multi().create(&child, b"").delete(&child, None).await.map(drop);
+            }
+            Some(_) => break,
+        }
+    }
+    Ok(())
+}

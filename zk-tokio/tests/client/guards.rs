@@ -1,0 +1,124 @@
+//! Guards and candidates on tokio's clock, and with their driver in another thread.
+
+use std::{future::pending, thread, time::Duration};
+
+use tokio::time::{advance, sleep};
+use zk_testing::{TestServer, size::sized, tokio::Cluster};
+use zk_tokio::{
+    Error,
+    code::OpCode,
+    recipes::{LeadOutcome, LeaderLatch, LeadershipLoss, Lock, LockStatus, Loss, Semaphore},
+    session::LossCause,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[tokio::test]
+async fn a_leader_that_blocks_its_runtime_stops_before_its_successor_begins() {
+    let server = TestServer::builder().tick_time(SECOND / 10).start().unwrap();
+    let builder = zk_tokio::builder(&server.connect_string()).unwrap().session_timeout(2 * SECOND);
+    let leader = LeaderLatch::new(&builder.clone().connect().await.unwrap(), "/e").unwrap().campaign();
+    leader.gained().await.unwrap();
+    let standby = LeaderLatch::new(&builder.dedicated_thread().connect().await.unwrap(), "/e").unwrap().campaign();
+
+    zk_blocking::Wait::wait(standby.gained()).unwrap();
+
+    assert_eq!((leader.is_leading(), leader.valid_until()), (false, None));
+}
+
+#[tokio::test]
+async fn a_lost_write_does_not_overtake_the_status_from_another_thread() {
+    let server = TestServer::start().unwrap();
+    for round in 0..sized(10, 50) {
+        let client = zk_tokio::builder(&server.connect_string()).unwrap().dedicated_thread().connect().await.unwrap();
+        let held = Lock::new(&client, &format!("/l{round}")).unwrap().acquire().await.unwrap();
+        let leader = LeaderLatch::new(&client, &format!("/e{round}")).unwrap().campaign();
+        let term = leader.gained().await.unwrap();
+        server.refuse_connections(true);
+        server.cut_after(OpCode::SetData);
+        let mut leading = Box::pin(leader.lead(|_| pending::<()>()));
+
+        let written = client.set_data("/", b"");
+        tokio::select! {
+            biased;
+            _ = &mut leading => unreachable!("nothing was sent yet"),
+            () = async {} => assert_eq!(written.await, Err(Error::Lost)),
+        }
+
+        assert!(!leader.is_leading() && held.status() != LockStatus::Held);
+        server.refuse_connections(false);
+        assert_eq!(leader.gained().await, Ok(term.clone()));
+        assert_eq!(leading.await, Ok(LeadOutcome::Lost(LeadershipLoss::Suspended)));
+        assert_eq!((leader.leadership().term(), client.metrics().leaderships_lost), (Some(&term), 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_reply_does_not_take_a_loss_back() {
+    for asks_first in [true, false] {
+        let cluster = Cluster::new();
+        let client = cluster.connect().await.unwrap();
+        cluster.delay_replies(SECOND / 10);
+        let held = Lock::new(&client, "/l").unwrap().acquire().await.unwrap();
+        sleep(SECOND * 6 / 10).await;
+        let reply = client.exists("/").send();
+        sleep(SECOND / 20).await;
+        let valid_until: tokio::time::Instant = client.to_clock(held.valid_until().unwrap()).unwrap();
+
+        let ask = async { assert!(!asks_first || held.status() == LockStatus::Lost(Loss::Presumed)) };
+        tokio::join!(advance(valid_until - tokio::time::Instant::now()), ask);
+        reply.await.unwrap();
+        sleep(SECOND).await;
+
+        assert_eq!((held.status(), client.metrics().locks_lost), (LockStatus::Lost(Loss::Presumed), 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_outlasts_days_of_paused_time_in_any_thread() {
+    let (cluster, server) = (Cluster::new(), TestServer::start().unwrap());
+    let held = Lock::new(&cluster.connect().await.unwrap(), "/l").unwrap().acquire().await.unwrap();
+    let in_real_time = zk_tokio::builder(&server.connect_string()).unwrap().dedicated_thread().connect().await.unwrap();
+    let real = Lock::new(&in_real_time, "/l").unwrap().acquire().await.unwrap();
+
+    sleep(86_400 * SECOND).await;
+    advance(86_400 * SECOND).await;
+
+    let elsewhere = thread::scope(|scope| scope.spawn(|| held.status()).join().unwrap());
+    assert_eq!([elsewhere, held.status(), real.status()], [LockStatus::Held; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acquire_that_times_out_leaves_no_container() {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let builder = zk_tokio::builder("cluster").unwrap().container_ancestors();
+    let with_ancestors = cluster.connect_with(builder).await.unwrap();
+    client.create("/all", b"").await.unwrap();
+    cluster.delay_replies(SECOND / 10);
+
+    for step in 0..20 {
+        let limit = SECOND / 20 * step;
+        drop(Lock::new(&client, &format!("/all/l{step}")).unwrap().acquire_timeout(limit).await.unwrap());
+        drop(Semaphore::new(&client, &format!("/all/s{step}"), 1).unwrap().acquire_timeout(limit).await.unwrap());
+        drop(Lock::new(&with_ancestors, &format!("/all/a{step}/b/l")).unwrap().acquire_timeout(limit).await.unwrap());
+        sleep(5 * SECOND).await;
+    }
+    sleep(600 * SECOND).await;
+
+    assert_eq!(cluster.children("/all").unwrap(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_names_the_server_that_fell_silent_first() {
+    let cluster = Cluster::new();
+    let client = cluster.connect_with(zk_tokio::builder("a,b,c").unwrap()).await.unwrap();
+    let held = Lock::new(&client, "/l").unwrap().acquire().await.unwrap();
+    let first = client.server().unwrap();
+
+    cluster.pause();
+    held.lost().await;
+
+    let cause = client.last_loss().unwrap().cause;
+    assert!(matches!(&cause, LossCause::ServerSilent { server, .. } if *server == first), "{cause}");
+}
