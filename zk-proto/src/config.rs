@@ -64,6 +64,13 @@ pub struct Config {
     ///
     /// The time starts when a connection is lost. It does not limit the wait for a new session.
     pub give_up_after: Option<Duration>,
+    /// For how long after the end of its connection a stalled server can deliver a lost write.
+    /// Default: 12 s. Set it to the servers' `syncLimit` plus one, times their `tickTime`.
+    ///
+    /// It matters only if the client has abandoned a handshake since the loss. Steps that such a
+    /// write could undo then wait this long. Recipes remove its nodes for twice as long, and for at
+    /// least 40 s.
+    pub late_write_wait: Duration,
     /// How long before the session could expire its guards give up. Default: a quarter of the
     /// negotiated timeout.
     ///
@@ -153,6 +160,7 @@ impl Config {
             credentials: None,
             close_timeout: Self::CLOSE_BY_PROGRESS,
             give_up_after: None,
+            late_write_wait: Duration::from_secs(12),
             validity_margin: None,
             slow_request: Some(Duration::from_secs(1)),
             recheck_interval: Some(Self::RECHECK_BY_HEARTBEATS),

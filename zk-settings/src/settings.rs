@@ -55,6 +55,9 @@ pub struct Settings {
     /// See [`Builder::give_up_after`].
     #[serde(deserialize_with = "field::duration")]
     pub give_up_after: Option<Duration>,
+    /// See [`Builder::late_write_wait`].
+    #[serde(deserialize_with = "field::duration")]
+    pub late_write_wait: Option<Duration>,
     /// See [`Builder::fail_fast`].
     #[serde(deserialize_with = "field::boolean")]
     pub fail_fast: Option<bool>,
@@ -148,6 +151,7 @@ impl Settings {
             request_timeout: self.request_timeout.or(lower.request_timeout),
             close_timeout: self.close_timeout.or(lower.close_timeout),
             give_up_after: self.give_up_after.or(lower.give_up_after),
+            late_write_wait: self.late_write_wait.or(lower.late_write_wait),
             fail_fast: self.fail_fast.or(lower.fail_fast),
             read_only: self.read_only.or(lower.read_only),
             container_ancestors: self.container_ancestors.or(lower.container_ancestors),
@@ -280,6 +284,7 @@ impl Settings {
         builder = settings.request_timeout.into_iter().fold(builder, Builder::request_timeout);
         builder = settings.close_timeout.into_iter().fold(builder, Builder::close_timeout);
         builder = settings.give_up_after.into_iter().fold(builder, Builder::give_up_after);
+        builder = settings.late_write_wait.into_iter().fold(builder, Builder::late_write_wait);
         builder = settings.auth.into_iter().fold(builder, Builder::auth);
         if settings.fail_fast == Some(true) {
             builder = builder.fail_fast();
@@ -321,6 +326,7 @@ impl fmt::Debug for Settings {
             .field("request_timeout", &self.request_timeout)
             .field("close_timeout", &self.close_timeout)
             .field("give_up_after", &self.give_up_after)
+            .field("late_write_wait", &self.late_write_wait)
             .field("fail_fast", &self.fail_fast)
             .field("read_only", &self.read_only)
             .field("container_ancestors", &self.container_ancestors)

@@ -15,6 +15,8 @@ use super::{
 pub(crate) struct ClientFacts {
     /// The requested session timeout.
     pub(crate) timeout: Duration,
+    /// How long programs wait for a write that a stalled server may still deliver.
+    pub(crate) late_write_wait: Duration,
     /// When this client's certificate expires, since 1970.
     pub(crate) own_certificate_expiry: Option<Duration>,
     /// The present time, since 1970.
@@ -66,6 +68,7 @@ const LONG_PAUSE_MS: i64 = 1_000;
 pub(crate) fn find_problems(reports: &[ServerReport], split: Option<&Split>, client: &ClientFacts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(split.map(split_finding));
     check_ensemble(reports, &mut findings);
+    check_sync_limit(reports, client, &mut findings);
     for report in reports {
         if let Ok(session) = &report.session {
             check_session(report, session, client, &mut findings);
@@ -328,6 +331,24 @@ fn check_history(report: &ServerReport, client: &ClientFacts, findings: &mut Vec
             findings.push(finding(Severity::Note, name, server, format!("once spent {} {what}", duration(ms)), advice));
         }
     }
+}
+
+/// A leader drops a stalled follower after `syncLimit` ticks, and looks once in a tick at least.
+fn check_sync_limit(reports: &[ServerReport], client: &ClientFacts, findings: &mut Vec<Finding>) {
+    let stall = |report: &ServerReport| {
+        let number = |name| u64::try_from(report.configuration.as_ref()?.number(name)?).ok();
+        Some(Duration::from_millis((number("syncLimit")? + 1).saturating_mul(number("tickTime")?)))
+    };
+    let Some(stall) = reports.iter().filter_map(stall).max().filter(|stall| *stall > client.late_write_wait) else {
+        return;
+    };
+    let text = format!(
+        "by syncLimit, a stalled server can deliver a lost write {} late, but clients wait {} for it",
+        ShortDuration(stall),
+        ShortDuration(client.late_write_wait)
+    );
+    let advice = "raise `late_write_wait` in your programs to the longer time, and pass it here by --late-write-wait";
+    findings.push(finding(Severity::Note, "long-sync-limit", None, text, advice));
 }
 
 fn check_clocks(reports: &[ServerReport], findings: &mut Vec<Finding>) {

@@ -270,6 +270,13 @@ impl<R> Builder<R> {
         self
     }
 
+    /// Sets how long calls wait for a lost write that a stalled server may still deliver. Default:
+    /// 12 s. See [`Config::late_write_wait`].
+    pub fn late_write_wait(mut self, wait: Duration) -> Self {
+        self.config().late_write_wait = wait;
+        self
+    }
+
     /// Treats the session as expired when no server could be reached for this long. Default: never.
     /// See [`Config::give_up_after`].
     ///

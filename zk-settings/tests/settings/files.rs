@@ -58,6 +58,8 @@ fn times_and_sizes_have_units() {
     for (text, ms) in [("10s", 10_000), ("500ms", 500), ("1.5s", 1_500), ("1m 30s", 90_000), (" 2 min ", 120_000)] {
         assert_eq!(toml(&format!("give_up_after = '{text}'")).give_up_after, Some(Duration::from_millis(ms)), "{text}");
     }
+    let layered = toml("").or(toml("late_write_wait = '22s'"));
+    assert_eq!(layered.late_write_wait, Some(Duration::from_secs(22)));
     for (text, bytes) in [("1000", 1000), ("'10k'", 10_240), ("'4 MiB'", 4 << 20), ("'1gb'", 1 << 30)] {
         assert_eq!(toml(&format!("limits.backlog_bytes = {text}")).limits.build().backlog_bytes, bytes, "{text}");
     }

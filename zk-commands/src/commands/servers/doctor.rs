@@ -1,6 +1,6 @@
 //! Checking servers: `doctor`.
 
-use std::{fs, thread};
+use std::{fs, thread, time::Duration};
 
 use clap::Args;
 use zk_proto::{
@@ -19,7 +19,7 @@ use crate::{
     failure::{Exit, Failure, keep_finding},
     options::Options,
     output::Output,
-    session,
+    session, text,
 };
 
 const AFTER_HELP: &str = "\
@@ -45,6 +45,10 @@ pub(crate) struct Doctor {
     /// Do not measure a write
     #[arg(long)]
     no_write: bool,
+
+    /// The `late_write_wait` of your programs, to compare with the servers' syncLimit [default: 12s]
+    #[arg(long, value_name = "TIME", value_parser = text::duration)]
+    late_write_wait: Option<Duration>,
 }
 
 impl Doctor {
@@ -62,6 +66,7 @@ impl Doctor {
         })?;
         let client = ClientFacts {
             timeout: options.session_timeout(),
+            late_write_wait: self.late_write_wait.unwrap_or(zk_proto::Config::new(connect.servers).late_write_wait),
             own_certificate_expiry: own_certificate(&options.tls()?).as_ref().and_then(probe::expiry_of),
             now: probe::now(),
         };

@@ -203,6 +203,17 @@ fn a_long_election_is_not_said_to_expire_sessions() {
 }
 
 #[test]
+fn a_sync_limit_beyond_the_wait_for_late_writes_is_reported() {
+    let zk = Zk::on(answering(&[("conf", "tickTime=2000\nsyncLimit=10\n")]));
+    let finding = |options| Report::run(&zk, options).findings().find(|one| one["name"] == "long-sync-limit").cloned();
+
+    let text = finding("--timeout 1s").unwrap()["text"].to_string();
+
+    assert!(text.contains("22 s late, but clients wait 12 s"), "{text}");
+    assert_eq!(finding("--timeout 1s --late-write-wait 22s"), None);
+}
+
+#[test]
 fn only_the_slow_server_is_reported_as_slow() {
     let (slow, quick) = (TestServer::start().unwrap(), TestServer::start().unwrap());
     slow.delay_replies(Duration::from_millis(150));
