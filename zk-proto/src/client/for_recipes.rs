@@ -17,7 +17,7 @@ use crate::{
     code::CreateMode,
     session::{
         End, SubmitErrorKind,
-        late_writes::{LONGEST_STALL, WriteMark},
+        late_writes::{Stall, WriteMark},
     },
 };
 
@@ -87,25 +87,14 @@ impl Client {
         self.session_ref.shared.lock().connections
     }
 
-    /// Returns the mark to take before a write, for [`may_land_late`](Self::may_land_late).
+    /// Returns the mark to take before a write. For `lost_write` alone.
     pub(crate) fn write_mark(&self) -> WriteMark {
         self.session_ref.shared.lock().session.write_mark()
     }
 
-    /// Returns whether a lost write since `mark` may be applied after a `sync`, or may have been.
-    /// Ask after the reply to that `sync`.
-    pub(crate) fn may_land_late(&self, mark: WriteMark) -> bool {
-        self.late_writes_until(mark).is_some()
-    }
-
-    /// Returns the time after which no such write lands.
-    pub(crate) fn late_writes_until(&self, mark: WriteMark) -> Option<crate::Instant> {
-        self.late_write_lost_at(mark).map(|lost| lost + LONGEST_STALL)
-    }
-
-    /// Returns when the last such write was lost.
-    pub(crate) fn late_write_lost_at(&self, mark: WriteMark) -> Option<crate::Instant> {
-        self.session_ref.shared.lock().session.late_write_lost_at(mark)
+    /// See [`Session::stall_since`](crate::Session::stall_since). For `lost_write` alone.
+    pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
+        self.session_ref.shared.lock().session.stall_since(mark)
     }
 
     /// Returns whether the create of this ephemeral node has succeeded for any caller, so that it

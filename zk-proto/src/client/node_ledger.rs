@@ -12,7 +12,7 @@ use super::{
     Background, Client,
     state::{shared::Shared, task_queue::BoxedTask},
 };
-use crate::{SessionId, Zxid, hash::HashKey, session::late_writes::WriteMark};
+use crate::{SessionId, Zxid, hash::HashKey};
 
 /// How many places the ledger remembers. It forgets the one that was used longest ago.
 const MAX_PLACES: usize = 1024;
@@ -145,7 +145,6 @@ pub(crate) struct NodeClaim {
     /// Servers that were emptied use their zxids again, in other sessions.
     session: SessionId,
     created: Zxid,
-    mark: WriteMark,
 }
 
 impl NodeClaim {
@@ -153,17 +152,12 @@ impl NodeClaim {
     pub(crate) fn new(client: &Client, session: SessionId, created: Zxid) -> Option<Self> {
         let shared = &client.session_ref.shared;
         let is_free = shared.with(|state, _| state.claimed_nodes.insert((session, created)));
-        is_free.then(|| Self { shared: shared.clone(), session, created, mark: client.write_mark() })
+        is_free.then(|| Self { shared: shared.clone(), session, created })
     }
 
     /// Returns the transaction that created the node.
     pub(crate) fn created(&self) -> Zxid {
         self.created
-    }
-
-    /// Returns the mark before all writes that can name the node.
-    pub(crate) fn mark(&self) -> WriteMark {
-        self.mark
     }
 }
 

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 
 use super::{
+    lost_write::Write,
     parents::{ensure_ancestors, with_parents},
     pause::Backoff,
     recheck::CheckedWatcher,
     session::{behind_sync, latest, over, recover, repeat},
-    stall::wait_out_stall,
 };
 use crate::{
-    Zxid,
     client::{Client, Error},
     code::{CreateMode, ErrorCode},
     path,
-    record::Acl,
+    record::{Acl, Stat},
     session::State,
 };
 
@@ -44,7 +43,7 @@ use crate::{
 ///   * while setting or removing: the client tries again until the change is applied; it does not
 ///     remove a barrier that another client has set anew, but may set one again that another client
 ///     has removed meanwhile; if a stalled server may still deliver the lost write, the call takes
-///     up to 12 s longer
+///     up to [12 s](crate::Config::late_write_wait) longer
 /// * **session expired**
 ///   * while waiting: the client reads again in the next session
 ///   * while setting or removing: the same; an [ephemeral](Self::ephemeral) barrier is gone
@@ -108,18 +107,17 @@ impl Barrier {
         let (client, acl) = (&self.client, self.acl.as_deref());
         let ensure = || ensure_ancestors(client, &self.path, acl);
         let create = || client.create(&self.path, b"").mode(self.mode).optional_acl(acl);
-        let mark = client.write_mark();
-        let mut is_set = false;
+        let write = Write::begin(client);
+        let mut answer = None;
         let set = async {
-            repeat(client, || with_parents(ensure, create)).await?;
-            is_set = true;
-            // A lost create must not land after the removal that follows this call.
-            wait_out_stall(client, mark).await;
+            answer = Some(repeat(client, || with_parents(ensure, create)).await);
+            // Whatever the answer, a lost create must not land after the removal that follows.
+            write.wait(client).await;
             Ok(())
         };
-        match client.limit_call(set).await {
+        let waited = client.limit_call(set).await;
+        match answer.map_or(waited, |answer| answer.map(drop)) {
             Ok(()) | Err(Error::Server(ErrorCode::NodeExists)) => Ok(()),
-            Err(_) if is_set => Ok(()),
             // Servers check the rights on the parent before they look whether the node exists.
             Err(Error::Server(ErrorCode::NoAuth)) if matches!(client.limit_call(self.find()).await, Ok(Some(_))) => {
                 Ok(())
@@ -139,7 +137,7 @@ impl Barrier {
 
     async fn remove_unlimited(&self) -> Result<bool, Error> {
         let Some(found) = self.find().await? else { return Ok(false) };
-        let mark = self.client.write_mark();
+        let write = Write::begin(&self.client);
         loop {
             match self.client.delete(&self.path).await {
                 Ok(()) => return Ok(true),
@@ -148,10 +146,8 @@ impl Barrier {
             }
             // The barrier may be gone by now, and another client may have set a new one, which must
             // stay.
-            if self.find().await? != Some(found) {
-                return Ok(true);
-            }
-            if wait_out_stall(&self.client, mark).await && self.find().await? != Some(found) {
+            let find = || async { Ok(self.find().await?.filter(|now| now.czxid == found.czxid)) };
+            if write.wait_to_delete(&self.client, find).await?.is_none() {
                 return Ok(true);
             }
         }
@@ -191,7 +187,7 @@ impl Barrier {
     }
 
     /// As [`find`](Self::find), but waits while the server is read-only.
-    async fn find_with_quorum(&self) -> Result<Option<Zxid>, Error> {
+    async fn find_with_quorum(&self) -> Result<Option<Stat>, Error> {
         let mut backoff = Backoff::TASK;
         loop {
             match self.find().await {
@@ -207,10 +203,9 @@ impl Barrier {
         }
     }
 
-    /// Reads the barrier's node behind a sync, and returns the transaction that created it.
-    async fn find(&self) -> Result<Option<Zxid>, Error> {
+    /// Reads the barrier's node behind a sync.
+    async fn find(&self) -> Result<Option<Stat>, Error> {
         let (client, path) = (&self.client, &*self.path);
-        let stat = repeat(client, || behind_sync(client.sync(path), client.exists(path).resend())).await?;
-        Ok(stat.map(|stat| stat.czxid))
+        repeat(client, || behind_sync(client.sync(path), client.exists(path).resend())).await
     }
 }

@@ -166,12 +166,12 @@ mod value;
 mod walk;
 
 use support::{
-    cleanup, futures, guid, late, observable, orphans, parents,
+    cleanup, futures, guid, lost_write, observable, orphans, parents,
     persistent_map::PersistentMap,
     protected, recheck, registry, report,
     retry::{self, attempts, pause},
     revision::Revision,
-    search, session, stall,
+    search, session,
 };
 
 /// Locks, semaphores, leases and barriers.

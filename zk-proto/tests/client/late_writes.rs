@@ -301,9 +301,10 @@ fn no_call_waits_for_a_write_that_has_landed() {
         kept.established().await.unwrap();
         client.create("/d", b"").await.unwrap();
         let (barrier, double) = (Barrier::new(client, "/b").unwrap(), DoubleBarrier::new(client, "/d", 1).unwrap());
+        // Its create is not among the calls: no node shows which client has set a barrier.
+        barrier.set().await.unwrap();
         let calls = [
             (OpCode::Delete, kept.remove().boxed_local()),
-            (OpCode::Create2, barrier.set().boxed_local()),
             (OpCode::Delete, async { barrier.remove().await.map(drop) }.boxed_local()),
             (OpCode::Create2, async { double.enter().await?.leave().await }.boxed_local()),
             (OpCode::Delete, async { named_lock(client).acquire().await?.release().await }.boxed_local()),

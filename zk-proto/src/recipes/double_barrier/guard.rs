@@ -7,7 +7,6 @@ use super::{
         protected::OwnNode,
         recheck::CheckedWatcher,
         session::{ErrorClass, recover},
-        stall::wait_out_stall,
     },
     DoubleBarrier, is_race,
     state::{NextStep, members, next_step},
@@ -43,7 +42,7 @@ impl DoubleBarrierGuard {
 
     /// Leaves, and waits until all members inside have left. When the session is over, the member
     /// has left already, and only waits. If a stalled server may still deliver a lost create of the
-    /// member's node, the member stays inside for up to 12 s longer.
+    /// member's node, the member stays inside for up to [12 s](crate::Config::late_write_wait) longer.
     ///
     /// To limit the wait, use [`Client::timeout`](crate::client::Client::timeout). When that drops
     /// this future, the member's node is deleted in the background.
@@ -54,8 +53,8 @@ impl DoubleBarrierGuard {
     pub async fn leave(mut self) -> Result<(), Error> {
         let (client, path) = (self.barrier.client.clone(), self.barrier.path.clone());
         // A late create fails while the node exists. Afterwards, it would count in the next round.
-        if let Some(mark) = self.own.as_ref().and_then(OwnNode::late_create) {
-            wait_out_stall(&client, mark).await;
+        if let Some(create) = self.own.as_ref().and_then(OwnNode::late_create) {
+            create.wait(&client).await;
         }
         loop {
             let list = client.get_children(&path).resend();

@@ -11,9 +11,9 @@ use super::{
         contention::Participant,
         futures::first,
         lock::failing_check,
+        lost_write::Write,
         observable::{Subscription, publish},
         session::repeat_in_session,
-        stall::wait_out_stall,
     },
     LeaderLatch,
     campaign::campaign,
@@ -24,7 +24,7 @@ use crate::{
     client::{Call, Client, Error},
     code::ErrorCode,
     request::{Multi, OpResult},
-    session::{End, Sent, late_writes::WriteMark},
+    session::{End, Sent},
 };
 
 /// A candidate for leadership, returned by [`LeaderLatch::campaign`]. It waits or leads until it is
@@ -37,8 +37,8 @@ use crate::{
 pub struct Candidate {
     status: Subscription<Status>,
     latch: LeaderLatch,
-    /// The mark before a proclamation that may still land.
-    unsettled: Mutex<Option<WriteMark>>,
+    /// A proclamation that may still land.
+    unsettled: Mutex<Option<Write>>,
 }
 
 /// The result of [`Candidate::lead`].
@@ -173,7 +173,7 @@ impl Candidate {
 
     /// Replaces the data of the leader's node, which [observers](super::LeaderObserver) see, for
     /// the rest of the term. Later terms begin with the [data](LeaderLatch::data) of the latch
-    /// again. Waits for up to 12 s if a stalled server may still deliver the previous data.
+    /// again. Waits for up to [12 s](crate::Config::late_write_wait) if a stalled server may still deliver the previous data.
     ///
     /// Do not use it when the next candidate may be a Curator `LeaderLatch`. That one watches the
     /// data of the leader's node, ignores the change, and does not set its watch again, so it
@@ -193,19 +193,17 @@ impl Candidate {
         let earlier = *unsettled();
         if let Some(earlier) = earlier.filter(|_| self.status.may_have_node(term)) {
             client.connected().await?;
-            wait_out_stall(client, earlier).await;
+            earlier.wait(client).await;
         }
         // A later leader's node may have the same name.
         if !self.status.may_have_node(term) {
             return Err(Error::Server(ErrorCode::NoNode));
         }
-        let mark = client.write_mark();
-        *unsettled() = Some(mark);
+        let write = Write::begin(client);
+        *unsettled() = Some(write);
         // No other client writes to this node, so a repeated write does no harm.
         repeat_in_session(client, || client.set_data(term.path(), data).in_session(term.session())).await?;
-        if !client.may_land_late(mark) {
-            *unsettled() = None;
-        }
+        *unsettled() = write.unsettled(client);
         Ok(())
     }
 

@@ -138,7 +138,7 @@ impl Kept {
     ///
     /// An ephemeral node is deleted only if this session owns it; another session's node stays. A
     /// persistent node is deleted whichever client created it. If a stalled server may still
-    /// deliver a lost write, the deletion waits for up to 12 s.
+    /// deliver a lost write, the deletion waits for up to [12 s](crate::Config::late_write_wait).
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! Removes the ephemeral node of a [late](crate::recipes::late) create: the twin of a sequential
+//! Removes the ephemeral node of a [late](crate::recipes::lost_write) create: the twin of a sequential
 //! node, or a node that the client no longer keeps. It must have the data of that create. A node
 //! stays if the client keeps it, or has seen its create succeed.
 
@@ -10,7 +10,7 @@ use super::{
     super::{
         cleanup::{Leftover, Removable},
         contention::Number,
-        late::keep_removing,
+        lost_write::Write,
         registry::Registry,
         search::search_for,
     },
@@ -21,7 +21,6 @@ use crate::{
     client::{Client, Error},
     code::ErrorCode,
     path,
-    session::late_writes::WriteMark,
 };
 
 /// So many creates without a reply are remembered. Each has cost a connection.
@@ -29,7 +28,7 @@ const REMEMBERED: usize = 4;
 
 /// The latest creates of a kept node that have got no reply, with their data.
 #[derive(Debug, Default)]
-pub(super) struct LostCreates(Mutex<Vec<(WriteMark, Bytes)>>);
+pub(super) struct LostCreates(Mutex<Vec<(Write, Bytes)>>);
 
 /// A copy of a plan is for another node.
 impl Clone for LostCreates {
@@ -39,12 +38,16 @@ impl Clone for LostCreates {
 }
 
 impl LostCreates {
-    /// Returns the mark before the oldest create.
-    pub(super) fn mark(&self) -> Option<WriteMark> {
-        self.lock().first().map(|(mark, _)| *mark)
+    /// Returns the oldest create.
+    pub(super) fn oldest(&self) -> Option<Write> {
+        self.lock().first().map(|(write, _)| *write)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<(WriteMark, Bytes)>> {
+    pub(super) fn has_data(&self, data: &Bytes) -> bool {
+        self.lock().iter().any(|(_, written)| written == data)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<(Write, Bytes)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -56,8 +59,8 @@ impl StepContext {
         data: &Bytes,
         create: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let mark = self.client.write_mark();
-        self.plan.lost_creates.lock().push((mark, data.clone()));
+        let write = Write::begin(&self.client);
+        self.plan.lost_creates.lock().push((write, data.clone()));
         let created = create.await;
         let mut lost = self.plan.lost_creates.lock();
         if created.as_ref().err().is_none_or(Error::is_certainly_not_applied) {
@@ -75,11 +78,10 @@ impl StepContext {
             Naming::Numbered { kept: Some(_) } => self.plan.lost_creates.lock().clone(),
             Naming::Numbered { kept: None } | Naming::Fixed => std::mem::take(&mut *self.plan.lost_creates.lock()),
         };
-        for (mark, data) in lost.into_iter().filter(|(mark, _)| self.client.may_land_late(*mark)) {
-            keep_removing(
+        for (write, data) in lost {
+            write.sweep(
                 &self.client,
                 self.session,
-                mark,
                 &LateNode { path: self.path.clone(), naming: naming.clone(), data },
             );
         }

@@ -2,10 +2,11 @@
 
 use super::{
     super::{
+        Found,
         cleanup::{self, Removable, child},
+        lost_write::Write,
         orphans::note_place,
         session::{exists_behind_sync, repeat, session},
-        stall::wait_out_stall,
     },
     KeptMode, TOUCH,
     lost_creates::Naming,
@@ -16,7 +17,6 @@ use crate::{
     client::{Client, Error, Place},
     code::ErrorCode,
     request::Version,
-    session::late_writes::WriteMark,
 };
 
 /// An ephemeral node that is no longer kept.
@@ -25,8 +25,8 @@ struct Unkept {
     is_numbered: bool,
     /// The last transaction that the client had seen when it stopped keeping the node.
     until: Zxid,
-    /// The mark before the first deletion.
-    mark: WriteMark,
+    /// All deletions.
+    write: Write,
 }
 
 /// A restore may bring the node back.
@@ -46,7 +46,7 @@ impl Removable for Unkept {
 
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.is_numbered {
-            self.context.try_to_remove(self.mark).await?;
+            self.context.try_to_remove(self.write).await?;
             self.context.remove_late_nodes(Naming::Fixed);
             return Ok(());
         }
@@ -73,28 +73,32 @@ impl StepContext {
         let client = self.client.clone();
         if self.plan.mode.is_ephemeral() {
             let (session, until) = (self.session, client.last_zxid());
-            let unkept = Unkept { context: self, is_numbered, until, mark: client.write_mark() };
+            let unkept = Unkept { context: self, is_numbered, until, write: Write::begin(&client) };
             return cleanup::remove(&client, session, unkept).await;
         }
-        let mark = self.plan.lost_creates.mark().unwrap_or_else(|| client.write_mark());
-        let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(mark).await };
-        repeat(&client, remove).await
+        let write = self.plan.lost_creates.oldest().unwrap_or_else(|| Write::begin(&client));
+        let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(write).await };
+        repeat(&client, remove).await?;
+        // If the node was missing, nothing has kept a lost create from landing.
+        if self.plan.lost_creates.oldest().is_some() && write.wait(&client).await {
+            let found = repeat(&client, || Found::read(&client, &self.path, true)).await?;
+            if found.is_some_and(|found| self.plan.lost_creates.has_data(&found.data)) {
+                repeat(&client, remove).await?;
+            }
+        }
+        Ok(())
     }
 
-    /// Keeps the node while a write since `mark` can land late. That write would create the node
+    /// Keeps the node while `write` can land late. That write would create the node
     /// again, or delete the next one.
-    async fn try_to_remove(&self, mark: WriteMark) -> Result<(), Error> {
-        let mut waited_with = None;
+    async fn try_to_remove(&self, write: Write) -> Result<(), Error> {
+        let owner = if self.plan.mode.is_ephemeral() { self.session } else { SessionId(0) };
+        let find = || async {
+            let stat = exists_behind_sync(&self.client, self.session, &self.path).await?;
+            Ok(stat.filter(|stat| stat.ephemeral_owner == owner))
+        };
         loop {
-            let Some(stat) = exists_behind_sync(&self.client, self.session, &self.path).await? else { return Ok(()) };
-            let owner = if self.plan.mode.is_ephemeral() { self.session } else { SessionId(0) };
-            if stat.ephemeral_owner != owner || waited_with.is_some_and(|created| created != stat.czxid) {
-                return Ok(());
-            }
-            if waited_with.is_none() && wait_out_stall(&self.client, mark).await {
-                waited_with = Some(stat.czxid);
-                continue;
-            }
+            let Some(stat) = write.wait_to_delete(&self.client, find).await? else { return Ok(()) };
             if let KeptMode::Ttl(_) = self.plan.mode {
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;
             }

@@ -60,7 +60,7 @@ impl Removable for Node {
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         let is_own = match self.shared_name {
-            Some(mark) => may_delete_shared(client, session, &self.path, self.created, mark).await?,
+            Some(write) => may_delete_shared(client, session, &self.path, self.created, write).await?,
             None => exists_behind_sync(client, session, &self.path).await?.is_some_and(|stat| self.is_shown_by(&stat)),
         };
         if !is_own {

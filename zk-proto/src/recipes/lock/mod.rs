@@ -126,7 +126,7 @@ impl Lock {
     /// * Other clients must also accept contenders of any name. Curator, kazoo and a `Lock` without
     ///   this option do not.
     /// * Acquiring and releasing the lock take one more round trip each. If a stalled server may
-    ///   still deliver a lost write, the release waits for up to 12 s.
+    ///   still deliver a lost write, the release waits for up to [12 s](crate::Config::late_write_wait).
     /// * Give all contenders of one client the same [data](Self::data): after a lost connection,
     ///   they may have exchanged their nodes. Create no other ephemeral nodes with this prefix
     ///   there, because a contender could take one of them for its own.

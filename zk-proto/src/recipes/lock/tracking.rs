@@ -14,6 +14,7 @@ use super::super::{
     cleanup::{self, Leftover, child},
     contention::{Admission, OwnWatch},
     futures::{first, join},
+    lost_write::Write,
     observable::Publisher,
     pause::Backoff,
     protected::OwnNode,
@@ -33,7 +34,7 @@ use crate::{
     code::ErrorCode,
     path,
     record::Stat,
-    session::{State, WatchedEventKind, late_writes::WriteMark},
+    session::{State, WatchedEventKind},
 };
 
 /// The data by which Curator's clients ask the owner of a node to release the lock.
@@ -45,8 +46,8 @@ pub(super) struct Node {
     pub(super) session: SessionId,
     pub(super) path: String,
     pub(super) created: Zxid,
-    /// If the session could own another node of the same path: the mark before the holder's writes.
-    pub(super) shared_name: Option<WriteMark>,
+    /// If the session could own another node of the same path: the holder's writes.
+    pub(super) shared_name: Option<Write>,
 }
 
 /// What a read shows of the guarded node.
@@ -66,7 +67,7 @@ impl Node {
             session: own.session(),
             path: own.path().to_string(),
             created: own.created(),
-            shared_name: own.has_shared_name().then(|| own.client().write_mark()),
+            shared_name: own.has_shared_name().then(|| Write::begin(own.client())),
         }
     }
 
@@ -185,6 +186,8 @@ pub(super) struct Tracker {
     refused_until: Option<Instant>,
     /// After a presumed loss: when a server may expire the session.
     expiry: Option<Instant>,
+    /// A create that may land late, and bring the node back after another client has deleted it.
+    late_create: Option<Box<(Write, Leftover)>>,
     _entry: Option<Entry<StatusReader>>,
 }
 
@@ -209,6 +212,7 @@ impl Tracker {
             backoff: Backoff::HOLDER,
             refused_until: None,
             expiry: None,
+            late_create: own.late_remains(),
         }
     }
 
@@ -299,7 +303,12 @@ impl Tracker {
                 self.confirm();
                 Some(self.retry())
             }
-            Event::Read(Ok(NodeState::Removed)) => self.lose(Loss::Removed),
+            Event::Read(Ok(NodeState::Removed)) => {
+                if let Some((create, remains)) = self.late_create.as_deref() {
+                    create.sweep(&self.client, self.node.session, remains);
+                }
+                self.lose(Loss::Removed)
+            }
             Event::Read(Err(error)) => match ErrorClass::of(&error) {
                 ErrorClass::InDoubt => Some(self.read()),
                 ErrorClass::SessionOver => self.lose(Loss::SessionOver),

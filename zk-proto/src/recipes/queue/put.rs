@@ -4,7 +4,10 @@
 //! after a lost reply, an entry that is found proves that it was created, but a missing one proves
 //! nothing.
 
-use core::time::Duration;
+use core::{
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
 
 use super::entries::{
     item::{Put, encode_frames},
@@ -19,6 +22,7 @@ use crate::{
     recipes::{
         attempts::RetryLoop,
         guid::Guid,
+        lost_write::Verdict,
         retry::RetryPolicy,
         session::{recover, session},
     },
@@ -28,15 +32,12 @@ use crate::{
 /// How often the client creates missing parents again before it gives up.
 const MAX_ATTEMPTS: usize = 16;
 
-/// What the client found out about a put after its reply was lost.
-enum LostPut {
-    Known(Put),
-    /// It was not applied.
-    NotThere,
-    /// It was not applied, but may still be. A repeat needs the same receipt.
-    NotYetThere,
-    /// It may have been applied. The client repeats it only if the caller has asked for that.
-    PerhapsThere,
+/// What the attempts of one put have met. Atomic only so that two closures can share it.
+#[derive(Default)]
+struct Obstacles {
+    count: AtomicUsize,
+    /// How many numbers are in use.
+    taken: AtomicUsize,
 }
 
 impl Store {
@@ -72,58 +73,55 @@ impl Store {
         let attempts = RetryLoop::begin(&self.client, RetryPolicy::default()).await?;
         let guid = attempts.in_time(Guid::in_any_session(&self.client)).await?.ok_or(NOT_IN_TIME)?.dashed();
         let prefix = &self.form.prefix(label, &guid);
-        let (mut retries, mut taken) = (MAX_ATTEMPTS, 0);
-        let mut unsettled = None;
+        let obstacles = &Obstacles::default();
         loop {
-            let is_repeat = unsettled.is_some();
-            let mut receipt = match unsettled.take() {
-                Some(receipt) => Some(receipt),
-                None => attempts.in_time(self.new_receipt()).await?.ok_or(NOT_IN_TIME)?,
-            };
+            let mut receipt = attempts.in_time(self.new_receipt()).await?.ok_or(NOT_IN_TIME)?;
             // The request has a time limit of its own, whose error says whether it was sent.
-            let created = self.create(prefix, &guid, data, receipt.as_ref(), taken, attempts.limit()).await;
-            let Err(error) = created else { return Ok(Put::Done) };
-            let is_refused = error.is_certainly_not_applied();
-            // A repeat may be refused because its original has landed.
-            if !is_refused || is_repeat {
-                match attempts.in_time(self.find_out(prefix, receipt.as_ref(), error.clone())).await {
-                    Ok(Some(LostPut::Known(put))) => return Ok(put),
-                    Ok(Some(LostPut::NotThere)) => {}
-                    Ok(Some(LostPut::NotYetThere)) => {
-                        *is_perhaps_there = true;
-                        unsettled = receipt;
-                        if is_refused {
-                            attempts
-                                .in_time(self.prepare_retry(error, &mut retries, &mut taken))
-                                .await?
-                                .ok_or(NOT_IN_TIME)?;
-                        }
+            let send =
+                || self.create(prefix, &guid, data, receipt.as_ref(), obstacles.taken.load(Relaxed), attempts.limit());
+            let error = match send().await {
+                Ok(()) => return Ok(Put::Done),
+                Err(error) if error.is_certainly_not_applied() => {
+                    if let Some(receipt) = &mut receipt {
+                        receipt.on_drop = OnDrop::Nothing;
                     }
-                    Ok(Some(LostPut::PerhapsThere)) => *is_perhaps_there = true,
-                    Ok(None) | Err(_) => return Ok(Put::Unknown),
+                    attempts.in_time(self.prepare_retry(error, obstacles)).await?.ok_or(NOT_IN_TIME)?;
+                    continue;
                 }
-                continue;
+                // A malformed reply may be that of a multi that has failed, and would come again.
+                Err(Error::TimedOut { .. } | Error::Malformed(_)) => return Ok(Put::Unknown),
+                Err(error) => error,
+            };
+            match attempts
+                .in_time(async { Ok::<_, Error>(self.find_out(prefix, receipt.as_ref(), send, obstacles).await) })
+                .await
+            {
+                Ok(Some(Verdict::Applied(()))) => return Ok(Put::Done),
+                Ok(Some(Verdict::NotApplied)) => {}
+                Ok(Some(Verdict::MayLand(_) | Verdict::Unknown)) if self.puts_again => {
+                    *is_perhaps_there = true;
+                    attempts.in_time(recover(&self.client, error)).await?.ok_or(NOT_IN_TIME)?;
+                }
+                Ok(_) | Err(_) => return Ok(Put::Unknown),
             }
-            if let Some(receipt) = &mut receipt {
-                receipt.on_drop = OnDrop::Nothing;
-            }
-            attempts.in_time(self.prepare_retry(error, &mut retries, &mut taken)).await?.ok_or(NOT_IN_TIME)?;
         }
     }
 
     /// Removes the cause of an error, after which the put was not applied. Returns the error if
     /// another attempt would not help.
-    async fn prepare_retry(&self, error: Error, retries: &mut usize, taken: &mut usize) -> Result<(), Error> {
+    async fn prepare_retry(&self, error: Error, obstacles: &Obstacles) -> Result<(), Error> {
+        let Obstacles { count, taken } = obstacles;
+        let may_retry = count.load(Relaxed) < MAX_ATTEMPTS;
         match error.code() {
-            Some(ErrorCode::NoNode) if *retries > 0 => {
-                *retries -= 1;
+            Some(ErrorCode::NoNode) if may_retry => {
+                count.fetch_add(1, Relaxed);
                 for path in [Some(&self.path), self.receipts.as_ref()].into_iter().flatten() {
                     self.ensure(path).await?;
                 }
             }
-            Some(ErrorCode::NodeExists) if *retries > 0 && !self.is_at_its_end(*taken + 1).await? => {
-                *retries -= 1;
-                *taken += 1;
+            Some(ErrorCode::NodeExists) if may_retry && !self.is_at_its_end(taken.load(Relaxed) + 1).await? => {
+                count.fetch_add(1, Relaxed);
+                taken.fetch_add(1, Relaxed);
             }
             _ if error == NOT_IN_TIME => return Err(error),
             _ => recover(&self.client, error).await?,
@@ -179,25 +177,24 @@ impl Store {
         Ok(self.stat().await?.is_some_and(|stat| number::is_at_its_end(&stat, taken)))
     }
 
-    /// Finds out whether a put that failed with `error` was applied.
-    async fn find_out(&self, prefix: &str, receipt: Option<&Receipt>, error: Error) -> Result<LostPut, Error> {
-        // A malformed reply may be that of a multi that has failed, and would come again.
-        if matches!(error, Error::TimedOut { .. } | Error::Malformed(_)) {
-            return Ok(LostPut::Known(Put::Unknown));
-        }
+    /// Finds out whether a put without a reply is applied. With a receipt, may `send` it again.
+    async fn find_out<S: Future<Output = Result<(), Error>>>(
+        &self,
+        prefix: &str,
+        receipt: Option<&Receipt>,
+        send: impl Fn() -> S,
+        obstacles: &Obstacles,
+    ) -> Verdict {
         if let Some(receipt) = receipt {
-            match receipt.is_there().await {
-                Ok(true) => return Ok(LostPut::Known(Put::Done)),
-                Ok(false) if receipt.may_land_late() => return Ok(LostPut::NotYetThere),
-                Ok(false) => return Ok(LostPut::NotThere),
-                // The server has deleted the receipt with the session.
+            let prepare = |error| async { self.prepare_retry(error, obstacles).await.map(|()| true) };
+            match receipt.settle(send, prepare).await {
+                Ok(true) => return Verdict::Applied(()),
+                Ok(false) => return Verdict::NotApplied,
+                // The server refuses, or has deleted the receipt with the session.
                 Err(_) => {}
             }
         }
-        if self.form.is_unique() && matches!(self.has(prefix).await, Ok(true)) {
-            return Ok(LostPut::Known(Put::Done));
-        }
-        let goes_on = self.puts_again && recover(&self.client, error).await.is_ok();
-        Ok(if goes_on { LostPut::PerhapsThere } else { LostPut::Known(Put::Unknown) })
+        let is_there = self.form.is_unique() && matches!(self.has(prefix).await, Ok(true));
+        if is_there { Verdict::Applied(()) } else { Verdict::Unknown }
     }
 }

@@ -7,7 +7,7 @@ use super::{
         attempts::{Attempt, RetryLoop},
         guid::Guid,
         support::write_budget::WriteBudget,
-        update::{Outcome, lost_write::PriorState},
+        update::{Outcome, evidence::PriorState},
     },
     Settings,
     draft::Draft,

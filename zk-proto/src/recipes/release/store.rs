@@ -11,13 +11,16 @@ use super::{
         cleanup::child,
         futures::{join, join_all},
         guid::Guid,
+        lost_write::{
+            Verdict,
+            conditional::{self, Repeat, Transmission},
+        },
         parents::ensure_container,
         retry::RetryPolicy,
         session::ErrorClass,
         update::{
             Found, Outcome, Reason,
-            conditional::{self, Repeat, Transmission},
-            lost_write::{self, Children, Content, CurrentState, PriorState, WriteEffect},
+            evidence::{self, Children, Content, CurrentState, PriorState},
         },
     },
     layout::{self, Part, Paths, ReleaseState},
@@ -229,7 +232,7 @@ impl Store {
     }
 
     /// Finds out whether the pointer was set, after the reply was lost.
-    async fn check_effect(&self, switch: &Switch<'_>, pointer: &Bytes) -> Result<WriteEffect, Error> {
+    async fn check_effect(&self, switch: &Switch<'_>, pointer: &Bytes) -> Result<Verdict, Error> {
         let release = self.paths.release(switch.name);
         let reads = join(self.find(&self.paths.current, true), self.find(&release, true));
         let (current, release) = reads.await;
@@ -237,9 +240,9 @@ impl Store {
         if let Some(release) = release {
             // The release and the pointer were written in one transaction.
             match (switch.proof, ReleaseState::read(&release.data)) {
-                (Proof::Published, Some(ReleaseState::Published(_))) => return Ok(WriteEffect::Applied),
-                (Proof::Published, Some(ReleaseState::Writing)) => return Ok(WriteEffect::NotApplied),
-                (Proof::Set(version), _) if release.stat.version == version => return Ok(WriteEffect::NotApplied),
+                (Proof::Published, Some(ReleaseState::Published(_))) => return Ok(Verdict::Applied(())),
+                (Proof::Published, Some(ReleaseState::Writing)) => return Ok(Verdict::NotApplied),
+                (Proof::Set(version), _) if release.stat.version == version => return Ok(Verdict::NotApplied),
                 (Proof::Published | Proof::Set(_), _) => {}
             }
         }
@@ -249,7 +252,7 @@ impl Store {
         };
         let node = current.as_ref().map(|current| (current.stat.czxid, current.stat.version, &*current.data));
         let now = CurrentState { node, parent: parent.as_ref().map(Children::of) };
-        Ok(lost_write::verdict(switch.before, Some(pointer), Content::Unique, now))
+        Ok(evidence::verdict(switch.before, Some(pointer), Content::Unique, now))
     }
 
     pub(super) async fn find(&self, path: &str, is_fresh: bool) -> Result<Option<Found>, Error> {

@@ -11,17 +11,16 @@ use std::sync::Arc;
 
 use super::{
     futures::first,
+    lost_write::Write,
     retry::pause::{Backoff, after_throttling},
     search::{find_unclaimed, search, search_shared},
     session::{ErrorClass, exists_behind_sync},
-    stall::wait_out_stall,
 };
 use crate::{
     SessionId, Zxid,
     client::{Client, Error, NodeClaim, UndeletedNode},
     code::ErrorCode,
     request::Op,
-    session::late_writes::WriteMark,
 };
 
 /// The longest back-off is at least this for each undeleted node, so that a client that is refused
@@ -156,14 +155,19 @@ pub(crate) enum Leftover {
     /// those of other nodes of this client. They have claims.
     Unclaimed { parent: String, prefix: String },
     /// A node that exists, with a name that is not unique. When its parent is deleted and created
-    /// again, numbers begin again, and another node gets this name.
-    Claimed { path: String, claim: Arc<NodeClaim> },
+    /// again, numbers begin again, and another node gets this name. `write` stands for all writes
+    /// that name the node.
+    Claimed { path: String, claim: Arc<NodeClaim>, write: Write },
     /// A node with a name that other clients use too. It is this client's if it has this data,
     /// which no other client writes.
     Shared { path: String, token: String },
 }
 
 impl Leftover {
+    pub(super) fn claimed(client: &Client, path: String, claim: NodeClaim) -> Self {
+        Self::Claimed { path, claim: claim.into(), write: Write::begin(client) }
+    }
+
     /// Returns the name or data by which the client recognizes the node.
     pub(super) fn name(&self) -> &str {
         match self {
@@ -177,23 +181,23 @@ impl Leftover {
     async fn locate(&mut self, client: &Client, session: SessionId) -> Result<Option<String>, Error> {
         if let Self::Unclaimed { parent, prefix } = self {
             let Some((path, claim)) = find_unclaimed(client, session, parent, prefix).await? else { return Ok(None) };
-            *self = Self::Claimed { path, claim: claim.into() };
+            *self = Self::claimed(client, path, claim);
         }
         Ok(match self {
             Self::Node { path } => Some(path.clone()),
             Self::Perhaps { parent, prefix } => search(client, session, parent, prefix).await?,
             Self::Unclaimed { .. } => None,
-            Self::Claimed { path, claim } => {
-                may_delete_shared(client, session, path, claim.created(), claim.mark()).await?.then(|| path.clone())
+            Self::Claimed { path, claim, write } => {
+                may_delete_shared(client, session, path, claim.created(), *write).await?.then(|| path.clone())
             }
             // Look each time: once this client's node is gone, the next one of that name belongs to
             // another client.
             Self::Shared { path, token } => {
                 let Some(created) = search_shared(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
-                // The claim remembers the mark, in case this deletion is lost.
+                // If this deletion is lost, the next attempt has to wait for it.
                 if let Some(claim) = NodeClaim::new(client, session, created) {
-                    *self = Self::Claimed { path: path.clone(), claim: claim.into() };
+                    *self = Self::claimed(client, path.clone(), claim);
                 }
                 Some(path)
             }
@@ -224,7 +228,7 @@ impl Removable for Leftover {
 }
 
 /// Returns whether the node at `path` is still the one that the transaction `created`. If so, first
-/// waits for late writes since `mark`, which would take the next node of that name for this one.
+/// waits for a late `write`, which would take the next node of that name for this one.
 ///
 /// # Errors
 ///
@@ -234,16 +238,13 @@ pub(crate) async fn may_delete_shared(
     session: SessionId,
     path: &str,
     created: Zxid,
-    mark: WriteMark,
+    write: Write,
 ) -> Result<bool, Error> {
-    let is_own = || async {
+    let find = || async {
         let stat = exists_behind_sync(client, session, path).await?;
-        Ok::<_, Error>(stat.is_some_and(|stat| (stat.ephemeral_owner, stat.czxid) == (session, created)))
+        Ok(stat.filter(|stat| (stat.ephemeral_owner, stat.czxid) == (session, created)))
     };
-    if !is_own().await? {
-        return Ok(false);
-    }
-    if wait_out_stall(client, mark).await { is_own().await } else { Ok(true) }
+    Ok(write.wait_to_delete(client, find).await?.is_some())
 }
 
 /// Returns the path of a child.

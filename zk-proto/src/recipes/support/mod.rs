@@ -25,13 +25,13 @@
 //! | can be repeated in its session only | [`repeat_in_session`](session::repeat_in_session) |
 //! | is repeated only when it is throttled | [`retry_throttled`](session::retry_throttled) |
 //! | must see everything written so far | [`behind_sync`](session::behind_sync) |
-//! | must not be applied twice, and leaves a node | [`write_once`](session::write_once) |
+//! | must not be applied twice, and leaves a node | [`write_once`](lost_write::write_once) |
 //! | creates an ephemeral node with a unique name | [`protected::create`] |
 //! | changes a node that others change too | [`RetryLoop`](retry::attempts::RetryLoop) |
 //! | needs the recipe's own node | [`ensure_container`](parents::ensure_container) |
 //! | needs the nodes above the recipe's own | [`ensure_ancestors`](parents::ensure_ancestors) |
 //!
-//! Before a recipe concludes that a lost write was not applied, it has to allow for [`late`] ones.
+//! Only [`lost_write`] may conclude that a write without a reply was not applied.
 //!
 //! # Waiting for a watch
 //!
@@ -54,7 +54,7 @@
 pub(super) mod cleanup;
 pub(super) mod futures;
 pub(super) mod guid;
-pub(super) mod late;
+pub(super) mod lost_write;
 pub(super) mod observable;
 pub(super) mod orphans;
 pub(super) mod outcome;
@@ -69,7 +69,6 @@ pub(super) mod retry;
 pub(super) mod revision;
 pub(super) mod search;
 pub(super) mod session;
-pub(super) mod stall;
 mod unused_container;
 pub(super) mod wakers;
 pub(super) mod write_budget;

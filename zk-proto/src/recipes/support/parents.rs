@@ -79,8 +79,8 @@ impl<'a, T> Call<'a, Create2<'a>, T> {
 /// it.
 #[must_use = "nothing is created until `.await` or `.wait()`"]
 pub struct CreateWithParents<'a, T> {
-    call: Call<'a, Create2<'a>, T>,
-    parents_acl: Option<&'a [Acl]>,
+    pub(in crate::recipes) call: Call<'a, Create2<'a>, T>,
+    pub(in crate::recipes) parents_acl: Option<&'a [Acl]>,
 }
 
 impl<'a, T> CreateWithParents<'a, T> {

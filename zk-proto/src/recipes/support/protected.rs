@@ -14,11 +14,11 @@ use core::future::Future;
 
 use super::{
     cleanup::{self, Leftover, Removable, child},
-    late, orphans,
+    lost_write::{Write, WriteError, write_once},
+    orphans,
     parents::{ensure_container, ensure_nested_container, with_parents},
     search,
-    session::{ErrorClass, WriteError, write_once},
-    stall::wait_out_stall,
+    session::ErrorClass,
     unused_container::UnusedContainer,
 };
 use crate::{
@@ -27,7 +27,6 @@ use crate::{
     code::CreateMode,
     path,
     record::{Acl, Stat},
-    session::late_writes::WriteMark,
 };
 
 /// The node to create.
@@ -53,8 +52,8 @@ pub(crate) struct OwnNode {
     session: SessionId,
     /// `None` when there is nothing to delete.
     remains: Option<Leftover>,
-    /// What a create leaves if it lands [`late`], until that is ruled out.
-    unsettled: Option<Box<(WriteMark, Leftover)>>,
+    /// What a create leaves if it lands late, until that is ruled out.
+    unsettled: Option<Box<(Write, Leftover)>>,
     ownership: Option<Box<Ownership>>,
     path: String,
     created: Zxid,
@@ -66,7 +65,7 @@ pub(crate) struct OwnNode {
 /// [orphan](orphans) and deleted twice.
 struct Released {
     remains: Leftover,
-    unsettled: Option<Box<(WriteMark, Leftover)>>,
+    unsettled: Option<Box<(Write, Leftover)>>,
     _ownership: Option<Box<Ownership>>,
 }
 
@@ -78,8 +77,8 @@ impl Removable for Released {
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         self.remains.try_remove(client, session).await?;
         // Until now, the create may have been in flight.
-        if let Some((mark, remains)) = self.unsettled.as_deref() {
-            late::keep_removing(client, session, *mark, remains);
+        if let Some((write, remains)) = self.unsettled.as_deref() {
+            write.sweep(client, session, remains);
         }
         Ok(())
     }
@@ -102,7 +101,7 @@ impl OwnNode {
             orphans::note_place(client, session, Place::Claims, parent, Zxid(0)..=client.last_zxid());
         }
         let (ownership, connections) = (orphans::own(client, &remains.path(), remains.name()), client.connections());
-        let unsettled = Some(Box::new((client.write_mark(), remains.clone())));
+        let unsettled = Some(Box::new((Write::begin(client), remains.clone())));
         Self {
             client: client.clone(),
             session,
@@ -144,7 +143,7 @@ impl OwnNode {
             Ok(created) => {
                 // An unclaimed node may be the work of another caller.
                 let has_landed = attempts == 1 && !matches!(self.remains, Some(Leftover::Unclaimed { .. }));
-                self.unsettled.take_if(|unsettled| has_landed || !self.client.may_land_late(unsettled.0));
+                self.unsettled.take_if(|create| has_landed || create.0.unsettled(&self.client).is_none());
                 return Ok(created);
             }
             Err(error) => error,
@@ -162,7 +161,7 @@ impl OwnNode {
     pub(crate) fn was_created(&mut self, created: Zxid) {
         self.created = created;
         if let Some(claim) = NodeClaim::new(&self.client, self.session, created) {
-            self.remains = Some(Leftover::Claimed { path: self.path.clone(), claim: claim.into() });
+            self.remains = Some(Leftover::claimed(&self.client, self.path.clone(), claim));
         }
     }
 
@@ -215,25 +214,30 @@ impl OwnNode {
         }
     }
 
-    /// Returns the mark before the node's create, if an attempt of that may land [`late`].
-    pub(crate) fn late_create(&self) -> Option<WriteMark> {
+    /// Returns the node's create, if an attempt of that may land late.
+    pub(crate) fn late_create(&self) -> Option<Write> {
         self.unsettled.as_ref().map(|unsettled| unsettled.0)
+    }
+
+    /// Returns that create together with what it would leave.
+    pub(crate) fn late_remains(&self) -> Option<Box<(Write, Leftover)>> {
+        self.unsettled.clone()
     }
 
     /// As dropping it, but a late create of the same name must fail during the usual stall.
     pub(crate) fn delete_after_stall(mut self) {
-        let (Some(mark), session) = (self.late_create(), self.session) else { return };
+        let (Some(write), session) = (self.late_create(), self.session) else { return };
         let Some(remains) = self.release() else { return };
         self.client.spawn(move |client| async move {
-            wait_out_stall(&client, mark).await;
+            write.wait(&client).await;
             cleanup::clean_up(&client, session, remains);
         });
     }
 
-    /// Deletes the node in the background when its create can no longer land [`late`].
-    pub(crate) fn delete_when_settled(mut self, mark: WriteMark) {
+    /// Deletes the node in the background when its create can no longer land late.
+    pub(crate) fn delete_when_settled(mut self, write: Write) {
         if let Some(remains) = self.release() {
-            late::remove_when_settled(&self.client, self.session, mark, remains);
+            write.remove_when_settled(&self.client, self.session, remains);
         }
     }
 
@@ -246,8 +250,8 @@ impl OwnNode {
     }
 
     fn remove_late_nodes(&mut self) {
-        if let Some((mark, remains)) = self.unsettled.take().as_deref() {
-            late::keep_removing(&self.client, self.session, *mark, remains);
+        if let Some((write, remains)) = self.unsettled.take().as_deref() {
+            write.sweep(&self.client, self.session, remains);
         }
     }
 
@@ -261,7 +265,7 @@ impl OwnNode {
         self.created = claim.created();
         let beginning = orphans::without_number(&path);
         orphans::note_place(&self.client, self.session, Place::Numbered, beginning, self.created..=self.created);
-        self.remains = Some(Leftover::Claimed { path: path.clone(), claim: claim.into() });
+        self.remains = Some(Leftover::claimed(&self.client, path.clone(), claim));
         self.path = path;
     }
 }
@@ -300,12 +304,12 @@ pub(crate) async fn create(client: &Client, session: SessionId, plan: &Plan<'_>)
     };
     let request = || client.create(&path, plan.data).mode(plan.mode).optional_acl(plan.acl).in_session(session);
     let create = || with_parents(ensure, request);
-    let mark = client.write_mark();
+    let write = Write::begin(client);
     if plan.is_unique {
         let find = || search::find(client, session, plan.parent, plan.prefix, |_| true);
         let (path, stat) = own.create(|| async { create().await.map(Some) }, find).await?;
         if plan.mode.is_sequential() {
-            late::remove_twins(client, session, mark, plan.prefix, &path);
+            write.sweep_twins(client, session, plan.prefix, &path);
         }
         own.is_here(path, stat.czxid);
     } else {

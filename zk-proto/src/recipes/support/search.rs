@@ -1,7 +1,7 @@
 //! Finds ephemeral nodes of a session after the reply to their creation was lost.
 //!
 //! The searches go on over lost connections. They return a throttled request's error, so that
-//! [`write_once`](super::session::write_once) or the [clean-up](super::cleanup) backs off.
+//! [`write_once`](super::lost_write::write_once) or the [clean-up](super::cleanup) backs off.
 
 use super::{
     cleanup::child,
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Looks for an ephemeral node of this session with a name that begins with `prefix`. If the node
-/// does not exist now, it will not be created any more, unless its create lands [late](super::late).
+/// does not exist now, it will not be created any more, unless its create lands [late](super::lost_write).
 ///
 /// After a connection broke before the reply, the new server may be behind what the session has
 /// written. So the search goes [behind a sync](behind_sync). By then, the leader has moved the

@@ -175,70 +175,12 @@ where
     }
 }
 
-/// Sends a write that must not be applied twice. It has to create a node by which the client can
-/// recognise it. When the reply is lost, `find` looks for that node. If there is none, the write is
-/// sent again.
-///
-/// `find` has to go [behind a sync](behind_sync): then a write that it does not find will not be
-/// applied later either, unless it lands [late](super::late). `write` returns `None` when its reply
-/// does not say enough about the node, and `find` must look.
-///
-/// # Errors
-///
-/// Those of `write` and of `find`.
-pub(crate) async fn write_once<T, W, F>(
-    client: &Client,
-    mut write: impl FnMut() -> W,
-    mut find: impl FnMut() -> F,
-) -> Result<T, WriteError>
-where
-    W: Future<Output = Result<Option<T>, Error>>,
-    F: Future<Output = Result<Option<T>, Error>>,
-{
-    let mark = client.write_mark();
-    loop {
-        match retry_throttled(client, &mut write).await {
-            Ok(Some(applied)) => return Ok(applied),
-            Ok(None) => {}
-            Err(error) if ErrorClass::of(&error) == ErrorClass::InDoubt => {}
-            // The conflict may be with an earlier attempt.
-            Err(error) if error.code() == Some(ErrorCode::NodeExists) && client.may_land_late(mark) => {
-                let found = retry_throttled(client, &mut find).await.map_err(WriteError::InDoubt)?;
-                return found.ok_or(WriteError::Failed(error));
-            }
-            Err(error) => return Err(WriteError::Failed(error)),
-        }
-        match retry_throttled(client, &mut find).await {
-            Ok(Some(applied)) => return Ok(applied),
-            Ok(None) => {}
-            Err(error) => return Err(WriteError::InDoubt(error)),
-        }
-    }
-}
-
-/// Why [`write_once`] gave up.
-#[derive(Debug)]
-pub(crate) enum WriteError {
-    /// The last attempt to write has failed. No earlier one was applied.
-    Failed(Error),
-    /// The search has failed, so the write may have been applied.
-    InDoubt(Error),
-}
-
-impl From<WriteError> for Error {
-    fn from(error: WriteError) -> Self {
-        match error {
-            WriteError::Failed(error) | WriteError::InDoubt(error) => error,
-        }
-    }
-}
-
 /// Sends a sync and a read in one write. The read then shows everything that was written before.
 ///
 /// Without a sync, a server may be behind what other clients have written, and also behind this
 /// client's own writes over an earlier connection. The sync settles those too: by then the leader
 /// refuses what is still in transit on that connection. So what was not applied by now never will
-/// be, unless it lands [late](super::late).
+/// be, unless it lands [late](super::lost_write).
 ///
 /// # Errors
 ///

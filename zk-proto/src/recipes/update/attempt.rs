@@ -6,13 +6,16 @@ use super::{
     super::{
         attempts::{Attempt, RetryLoop},
         cleanup::create_removable,
+        lost_write::{
+            self, Verdict,
+            conditional::{self, Repeat, Transmission},
+        },
         parents::ensure_parent,
         protected::OwnNode,
         session::{ErrorClass, exists_now, session},
     },
     Effect, Found, Update,
-    conditional::{self, Repeat, Transmission},
-    lost_write::{self, Children, CurrentState, PriorState, WriteEffect},
+    evidence::{self, Children, CurrentState, PriorState},
     marker::{self, marker},
 };
 use crate::{
@@ -76,24 +79,27 @@ impl Update {
                 None => return Ok(Attempt::TimedOut),
             },
         };
-        let mark = self.client.write_mark();
-        let error = match self.send(retries, before, data, marker.as_ref()).await {
-            Ok(stat) => return Ok(Attempt::Applied(stat)),
+        let look = || async {
+            let Some(marker) = &marker else { return Verdict::Unknown };
+            match retries.in_time(exists_now(&self.client, marker.session(), marker.path())).await {
+                Ok(Some(Some(_))) => Verdict::Applied(None),
+                Ok(Some(None)) => Verdict::NotApplied,
+                // The marker vanishes with its session.
+                Ok(None) | Err(_) => Verdict::Unknown,
+            }
+        };
+        let error = match lost_write::send(&self.client, self.send(retries, before, data, marker.as_ref()), look).await
+        {
+            Ok(Verdict::Applied(stat)) => return Ok(Attempt::Applied(stat)),
+            Ok(Verdict::NotApplied) => return Ok(Attempt::Retry),
+            Ok(Verdict::Unknown) => return Ok(Attempt::Unknown),
+            Ok(Verdict::MayLand(write)) => {
+                let Some(marker) = marker else { return Ok(Attempt::Unknown) };
+                let voided = retries.in_time(Box::pin(write.void(marker, self.acl.as_deref()))).await;
+                return Ok(voided.ok().flatten().unwrap_or(Verdict::Unknown).into_attempt(None));
+            }
             Err(error) => error,
         };
-        if !error.is_certainly_not_applied() {
-            let Some(marker) = marker else { return Ok(Attempt::Unknown) };
-            return Ok(match retries.in_time(exists_now(&self.client, marker.session(), marker.path())).await {
-                Ok(Some(Some(_))) => Attempt::Applied(None),
-                Ok(Some(None)) if self.client.may_land_late(mark) => {
-                    let void = Box::pin(marker::void(marker, mark, &self.path, self.acl.as_deref()));
-                    retries.in_time(void).await.ok().flatten().unwrap_or(WriteEffect::Unknown).into_attempt(None)
-                }
-                Ok(Some(None)) => Attempt::Retry,
-                // The marker vanishes with its session.
-                Ok(None) | Err(_) => Attempt::Unknown,
-            });
-        }
         not_applied();
         if let Some(marker) = marker {
             marker.forget();
@@ -175,11 +181,7 @@ impl Update {
 
     /// Finds out whether a write was applied after its reply was lost. If it was, also returns the
     /// node's current `Stat`, provided that the node is unchanged since.
-    async fn check_effect(
-        &self,
-        before: PriorState,
-        data: Option<&Bytes>,
-    ) -> Result<(WriteEffect, Option<Stat>), Error> {
+    async fn check_effect(&self, before: PriorState, data: Option<&Bytes>) -> Result<(Verdict, Option<Stat>), Error> {
         let now = Found::read(&self.client, &self.path, true).await?;
         let parent = match (before, path::parent(&self.path)) {
             (PriorState::Absent(_), Some(parent)) => self.client.exists(parent).resend().await?,
@@ -189,7 +191,7 @@ impl Update {
             node: now.as_ref().map(|now| (now.stat.czxid, now.stat.version, &*now.data)),
             parent: parent.as_ref().map(Children::of),
         };
-        let verdict = lost_write::verdict(before, data.map(|data| &**data), self.content, now_is);
+        let verdict = evidence::verdict(before, data.map(|data| &**data), self.content, now_is);
         Ok((verdict, now.map(|now| now.stat)))
     }
 }

@@ -1,12 +1,11 @@
 //! Changes a node based on its current contents.
 //!
 //! [`Update`] reads a node, calls a function, and writes the result by compare-and-set (`attempt`).
-//! When the reply is lost, `lost_write` decides whether the write was applied, with the help of a
+//! When the reply is lost, `evidence` decides whether the write was applied, with the help of a
 //! `marker` node if one was written. [`transact`] does the same for several nodes.
 
 mod attempt;
-pub(super) mod conditional;
-pub(super) mod lost_write;
+pub(super) mod evidence;
 mod marker;
 mod reread;
 mod transaction;
@@ -24,7 +23,7 @@ use crate::{
     record::{Acl, Stat},
 };
 
-use lost_write::Content;
+use evidence::Content;
 
 pub use super::support::outcome::{Change, Effect, Found, Outcome, Reason};
 pub use transaction::{Transaction, transact, transact_owned};

@@ -10,12 +10,15 @@ use bytes::Bytes;
 use super::{
     super::{
         attempts::{Attempt, RetryLoop},
+        lost_write::{
+            Verdict,
+            conditional::{self, Repeat},
+        },
         retry::RetryPolicy,
         session::{ErrorClass, is_refusal, recover},
     },
     Found, Outcome, Reason,
-    conditional::{self, Repeat},
-    lost_write::{self, Children, Content, CurrentState, PriorState, WriteEffect},
+    evidence::{self, Children, Content, CurrentState, PriorState},
     reread::is_unchanged,
 };
 use crate::{
@@ -417,7 +420,7 @@ impl Commit {
 
     /// Reads the written nodes again. Either all were written or none, so one conclusive node is
     /// enough.
-    async fn check_effect(&self, befores: &[(&str, PriorState)]) -> Result<WriteEffect, Error> {
+    async fn check_effect(&self, befores: &[(&str, PriorState)]) -> Result<Verdict, Error> {
         for (path, before) in befores {
             let now = Found::read(&self.client, path, true).await?;
             let parent = match (before, path::parent(path)) {
@@ -427,12 +430,12 @@ impl Commit {
             let node = now.as_ref().map(|now| (now.stat.czxid, now.stat.version, &*now.data));
             let wrote = self.nodes.get(*path).and_then(|node| node.write.as_ref()?.as_deref());
             let now = CurrentState { node, parent: parent.as_ref().map(Children::of) };
-            match lost_write::verdict(*before, wrote, Content::Shared, now) {
-                WriteEffect::Unknown => {}
+            match evidence::verdict(*before, wrote, Content::Shared, now) {
+                Verdict::Unknown => {}
                 verdict => return Ok(verdict),
             }
         }
-        Ok(WriteEffect::Unknown)
+        Ok(Verdict::Unknown)
     }
 }
 

@@ -10,6 +10,14 @@ impl Scene {
         assert!(outcome == Outcome::Applied(()) || outcome == Outcome::Unknown && self.is_in_doubt(), "{outcome:?}");
     }
 
+    /// As `expect_applied`, and lets a write land that a stalled server has made unknown.
+    async fn expect_landed<T>(&self, outcome: Outcome<T>) {
+        if matches!(outcome, Outcome::Unknown) && self.has_stalled() {
+            self.settle().await;
+        }
+        self.expect_applied(outcome);
+    }
+
     /// Checks that a node exists if and only if its create has succeeded, unless that is in doubt.
     fn expect_created<T>(&self, path: &str, result: Result<T, Error>) {
         if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
@@ -28,7 +36,9 @@ pub(crate) fn settings(value: &'static str) -> Settings {
 fn an_update() {
     each_refusal(async |scene| {
         for change in [Change::set("first"), Change::set("second"), Change::Delete] {
-            scene.expect_applied(scene.call(async || update(&scene.client, "/a/b", |_| change.clone()).await).await);
+            scene
+                .expect_landed(scene.call(async || update(&scene.client, "/a/b", |_| change.clone()).await).await)
+                .await;
             assert_eq!(scene.data("/a/b").map_or(Change::Delete, Change::Set), change);
         }
         let declined = scene.call(async || update(&scene.client, "/a/b", |_| Change::None).await).await;
@@ -64,7 +74,9 @@ fn a_transaction() {
             nodes.write("/to", job)?;
             nodes.delete("/from")
         };
-        scene.expect_applied(scene.call(async || transact(&scene.client, RetryPolicy::never(), move_job).await).await);
+        scene
+            .expect_landed(scene.call(async || transact(&scene.client, RetryPolicy::never(), move_job).await).await)
+            .await;
 
         let read = async |nodes: &mut Transaction| Ok((nodes.read("/from").await?, nodes.read("/to").await?));
         let found = scene.call(async || transact(&scene.client, RetryPolicy::never(), read).await).await;
@@ -78,9 +90,9 @@ fn writes_of_a_shared_value_and_a_shared_map() {
         let value = SharedValue::new(&scene.client, "/value", Utf8).unwrap();
         scene.expect_applied(scene.call(async || value.set_if_missing(&"first".into()).await).await);
         let map = SharedMap::new(&scene.client, "/map", Utf8).unwrap();
-        scene.expect_applied(scene.call(async || map.set("a/b", &"first".into()).await).await);
+        scene.expect_landed(scene.call(async || map.set("a/b", &"first".into()).await).await).await;
         assert_eq!([scene.data("/value").unwrap(), scene.data("/map/a/b").unwrap()], ["first"; 2]);
-        scene.expect_applied(scene.call(async || map.remove("a/b").await).await);
+        scene.expect_landed(scene.call(async || map.remove("a/b").await).await).await;
         assert_eq!(scene.data("/map/a/b"), None);
     });
 }

@@ -1,6 +1,6 @@
 //! Runs a script again and again, with a fault at another of its requests each time.
 //!
-//! Without `ZK_TEST_FULL`, each write loses its reply, and the other faults are sampled.
+//! Without `ZK_TEST_FULL`, each write loses its reply and lands late, and the other faults are sampled.
 
 use std::error::Error as StdError;
 
@@ -14,6 +14,9 @@ use zk_testing::size::sized;
 /// How many requests after a lost reply are refused. They include the search for its effect.
 const AFTER_A_LOSS: usize = 5;
 
+/// How long a stalled server keeps a write. Short, so that waiting for it fits into `settle`.
+const STALL: Duration = Duration::from_secs(3);
+
 /// Runs the script without a fault, then once for each of its requests and each [`Loss`] and each
 /// refusal that real servers have for it. After a lost reply to a write, also refuses each request
 /// that follows closely. Every run must end and leave no ephemeral node.
@@ -26,12 +29,21 @@ pub(super) fn each_fault<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
 }
 
 /// As [`each_fault`], for a script that relies on its session and on its writes: the only losses
-/// are replies to writes.
+/// are replies to writes, and writes that land late.
 pub(super) fn each_refusal<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
     each_request(None, |_| &[], script);
 }
 
-/// Tries the refusals, the lost replies to writes, and what `losses` returns for a write and for
+/// As [`each_fault`], but only lets each write land late.
+pub(super) fn each_stall<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
+    for (position, request) in run_plan(None, &script, Vec::new()).iter().enumerate() {
+        if is_write(request.op) {
+            run_plan(None, &script, vec![(position, Fault::Lose(Loss::RequestInStall))]);
+        }
+    }
+}
+
+/// Tries the refusals, lost replies to writes, late writes, and what `losses` returns for a write and for
 /// another request. The client checks for withheld events at this interval.
 pub(super) fn each_request<F: Future<Output = ()>>(
     interval: Option<Duration>,
@@ -55,6 +67,7 @@ pub(super) fn each_request<F: Future<Output = ()>>(
         if !is_write(request.op) {
             continue;
         }
+        run(vec![(position, Fault::Lose(Loss::RequestInStall))]);
         let loss = (position, Fault::Lose(Loss::Reply));
         let requests = run(vec![loss]);
         for (position, request) in requests.iter().enumerate().skip(position + 1).take(AFTER_A_LOSS) {
@@ -76,10 +89,22 @@ fn run_plan<F: Future<Output = ()>>(
         if let [(_, Fault::Lose(Loss::ReplyOfLateCommit))] = plan[..] {
             scene.server().keep_history();
         }
-        scene.set_filter(move |position, _| plan.iter().find(|(at, _)| *at == position).map(|(_, fault)| *fault));
+        let (stalled, stall) = smol::channel::bounded(1);
+        scene.set_filter(move |position, _| {
+            let (_, fault) = plan.iter().find(|(at, _)| *at == position)?;
+            if let Fault::Lose(Loss::RequestInStall) = fault {
+                stalled.try_send(()).unwrap();
+            }
+            Some(*fault)
+        });
+        let _stall = scene.spawn(end_stall(scene.clone(), stall));
 
         script(scene.clone()).await;
         scene.settle().await;
+        if scene.has_stalled() {
+            // Markers and receipts stay for 40 s.
+            scene.sleep(40_000).await;
+        }
 
         assert_eq!(scene.faults().len(), planned, "each fault has met its request");
         assert_eq!(scene.client.session() != session, scene.has_expired());
@@ -87,7 +112,18 @@ fn run_plan<F: Future<Output = ()>>(
         assert_eq!(scene.client.metrics().undeleted_nodes, 0);
         scene.requests()
     };
-    run_with(|builder| builder.recheck_interval(interval), checked)
+    run_with(
+        |builder| builder.recheck_interval(interval).link_timeout(STALL / 3).late_write_wait(STALL + SECOND),
+        checked,
+    )
+}
+
+async fn end_stall(scene: Scene, begun: smol::channel::Receiver<()>) {
+    if begun.recv().await.is_ok() {
+        scene.other.sleep(STALL).await.unwrap();
+        let now = scene.now();
+        scene.server().end_stall(now);
+    }
 }
 
 /// Returns the ways in which real servers refuse a request.
@@ -153,6 +189,11 @@ impl Scene {
     /// what its write has done.
     pub(super) fn can_find_out(&self) -> bool {
         matches!(self.faults()[..], [] | [Fault::Lose(Loss::Reply)])
+    }
+
+    /// Returns whether a stalled server has kept a write.
+    pub(super) fn has_stalled(&self) -> bool {
+        matches!(self.faults()[..], [Fault::Lose(Loss::RequestInStall)])
     }
 
     /// Makes a call, and once more if a fault has made it fail. The second must succeed.

@@ -1,7 +1,7 @@
 //! Each request of a recipe in turn is refused or lost, or loses its reply or its session.
 
 use super::{
-    each_request::each_fault,
+    each_request::{each_fault, each_stall},
     kinds::{Calls, Exclusive, Fallible, Followed, Keeper, Missed, Recipe, Shown, Waiting},
 };
 use crate::prelude::*;
@@ -9,6 +9,10 @@ use crate::prelude::*;
 /// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
 /// below its own path, missing ancestors aside.
 pub(super) fn check(name: &str, recipe: &Recipe) {
+    // That entry blocks by `ensure_path`, whose late create may bring an empty node back.
+    if name != "leaving_a_double_barrier" {
+        each_stall(async |scene| come_second(&scene, recipe).await);
+    }
     let written = match recipe {
         Recipe::Exclusive(recipe) => [
             explore(async |scene| wait_and_lose(scene, recipe).await),
@@ -24,7 +28,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
         Recipe::Waiting(recipe) => explore(async |scene| wait(scene, recipe).await),
         Recipe::Calls(new) => explore(async |scene| _ = effects_of(scene, new(&scene.client)().await)),
         Recipe::Counted { new, effects, is_exact } => {
-            explore(async |scene| count(scene, *new, *effects, *is_exact).await)
+            explore(async |scene| count(scene, name, *new, *effects, *is_exact).await)
         }
     };
 
@@ -72,6 +76,51 @@ fn places(name: &str) -> &'static [&'static str] {
 
 fn is_within(path: &str, top: &str) -> bool {
     path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Does what the other client has just done, so that the repeat of a late write meets its nodes.
+async fn come_second(scene: &Scene, recipe: &Recipe) {
+    match recipe {
+        // `wait_and_lose` begins in this way, and views do not write.
+        Recipe::Exclusive(_) | Recipe::Followed(_) => {}
+        Recipe::Kept(keep) => {
+            let theirs = keep(&scene.other);
+            scene.sleep(1).await;
+            let ours = keep(&scene.client);
+            scene.sleep(2_000).await;
+            theirs.remove().await.unwrap();
+            ours.remove().await.unwrap();
+            scene.settle().await;
+            let is_kept = |path: &&String| String::from_utf8_lossy(&scene.data(path).unwrap()).contains("mine");
+            assert_eq!(scene.nodes().iter().find(is_kept), None);
+        }
+        Recipe::Waiting(recipe) => {
+            (recipe.block)(&scene.other).await.unwrap();
+            let before = scene.nodes();
+            (recipe.block)(&scene.client).await.unwrap();
+            // A second item, unlike a second barrier, is not the same thing.
+            if scene.nodes() == before && !before.is_empty() {
+                (recipe.unblock)(&scene.other).await.unwrap();
+                let unblocked = scene.nodes();
+                scene.settle().await;
+                assert_eq!(scene.nodes().iter().find(|path| before.contains(path) && !unblocked.contains(path)), None);
+            }
+        }
+        Recipe::Calls(new) => {
+            new(&scene.other)().await.unwrap();
+            let result = new(&scene.client)().await;
+            let is_taken = |error: &Error| error.code() == Some(ErrorCode::NodeExists);
+            if !result.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(is_taken)) {
+                effects_of(scene, result);
+            }
+        }
+        Recipe::Counted { new, effects, .. } => {
+            new(&scene.other)().await.unwrap();
+            let (least, most) = effects_of(scene, new(&scene.client)().await);
+            scene.settle().await;
+            assert!((least..=most).contains(&(effects(scene) - 1)), "{} effects", effects(scene));
+        }
+    }
 }
 
 async fn wait_and_lose(scene: &Scene, recipe: &Exclusive) {
@@ -165,11 +214,13 @@ async fn wait(scene: &Scene, recipe: &Waiting) {
 }
 
 /// Checks that writes take effect as often as they say: two alone, and one beside a rival's.
-async fn count(scene: &Scene, new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize, is_exact: bool) {
+async fn count(scene: &Scene, name: &str, new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize, is_exact: bool) {
     let (ours, theirs) = (new(&scene.client), new(&scene.other));
     let alone = [effects_of(scene, ours().await), effects_of(scene, ours().await)];
     if is_exact && scene.faults().len() == 1 && scene.is_in_doubt() && !scene.has_expired() {
-        assert_eq!(alone, [(1, 1); 2], "the client can find out what was lost");
+        // Without a marker, nothing keeps a late create from landing after a later deletion.
+        let from = usize::from(name == "unique_updates" && scene.has_stalled());
+        assert_eq!(alone[from..], [(1, 1); 2][from..], "the client can find out what was lost");
     }
     let (rival, beside) = zip(theirs(), ours()).await;
     rival.unwrap();

@@ -20,13 +20,12 @@ use crate::{
     path,
     recipes::{
         cleanup::{Leftover, Removable, child, clean_up, create_removable},
-        late::{AlsoLate, remove_when_settled},
+        lost_write::{AlsoLate, Write},
         parents::ensure_path_as,
         session::{exists_behind_sync, exists_now},
     },
     record::Acl,
     request::{Create2, Op},
-    session::late_writes::WriteMark,
 };
 
 /// How many numbers that are in use the client skips before it gives up putting an entry back.
@@ -64,14 +63,14 @@ pub(crate) struct Receipt {
     client: Client,
     session: SessionId,
     path: String,
-    mark: WriteMark,
+    write: Write,
     pub(crate) on_drop: OnDrop,
 }
 
 impl Receipt {
     /// Prepares a receipt. Sends nothing.
     pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, on_drop: OnDrop) -> Self {
-        Self { client: client.clone(), session, path: child(parent, guid), mark: client.write_mark(), on_drop }
+        Self { client: client.clone(), session, path: child(parent, guid), write: Write::begin(client), on_drop }
     }
 
     pub(crate) fn session(&self) -> SessionId {
@@ -83,20 +82,18 @@ impl Receipt {
         create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))
     }
 
-    /// Returns whether a lost transaction with this receipt may be applied after a sync. A repeat
-    /// must then create the same receipt, so that only one of the two succeeds.
-    pub(crate) fn may_land_late(&self) -> bool {
-        self.client.may_land_late(self.mark)
-    }
-
-    /// Returns whether the receipt was created. If not, the transaction will not be applied later
-    /// either, unless it [may land late](Self::may_land_late).
+    /// Returns whether a lost transaction with this receipt is applied: see [`Write::repeat`].
     ///
     /// # Errors
     ///
     /// When the session has ended, or the server refuses.
-    pub(crate) async fn is_there(&self) -> Result<bool, Error> {
-        Ok(exists_now(&self.client, self.session, &self.path).await?.is_some())
+    pub(crate) async fn settle<S, P>(&self, send: impl Fn() -> S, prepare: impl Fn(Error) -> P) -> Result<bool, Error>
+    where
+        S: Future<Output = Result<(), Error>>,
+        P: Future<Output = Result<bool, Error>>,
+    {
+        let is_there = || async { Ok(exists_now(&self.client, self.session, &self.path).await?.is_some()) };
+        Box::pin(self.write.repeat(&self.client, is_there, send, prepare)).await
     }
 }
 
@@ -107,11 +104,11 @@ impl Drop for Receipt {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
                 let receipt = Leftover::Node { path: std::mem::take(&mut self.path) };
-                remove_when_settled(client, session, self.mark, AlsoLate::new(receipt, self.mark));
+                self.write.remove_when_settled(client, session, AlsoLate::new(receipt, self.write));
             }
             OnDrop::PutBack(entry) => {
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
-                clean_up(client, session, AlsoLate::new(put_back, self.mark));
+                clean_up(client, session, AlsoLate::new(put_back, self.write));
             }
         }
     }

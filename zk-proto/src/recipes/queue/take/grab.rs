@@ -18,11 +18,11 @@ use crate::{
     recipes::{
         futures::{first, join},
         guid::Guid,
+        lost_write::Write,
         pause::after_throttling,
         session::{is_refusal, recover_in_session},
     },
     record::Acl,
-    session::late_writes::WriteMark,
 };
 
 /// The result of [`Store::grab`].
@@ -120,7 +120,7 @@ impl Store {
     }
 
     async fn delete(&self, session: SessionId, item: &Item) -> Result<Deleted, Error> {
-        let mark = self.client.write_mark();
+        let write = Write::begin(&self.client);
         let deleted = self.client.delete(item.path()).version(item.version()).in_session(session).await;
         let Err(error) = deleted else { return Ok(Deleted::Done) };
         match error.code() {
@@ -132,14 +132,14 @@ impl Store {
         if error.is_certainly_not_applied() {
             return Err(error);
         }
-        self.after_lost_reply(session, mark, item).await
+        self.after_lost_reply(session, write, item).await
     }
 
     /// Finds out what a deletion without a reply has done. An entry that still exists proves that
     /// it was not applied, but only while its session lasts, and unless it may land late.
-    async fn after_lost_reply(&self, session: SessionId, mark: WriteMark, item: &Item) -> Result<Deleted, Error> {
+    async fn after_lost_reply(&self, session: SessionId, write: Write, item: &Item) -> Result<Deleted, Error> {
         while matches!(self.is_there(item).await, Ok(true)) {
-            if self.client.session() == Some(session) && !self.client.may_land_late(mark) {
+            if self.client.session() == Some(session) && write.unsettled(&self.client).is_none() {
                 return Ok(Deleted::NotYet);
             }
             // The first deletion may still arrive: late, with local sessions, or on Keeper. So if
@@ -148,7 +148,7 @@ impl Store {
                 Ok(()) => return Ok(Deleted::Done),
                 Err(Error::Server(ErrorCode::NoNode)) => break,
                 Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Deleted::NotYet),
-                Err(error) if error.code().is_some() && self.client.may_land_late(mark) => break,
+                Err(error) if error.code().is_some() && write.unsettled(&self.client).is_some() => break,
                 Err(error) if error.code().is_some() => return Err(error),
                 Err(_) => {}
             }
@@ -173,7 +173,7 @@ impl Store {
             acl,
         };
         let mut receipt = Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
-        let mark = self.client.write_mark();
+        let write = Write::begin(&self.client);
         let Err(error) = self.delete_with(&receipt, item).await else {
             receipt.on_drop = OnDrop::Delete;
             return Ok(Deleted::Done);
@@ -194,7 +194,8 @@ impl Store {
             }
             return Err(error);
         }
-        match self.settle(&receipt, item, receipts).await {
+        match receipt.settle(|| self.delete_with(&receipt, item), |error| self.prepare_deletion(error, receipts)).await
+        {
             Ok(true) => {
                 receipt.on_drop = OnDrop::Delete;
                 return Ok(Deleted::Done);
@@ -208,7 +209,7 @@ impl Store {
             Err(_) => receipt.on_drop = OnDrop::Nothing,
         }
         // The server has deleted the receipt with the session.
-        self.after_lost_reply(session, mark, item).await
+        self.after_lost_reply(session, write, item).await
     }
 
     async fn delete_with(&self, receipt: &Receipt, item: &Item) -> Result<(), Error> {
@@ -216,21 +217,13 @@ impl Store {
         multi.in_session(receipt.session()).await.map(|_| ())
     }
 
-    /// Returns whether a deletion without a reply is applied. Repeats one that may land late, until
-    /// the entry is gone.
-    async fn settle(&self, receipt: &Receipt, item: &Item, receipts: &str) -> Result<bool, Error> {
-        while !receipt.is_there().await? {
-            if !receipt.may_land_late() {
-                return Ok(false);
-            }
-            let Err(error) = self.delete_with(receipt, item).await else { break };
-            let failure = if let Error::Multi(failure) = &error { Some((failure.index, failure.error)) } else { None };
-            match failure {
-                // The first deletion has landed just now, or it would fail in the same way.
-                Some((0, ErrorCode::NoNode | ErrorCode::BadVersion)) => return receipt.is_there().await,
-                Some((1, ErrorCode::NoNode)) => self.ensure(receipts).await?,
-                _ => recover_in_session(&self.client, error).await?,
-            }
+    /// Removes the cause of a failed deletion. Returns false if the entry is gone or has changed.
+    async fn prepare_deletion(&self, error: Error, receipts: &str) -> Result<bool, Error> {
+        let failure = if let Error::Multi(failure) = &error { Some((failure.index, failure.error)) } else { None };
+        match failure {
+            Some((0, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(false),
+            Some((1, ErrorCode::NoNode)) => self.ensure(receipts).await?,
+            _ => recover_in_session(&self.client, error).await?,
         }
         Ok(true)
     }

@@ -103,7 +103,7 @@ impl Delivery {
     }
 
     /// Releases the claim. The item keeps its place in the queue, and another worker gets it.
-    /// If a stalled server may still deliver a lost write, this waits for up to 12 s.
+    /// If a stalled server may still deliver a lost write, this waits for up to [12 s](crate::Config::late_write_wait).
     ///
     /// # Errors
     ///

@@ -12,6 +12,7 @@ use crate::{
         cleanup::child,
         guid::Guid,
         lock::{LockGuard, LockStatus, Loss},
+        lost_write::Write,
         session::{ErrorClass, exists_now, is_refusal, recover_in_session},
     },
     request::{Create2, Version},
@@ -56,10 +57,10 @@ pub(super) struct Case<'a> {
 impl Case<'_> {
     /// Deletes or moves the item and deletes the claim, if the claim is still held.
     pub(super) async fn finish(&self, disposition: Disposition<'_>) -> Result<Settled, Error> {
-        let (mark, mut is_reply_lost) = (self.store.client.write_mark(), false);
+        let (write, mut is_reply_lost) = (Write::begin(&self.store.client), false);
         let settled = self.transact(disposition, &mut is_reply_lost).await;
         // The repeat may have failed because the first transaction has landed, or that may still.
-        let is_unsettled = is_reply_lost && self.store.client.may_land_late(mark);
+        let is_unsettled = is_reply_lost && write.unsettled(&self.store.client).is_some();
         match settled {
             Ok(Settled::Done | Settled::Gone) => settled,
             Ok(Settled::ClaimLost) if is_unsettled && self.store.is_there(self.item).await == Ok(true) => settled,

@@ -4,11 +4,11 @@
 //! local to its server, which no client can tell from a global one. A write of that session may
 //! still arrive, so an unchanged node proves nothing. The client then repeats the write with the
 //! same conditions, which only one of the two can meet. It does the same for a write that may land
-//! [late](crate::recipes::late), if the [`Repeat`] makes that one fail for good.
+//! late, if the [`Repeat`] makes that one fail for good.
 
 use core::future::Future;
 
-use super::super::attempts::Attempt;
+use super::{super::retry::attempts::Attempt, Write};
 use crate::{
     client::{Client, Error},
     request::Op,
@@ -52,9 +52,9 @@ where
     S: Future<Output = Result<Attempt<T>, Error>>,
     C: Future<Output = Attempt<T>>,
 {
-    let (session, mark) = (client.session(), client.write_mark());
-    let can_still_arrive = || session.is_none() || client.session() != session || client.may_land_late(mark);
-    let is_unsettled = || client.late_writes_until(mark).is_some_and(|until| client.driver_time() < until);
+    let (session, write) = (client.session(), Write::begin(client));
+    let can_still_arrive = || session.is_none() || client.session() != session || write.unsettled(client).is_some();
+    let is_unsettled = || write.lands_until(client).is_some_and(|until| client.driver_time() < until);
     let mut transmission = Transmission::First;
     loop {
         let can_still_apply = match send(transmission).await {
