@@ -23,7 +23,9 @@ pub(crate) type Done = Arc<Mutex<BTreeMap<String, &'static str>>>;
 async fn main() -> Result<(), Box<dyn Error>> {
     let server = TestServer::start()?;
     let client = zk_tokio::connect(&server.connect_string()).await?;
-    let queue = WorkQueue::new(&client, "/queues/orders")?;
+    // After a lost reply, `exact` finds out whether the item was put. If the session has ended too,
+    // `put_again` rather puts it twice than not at all.
+    let queue = WorkQueue::new(&client, "/queues/orders")?.exact().put_again();
     for number in 0..ITEMS {
         if queue.put(format!("order {number}").as_bytes()).await? != Put::Done {
             return Err("the client could not find out whether the item was put".into());

@@ -117,10 +117,11 @@ pub enum Error {
     #[error("invalid value: {0}")]
     NotAValue(Box<str>),
     /// The connection was lost each time that the read was in flight, also when it was sent alone.
-    /// Or it was lost during a `multiRead` whose nodes turned out to have 32 MiB or more.
+    /// Or it was lost during a `multiRead` whose nodes turned out to have 32 MiB or more. Or an
+    /// `idempotent` write was lost four times; that may have been applied.
     /// Repeating it will probably cost more connections, and may exhaust the memory of servers.
     #[error(
-        "this read has cost too many connections ({connections}) and is not sent again; the request or its reply may \
+        "this request has cost too many connections ({connections}) and is not sent again; it or its reply may \
          be too large for the server or the network"
     )]
     LostRepeatedly {
@@ -153,6 +154,47 @@ impl Error {
             | Self::NotAValue(_) => true,
             Self::TimedOut { sent } | Self::Ended { sent, .. } => *sent == Sent::No,
             Self::Lost | Self::LostRepeatedly { .. } | Self::ReplyTooLarge { .. } | Self::Malformed(_) => false,
+        }
+    }
+
+    /// Returns whether the same call can succeed later without any change by the program or an
+    /// operator: after a lost connection or session, a timeout, or overload. Back off before a retry.
+    ///
+    /// That does not make a retry safe: see [`is_certainly_not_applied`](Self::is_certainly_not_applied).
+    /// An expired session is transient because a new one follows, except with
+    /// [`OnExpiry::End`](super::OnExpiry::End). Its locks and ephemeral nodes are gone.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Lost | Self::TimedOut { .. } | Self::Full | Self::Connect(_) => true,
+            Self::Ended { end, .. } | Self::Watch(WatchEnd::Session(end)) => {
+                matches!(end, End::Expired | End::Rejected)
+            }
+            Self::Server(_) | Self::Multi(_) => matches!(
+                self.code(),
+                Some(
+                    ErrorCode::ThrottledOp
+                        | ErrorCode::NotReadOnly
+                        | ErrorCode::ConnectionLoss
+                        | ErrorCode::OperationTimeout
+                        | ErrorCode::RequestTimeout
+                        | ErrorCode::SessionExpired
+                        | ErrorCode::SessionMoved
+                        | ErrorCode::ReconfigInProgress
+                )
+            ),
+            Self::NoChroot(_)
+            | Self::ReplyTooLarge { .. }
+            | Self::SessionChanged
+            | Self::AuthFailed(_)
+            | Self::TooManyWatches { .. }
+            | Self::TooLarge { .. }
+            | Self::Invalid(_)
+            | Self::Modes(..)
+            | Self::Malformed(_)
+            | Self::Watch(_)
+            | Self::ConnectString(_)
+            | Self::NotAValue(_)
+            | Self::LostRepeatedly { .. } => false,
         }
     }
 

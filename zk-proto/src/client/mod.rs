@@ -95,6 +95,8 @@ mod watcher;
 
 pub use adapter::{Io, Runtime};
 pub use background::Background;
+#[cfg(feature = "recipes")]
+pub(crate) use calls::detailed::Subject;
 pub use calls::{
     call::{Call, CallFuture, Idempotent},
     detailed::CallError,

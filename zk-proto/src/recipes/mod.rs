@@ -149,6 +149,7 @@ mod double_barrier;
 pub mod election;
 mod ensemble;
 mod group;
+mod idempotent;
 mod kept;
 mod lock;
 mod map;
@@ -202,6 +203,7 @@ pub mod membership {
 pub mod data {
     pub use super::bulk::{BulkWrites, WriteBatcher, Written};
     pub use super::delete::delete_recursive;
+    pub use super::idempotent::IdempotentCall;
     pub use super::map::{MapEntry, SharedMap, SharedMapView};
     pub use super::number::{AtomicNumber, Counted, IdAllocator, NumberError, NumberLayout};
     pub use super::release::{ConfigReleases, FollowedRelease, RawSettings, ReleaseCodec, ReleaseView, Settings};

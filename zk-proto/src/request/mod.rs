@@ -163,4 +163,10 @@ pub enum InvalidRequest {
         /// What is wrong with it.
         error: Box<InvalidRequest>,
     },
+    /// A sequential create was to be idempotent, but each repeat would create another node.
+    #[error(
+        "a sequential create cannot be idempotent: use the recipe `KeptNode` for an ephemeral node, or `Queue` with \
+         `exact` for a persistent one"
+    )]
+    SequentialNotIdempotent,
 }

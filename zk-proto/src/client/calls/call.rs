@@ -177,7 +177,7 @@ impl<'a, R: Request, T> Call<'a, R, T> {
     }
 
     /// Makes the call fail with `error` when it is made.
-    pub(super) fn fail_with(&mut self, error: Error) {
+    pub(crate) fn fail_with(&mut self, error: Error) {
         self.options.error.get_or_insert(Box::new(error));
     }
 

@@ -86,6 +86,11 @@ impl Subject {
         Self { operation: request.op(), root: root.clone(), nodes }
     }
 
+    #[cfg(feature = "recipes")]
+    pub(crate) fn of_node(operation: OpCode, path: &str, root: &Chroot) -> Self {
+        Self { operation, root: root.clone(), nodes: vec![(operation, path.into())] }
+    }
+
     /// Makes a call, and adds the subject to its error.
     pub(crate) fn explain<'a, T, C>(
         self,

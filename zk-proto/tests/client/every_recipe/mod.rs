@@ -13,6 +13,7 @@ pub(crate) mod data;
 mod each_request;
 mod ends;
 mod faults;
+mod idempotent;
 mod kinds;
 mod list;
 mod losses;

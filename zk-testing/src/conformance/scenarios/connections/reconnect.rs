@@ -22,8 +22,8 @@ use zk_proto::{
 
 use crate::{
     conformance::{
-        TestContext, in_time, is_connected, is_suspended, next_event, received_events, wait_for_resume, wait_for_state,
-        wait_until,
+        TestContext, in_time, is_connected, is_suspended, losing_replies, next_event, received_events, wait_for_resume,
+        wait_for_state, wait_until,
     },
     ensemble::Direction,
 };
@@ -354,4 +354,20 @@ pub async fn a_server_that_stops_reading_costs_the_connection_and_not_the_sessio
     let (data, stat) = in_time(client.get_data("/node")).await.unwrap();
     assert_eq!(data, large);
     assert!((done..=done + lost).contains(&stat.version), "{} of {done} and {lost} in doubt", stat.version);
+}
+
+pub async fn idempotent_writes_succeed_whichever_reply_is_lost(context: TestContext) {
+    losing_replies(&context, async |client, root, _| {
+        let path = format!("{root}/parent/node");
+
+        let (created, _) = client.create(&path, b"0").ephemeral().parents().idempotent().await.unwrap();
+        let first = client.set_data(&path, b"1").version(0).idempotent().await.unwrap();
+        let second = client.set_data(&path, b"2").idempotent().await.unwrap();
+
+        assert_eq!((&created, first.version), (&path, 1));
+        assert_eq!(client.get_data(&path).await.unwrap(), ("2".into(), second));
+        client.delete(&path).idempotent().await.unwrap();
+        assert_eq!(client.exists(&path).await, Ok(None));
+    })
+    .await;
 }

@@ -1,0 +1,169 @@
+//! Plain writes that go on after a lost reply.
+
+mod plan;
+
+use core::{fmt, pin::Pin};
+
+use super::{CreateWithParents, lost_write::Verdict};
+use crate::{
+    SessionId,
+    client::{Call, CallError, Error, Subject},
+    record::Stat,
+    request::{Create2, Delete, InvalidRequest, Request, SetData, Version},
+};
+use plan::{Kind, Origin, Plan};
+
+type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+
+/// A write that goes on after a lost reply, instead of failing with [`Error::Lost`]. Returned by
+/// `idempotent` of a [`Call`]; await it.
+///
+/// ```
+/// # use zk_proto::client::{Client, Error};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// client.create("/app/state", b"starting").parents().idempotent().await?;
+/// client.set_data("/app/state", b"running").idempotent().await?;
+/// client.delete("/app/state").idempotent().await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// A first attempt that is answered has the result of a plain call, and sends nothing more.
+/// After a lost reply, the client reads the node, and writes again if that is needed:
+///
+/// | call | after a lost reply |
+/// |---|---|
+/// | `set_data` without a version | writes again |
+/// | `set_data` with a version | succeeds if the node has the next version and this data |
+/// | `create` | succeeds if the node has this data, version 0 and, if ephemeral, this session |
+/// | `delete` | succeeds if the node is gone |
+///
+/// # What it cannot tell apart
+///
+/// * Another client's equal write counts as this one. So two clients that both raise a counter
+///   from 5 to 6 can both succeed: use an [`AtomicNumber`](super::AtomicNumber) for that.
+/// * A write that another client has undone counts as not applied. The repeat then overwrites that
+///   client's data, creates the node again, or deletes the new node of that name.
+///
+/// # Order
+///
+/// A repeat goes to the end of the send queue, so there is no `send`. Await the call before you
+/// begin a write that must follow it. If a stalled server may still deliver the lost write, the call
+/// [waits](crate::client::Builder::late_write_wait) for up to 12 s by default, so that it cannot
+/// undo your next one. A `set_data` with a version does not wait if it has landed.
+///
+/// # Errors
+///
+/// Those of a plain call. After these four, the write may have been applied:
+///
+/// * [`Error::Lost`]: other clients have changed the node since, so that it does not tell, or the
+///   server refuses the read or the repeat.
+/// * [`Error::LostRepeatedly`]: the write has cost four connections.
+/// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) covers all attempts, and the wait.
+/// * [`Error::Ended`]: no repeat is sent in another session.
+#[must_use = "a call does nothing until `.await` or `.wait()`"]
+pub struct IdempotentCall<'a, T> {
+    plan: Plan<'a>,
+    outcome: Outcome<'a, T>,
+}
+
+impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
+    /// `send` makes the write, in this session if it gets one. `look` says what the node shows.
+    fn new<S, L>(
+        plan: Plan<'a>,
+        send: impl Fn(Option<SessionId>) -> S + Send + Sync + 'a,
+        look: impl Fn(Origin) -> L + Send + Sync + 'a,
+    ) -> Self
+    where
+        S: Future<Output = Result<T, Error>> + Send + 'a,
+        L: Future<Output = Result<Verdict<T>, Error>> + Send + 'a,
+    {
+        Self { plan, outcome: Box::pin(plan.run(send, look)) }
+    }
+
+    /// As [`Call::detailed`].
+    pub fn detailed(self) -> impl Future<Output = Result<T, CallError>> + use<'a, T> {
+        Subject::of_node(self.plan.op, self.plan.path, self.plan.client.root()).explain(self.plan.client, self)
+    }
+}
+
+impl<'a, T> IntoFuture for IdempotentCall<'a, T> {
+    type Output = Result<T, Error>;
+    type IntoFuture = Outcome<'a, T>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        self.outcome
+    }
+}
+
+impl<T> fmt::Debug for IdempotentCall<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("IdempotentCall")
+            .field("op", &self.plan.op)
+            .field("path", &self.plan.path)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<'a> Call<'a, SetData<'a>, Stat> {
+    /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
+    pub fn idempotent(self) -> IdempotentCall<'a, Stat> {
+        let SetData { path, data, version } = self.parts().1.clone();
+        let kind = if version == Version::Any { Kind::Overwrite } else { Kind::Versioned };
+        let plan = Plan::new(&self, path, kind);
+        let look = move |origin| plan.look_for_data(origin, version, data.clone());
+        IdempotentCall::new(plan, move |session| self.again_in(session).into_future(), look)
+    }
+}
+
+impl<'a> Call<'a, Delete<'a>, ()> {
+    /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
+    pub fn idempotent(self) -> IdempotentCall<'a, ()> {
+        let plan = Plan::new(&self, self.parts().1.path, Kind::Existence);
+        IdempotentCall::new(
+            plan,
+            move |session| self.again_in(session).into_future(),
+            move |origin| plan.look_for_absence(origin),
+        )
+    }
+}
+
+impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
+    /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
+    ///
+    /// A sequential create fails with [`Error::Invalid`] before it is sent, because each repeat
+    /// would create another node.
+    pub fn idempotent(self) -> IdempotentCall<'a, (String, Stat)> {
+        self.create_idempotently(Self::into_future)
+    }
+
+    fn create_idempotently<S>(
+        mut self,
+        send: impl Fn(Self) -> S + Send + Sync + 'a,
+    ) -> IdempotentCall<'a, (String, Stat)>
+    where
+        S: Future<Output = Result<(String, Stat), Error>> + Send + 'a,
+    {
+        let create = self.parts().1.clone();
+        if create.mode.is_sequential() {
+            self.fail_with(Error::Invalid(Box::new(InvalidRequest::SequentialNotIdempotent)));
+        }
+        let plan = Plan::new(&self, create.path, Kind::Existence);
+        let look = move |origin| plan.look_for_node(origin, create.clone());
+        IdempotentCall::new(plan, move |session| send(self.again_in(session)), look)
+    }
+}
+
+impl<'a> CreateWithParents<'a, (String, Stat)> {
+    /// Goes on after a lost reply, as a create without parents does: see [`IdempotentCall`].
+    pub fn idempotent(self) -> IdempotentCall<'a, (String, Stat)> {
+        let Self { call, parents_acl } = self;
+        call.create_idempotently(move |call| Self { call, parents_acl }.into_future())
+    }
+}
+
+impl<R: Request + Clone, T> Call<'_, R, T> {
+    fn again_in(&self, session: Option<SessionId>) -> Self {
+        session.into_iter().fold(self.again(), Self::in_session)
+    }
+}

@@ -1,0 +1,112 @@
+//! Plain writes with `idempotent`.
+
+use super::each_request::{each_fault, each_stall};
+use crate::{load::timed, prelude::*, scene::Loss};
+
+/// Checks the result of a write that changes the data of `/a/b`. Returns whether it has succeeded.
+async fn expect<T>(scene: &Scene, data: Option<&str>, write: impl IntoFuture<Output = Result<T, Error>>) -> bool {
+    let before = scene.data("/a/b");
+    let Err(error) = write.await else {
+        assert_eq!(scene.data("/a/b").as_deref(), data.map(str::as_bytes));
+        return true;
+    };
+    let is_refused = scene.faults().iter().any(|fault| !matches!(fault, Fault::Lose(_)));
+    assert!(is_refused || scene.has_expired(), "{error}");
+    assert!(!error.is_certainly_not_applied() || scene.data("/a/b") == before, "{error}");
+    false
+}
+
+#[test]
+fn each_write_succeeds_after_a_loss_and_no_late_copy_undoes_the_next() {
+    each_fault(async |scene| {
+        let client = &scene.client;
+        let has_succeeded = expect(&scene, Some("0"), client.create("/a/b", b"0").parents().idempotent()).await
+            && expect(&scene, Some("1"), client.set_data("/a/b", b"1").version(0).idempotent()).await
+            && expect(&scene, Some("2"), client.set_data("/a/b", b"2").idempotent()).await
+            && expect(&scene, None, client.delete("/a/b").idempotent()).await
+            && expect(&scene, Some("3"), client.create("/a/b", b"3").idempotent()).await;
+        scene.settle().await;
+
+        assert!(!has_succeeded || scene.data("/a/b").unwrap() == "3");
+    });
+}
+
+#[test]
+fn a_node_that_another_client_has_created_first_stays_deleted() {
+    for theirs in ["same", "other"] {
+        each_stall(async |scene| {
+            scene.other.create("/a", theirs).await.unwrap();
+
+            let created = scene.client.create("/a", "same").idempotent().await;
+            scene.other.delete("/a").await.unwrap();
+            scene.settle().await;
+
+            let is_taken = theirs == "other" || !scene.has_stalled();
+            assert_eq!(
+                (created.err(), scene.data("/a")),
+                (is_taken.then_some(Error::Server(ErrorCode::NodeExists)), None)
+            );
+        });
+    }
+}
+
+#[test]
+fn an_answered_write_costs_one_request_and_a_sequential_create_none() {
+    run(async |scene| {
+        let missing = scene.client.delete("/a").idempotent().detailed().await.unwrap_err();
+        let sequential = scene.client.create("/a", b"").sequential().parents().idempotent().await.unwrap_err();
+
+        assert_eq!((missing.to_string().as_str(), scene.requests().len()), ("delete \"/a\": no such node", 1));
+        assert!(sequential.to_string().contains("`KeptNode`") && !sequential.is_transient(), "{sequential}");
+    });
+}
+
+#[test]
+fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
+    for (loss, expected) in [(Loss::Request, Error::Server(ErrorCode::BadVersion)), (Loss::Reply, Error::Lost)] {
+        run(async |scene| {
+            scene.other.create("/a", b"").await.unwrap();
+            scene.set_filter(move |position, _| (position == 0).then_some(Fault::Lose(loss)));
+
+            let ours = scene.client.set_data("/a", b"ours").version(0).idempotent();
+            let (ours, _) = zip(ours.into_future(), scene.other.set_data("/a", b"theirs").into_future()).await;
+
+            assert_eq!((ours, scene.data("/a").unwrap()), (Err(expected), "theirs".into()));
+        });
+    }
+}
+
+#[test]
+fn an_equal_ephemeral_node_of_another_session_is_a_conflict() {
+    run(async |scene| {
+        scene.other.create("/a", b"").ephemeral().await.unwrap();
+        scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(Loss::Reply)));
+
+        let created = scene.client.create("/a", b"").ephemeral().idempotent().await;
+
+        assert_eq!(created, Err(Error::Server(ErrorCode::NodeExists)));
+    });
+}
+
+#[test]
+fn repeats_end_with_the_time_limit_the_session_and_the_fourth_connection() {
+    for (loss, expected, writes) in [
+        (Loss::RequestInStall, Error::TimedOut { sent: Sent::Perhaps }, 1),
+        (Loss::RequestAndSession, Error::Ended { end: End::Expired, sent: Sent::Perhaps }, 1),
+        (Loss::Request, Error::LostRepeatedly { connections: 4 }, 4),
+    ] {
+        run_with(
+            |builder| builder.link_timeout(20 * SECOND),
+            async |scene| {
+                scene.set_filter(move |_, request| (request.op == OpCode::SetData).then_some(Fault::Lose(loss)));
+                let write = scene.client.set_data("/", b"").timeout(5 * SECOND).idempotent();
+
+                let took = timed(&scene, async { assert_eq!(write.await.as_ref(), Err(&expected)) }).await;
+                scene.sleep(30_000).await;
+
+                assert!(took <= 5 * SECOND);
+                assert_eq!((scene.faults().len(), expected.is_transient()), (writes, writes == 1));
+            },
+        );
+    }
+}
