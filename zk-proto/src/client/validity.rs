@@ -3,8 +3,9 @@
 //! Background tasks publish the status of guards, but they run after the callers of another thread,
 //! and not at all in a blocked runtime. So getters also ask here.
 //!
-//! With a [clock](super::Driver::set_clock), a lapse depends on the time alone. The getter or the
-//! driver notes it, whichever looks first, and no later reply takes it back.
+//! With a [clock](super::Driver::set_clock), a getter notes a lapse itself, and no later reply takes
+//! it back. The driver reads its input before it looks: a program that blocks for seconds at a time
+//! often has the saving reply in its socket.
 
 use core::fmt;
 
@@ -54,8 +55,7 @@ impl Validity {
 }
 
 impl ClientState {
-    /// Notes a lapse at the driver's time, before a late reply or a reconnect can hide it.
-    #[inline]
+    /// Notes a lapse at the driver's time, before a reconnect can hide its cause.
     pub(super) fn check_holders(&mut self) {
         if self.timers.awaits_lapse() && self.lapses.clock.is_some() {
             self.check_lapse(self.now());

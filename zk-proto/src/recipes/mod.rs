@@ -172,7 +172,7 @@ use support::{
     protected, recheck, registry, report,
     retry::{self, attempts, pause},
     revision::Revision,
-    search, session,
+    search, session, unused_container,
 };
 
 /// Locks, semaphores, leases and barriers.

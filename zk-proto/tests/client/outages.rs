@@ -167,6 +167,7 @@ fn a_slow_caller_learns_of_an_interruption_after_the_term_has_gone_on() {
 
         assert_eq!((&lost, &again), (&Leadership::Lost(term.fencing_token(), LeadershipLoss::Suspended), &known));
         assert_eq!((poll_once(leader.changed(&again)).await, poll_once(leader.lost(&term)).await), (None, None));
+        assert_eq!(poll_once(leader.changed(&known)).await, None, "a loop that keeps its value would spin");
     });
 }
 

@@ -7,7 +7,7 @@ use zk_testing::{TestServer, size::sized, tokio::Cluster};
 use zk_tokio::{
     Error,
     code::OpCode,
-    recipes::{LeadOutcome, LeaderLatch, LeadershipLoss, Lock, LockStatus, Loss, Semaphore},
+    recipes::{Group, LeadOutcome, LeaderLatch, LeadershipLoss, Lock, LockStatus, Loss, Semaphore},
     session::LossCause,
 };
 
@@ -54,8 +54,8 @@ async fn a_lost_write_does_not_overtake_the_status_from_another_thread() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_reply_does_not_take_a_loss_back() {
-    for asks_first in [true, false] {
+async fn an_unread_reply_saves_a_guard_unless_it_has_reported_its_loss() {
+    for (asks_first, expected) in [(true, (LockStatus::Lost(Loss::Presumed), 1)), (false, (LockStatus::Held, 0))] {
         let cluster = Cluster::new();
         let client = cluster.connect().await.unwrap();
         cluster.delay_replies(SECOND / 10);
@@ -68,9 +68,9 @@ async fn a_late_reply_does_not_take_a_loss_back() {
         let ask = async { assert!(!asks_first || held.status() == LockStatus::Lost(Loss::Presumed)) };
         tokio::join!(advance(valid_until - tokio::time::Instant::now()), ask);
         reply.await.unwrap();
-        sleep(SECOND).await;
+        sleep(SECOND / 10).await;
 
-        assert_eq!((held.status(), client.metrics().locks_lost), (LockStatus::Lost(Loss::Presumed), 1));
+        assert_eq!((held.status(), client.metrics().locks_lost), expected);
     }
 }
 
@@ -89,7 +89,7 @@ async fn a_guard_outlasts_days_of_paused_time_in_any_thread() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_acquire_that_times_out_leaves_no_container() {
+async fn a_call_that_times_out_leaves_no_container() {
     let cluster = Cluster::new();
     let client = cluster.connect().await.unwrap();
     let builder = zk_tokio::builder("cluster").unwrap().container_ancestors();
@@ -102,6 +102,9 @@ async fn an_acquire_that_times_out_leaves_no_container() {
         drop(Lock::new(&client, &format!("/all/l{step}")).unwrap().acquire_timeout(limit).await.unwrap());
         drop(Semaphore::new(&client, &format!("/all/s{step}"), 1).unwrap().acquire_timeout(limit).await.unwrap());
         drop(Lock::new(&with_ancestors, &format!("/all/a{step}/b/l")).unwrap().acquire_timeout(limit).await.unwrap());
+        let member = Group::new(&client, &format!("/all/g{step}")).unwrap().join("me", b"").unwrap();
+        sleep(limit).await;
+        drop(member);
         sleep(5 * SECOND).await;
     }
     sleep(600 * SECOND).await;

@@ -104,8 +104,6 @@ impl Machine for DriverCore {
     fn handle_input(&mut self, link: LinkId, input: &mut BytesMut, now: Instant) {
         self.with(|inner, wakes| {
             inner.advance_time(now);
-            #[cfg(feature = "recipes")]
-            inner.check_holders();
             loop {
                 inner.session.handle_input(link, input, now);
                 // The session stops when its event queue is full. Empty the queue, so that it can

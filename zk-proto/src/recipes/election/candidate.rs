@@ -70,7 +70,7 @@ impl Candidate {
     /// Returns whether the candidate leads now. Unless [`OnSuspend`](super::OnSuspend) allows more,
     /// that ends at [`valid_until`](Self::valid_until), even if the caller blocks the runtime.
     pub fn is_leading(&self) -> bool {
-        self.leadership().is_leading()
+        self.status.is_leading(self.client())
     }
 
     /// Waits until the state differs from `known`, and returns it. The future may be dropped at any
@@ -104,7 +104,8 @@ impl Candidate {
         }
     }
 
-    /// Waits until the term is over or interrupted, and returns why.
+    /// Waits until the term is over or interrupted, and returns why. An interruption that was
+    /// over before this wait does not count.
     pub async fn lost(&self, term: &Term) -> LeadershipLoss {
         self.status.term_ended(self.client(), term).await
     }

@@ -104,7 +104,8 @@ pub use status::{Leadership, LeadershipLoss, Term};
 /// * **[`relinquish`](Candidate::relinquish)**
 ///   * while waiting: nothing
 ///   * while leading: [`LeadershipLoss::GivenUp`] at once, then the candidate goes to the end of
-///     the queue; so it does while the term is interrupted
+///     the queue
+///   * while the term is interrupted: the same, but the state keeps its earlier reason
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: [`Leadership::Refused`], and
 ///   retries after 0.1 to 10 s; a leader that cannot read its node does as [`OnSuspend`] says
 /// * **the client is closed**: [`Leadership::Over`]

@@ -3,7 +3,10 @@
 //! One lock guards it all. So giving up a term takes effect at the moment of the call, and no
 //! caller sees two terms without the end of the first between them.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use super::{
     super::{
@@ -77,8 +80,9 @@ pub struct Term {
     token: FencingToken,
     path: Arc<str>,
     session: SessionId,
-    /// How often the candidate had stopped leading before it returned this value.
-    losses: u64,
+    /// How many of the candidate's losses the owner of this value knows of. `changed` raises it, so
+    /// that a caller who passes the same value again gets each loss only once.
+    known_losses: Arc<AtomicU64>,
 }
 
 impl PartialEq for Term {
@@ -91,7 +95,12 @@ impl Eq for Term {}
 
 impl Term {
     pub(super) fn of(held: &LockGuard) -> Self {
-        Self { token: held.fencing_token(), path: held.path().into(), session: held.session(), losses: 0 }
+        Self {
+            token: held.fencing_token(),
+            path: held.path().into(),
+            session: held.session(),
+            known_losses: Arc::default(),
+        }
     }
 
     /// Returns the fencing token, which is higher than that of every earlier term of any leader.
@@ -169,25 +178,38 @@ impl Status {
         }
         status
     }
+
+    /// Returns the state for a caller, who knows of all losses so far.
+    fn into_leadership(mut self) -> Leadership {
+        if let Leadership::Leading(term) = &mut self.leadership {
+            term.known_losses = Arc::new(self.losses.into());
+        }
+        self.leadership
+    }
 }
 
 /// Methods for the handle.
 impl SharedStatus {
     pub(super) fn leadership(&self, client: &Client) -> Leadership {
-        self.with(|status| status.current(client).leadership)
+        self.with(|status| status.current(client).into_leadership())
+    }
+
+    pub(super) fn is_leading(&self, client: &Client) -> bool {
+        self.with(|status| status.current(client).leadership.is_leading())
     }
 
     /// Waits until the state differs from `known`. Between two gains it always returns a loss.
     pub(super) async fn changed(&self, client: &Client, known: &Leadership) -> Leadership {
         self.find(|status| {
             let status = status.current(client);
-            match (known, status.leadership) {
-                (Leadership::Leading(known), Leadership::Leading(now))
-                    if *known != now || known.losses != now.losses =>
-                {
+            let has_lost =
+                known.term().is_some_and(|term| term.known_losses.swap(status.losses, Relaxed) != status.losses);
+            match (known, &status.leadership) {
+                (Leadership::Leading(known), Leadership::Leading(now)) if has_lost || known != now => {
                     status.lost.map(|(token, loss)| Leadership::Lost(token, loss))
                 }
-                (known, now) => (*known != now).then_some(now),
+                (known, now) if known == now => None,
+                _ => Some(status.into_leadership()),
             }
         })
         .await
@@ -249,7 +271,7 @@ impl SharedStatus {
         self.update(|status| {
             let is_new = !status.is_given_up && status.leadership.term() != Some(term);
             if is_new {
-                status.leadership = Leadership::Leading(Term { losses: status.losses, ..term.clone() });
+                status.leadership = Leadership::Leading(term.clone());
                 status.term = Some(term.clone());
             }
             is_new
@@ -300,7 +322,12 @@ mod tests {
     use super::*;
 
     fn term(token: u64) -> Term {
-        Term { token: FencingToken(token), path: format!("/e/latch-{token}").into(), session: SessionId(1), losses: 0 }
+        Term {
+            token: FencingToken(token),
+            path: format!("/e/latch-{token}").into(),
+            session: SessionId(1),
+            known_losses: Arc::default(),
+        }
     }
 
     fn client() -> Client {

@@ -20,6 +20,7 @@ use super::{
         recheck::CheckedWatcher,
         search::find,
         session::retry_throttled,
+        unused_container::UnusedContainer,
     },
     KeptMode, Parents, Plan, TOUCH,
     lost_creates::Naming,
@@ -139,12 +140,26 @@ impl StepContext {
         if !is_parent_missing || self.plan.parents == Parents::Expected {
             return wrote(created, observed, &wanted, Attempt::Create);
         }
-        let parent = path::parent(&self.path).unwrap_or("/");
-        if let Err(error) = ensure_parent(&self.client, parent, self.plan.acl.as_deref(), self.plan.parent_mode).await {
+        let container = UnusedContainer::new(&self.client, self.parent(), false);
+        if let Err(error) = self.ensure_parent(&container).await {
             return Outcome { effect: Effect::Failed { error, of: Attempt::Create }, observed: Some(observed) };
         }
         let (created, observed) = join(self.created(&wanted), self.observed()).await;
+        if created.is_ok() {
+            container.note_used();
+        }
         wrote(created, observed, &wanted, Attempt::Create)
+    }
+
+    fn parent(&self) -> &str {
+        path::parent(&self.path).unwrap_or("/")
+    }
+
+    async fn ensure_parent(&self, container: &UnusedContainer<'_>) -> Result<(), Error> {
+        if self.plan.parent_mode == CreateMode::Container {
+            container.note_missing();
+        }
+        ensure_parent(&self.client, self.parent(), self.plan.acl.as_deref(), self.plan.parent_mode).await
     }
 
     async fn created(&self, wanted: &DesiredData) -> Result<Option<Zxid>, Error> {
@@ -232,8 +247,8 @@ impl StepContext {
 
     async fn numbered(&self, wanted: &DesiredData) -> Result<(String, Stat), (Error, Attempt)> {
         let acl = self.plan.acl.as_deref();
-        let parent = path::parent(&self.path).unwrap_or("/");
-        let ensure = || ensure_parent(&self.client, parent, acl, self.plan.parent_mode);
+        let container = UnusedContainer::new(&self.client, self.parent(), false);
+        let ensure = || self.ensure_parent(&container);
         let request = || {
             let create = self.client.create(&self.path, &wanted.data).mode(CreateMode::EphemeralSequential);
             self.noting_loss(&wanted.data, create.optional_acl(acl).in_session(self.session))
@@ -246,6 +261,7 @@ impl StepContext {
         };
         let created = write_once(&self.client, create, || self.find_numbered()).await;
         if let Ok((kept, _)) = &created {
+            container.note_used();
             self.remove_late_nodes(Naming::Numbered { kept: Some(kept.clone()) });
         }
         created.map_err(|error| match error {

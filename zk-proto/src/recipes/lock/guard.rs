@@ -224,13 +224,13 @@ impl LockGuard {
     }
 
     /// Returns the current status. It is lost from [`valid_until`](Self::valid_until) on, even if
-    /// the caller blocks the runtime. Asking has no effect on the lock.
+    /// the caller blocks the runtime. Asking does not give up the node.
     pub fn status(&self) -> LockStatus {
         self.published.with(|published| published.status(self.client()))
     }
 
     /// Waits until the status differs from `known`, and returns it. Nothing follows a loss. The
-    /// future may be dropped at any moment, and has no effect on the lock.
+    /// future may be dropped at any moment, and does not give up the node.
     pub async fn changed(&self, known: LockStatus) -> LockStatus {
         self.published.find(|published| Some(published.status(self.client())).filter(|status| *status != known)).await
     }

@@ -69,6 +69,6 @@ pub(super) mod retry;
 pub(super) mod revision;
 pub(super) mod search;
 pub(super) mod session;
-mod unused_container;
+pub(super) mod unused_container;
 pub(super) mod wakers;
 pub(super) mod write_budget;

@@ -20,7 +20,7 @@ use crate::{
 
 /// Covers the time between the creates of a container and of its child. Dropping it cleans up in
 /// the background.
-pub(super) struct UnusedContainer<'a> {
+pub(crate) struct UnusedContainer<'a> {
     client: &'a Client,
     path: &'a str,
     /// Whether the node above is the recipe's container too.
@@ -30,17 +30,17 @@ pub(super) struct UnusedContainer<'a> {
 }
 
 impl<'a> UnusedContainer<'a> {
-    pub(super) fn new(client: &'a Client, path: &'a str, is_nested: bool) -> Self {
+    pub(crate) fn new(client: &'a Client, path: &'a str, is_nested: bool) -> Self {
         Self { client, path, is_nested, missing_at: OnceLock::new() }
     }
 
     /// Notes that the client is about to create the container.
-    pub(super) fn note_missing(&self) {
+    pub(crate) fn note_missing(&self) {
         self.missing_at.get_or_init(|| self.client.last_zxid());
     }
 
     /// Notes that the container has had a child.
-    pub(super) fn note_used(mut self) {
+    pub(crate) fn note_used(mut self) {
         self.missing_at.take();
     }
 }
