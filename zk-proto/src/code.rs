@@ -329,6 +329,74 @@ codes! {
     }
 }
 
+/// What an operation does on the server.
+#[derive(Clone, Copy)]
+enum Effect {
+    /// It may change nodes, which the leader always takes part in.
+    Write,
+    /// It changes nothing, unless it leaves a watch.
+    Read,
+    /// It concerns the session or its watches, or no client sends it alone.
+    Other,
+}
+
+impl OpCode {
+    /// Returns whether the operation may change nodes. For the test servers. Not part of the API.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn is_write(self) -> bool {
+        matches!(self.effect(), Effect::Write)
+    }
+
+    /// Returns whether the operation can be repeated without harm.
+    #[cfg(feature = "client")]
+    #[inline]
+    pub(crate) const fn is_read(self) -> bool {
+        matches!(self.effect(), Effect::Read)
+    }
+
+    /// Has no wildcard, so that a new operation does not compile until it is listed.
+    #[inline]
+    const fn effect(self) -> Effect {
+        match self {
+            Self::Create
+            | Self::Create2
+            | Self::CreateContainer
+            | Self::CreateTtl
+            | Self::Delete
+            | Self::DeleteContainer
+            | Self::SetData
+            | Self::SetAcl
+            | Self::Multi
+            | Self::Reconfig => Effect::Write,
+            Self::Exists
+            | Self::GetData
+            | Self::GetChildren
+            | Self::GetChildren2
+            | Self::GetAcl
+            | Self::GetAllChildrenNumber
+            | Self::GetEphemerals
+            | Self::MultiRead
+            | Self::Sync
+            | Self::WhoAmI => Effect::Read,
+            Self::AddWatch
+            | Self::CheckWatches
+            | Self::RemoveWatches
+            | Self::SetWatches
+            | Self::SetWatches2
+            | Self::Auth
+            | Self::Sasl
+            | Self::Ping
+            | Self::CreateSession
+            | Self::CloseSession
+            | Self::Check
+            | Self::Notification
+            | Self::Error
+            | Self::Unknown(_) => Effect::Other,
+        }
+    }
+}
+
 impl CreateMode {
     /// Returns whether the server appends a number to the name.
     pub const fn is_sequential(self) -> bool {

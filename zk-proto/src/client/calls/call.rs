@@ -84,23 +84,6 @@ struct CallOptions {
 /// Requests that can be repeated without harm: those that only read.
 pub trait Idempotent: Request {}
 
-/// Returns whether an operation can be repeated without harm.
-fn is_repeatable(op: OpCode) -> bool {
-    matches!(
-        op,
-        OpCode::Exists
-            | OpCode::GetData
-            | OpCode::GetChildren
-            | OpCode::GetChildren2
-            | OpCode::GetAcl
-            | OpCode::GetAllChildrenNumber
-            | OpCode::GetEphemerals
-            | OpCode::MultiRead
-            | OpCode::Sync
-            | OpCode::WhoAmI
-    )
-}
-
 macro_rules! repeatable {
     ($($request:ty),* $(,)?) => { $(impl Idempotent for $request {})* };
 }
@@ -230,7 +213,7 @@ impl<'a, R: Request, T> Call<'a, R, T> {
         wakes: &mut DeferredWakes,
     ) -> Result<Key, SubmitErrorKind> {
         let CallOptions { timeout: _, pin, resend, small, parent: _, error: _ } = self.options;
-        let resend = resend || (matches!(self.submission, Submission::Plain) && is_repeatable(self.request.op()));
+        let resend = resend || (matches!(self.submission, Submission::Plain) && self.request.op().is_read());
         let options = SubmitOptions { root: Some(self.client.root.clone()), timeout, pin, resend };
         let priority = self.client.priority;
         inner.session.set_overfill(priority == Priority::Holder);

@@ -37,7 +37,7 @@ pub(super) fn each_refusal<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) 
 /// As [`each_fault`], but only lets each write land late.
 pub(super) fn each_stall<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
     for (position, request) in run_plan(None, &script, Vec::new()).iter().enumerate() {
-        if is_write(request.op) {
+        if request.op.is_write() {
             run_plan(None, &script, vec![(position, Fault::Lose(Loss::RequestInStall))]);
         }
     }
@@ -61,10 +61,10 @@ pub(super) fn each_request<F: Future<Output = ()>>(
         }
     };
     for (position, request) in requests.iter().enumerate() {
-        for fault in losses(is_write(request.op)).iter().copied().map(Fault::Lose).chain(refusals(request)) {
+        for fault in losses(request.op.is_write()).iter().copied().map(Fault::Lose).chain(refusals(request)) {
             sample(vec![(position, fault)]);
         }
-        if !is_write(request.op) {
+        if !request.op.is_write() {
             continue;
         }
         run(vec![(position, Fault::Lose(Loss::RequestInStall))]);
@@ -129,7 +129,7 @@ async fn end_stall(scene: Scene, begun: smol::channel::Receiver<()>) {
 /// Returns the ways in which real servers refuse a request.
 fn refusals(request: &Request) -> Vec<Fault> {
     let mut faults = vec![Fault::Refuse(ErrorCode::ThrottledOp)];
-    if is_write(request.op) || request.op == OpCode::Sync {
+    if request.op.is_write() || request.op == OpCode::Sync {
         faults.push(Fault::Refuse(ErrorCode::NotReadOnly));
     }
     faults.extend(node_refusals(request.op).iter().copied().map(Fault::Refuse));
@@ -147,11 +147,6 @@ fn node_refusals(op: OpCode) -> &'static [ErrorCode] {
         Delete | Check | Exists | GetData | GetChildren | GetChildren2 | GetAcl => &[ErrorCode::NoAuth],
         _ => &[],
     }
-}
-
-fn is_write(op: OpCode) -> bool {
-    use OpCode::*;
-    matches!(op, Create | Create2 | CreateContainer | CreateTtl | SetData | Delete | Multi)
 }
 
 /// Returns the client's error in that of a recipe.

@@ -119,9 +119,8 @@ impl Usage {
 }
 
 fn is_write(RequestHeader { xid, op }: RequestHeader) -> bool {
-    use OpCode::{Create, Create2, CreateContainer, CreateTtl, Delete, Multi, SetAcl, SetData};
     // A connect request has no header, and begins with a zero.
-    xid > 0 && matches!(op, Create | Create2 | CreateContainer | CreateTtl | Delete | Multi | SetAcl | SetData)
+    xid > 0 && op.is_write()
 }
 
 impl Net {

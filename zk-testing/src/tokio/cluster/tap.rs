@@ -202,10 +202,8 @@ impl Tap {
     }
 
     fn situation(&self, server: &Server, op: Option<OpCode>, is_repeated: bool) -> Situation {
-        use OpCode::{Create, Create2, CreateContainer, CreateTtl, Delete, Multi, Ping, SetAcl, SetData, Sync};
-        let is_write =
-            matches!(op, Some(Create | Create2 | CreateContainer | CreateTtl | Delete | Multi | SetAcl | SetData));
-        let is_read = !is_write && !matches!(op, None | Some(Ping | Sync));
+        let is_write = op.is_some_and(OpCode::is_write);
+        let is_read = !is_write && !matches!(op, None | Some(OpCode::Ping | OpCode::Sync));
         Situation {
             is_reliable: self.peer.is_reliable,
             is_in_process: self.peer.life.name.is_some(),
