@@ -10,6 +10,7 @@
 
 pub(super) mod auth;
 mod dial;
+mod fractions;
 pub(super) mod handshake;
 pub(super) mod home;
 mod lifecycle;

@@ -10,6 +10,10 @@
 
 use core::time::Duration;
 
+use super::fractions::{
+    FAVOURED_ATTEMPT, LEAST_BUDGET, LONGEST_TICK, ONLY_SERVER, OTHER_ATTEMPTS, PAUSE_AFTER_ROUND, PAUSES_IN_ROUND,
+    QUICK, QUICK_FOR_GUARDS, RESERVE, ROUND_AFTER_EXPIRY, SLOW_LINK, TAKEN_OVER,
+};
 use crate::{Instant, hosts::between, rng::Rng};
 
 /// The least time for an attempt, however little is left: a busy server takes a while to answer.
@@ -63,9 +67,7 @@ impl Remainder {
         lost: Instant,
         now: Instant,
     ) -> Option<Self> {
-        // Servers expire sessions at the end of a tick, and a session timeout is at least two ticks
-        // long.
-        if now >= lost + timeout + timeout / 2 {
+        if now >= lost + timeout + LONGEST_TICK.of(timeout) {
             return None;
         }
         let end = last_confirmed.unwrap_or(lost) + timeout;
@@ -81,19 +83,18 @@ impl Remainder {
         Self { guards_left, ..self }
     }
 
-    /// Returns the time that can be divided. The rest is a reserve, because clocks differ and
-    /// answers take time.
+    /// Returns the time that can be divided.
     fn budget(&self) -> Duration {
-        self.left.saturating_sub(self.timeout / 16)
+        self.left.saturating_sub(RESERVE.of(self.timeout))
     }
 
     /// Returns how long to wait before the next dial: `ordinary`, or less if waiting could cost the
     /// session.
     pub(in crate::session) fn pause(&self, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
-        // The longest time between two dials of the same server: half of the time left, but never
-        // less than a twentieth of the timeout.
-        let longest_round = (self.budget() / 2).max(self.timeout / 20).min(self.longest_wait());
-        let for_guards = self.guards_left.map_or(Duration::MAX, |left| (left / 2).max(self.timeout / 40));
+        // The longest time between two dials of the same server: half of the time left.
+        let longest_round = (self.budget() / 2).max(QUICK.of(self.timeout)).min(self.longest_wait());
+        let for_guards =
+            self.guards_left.map_or(Duration::MAX, |left| (left / 2).max(QUICK_FOR_GUARDS.of(self.timeout)));
         let longest_round = longest_round.min(for_guards);
         let longest = match round {
             Round::Open { places } => longest_round / 4 / count(places),
@@ -104,13 +105,13 @@ impl Remainder {
 
     /// Returns the longest time for an attempt at the only server, and for a round with its pause.
     fn longest_wait(&self) -> Duration {
-        if self.is_taken_over { self.timeout / 4 } else { Duration::MAX }
+        if self.is_taken_over { TAKEN_OVER.of(self.timeout) } else { Duration::MAX }
     }
 
     /// Returns the longest pause between two questions to this many servers, one of which can save
     /// the session.
     pub(super) fn pause_of_search(&self, servers: usize) -> Duration {
-        (self.timeout / 20 / count(servers)).max(SHORTEST_ATTEMPT)
+        (QUICK.of(self.timeout) / count(servers)).max(SHORTEST_ATTEMPT)
     }
 
     /// Returns how long an attempt may take, so that time is left for the other servers.
@@ -124,9 +125,11 @@ impl Remainder {
         let Some(left) = self.guards_left else { return for_session };
         // A server may be slow just now, so hurry only where the time has a better use.
         let for_guards = match candidate {
-            Candidate { servers: 1, .. } => left.saturating_sub(self.timeout / 20).max(self.timeout / 4),
+            Candidate { servers: 1, .. } => {
+                left.saturating_sub(QUICK.of(self.timeout)).max(ONLY_SERVER.of(self.timeout))
+            }
             Candidate { is_silent: true, silent, servers } if silent < servers => {
-                (left / count(servers)).max(self.timeout / 40)
+                (left / count(servers)).max(QUICK_FOR_GUARDS.of(self.timeout))
             }
             Candidate { .. } => return for_session,
         };
@@ -136,25 +139,25 @@ impl Remainder {
     fn attempt_for_session(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
         let Candidate { is_silent, silent, servers } = candidate;
         if servers == 1 {
-            let last_dial = (self.timeout / 20).max((last_connect_time * 2).min(self.timeout / 10));
+            let last_dial = QUICK.of(self.timeout).max((last_connect_time * 2).min(SLOW_LINK.of(self.timeout)));
             return self.left.saturating_sub(last_dial * 3).max(last_dial).min(self.longest_wait());
         }
-        let left = self.budget().max(self.timeout / 10);
+        let left = self.budget().max(LEAST_BUDGET.of(self.timeout));
         let parts = servers.saturating_sub(silent) + usize::from(silent > 0) + 1;
         let part = left / count(parts);
-        let share = if is_silent { part / count(silent) } else { part.max(self.timeout / 20) };
-        share.max((last_connect_time * 2).min(self.timeout / 10)).max(SHORTEST_ATTEMPT)
+        let share = if is_silent { part / count(silent) } else { part.max(QUICK.of(self.timeout)) };
+        share.max((last_connect_time * 2).min(SLOW_LINK.of(self.timeout))).max(SHORTEST_ATTEMPT)
     }
 }
 
 /// Returns how long an attempt may take if the server must have expired the session, unless the
 /// ensemble was restarted.
-///
-/// A restarted ensemble keeps old sessions for one timeout, so a round with its pause takes less
-/// than nine tenths of the timeout. One server of each round is favoured, and may take half of the
-/// timeout.
 pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoured: bool) -> Duration {
-    let share = if is_favoured { timeout / 2 } else { timeout / 4 / count(servers.saturating_sub(1)) };
+    let share = if is_favoured {
+        FAVOURED_ATTEMPT.of(timeout)
+    } else {
+        OTHER_ATTEMPTS.of(timeout) / count(servers.saturating_sub(1))
+    };
     share.max(SHORTEST_ATTEMPT)
 }
 
@@ -162,8 +165,8 @@ pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoure
 /// unless the ensemble was restarted.
 pub(super) fn pause_after_expiry(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
     let longest = match round {
-        Round::Open { places } => timeout / 20 / count(places),
-        Round::Over { took } => (timeout / 2).saturating_sub(took).max(timeout / 16),
+        Round::Open { places } => PAUSES_IN_ROUND.of(timeout) / count(places),
+        Round::Over { took } => ROUND_AFTER_EXPIRY.of(timeout).saturating_sub(took).max(PAUSE_AFTER_ROUND.of(timeout)),
     };
     cut(ordinary, longest.max(SHORTEST_PAUSE), rng)
 }
