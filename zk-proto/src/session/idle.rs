@@ -12,7 +12,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns whether the link is ready, and has nothing to send and nothing in flight.
     pub(crate) fn is_idle(&self) -> bool {
         let (Phase::Ready(ready), Some(contact)) = (&self.phase, self.liveness.contact()) else { return false };
-        !ready.has_unanswered() && contact.pings.is_empty() && contact.frame_since.is_none() && !self.has_output()
+        !ready.has_unanswered() && contact.is_idle() && !self.has_output()
     }
 
     /// Turns the `sync` of holders off or on.
@@ -32,12 +32,8 @@ impl<T, W: Clone> Session<T, W> {
         let (Some(next), Some(contact)) = (self.liveness.ping_at(), self.liveness.contact_mut()) else {
             return (0, self.now);
         };
-        let interval = next.nanos_since(contact.sent).max(1);
-        let count = until.nanos_since(contact.sent) / interval;
-        let last = contact.sent.plus_nanos(count * interval);
+        let (count, last) = contact.skip_heartbeats(next, until);
         if count > 0 {
-            contact.sent = last;
-            contact.heard = contact.heard.max(last);
             self.now = self.now.max(last);
             self.age_window();
             self.confirm_alive(Message::Ping, ErrorCode::Ok, last);

@@ -35,12 +35,12 @@ impl<T, W: Clone> Session<T, W> {
             if input.len() > ready.unparsed_len || ready.backpressured {
                 // The same holds if the process was suspended: bytes that came meanwhile may still
                 // be in the socket.
-                let was_suspended = ready.backpressured || contact.heard.plus_nanos(silence) <= now;
-                contact.heard = now;
+                let was_suspended = ready.backpressured || contact.heard().plus_nanos(silence) <= now;
+                contact.handle_bytes(now);
                 let parts =
                     if ready.skipping.is_none() { parts(input) } else { ready.skip(input, contact, &mut self.stats) };
-                if contact.frame_since.is_none() || was_suspended || parts > ready.parts {
-                    contact.frame_since = Some(now);
+                if !contact.is_in_frame() || was_suspended || parts > ready.parts {
+                    contact.handle_frame_progress(now);
                     ready.parts = parts;
                 }
             }
@@ -96,11 +96,11 @@ impl<T, W: Clone> Session<T, W> {
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             if ready.skipping.is_none() {
                 if has_taken {
-                    contact.frame_since = Some(now);
+                    contact.handle_frame_progress(now);
                     ready.parts = parts(input);
                 }
                 if input.is_empty() {
-                    contact.frame_since = None;
+                    contact.handle_frame_end();
                 }
             }
             ready.unparsed_len = input.len();
@@ -195,7 +195,7 @@ impl<T, W: Clone> Session<T, W> {
             return Skipped::Whole;
         }
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
-            contact.frame_since = Some(self.now);
+            contact.handle_frame_progress(self.now);
             ready.parts = parts;
             ready.skipping = Some(Box::new(skipping));
         }
@@ -226,7 +226,7 @@ impl<T> Ready<T> {
             return parts_skipped;
         }
         self.skipping = None;
-        contact.frame_since = None;
+        contact.handle_frame_end();
         parts(input)
     }
 }

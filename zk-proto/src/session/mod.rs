@@ -332,7 +332,7 @@ impl<T, W: Clone> Session<T, W> {
             return Err(SubmitError { tag, reason: SubmitErrorKind::Ended(end) });
         }
         if let Some(contact) = self.liveness.contact_mut() {
-            contact.is_ping_due = true;
+            contact.request_ping();
         }
         self.confirmations.push(tag);
         Ok(())

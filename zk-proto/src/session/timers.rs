@@ -165,8 +165,7 @@ impl<T, W: Clone> Session<T, W> {
             if room && !backpressured {
                 return self.drop_link(DisconnectReason::Silence);
             }
-            contact.heard = now;
-            contact.frame_since = contact.frame_since.map(|_| now);
+            contact.excuse_silence(now);
         }
         if self.liveness.handle_timeout(now) {
             // The link is idle: release the memory that the last load needed.

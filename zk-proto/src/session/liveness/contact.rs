@@ -34,21 +34,21 @@ pub(in crate::session) enum Message {
 pub(in crate::session) struct Contact {
     pub(super) proof: Proof,
     /// Whether the session could go to another address.
-    pub(in crate::session) can_move: bool,
+    pub(super) can_move: bool,
     /// When bytes last arrived.
-    pub(in crate::session) heard: Instant,
+    pub(super) heard: Instant,
     /// When the incomplete frame started, or when its last part was complete.
-    pub(in crate::session) frame_since: Option<Instant>,
+    pub(super) frame_since: Option<Instant>,
     /// Until when the server may be silent because the driver was late with a heartbeat.
     pub(super) excused_until: Instant,
     /// When a message that keeps the session alive was last sent.
-    pub(in crate::session) sent: Instant,
+    pub(super) sent: Instant,
     /// When the server last had to ask its leader: for the handshake, or for a holder's `sync`.
     pub(super) leader_checked: Instant,
-    pub(in crate::session) is_ping_due: bool,
-    pub(in crate::session) is_sync_due: bool,
+    pub(super) is_ping_due: bool,
+    pub(super) is_sync_due: bool,
     /// When the unanswered pings were sent.
-    pub(in crate::session) pings: VecDeque<Instant>,
+    pub(super) pings: VecDeque<Instant>,
 }
 
 impl Contact {
@@ -65,6 +65,85 @@ impl Contact {
             is_sync_due: false,
             pings: VecDeque::new(),
         }
+    }
+
+    /// Says whether the session could go to another address. By default, it could.
+    pub(in crate::session) fn with_alternative(self, can_move: bool) -> Self {
+        Self { can_move, ..self }
+    }
+
+    /// Returns when bytes last arrived.
+    #[inline]
+    pub(in crate::session) fn heard(&self) -> Instant {
+        self.heard
+    }
+
+    #[inline]
+    pub(in crate::session) fn is_in_frame(&self) -> bool {
+        self.frame_since.is_some()
+    }
+
+    #[inline]
+    pub(in crate::session) fn wants_ping(&self) -> bool {
+        self.is_ping_due
+    }
+
+    #[inline]
+    pub(in crate::session) fn wants_sync(&self) -> bool {
+        self.is_sync_due
+    }
+
+    pub(in crate::session) fn request_ping(&mut self) {
+        self.is_ping_due = true;
+    }
+
+    pub(in crate::session) fn request_sync(&mut self) {
+        self.is_sync_due = true;
+    }
+
+    pub(in crate::session) fn handle_sync_sent(&mut self) {
+        self.is_sync_due = false;
+    }
+
+    #[inline]
+    pub(in crate::session) fn handle_bytes(&mut self, now: Instant) {
+        self.heard = now;
+    }
+
+    /// Notes that an incomplete frame has begun, or that another part of it is complete.
+    #[inline]
+    pub(in crate::session) fn handle_frame_progress(&mut self, now: Instant) {
+        self.frame_since = Some(now);
+    }
+
+    #[inline]
+    pub(in crate::session) fn handle_frame_end(&mut self) {
+        self.frame_since = None;
+    }
+
+    /// Counts the server's silence from now on, because the session has taken no input.
+    pub(in crate::session) fn excuse_silence(&mut self, now: Instant) {
+        self.heard = now;
+        self.frame_since = self.frame_since.map(|_| now);
+    }
+
+    /// Returns whether no heartbeat and no frame is under way.
+    #[cfg(feature = "test-hooks")]
+    pub(in crate::session) fn is_idle(&self) -> bool {
+        self.pings.is_empty() && !self.is_in_frame()
+    }
+
+    /// Counts the heartbeats from `next` to `until` as sent and answered. Returns their number, and
+    /// when the last message was sent.
+    #[cfg(feature = "test-hooks")]
+    pub(in crate::session) fn skip_heartbeats(&mut self, next: Instant, until: Instant) -> (u64, Instant) {
+        let interval = next.nanos_since(self.sent).max(1);
+        let count = until.nanos_since(self.sent) / interval;
+        if count > 0 {
+            self.sent = self.sent.plus_nanos(count * interval);
+            self.heard = self.heard.max(self.sent);
+        }
+        (count, self.sent)
     }
 
     /// Returns whether a heartbeat is due, and if so counts it as sent.
