@@ -16,6 +16,7 @@
 //! The usual lists are [`Acl::open`], [`Acl::read_only`], [`Acl::creator_all`] and
 //! [`Acl::creator_all_others_read`].
 
+mod subject;
 mod text;
 
 #[cfg(feature = "digest-id")]

@@ -3,7 +3,7 @@
 use alloc::{string::String, vec::Vec};
 use core::{fmt, str::FromStr};
 
-use super::{Perms, PermsError};
+use super::{Perms, PermsError, subject};
 use crate::record::{Acl, Id};
 
 /// The schemes that ZooKeeper has without a plugin.
@@ -62,10 +62,15 @@ impl fmt::Display for Acl {
 
 impl Acl {
     /// Parses entries that are separated by commas or line breaks. Ignores spaces around an entry.
-    /// The subject of a certificate and the user of a digest may contain commas.
+    /// The subject of a certificate, the user of a digest and the password in
+    /// `auth:user:password:permissions` may contain commas.
+    ///
+    /// A subject gets the spelling that servers compare: keytool's `CN=app, O=Lab` and OpenSSL's
+    /// `O = Lab, CN = app` both become `CN=app,O=Lab`. It stays as it is if it has an attribute
+    /// whose encoding only the certificate shows, such as `GIVENNAME`.
     ///
     /// Also reads what zkCli's `getAcl` prints: a line `'scheme,'id`, and a line `: permissions`.
-    /// That form can express any id.
+    /// That form can express any id, and its subjects stay as they are.
     ///
     /// ```
     /// # use zk_proto::record::Acl;
@@ -100,16 +105,20 @@ impl Acl {
 /// Returns the first entry of a line, and the text behind its comma.
 fn split_entry(text: &str) -> (&str, Option<&str>) {
     let mut fields = text.splitn(4, ':');
-    // A hash in Base64 shows where the name of its user ends.
-    let user_end = match (fields.next(), fields.next(), fields.next()) {
-        (Some("digest"), Some(user), Some(hash)) if hash.ends_with('=') => "digest:".len() + user.len(),
+    let begins_with_perms = |rest: &str| rest.split(',').next().is_some_and(|word| is_perms(word.trim_end()));
+    // A hash in Base64 shows where its user ends, and permissions where a password ends.
+    let credentials_end = match (fields.next(), fields.next(), fields.next(), fields.next()) {
+        (Some("digest"), Some(user), Some(hash), _) if hash.ends_with('=') => "digest:".len() + user.len(),
+        (Some("auth"), Some(user), _, Some(rest)) if !user.is_empty() && begins_with_perms(rest) => {
+            text.len() - rest.len()
+        }
         _ => 0,
     };
     // In a subject, a comma is escaped, is quoted, or precedes an attribute, `O=` (RFC 2253).
     let is_inside = |(before, behind): &(&str, &str)| {
         let is_attribute = behind.matches(['=', ':', ',']).next() == Some("=");
         let is_quoted = (before.matches('"').count() - before.matches("\\\"").count()) % 2 == 1 && behind.contains('"');
-        is_quoted || is_attribute || before.ends_with('\\') || before.len() < user_end
+        is_quoted || is_attribute || before.ends_with('\\') || before.len() < credentials_end
     };
     let mut splits = text.match_indices(',').map(|(at, _)| (&text[..at], &text[at + 1..]));
     splits.find(|split| !is_inside(split)).map_or((text, None), |(entry, rest)| (entry, Some(rest)))
@@ -123,7 +132,6 @@ fn single_entry(text: &str) -> Result<Acl, AclError> {
     }
     let entry: Acl = text.parse()?;
     let is_separator = |character: char| character.is_whitespace() || ",;|\\".contains(character);
-    let is_perms = |word: &str| !word.is_empty() && word.parse::<Perms>().is_ok();
     let id = entry.id.id.as_deref().unwrap_or_default();
     let has_end =
         id.split(':').skip(1).filter_map(|field| field.split_once(is_separator)).any(|(word, _)| is_perms(word));
@@ -138,10 +146,14 @@ fn single_entry(text: &str) -> Result<Acl, AclError> {
     let has_both =
         id.split(':').skip(1).zip(id.split(':').skip(2)).any(|(end, next)| is_perms(end) && SCHEMES.contains(&next));
     if has_both || has_end || (!is_digest && id.rsplit(':').skip(1).any(ends_with_scheme)) {
-        Err(AclError::Ambiguous)
-    } else {
-        Ok(entry)
+        return Err(AclError::Ambiguous);
     }
+    let subject = if entry.id.scheme.as_deref() == Some("x509") { subject::normalize(id) } else { None };
+    Ok(subject.map(|subject| Acl::x509(entry.perms, &subject)).unwrap_or(entry))
+}
+
+fn is_perms(word: &str) -> bool {
+    !word.is_empty() && word.parse::<Perms>().is_ok()
 }
 
 /// Parses `scheme,'id` and `: permissions`.
@@ -180,8 +192,9 @@ mod tests {
     #[test]
     fn a_list_is_split_at_commas_outside_of_subjects() {
         let entries = [
-            "x509:CN=a,O=Lab\\, Inc., C=US:r",
-            "x509:CN=a,O=\"Lab, Inc.\":r",
+            "x509:CN=a,O=Lab\\, Inc.,C=US:r",
+            "auth:bob:p,w:cdrwa",
+            "auth:bob:rw",
             "digest:Doe, Jo:AA==:w",
             "x509:CN=system:node:b,O=system:nodes:a",
             "ip:fe80::a:r",
@@ -191,6 +204,35 @@ mod tests {
             let list = Acl::parse_list(&entries.join(separator)).unwrap();
             assert_eq!(list.iter().map(Acl::to_string).collect::<Vec<_>>(), entries);
         }
+    }
+
+    #[test]
+    fn a_subject_gets_the_spelling_of_java() {
+        for (typed, stored) in [
+            ("CN=app, O=Lab", "CN=app,O=Lab"),
+            ("cn=app ; s=CA", "CN=app,ST=CA"),
+            ("O = Lab, CN = app", "CN=app,O=Lab"),
+            ("CN=a + OU=b  c", "CN=a+OU=b  c"),
+            (r#"CN=a, O="Lab, Inc.""#, r"CN=a,O=Lab\, Inc."),
+            (r#"CN="a=b#c<d>;+\"""#, r#"CN=a\=b\#c\<d\>\;\+\""#),
+            (r##"CN="a ", O="#b""##, r"CN=a\ ,O=\#b"),
+            (r"CN=M\C3\BCller", "CN=Müller"),
+            ("EMAILADDRESS=a@b.c, SERIALNUMBER=12", "1.2.840.113549.1.9.1=#16056140622e63,2.5.4.5=#13023132"),
+            ("GIVENNAME=Jo, CN=a", "GIVENNAME=Jo, CN=a"),
+            ("spiffe://lab/app", "spiffe://lab/app"),
+        ] {
+            for subject in [typed, stored] {
+                let list = Acl::parse_list(&alloc::format!("x509:{subject}:r, world:anyone:r")).unwrap();
+                assert_eq!(list, [Acl::x509(Perms::READ, stored), Acl::anyone(Perms::READ)], "{subject}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_stored_subject_keeps_its_spelling() {
+        let entry = Acl::x509(Perms::READ, "CN=a, O=b");
+        assert_eq!("x509:CN=a, O=b:r".parse().as_ref(), Ok(&entry));
+        assert_eq!(Acl::parse_list("'x509,'CN=a%2C O=b\n: r").unwrap(), [entry]);
     }
 
     #[test]
@@ -211,6 +253,7 @@ mod tests {
             "sasl:kafka:cdrwa.world:anyone:r",
             "sasl:kafka:cdrwa:world:anyone:r",
             "sasl:kafka world:anyone:r",
+            "auth:bob:cdrwa,world:r",
             "x509:CN=a:cdrwa,CN=b:r",
         ] {
             assert_eq!(Acl::parse_list(bad), Err(AclError::Ambiguous), "{bad}");
