@@ -16,8 +16,10 @@ use crate::{
 pub(crate) struct Done(Arc<AtomicU64>);
 
 impl Done {
+    /// Counts a node. Never returns after a signal, whose message may have the count already.
     pub(crate) fn add_one(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
+        interrupt::end_if_interrupted();
     }
 
     pub(crate) fn count(&self) -> u64 {
