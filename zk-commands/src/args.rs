@@ -1,5 +1,7 @@
 //! The command line: the list of commands, and the help for all of them.
 
+use std::ffi::{OsStr, OsString};
+
 use clap::{
     ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand,
     error::{ContextKind, ErrorKind},
@@ -16,7 +18,9 @@ use crate::{
         zkcli,
     },
     failure::Failure,
+    help,
     options::Options,
+    output,
 };
 
 const AFTER_HELP: &str = "\
@@ -62,6 +66,7 @@ Exit codes:
   5  permission denied, or the credentials were refused
   6  no server could be reached, a request timed out, or the session ended
   7  doctor has found a problem
+  8  import has written all nodes, but has skipped a counter
 lock and elect return the exit code of their command, and have further ones: see their help.
 An interrupted command closes its session and then ends by the signal, which shells show as 130 \
 (Ctrl-C) or 143. Output to a closed pipe, as with \"| head\", is not an error.";
@@ -160,21 +165,57 @@ impl Command {
             Self::Whoami(who_am_i) => who_am_i.run(options),
             Self::Admin(admin) => admin.run(options),
             Self::Doctor(doctor) => doctor.run(options),
-            Self::Shell(shell) => shell.run(options, CommandLine { syntax: Cli::command, run: run_in_shell }),
-            Self::Completion(completion) => completion.run(Cli::command()),
-            Self::Complete(complete) => complete.run(options, Cli::command()),
+            Self::Shell(shell) => shell.run(options, CommandLine { syntax, run: run_in_shell }),
+            Self::Completion(completion) => completion.run(syntax()),
+            Self::Complete(complete) => complete.run(options, syntax()),
             Self::Word(admin::WordCommand(word)) => admin::Admin { word }.run(options),
         }
     }
 }
 
-/// Makes the error about a command of zkCli name the command of `zk`.
-pub(crate) fn name_replacement(error: clap::Error) -> clap::Error {
-    let name = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string).unwrap_or_default();
-    let Some(own) = zkcli::replacement(&name).filter(|_| error.kind() == ErrorKind::InvalidSubcommand) else {
+/// Returns the syntax of all commands.
+fn syntax() -> clap::Command {
+    with_both_recursive_letters(Cli::command())
+}
+
+/// Lets `-r` and `-R` mean the same, because the tools that operators know differ in that.
+fn with_both_recursive_letters(command: clap::Command) -> clap::Command {
+    let command = command.mut_args(|arg| match (arg.get_long(), arg.get_short()) {
+        (Some("recursive"), Some('r')) => arg.visible_short_alias('R'),
+        (Some("recursive"), Some('R')) => arg.visible_short_alias('r'),
+        _ => arg,
+    });
+    command.mut_subcommands(with_both_recursive_letters)
+}
+
+/// Parses the arguments of the process.
+pub(crate) fn parse(mut words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    // clap would read zkCli's option as `-s erver`.
+    if let Some(word) = words.iter_mut().skip(1).take_while(|word| !is_command(word)).find(|word| *word == "-server") {
+        *word = "--servers".into();
+    }
+    let line = help::parse(syntax, &words).map_err(|error| explain_unknown_command(error, &words))?;
+    Cli::from_arg_matches(&line)
+}
+
+fn is_command(word: &OsStr) -> bool {
+    word.to_str().is_some_and(Command::has_subcommand)
+}
+
+/// Says what to type if an unknown command is one of zkCli, or seems to be a server.
+fn explain_unknown_command(error: clap::Error, words: &[OsString]) -> clap::Error {
+    let name = error.get(ContextKind::InvalidSubcommand).filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
+    let Some(name) = name.map(ToString::to_string) else { return error };
+    let is_address = !name.starts_with('/') && (name.contains(['.', ':']) || name == "localhost");
+    let is_misspelled = name == "help" || error.get(ContextKind::SuggestedSubcommand).is_some();
+    let precedes_command = words.windows(2).any(|pair| pair[0] == *name && is_command(&pair[1]));
+    let message = if let Some(own) = zkcli::replacement(&name) {
+        format!("'{name}' is a command of zkCli: use '{own}'\n\n'zk shell' runs zkCli's scripts.\n")
+    } else if is_address || (precedes_command && !is_misspelled) {
+        format!("'{name}' is not a command: for servers, type 'zk -s {name} COMMAND'\n")
+    } else {
         return error;
     };
-    let message = format!("'{name}' is a command of zkCli: use '{own}'\n\n'zk shell' runs zkCli's scripts.\n");
     clap::Error::raw(ErrorKind::InvalidSubcommand, message)
 }
 
@@ -183,6 +224,10 @@ fn run_in_shell(line: &ArgMatches, shell: &Options) -> Result<(), Failure> {
     let Cli { options, command } = Cli::from_arg_matches(line).map_err(Failure::usage)?;
     if matches!(command, Command::Shell(_)) {
         return Err(Failure::usage("the shell is already running"));
+    }
+    // These commands, or the programs that they run, write to standard output directly.
+    if matches!(command, Command::Lock(_) | Command::Elect(_) | Command::Watch(_) | Command::Completion(_)) {
+        output::separate()?;
     }
     command.run(&options.with_defaults_of(shell)?)
 }
@@ -193,7 +238,7 @@ mod tests {
 
     #[test]
     fn the_command_line_has_no_contradictions() {
-        Cli::command().debug_assert();
+        syntax().debug_assert();
     }
 
     // clap wraps each line by itself, and without regard to columns.
@@ -218,7 +263,7 @@ mod tests {
             ("zk printwatches on", "use 'zk shell'"),
             ("zk frobnicate", "unrecognized subcommand"),
         ] {
-            let error = name_replacement(Cli::try_parse_from(line.split(' ')).unwrap_err());
+            let error = parse(line.split(' ').map(Into::into).collect()).unwrap_err();
             assert!(error.exit_code() == 2 && error.to_string().contains(said), "{error}");
         }
     }

@@ -23,6 +23,7 @@ mod commands;
 mod connection;
 mod doctor;
 mod failure;
+mod help;
 mod input;
 mod interrupt;
 mod note;
@@ -38,7 +39,6 @@ mod unfinished;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
 use zk_proto::client::Runtime;
 
 use crate::args::Cli;
@@ -55,10 +55,9 @@ pub use crate::runtime::BlockOn;
 /// When it is called a second time.
 pub fn main(runtime: &'static (dyn Runtime + Sync), block_on: BlockOn) -> ExitCode {
     runtime::install(runtime, block_on);
-    let words: Vec<_> = std::env::args_os().collect();
-    let Cli { options, command } = match Cli::try_parse_from(&words).map_err(note::hide_secrets) {
+    let Cli { options, command } = match args::parse(std::env::args_os().collect()) {
         Ok(line) => line,
-        Err(error) => return note::print_parse_error(&args::name_replacement(note::refuse_stray_help(error, &words))),
+        Err(error) => return note::print_parse_error(&error),
     };
     let json = options.json;
     let outcome = options.load().and_then(|options| command.run(&options));

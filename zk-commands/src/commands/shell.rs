@@ -15,15 +15,16 @@ use super::{nodes::hold, shell_completer::ShellCompleter, zkcli};
 use crate::{
     child,
     failure::{About, Exit, Failure, set_script_line},
+    help,
     input::{
         self, Source,
         node_path::{self, NodePath},
         words::shell_words,
     },
     interrupt,
-    note::{hide_secrets, note, print_parse_error, refuse_stray_help},
+    note::{note, print_parse_error},
     options::Options,
-    output::Output,
+    output::{self, Output},
     session::{self, Session},
     text::escape,
 };
@@ -196,7 +197,9 @@ fn run_interactive(shell: &mut Interpreter<'_>) -> Result<(), Failure> {
 impl Interpreter<'_> {
     /// Runs a line, and then prints the events of watches.
     fn run_line(&mut self, line: &str) -> Result<Next, Failure> {
-        let next = match self.run_words(split(line)?) {
+        let outcome = self.run_words(split(line)?);
+        output::end_command();
+        let next = match outcome {
             // `lock` and `elect` return the exit code of their command in this form.
             Err(Failure::Silent(0)) => Next::Continue,
             next => next?,
@@ -242,11 +245,11 @@ impl Interpreter<'_> {
 
     /// Runs a command as `zk` does.
     fn run_command(&self, words: &[OsString]) -> Result<(), Failure> {
-        let parsed = (self.command_line.syntax)().no_binary_name(true).try_get_matches_from(words);
-        match parsed.map_err(|error| refuse_stray_help(hide_secrets(error), words)) {
+        match help::parse(|| (self.command_line.syntax)().no_binary_name(true), words) {
             Ok(line) => (self.command_line.run)(&line, self.options),
             Err(error) if error.use_stderr() && self.is_script => Err(Failure::usage(one_line(&error))),
             Err(error) => {
+                output::separate()?;
                 _ = print_parse_error(&error);
                 if error.use_stderr() { Err(Failure::Silent(Exit::Usage as u8)) } else { Ok(()) }
             }

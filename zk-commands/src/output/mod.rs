@@ -7,6 +7,7 @@ pub(crate) mod change;
 pub(crate) mod json;
 
 use std::{
+    cell::Cell,
     fmt,
     io::{self, BufWriter, IsTerminal, Stdout, Write},
 };
@@ -14,6 +15,36 @@ use std::{
 use serde_json::Value;
 
 use crate::{failure::Failure, options::Options, text::escape};
+
+thread_local! {
+    static LAST_LINE: Cell<LastLine> = const { Cell::new(LastLine::Ended) };
+}
+
+/// How the output ends so far. In a script, data gets a line end only if another command prints
+/// after it, so that a single value stays exact.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LastLine {
+    Ended,
+    /// The current command has printed data without a line end.
+    Open,
+    /// An earlier command has done so.
+    LeftOpen,
+}
+
+/// Makes the next output begin on its own line. The shell calls this after each command.
+pub(crate) fn end_command() {
+    if LAST_LINE.get() == LastLine::Open {
+        LAST_LINE.set(LastLine::LeftOpen);
+    }
+}
+
+/// Ends the line that an earlier command has left open. Must precede all output.
+pub(crate) fn separate() -> io::Result<()> {
+    match LAST_LINE.replace(LastLine::Ended) {
+        LastLine::LeftOpen => io::stdout().write_all(b"\n"),
+        LastLine::Ended | LastLine::Open => Ok(()),
+    }
+}
 
 /// Standard output, as text or JSON.
 pub(crate) struct Output {
@@ -44,6 +75,7 @@ impl Output {
 
     /// Prints a line of text, escaped if standard output is a terminal.
     pub(crate) fn line(&mut self, line: impl fmt::Display) -> Result<(), Failure> {
+        separate()?;
         if self.is_terminal {
             return Ok(writeln!(self.stdout, "{}", escape::line(&line.to_string()))?);
         }
@@ -57,6 +89,7 @@ impl Output {
 
     /// Prints a piece of JSON.
     pub(crate) fn json(&mut self, piece: impl fmt::Display) -> Result<(), Failure> {
+        separate()?;
         if self.is_terminal {
             return Ok(write!(self.stdout, "{}", escape::json(&piece.to_string()))?);
         }
@@ -66,6 +99,10 @@ impl Output {
     /// Prints a node's data, escaped if standard output is a terminal.
     pub(crate) fn data(&mut self, data: &[u8]) -> Result<(), Failure> {
         if !self.is_terminal {
+            separate()?;
+            if !data.ends_with(b"\n") {
+                LAST_LINE.set(LastLine::Open);
+            }
             return Ok(self.stdout.write_all(data)?);
         }
         let text = escape::data(data);

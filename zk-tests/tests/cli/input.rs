@@ -91,3 +91,31 @@ fn a_node_is_not_emptied_by_a_command_that_has_failed() {
     zk.run_with("set --allow-empty /a -", "").ok();
     assert_eq!(zk.ok("get /a"), "");
 }
+
+#[test]
+fn recursive_commands_take_both_letters() {
+    let (_server, zk) = in_memory();
+    zk.ok("create -p /a/b");
+    for letter in ["-r", "-R"] {
+        zk.ok(&format!("cp {letter} /a /c"));
+        assert_eq!(zk.ok(&format!("ls {letter} /c")), "/c\n/c/b\n");
+        assert_eq!(zk.json(&format!("acl set {letter} /c world:anyone:cdra"))[0]["set"], 2);
+        zk.run_with("shell", format!("setAcl {letter} /c world:anyone:dra\nrm {letter} /c")).ok();
+        for command in ["watch", "log"] {
+            assert!(zk.ok(&format!("{command} {letter} --help")).contains("--recursive"));
+        }
+    }
+}
+
+#[test]
+fn servers_are_taken_as_zkcli_takes_them_or_the_error_says_how() {
+    let (server, zk) = in_memory();
+
+    Zk::without_server().ok(&format!("-server {} create /a -- -server", server.connect_string()));
+
+    assert_eq!(zk.ok("get /a"), "-server");
+    for host in [zk.servers(), "localhost", "zk1"] {
+        zk.run(&format!("{host} ls /")).fails(2, &[&format!("zk -s {host} ")]);
+    }
+    zk.run("acls get /").fails(2, &["'acl'"]);
+}

@@ -65,14 +65,14 @@ impl Line {
                 words
             }
             "setAcl" => {
-                let mut words = self.command("acl set", &[("v", "--version="), ("R", "-R")], []);
+                let mut words = self.command("acl set", &[("v", "--version="), ("R", "-R"), ("r", "-R")], []);
                 words.push(list(&self.text(1))?.into());
                 words
             }
             "delete" => self.command("rm", &[("v", "--version=")], version(1)),
             "deleteall" | "rmr" => self.command("rm -r", &[], []),
             "getAcl" => self.command("acl get", &[], []),
-            "ls" | "ls2" => self.command("ls", &[("R", "-R")], []),
+            "ls" | "ls2" => self.command("ls", &[("R", "-R"), ("r", "-R")], []),
             "stat" => self.command("stat", &[], []),
             "listquota" => self.command("quota", &[], []),
             "delquota" if !self.has_limit() => self.command("quota --delete", &[], []),

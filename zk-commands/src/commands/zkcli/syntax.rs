@@ -38,7 +38,7 @@ const OWN: &[Syntax] = &[
     syntax("printwatches", "on|off", "", 1..=1),
     syntax("removewatches", "PATH [-c|-d|-p|-r|-a]", "c d p r a l", 1..=1),
     syntax("rmr", "PATH", "", 1..=1),
-    syntax("setAcl", "[-s] [-v VERSION] [-R] PATH ACL,ACL", "s v= R", 2..=2),
+    syntax("setAcl", "[-s] [-v VERSION] [-R] PATH ACL,ACL", "s v= R r", 2..=2),
     syntax("setquota", "-n|-b|-N|-B LIMIT PATH", "n= b= N= B=", 1..=1),
     syntax("version", "", "", 0..=0),
 ];
@@ -48,7 +48,7 @@ const SHARED: &[Syntax] = &[
     syntax("config", "[-s] [-w]", "s w", 0..=0),
     syntax("create", "[-s] [-e] [-c] [-t TTL] PATH [DATA] [ACL,ACL]", "s e c t=", 1..=3),
     syntax("get", "[-s] [-w] [-b] [-x] PATH", "s w b x", 1..=1),
-    syntax("ls", "[-s] [-w] [-R] PATH", "s w R", 1..=1),
+    syntax("ls", "[-s] [-w] [-R] PATH", "s w R r", 1..=1),
     syntax(
         "reconfig",
         "[-v VERSION] [-add SERVERS] [-remove IDS] [-members SERVERS]",

@@ -12,7 +12,7 @@ fn lines_are_carried_out_in_one_session() {
 
         assert_eq!(outcome.code, Some(0), "{outcome}");
         let (before, after) = outcome.text().split_once("/app/me\n0x").unwrap();
-        assert_eq!(before, "/app\n/app\n/app/a b\ntwo words");
+        assert_eq!(before, "/app\n/app\n/app/a b\ntwo words\n");
         assert!(after.ends_with(" /app/me\n/\n/app\n/app/a b\n/app/me\n-x"), "{after}");
         assert_eq!(outcome.stderr, "zk: /app/me is there until this shell ends\n");
         assert_eq!(zk.ok("ls /app"), "a b\n");

@@ -193,7 +193,7 @@ fn a_short_s_with_servers_keeps_its_meaning_and_no_message_has_a_secret() {
     let ((_one, zk), (other, elsewhere)) = (in_memory(), in_memory());
     elsewhere.ok("create /b there");
     let script = format!("get -s {0} /b\nset -s {0} /b 1\nls -s {0}\n", other.connect_string());
-    assert_eq!(zk.run_with("shell", script).ok(), "thereb\nzookeeper\n");
+    assert_eq!(zk.run_with("shell", script).ok(), "there\nb\nzookeeper\n");
 
     for line in ["addauth digest bob:swordfish more", "addauth bob:swordfish", "addauth digest'bob:swordfish"] {
         let outcome = zk.run_with("shell", line);
@@ -216,4 +216,20 @@ fn a_script_ends_when_the_session_of_its_ephemeral_node_has_expired() {
     let (status, said) = shell.end();
     assert!(status.code() == Some(6) && said.contains("line 3: /me: the session has ended"), "{said}");
     assert!(server.get("/after").is_none());
+}
+
+#[test]
+fn data_gets_a_line_end_only_before_the_output_of_another_command() {
+    let (_server, zk) = in_memory();
+    zk.run_with("shell", "create /a 7\ncreate /a/1\n").ok();
+    zk.run_with("create /line -", "x\n").ok();
+    for (script, printed) in [
+        ("get /a\nsync\nquit", "7"),
+        ("get /a\nsync\nls /a", "7\n1\n"),
+        ("get /a\nget /a/1\nget /line\nget /a", "7\n\nx\n7"),
+        ("get /a\nget -x /a\npwd", "7\n37\n/\n"),
+        ("get /a\nlock /l -- echo 1", "7\n1\n"),
+    ] {
+        assert_eq!(zk.run_with("shell", script).ok(), printed, "{script}");
+    }
 }

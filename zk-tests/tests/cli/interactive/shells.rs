@@ -35,19 +35,28 @@ fn a_disk_that_is_full_is_an_error() {
 fn help_is_the_documentation() {
     let zk = Zk::without_server();
     let help = zk.ok("--help");
-    for topic in
-        ["Examples:", "Exit codes:", "ZK_SERVERS", "ZK_AUTH", "--json", "standard input", "the node does not exist"]
-    {
+    for topic in [
+        "Examples:",
+        "Exit codes:",
+        "ZK_SERVERS",
+        "ZK_AUTH",
+        "--tls-crl",
+        "--json",
+        "standard input",
+        "the node does not exist",
+    ] {
         assert!(help.contains(topic), "{topic}");
     }
     let docs = docs();
     for command in commands(&help) {
         let own = zk.ok(&format!("{command} --help"));
         assert!(own.contains("Usage: zk "), "{own}");
+        assert!(own.contains("Example") && own.contains("\"zk --help\"") && !own.contains("--tls-crl"), "{own}");
         let is_named = [format!("zk {command}"), format!("`{command}")].iter().any(|name| docs.contains(name));
         assert!(is_named, "docs/cli.md says nothing of {command}");
     }
     assert!(zk.ok("multi --help").contains("create [-s] [-c] [--ttl MS] PATH [DATA]"));
+    assert!(zk.ok("get --help").lines().count() <= 24);
     assert!(zk.ok("admin --help").contains("mntr"));
     assert!(zk.ok("--version").starts_with("zk "));
 }

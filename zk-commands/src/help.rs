@@ -1,0 +1,98 @@
+//! The help of a single command: its own options, an example, and where the other options are.
+
+use std::ffi::OsString;
+
+use clap::{ArgMatches, Command, builder::StyledStr, error::ErrorKind};
+
+use crate::note::{hide_secrets, refuse_stray_help};
+
+const OTHER_OPTIONS: &str =
+    "\"zk --help\" lists the options of all commands: servers, credentials, TLS, --json, time limits.";
+
+/// A command shows the first line that begins with its name, unless its help has examples.
+const EXAMPLES: &[&str] = &[
+    "zk ls -l /app",
+    "zk tree /app",
+    "zk get /app/config > config.json",
+    "zk stat /app/config",
+    "zk set --version 3 /app/config -f config.json",
+    "zk edit /app/config",
+    "zk create -p /app/config host=db1",
+    "zk rm -r --dry-run /app/old",
+    "zk cp -r /app /app-before",
+    "zk mv /app/new /app/current",
+    "zk du /app",
+    "zk watch -R /app",
+    "zk wait /app/ready --timeout 30s",
+    "zk lock /locks/backup -- ./backup.sh",
+    "zk elect --again /elections/cron -- ./cron",
+    "zk multi changes.txt",
+    "zk export --acl --counters /app > app.json",
+    "zk import /app app.json",
+    "zk upload -p ./conf /configs/search",
+    "zk download /configs/search ./conf",
+    "zk diff /app-before /app",
+    "zk mirror --dry-run /app /app --other new:2181",
+    "zk acl get /app",
+    "zk acl set -R /app sasl:app:cdrwa world:anyone:r",
+    "zk digest bob:secret",
+    "zk quota /app --nodes 1000 --bytes 10M",
+    "zk ephemerals /members",
+    "zk log --path /app/config /var/lib/zookeeper",
+    "zk snapshot --list /var/lib/zookeeper",
+    "zk sync /app",
+    "zk config",
+    "zk reconfig --leave 3",
+    "zk whoami --auth-file credentials.txt",
+    "zk admin mntr",
+    "zk doctor -s zk1:2181,zk2:2181,zk3:2181",
+    "zk shell < script.txt",
+    "zk completion bash",
+];
+
+/// Parses a command line. The error may be the help that the line asks for.
+pub(crate) fn parse(syntax: impl Fn() -> Command, words: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    let parsed = syntax().try_get_matches_from(words).or_else(|error| match error.kind() {
+        // Only help hides options, because completion and the tips of errors need them all.
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let mut syntax = syntax();
+            // This copies the global options into each command.
+            syntax.build();
+            syntax.mut_subcommands(|command| with_own_help(command, "zk")).try_get_matches_from(words)
+        }
+        _ => Err(error),
+    });
+    parsed.map_err(|error| refuse_stray_help(hide_secrets(error), words))
+}
+
+fn with_own_help(command: Command, parent: &str) -> Command {
+    let name = format!("{parent} {}", command.get_name());
+    let example = EXAMPLES.iter().find(|line| **line == name || line.starts_with(&format!("{name} ")));
+    let ending = |own: Option<&StyledStr>| {
+        let own = own.map(|text| format!("{text}\n\n")).unwrap_or_default();
+        let example = example.filter(|_| !own.contains("Examples:")).map(|line| format!("Example:\n  {line}\n\n"));
+        format!("{own}{}{OTHER_OPTIONS}", example.unwrap_or_default())
+    };
+    let short = ending(command.get_after_help());
+    let long = command.get_after_long_help().map(|own| ending(Some(own)));
+    let command = long.into_iter().fold(command.after_help(short), Command::after_long_help);
+    let command = command.mut_args(|arg| match (name.as_str(), arg.get_long()) {
+        // These global options have a meaning of their own there.
+        ("zk lock" | "zk elect", Some("container-ancestors" | "session-timeout")) | ("zk wait", Some("timeout")) => arg,
+        _ if arg.is_global_set() => arg.hide(true),
+        _ => arg,
+    });
+    command.mut_subcommands(|below| with_own_help(below, &name))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_example_is_a_valid_command_line() {
+        for example in super::EXAMPLES {
+            let words = example.split(' ').take_while(|word| !matches!(*word, "<" | ">"));
+            let parsed = crate::args::parse(words.map(Into::into).collect());
+            assert!(parsed.is_ok(), "{example}: {parsed:?}");
+        }
+    }
+}
