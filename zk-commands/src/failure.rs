@@ -61,6 +61,8 @@ pub(crate) enum Exit {
     Connection = 6,
     /// `doctor` has found a problem.
     ProblemsFound = 7,
+    /// `import` has written all nodes, but has skipped a counter.
+    CounterSkipped = 8,
     // For commands that return the exit code of another command. These are unlikely to conflict
     // with it.
     /// The lock or leadership was lost.

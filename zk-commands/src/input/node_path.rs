@@ -15,6 +15,9 @@ use clap::builder::{StringValueParser, TypedValueParser, ValueParserFactory};
 use super::question;
 use crate::{failure::Failure, options::Options, session};
 
+/// What a command says before it replaces the tree `/`.
+pub(crate) const WHOLE_TREE: &str = "the path / means the whole tree";
+
 /// A path from the command line. It is validated when it is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodePath {
@@ -62,9 +65,14 @@ impl NodePath {
         if session::parse(&options.servers())?.root.to_server("/") == "/" { Ok(()) } else { self.confirm_root() }
     }
 
-    /// Asks at a terminal before the tree `/` is replaced, because `/$APP` may have left that path.
+    /// Returns whether this is `/`, and `/$APP` with an empty variable may have left it.
+    pub(crate) fn may_be_accidental_root(&self) -> bool {
+        self.path == "/" && !is_typed()
+    }
+
+    /// Asks at a terminal before such a root is replaced.
     pub(crate) fn confirm_root(&self) -> Result<(), Failure> {
-        if self.path != "/" || is_typed() || question::go_on("the path / means the whole tree")? != Some(false) {
+        if !self.may_be_accidental_root() || question::go_on(WHOLE_TREE)? != Some(false) {
             return Ok(());
         }
         Err(Failure::usage("replacing the whole tree was not confirmed; nothing was changed").about(self))

@@ -63,6 +63,15 @@ pub(crate) fn utc(ms: i64) -> String {
     }
 }
 
+/// Returns the end of a message that names one node, and holds for `count` more.
+pub(crate) fn and_others(count: usize) -> String {
+    match count {
+        0 => String::new(),
+        1 => "; the same holds for 1 other node".into(),
+        _ => format!("; the same holds for {count} other nodes"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,16 +4,25 @@
 //! still exist, so it would give out numbers again. No request sets a counter: only creating and
 //! deleting children advances it.
 
+use std::fmt::Display;
+
 use clap::Args;
 use zk_proto::{Zxid, path, record::Stat};
 
 use super::{
     compare::Compared,
-    rebase::relative_path,
+    rebase::{join_path, relative_path},
     reserved::is_keeper,
     walk::{walk_tree, walked_nodes},
 };
-use crate::{failure::Failure, session::Session};
+use crate::{failure::Failure, note::warn_once, session::Session, text::and_others};
+
+/// The default of `--max-counter-steps`.
+pub(crate) const DEFAULT_STEPS: u64 = 1_000_000;
+/// What advancing a counter costs other clients.
+pub(crate) const STEP_COST: &str = "each step sends two events to every recursive watcher of the node";
+/// The harm of a counter that is too low.
+pub(crate) const COLLIDES: &str = "the counter stays below the number of a child, so sequential creates may fail";
 
 /// How a copy gets the counters of its source.
 #[derive(Args, Clone, Copy, Debug)]
@@ -22,15 +31,28 @@ pub(crate) struct CounterOptions {
     #[arg(long)]
     pub(crate) no_counters: bool,
 
-    /// Advance counters by at most this much in all. Each step creates and deletes a node
-    #[arg(long, value_name = "N", default_value_t = 1_000_000, conflicts_with = "no_counters")]
+    /// Advance counters by at most this much in all. Each step creates and deletes a node, so the
+    /// server sends two events to every client that watches the tree recursively
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_STEPS, conflicts_with = "no_counters")]
     pub(crate) max_counter_steps: u64,
 }
 
 impl CounterOptions {
-    /// Returns the counters to advance.
-    pub(crate) fn lags(self, lags: Lags) -> Vec<Lag> {
-        if self.no_counters { Vec::new() } else { lags.finish() }
+    /// Returns the counters to advance, whose paths are relative to `root`.
+    pub(crate) fn lags(self, lags: Lags, root: &str) -> Vec<Lag> {
+        let lags = lags.finish();
+        if !self.no_counters {
+            return lags;
+        }
+        warn_of_collisions(lags.iter().filter(|lag| lag.collides()).map(|lag| join_path(root, &lag.path)));
+        Vec::new()
+    }
+}
+
+/// Says that the counters of these nodes stay below the numbers of their children.
+pub(crate) fn warn_of_collisions(mut paths: impl Iterator<Item = impl Display>) {
+    if let Some(first) = paths.next() {
+        warn_once(format_args!("{first}: {COLLIDES}{}", and_others(paths.count())));
     }
 }
 
@@ -92,11 +114,6 @@ pub(crate) struct Lag {
 }
 
 impl Lag {
-    /// Returns whether the name of a child has the last number that was given out.
-    pub(crate) fn shows_in_a_name(&self) -> bool {
-        self.highest_used.is_some_and(|used| used + 1 == self.wanted)
-    }
-
     /// Returns whether the copy would give out the number of an existing child.
     pub(crate) fn collides(&self) -> bool {
         self.highest_used.is_some_and(|used| used >= self.reached)

@@ -1,15 +1,18 @@
 //! What access control lists grant, and the hashes that servers hide in them.
 
-use zk_proto::{acl::Perms, record::Acl};
+use zk_proto::{
+    acl::{AclError, Perms},
+    record::Acl,
+};
 
-use crate::{failure::Failure, session::Session};
+use crate::{failure::Failure, note::warn_once, session::Session};
 
 /// The message about access control lists with hidden hashes.
 pub(crate) const MASKED_ACL: &str = "the server hides hashes of passwords in the access control list without the \
                                      permission \"a\": a copy would grant nothing to these users";
 
 /// Parses arguments, each with one or more entries. Not by clap, whose errors show the value.
-pub(crate) fn parse(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
+fn parse(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     if arguments.is_empty() {
         return Ok(Vec::new());
     }
@@ -29,6 +32,12 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
             "an id of the scheme sasl or x509 is empty or begins with a space, so it grants nothing",
         ));
     }
+    let has_spaces = |subject: &str| subject.replace("\\,", "").contains(", ");
+    if acl.iter().any(|entry| has_scheme(entry, "x509") && entry.id.id.as_deref().is_some_and(has_spaces)) {
+        warn_once(
+            "a subject keeps the spaces after its commas, so it matches no client: write it as \"zk whoami\" does",
+        );
+    }
     if !acl.iter().any(zk_settings::lacks_hash) {
         return Ok(acl);
     }
@@ -37,6 +46,35 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
         "an entry of the scheme digest needs USER:HASH, not a password, or it grants nothing: \
          \"zk digest USER:PASSWORD\" prints that id",
     ))
+}
+
+/// Returns the lists that a searched text may mean: its entries, and the text as one stored entry.
+pub(crate) fn parse_searched(text: &str) -> Result<Vec<Vec<Acl>>, Failure> {
+    // Servers store no entry of the scheme `auth`.
+    let stored = text.trim().parse().ok().filter(|entry| !has_scheme(entry, "auth"));
+    match (parse(&[text.to_owned()]), stored) {
+        (Ok(list), Some(entry)) => Ok(vec![list, vec![entry]]),
+        (Err(_), Some(entry)) => {
+            warn_once("--acl is not a valid list, so it is taken for a single entry");
+            Ok(vec![vec![entry]])
+        }
+        (list, None) => Ok(vec![list?]),
+    }
+}
+
+/// Returns whether the text of an entry reads as a list, as when a program has not split one.
+pub(crate) fn looks_like_several(entry: &Acl) -> bool {
+    matches!(Acl::parse_list(&entry.to_string()).as_deref(), Ok([_, _, ..]) | Err(AclError::Ambiguous))
+}
+
+/// Returns the line of an entry, or zkCli's two lines if it would look like several entries.
+pub(crate) fn lines(entry: &Acl) -> Vec<String> {
+    if !looks_like_several(entry) {
+        return vec![entry.to_string()];
+    }
+    let [scheme, id] = [&entry.id.scheme, &entry.id.id].map(|part| part.as_deref().unwrap_or_default());
+    let id = id.replace('%', "%25").replace(',', "%2C").replace('\n', "%0A").replace('\r', "%0D");
+    vec![format!("'{scheme},'{id}"), format!(": {}", entry.perms)]
 }
 
 /// Returns a list as other servers need it. ClickHouse Keeper has an empty one for an open node.

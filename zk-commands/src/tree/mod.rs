@@ -9,6 +9,7 @@ pub(crate) mod deletion;
 pub(crate) mod export_file;
 pub(crate) mod file_counters;
 pub(crate) mod import_file;
+pub(crate) mod import_forecast;
 pub(crate) mod lists;
 pub(crate) mod overlap;
 pub(crate) mod private_nodes;

@@ -93,6 +93,12 @@ impl Zk {
         self.run(line).ok()
     }
 
+    /// Sets a list that the command itself cannot undo, and checks that it says so.
+    #[track_caller]
+    pub(crate) fn lock_out(&self, path: &str, list: &str) {
+        self.run(&format!("acl set {path} {list}")).warns(&["need to undo it"]);
+    }
+
     /// Runs a command line with `--json`, and returns the values that it prints.
     #[track_caller]
     pub(crate) fn json(&self, line: &str) -> Vec<Value> {
@@ -152,6 +158,12 @@ impl Outcome {
     pub(crate) fn ok(self) -> String {
         assert_eq!((self.code, self.stderr.as_str()), (Some(0), ""), "{self}");
         String::from_utf8(self.stdout).unwrap()
+    }
+
+    /// Checks that it has succeeded, printed nothing, and reported all of these texts.
+    #[track_caller]
+    pub(crate) fn warns(self, said: &[&str]) {
+        self.fails(0, said);
     }
 
     /// Checks that it has failed with this code, printed nothing, and reported all of these texts.

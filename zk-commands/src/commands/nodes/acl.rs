@@ -2,28 +2,23 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use zk_proto::{
-    acl::Perms,
-    client::Error,
-    code::ErrorCode,
-    record::{self, Stat},
-};
+use zk_proto::{acl::Perms, record};
 
 use crate::{
     failure::{About, Exit, Failure},
-    input::node_path::NodePath,
+    input::{
+        node_path::{NodePath, WHOLE_TREE},
+        question,
+    },
+    note::note,
     options::Options,
     output::json,
-    runtime::Wait,
     session::{self, Session},
     tree::{
         lists::{self, effective},
-        progress::Progress,
-        reserved::Reserved,
-        walk::{Position, skip_unreadable, walk_tree, walked_nodes},
-        window::Window,
+        writer::{NewList, UNCHANGED},
     },
-    unfinished::{self, Done},
+    unfinished,
 };
 
 const FORMAT: &str = "\
@@ -32,7 +27,8 @@ a set the ACL.
   world:anyone:r          all clients may read
   auth::cdrwa             the credentials of this command (--auth) may do all
   digest:bob:HASH=:rw     bob may read and write; see \"zk digest\"
-  ip:10.0.0.0/8:r         clients at these addresses may read";
+  ip:10.0.0.0/8:r         clients at these addresses may read
+  x509:CN=app,O=Lab:r     this certificate may read; see \"zk whoami\"";
 
 /// Print or replace access control lists
 #[derive(Debug, Subcommand)]
@@ -62,17 +58,27 @@ impl Get {
     fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
             let (acl, stat) = session.read(session.client.get_acl(&self.path)).about(&self.path)?;
-            let entries: Vec<String> = effective(acl).iter().map(ToString::to_string).collect();
+            let acl = effective(acl);
             if session.output.is_json() {
+                let entries: Vec<String> = acl.iter().map(ToString::to_string).collect();
                 let value = json!({ "path": &*self.path, "acl": entries, "aversion": stat.aversion });
                 return session.output.value(&value);
             }
-            entries.iter().try_for_each(|entry| session.output.line(entry))
+            if acl.iter().any(lists::looks_like_several) {
+                note(format_args!(
+                    "zk: warning: {}: an entry has others inside its id, so it matches no client",
+                    self.path
+                ));
+            }
+            acl.iter().flat_map(lists::lines).try_for_each(|line| session.output.line(line))
         })
     }
 }
 
 /// Replace a node's access control list
+///
+/// At a terminal, the command asks first if the list opens protected nodes to all clients, if your
+/// credentials could not undo it, or if -R has the path /. A script gets warnings instead.
 #[derive(Args, Debug)]
 #[command(after_help = FORMAT)]
 pub(crate) struct Set {
@@ -103,44 +109,45 @@ impl Set {
             return Err(Failure::usage("the list grants no permission, so only a super user could undo it"));
         }
         if self.recursive {
-            self.path.confirm_target(options)?;
+            self.path.confirm_tree()?;
         }
         session::run(options, |session| {
-            if self.recursive {
-                let describe = |set| {
-                    format!("{set} nodes have the new list for certain, and the others may still have their old ones")
-                };
-                return unfinished::count(describe, |set| self.all(session, &acl, set));
+            let list = NewList::check(session, &self.path, &acl)?;
+            self.confirm(&list)?;
+            if !self.recursive {
+                let stat = list.set_root(self.version)?;
+                return session.output.result_in_json(|| json!({ "path": &*self.path, "stat": json::stat(&stat) }));
             }
-            let request =
-                session.client.set_acl(&self.path, &acl).version(self.version).timeout(session.request_timeout);
-            let stat = request.wait().about(&self.path)?;
-            session.output.result_in_json(|| json!({ "path": &*self.path, "stat": json::stat(&stat) }))
+            let describe = |set| {
+                format!("{set} nodes have the new list for certain, and the others may still have their old ones")
+            };
+            let set = unfinished::count(describe, |done| list.set_tree(done).map(|()| done.count()))?;
+            self.print_count(session, set)
         })
     }
 
-    fn all(&self, session: &mut Session, acl: &[record::Acl], set: &Done) -> Result<(), Failure> {
-        let mut progress = Progress::of_walk("setting", session, &self.path);
-        let mut window = Window::new();
-        // From the bottom up, because the new list may not allow to list the children.
-        let walk = walk_tree(&session.client, session, &self.path)?.paths_only().children_first();
-        let walk = walk.filter(Reserved::in_tree(session, &self.path)?.filter());
-        for found in skip_unreadable(walked_nodes(walk, &self.path), session) {
-            let (Position { path, .. }, ()) = found?;
-            let request = session.client.set_acl(&path, acl).timeout(session.request_timeout).send();
-            window.push(path, 0, request);
-            progress.step();
-            if let Some((path, outcome)) = window.overflow() {
-                count_changed(session, &path, outcome, set)?;
+    /// Asks one question about all risks at a terminal, and warns a script of each.
+    fn confirm(&self, list: &NewList<'_>) -> Result<(), Failure> {
+        let mut risks = list.risks(self.recursive)?;
+        if self.recursive && self.path.may_be_accidental_root() {
+            risks.insert(0, WHOLE_TREE.into());
+        }
+        if risks.is_empty() {
+            return Ok(());
+        }
+        match question::go_on(&risks.join("; "))? {
+            Some(true) => {}
+            Some(false) => {
+                return Err(Failure::usage("the new list was not confirmed").with_note(UNCHANGED).about(&self.path));
             }
+            None => risks.iter().for_each(|risk| note(format_args!("zk: warning: {risk}"))),
         }
-        for (path, outcome) in window {
-            count_changed(session, &path, outcome, set)?;
-        }
-        drop(progress);
-        session.output.result_in_json(|| json!({ "path": &*self.path, "set": set.count() }))?;
+        Ok(())
+    }
+
+    fn print_count(&self, session: &mut Session, set: u64) -> Result<(), Failure> {
+        session.output.result_in_json(|| json!({ "path": &*self.path, "set": set }))?;
         if let skipped @ 1.. = session.failures.count() {
-            let set = set.count();
             let message = format!(
                 "{set} nodes have the new list; {skipped} were skipped, and so was all below an unreadable one"
             );
@@ -148,15 +155,4 @@ impl Set {
         }
         Ok(())
     }
-}
-
-/// Counts a changed node, and reports one of another owner. Ignores one that was deleted meanwhile.
-fn count_changed(session: &Session, path: &str, outcome: Result<Stat, Error>, set: &Done) -> Result<(), Failure> {
-    match outcome {
-        Ok(_) => set.add_one(),
-        Err(Error::Server(ErrorCode::NoNode)) => {}
-        Err(error @ Error::Server(ErrorCode::NoAuth)) => session.failures.report(Failure::from(error).about(path)),
-        Err(error) => return Err(Failure::from(error).about(path)),
-    }
-    Ok(())
 }

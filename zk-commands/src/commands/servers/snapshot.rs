@@ -29,7 +29,8 @@ use crate::{
     },
     tree::{
         counters::{Counter, Lags},
-        export_file, file_counters,
+        export_file,
+        import_forecast::ImportForecast,
         rebase::relative_path,
     },
 };
@@ -170,6 +171,7 @@ impl Snapshot {
         }
         let (mut separator, mut ephemeral, mut plain, mut without_acl) = ("[\n", 0, 0, Vec::new());
         let is_own = |path: &str| path == "/zookeeper" || path.starts_with("/zookeeper/");
+        let mut forecast = ImportForecast::new(&self.below);
         let mut exported = Vec::new();
         for (path, node) in self.nodes(tree).filter(|(path, _)| is_own(&self.below) || !is_own(path)) {
             match node.owner() {
@@ -186,6 +188,7 @@ impl Snapshot {
             }
             let list = node.acl.as_deref().filter(|_| !self.no_acl);
             let counter = self.counters.then(|| Counter::new(&node.client_stat(), None).next_number());
+            forecast.add(path, node.data.as_deref(), list, counter);
             exported.push((path, node));
             let node = export_file::node(
                 relative_path(path, &self.below).unwrap_or(path),
@@ -200,13 +203,14 @@ impl Snapshot {
         if ephemeral > 0 {
             note(format_args!("zk: {ephemeral} ephemeral nodes were left out"));
         }
-        if !self.counters {
+        let unstored = (!self.counters).then(|| {
             // As in a walk, the descendants of a node must follow it directly.
             exported.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
             let mut lags = Lags::of_source(None);
             exported.iter().for_each(|(path, node)| lags.visit(path, &node.client_stat(), None));
-            file_counters::warn_of_lost(lags);
-        }
+            lags
+        });
+        forecast.warn(unstored);
         if plain > 0 {
             note(format_args!("zk: {plain} containers and nodes with a TTL will be imported as persistent nodes"));
         }

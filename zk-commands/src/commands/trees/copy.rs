@@ -115,7 +115,7 @@ impl Cp {
             plan.add(content.into_copy(session, path))?;
         }
         if *recursive {
-            self.counters.lags(lags).into_iter().for_each(|lag| plan.advance_counter(&lag.path, lag.wanted));
+            self.counters.lags(lags, "/").into_iter().for_each(|lag| plan.advance_counter(&lag.path, lag.wanted));
         }
         Ok(left_out)
     }

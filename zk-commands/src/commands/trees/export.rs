@@ -1,7 +1,7 @@
 //! Exports a tree as JSON: `export`.
 
 use clap::Args;
-use zk_proto::{acl::Perms, code::ErrorCode};
+use zk_proto::{acl::Perms, code::ErrorCode, record::Acl};
 
 use crate::{
     failure::{About, Exit, Failure},
@@ -13,7 +13,8 @@ use crate::{
     tree::{
         acls::AclOptions,
         counters::{Counter, Lags, keeper_zxid},
-        export_file, file_counters,
+        export_file,
+        import_forecast::ImportForecast,
         lists::{MASKED_ACL, grants_anyone, hides_hashes},
         progress::Progress,
         rebase::relative_path,
@@ -84,6 +85,8 @@ impl Export {
         let mut lags = Lags::of_source(keeper_zxid);
         let walk = walk_tree(&session.client, session, &self.path)?;
         let walk = walk.filter(Reserved::in_tree(session, &self.path)?.filter());
+        let mut forecast = ImportForecast::new(&self.path);
+        let mut closed_parent = None;
         let mut first_paths = Vec::new();
         let reader = session.with_own_output(options);
         for found in skip_unreadable(self.acls.contents(&reader, walk, &self.path, self.acl), session) {
@@ -101,6 +104,10 @@ impl Export {
             lags.visit(&path, stat, None);
             let counter = || Counter::read(session, &session.client.root().to_server(&path), stat, keeper_zxid);
             let counter = self.counters.then(counter).transpose()?.map(Counter::next_number);
+            forecast.add(&path, content.node.data.as_deref(), content.acl.as_deref(), counter);
+            if stat.cversion != 0 && content.acl.as_deref().is_some_and(needs_credentials) {
+                closed_parent.get_or_insert_with(|| path.clone());
+            }
             let relative = relative_path(&path, &self.path).unwrap_or(&path);
             let node = export_file::node(relative, content.node.data.as_deref(), content.acl.as_deref(), counter);
             session.output.json(format_args!("{separator}{node}"))?;
@@ -114,14 +121,26 @@ impl Export {
         if left_out > 0 {
             note(format_args!("zk: {left_out} ephemeral nodes were left out"));
         }
-        if !self.counters && !self.no_counters {
-            file_counters::warn_of_lost(lags);
+        forecast.warn((!self.counters && !self.no_counters).then_some(lags));
+        if let Some(path) = closed_parent.filter(|_| is_anonymous(session)) {
+            note(format_args!("zk: {path}: an import may need credentials (--auth) to create nodes under this list"));
         }
         if !self.acl && !self.no_acl {
             warn_of_protected_nodes(session, &first_paths);
         }
         Ok(())
     }
+}
+
+/// Returns whether a list may keep an import without credentials from restoring children.
+fn needs_credentials(acl: &[Acl]) -> bool {
+    !grants_anyone(acl, Perms::CREATE | Perms::DELETE) && !grants_anyone(acl, Perms::ADMIN)
+}
+
+/// Returns whether the server knows only the client's address. Servers before 3.7 do not tell.
+fn is_anonymous(session: &Session) -> bool {
+    let known = session.read(session.client.who_am_i());
+    known.is_ok_and(|known| known.iter().all(|info| info.auth_scheme.as_deref() == Some("ip")))
 }
 
 /// Says that the export has no access control lists, unless all its nodes are known to be open.

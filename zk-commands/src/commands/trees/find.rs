@@ -123,7 +123,7 @@ fn hexadecimal(text: &str) -> Result<SearchedBytes, &'static str> {
 
 impl Find {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        let acl = lists::parse(self.acl.as_slice())?;
+        let lists = self.acl.as_deref().map(lists::parse_searched).transpose()?;
         session::run(options, |session| {
             let mut progress = Progress::of_printing_walk("looking", session, &self.path);
             let walk = self.read_needed_parts(walk_tree(&session.client, session, &self.path)?);
@@ -131,7 +131,7 @@ impl Find {
             for found in skip_unreadable(walk, session) {
                 let (position, found) = found?;
                 progress.step();
-                if self.matches(&position.path, &found, &acl, now) {
+                if self.matches(&position.path, &found, lists.as_deref(), now) {
                     let (path, stat) = (&position.path, &found.stat);
                     let value = || json!({ "path": path, "stat": json::stat(stat) });
                     session.output.result(value, || if self.long { long(path, stat) } else { path.clone() })?;
@@ -172,10 +172,11 @@ impl Find {
         text.or_else(|| self.bytes.as_ref().map(|bytes| &*bytes.0))
     }
 
-    fn matches(&self, path: &str, found: &NodeFields, acl: &[Acl], now: Duration) -> bool {
+    fn matches(&self, path: &str, found: &NodeFields, lists: Option<&[Vec<Acl>]>, now: Duration) -> bool {
         let stat = &found.stat;
         let age = now.saturating_sub(Duration::from_millis(u64::try_from(stat.mtime).unwrap_or_default()));
         let len = usize::try_from(stat.data_length).unwrap_or_default();
+        let is_granted = |searched: &Acl| found.acl.iter().any(|entry| grants(entry, searched));
         self.name.as_ref().is_none_or(|pattern| pattern.matches(path::name(path)))
             && self.newer.is_none_or(|limit| age <= limit)
             && self.older.is_none_or(|limit| age > limit)
@@ -186,7 +187,7 @@ impl Find {
             && (!self.ephemeral || crate::tree::is_ephemeral(stat))
             && self.session.is_none_or(|session| stat.ephemeral_owner == session)
             && self.searched_data().is_none_or(|searched| contains(&found.data, searched))
-            && acl.iter().all(|searched| found.acl.iter().any(|entry| grants(entry, searched)))
+            && lists.is_none_or(|lists| lists.iter().any(|list| list.iter().all(is_granted)))
     }
 }
 

@@ -30,7 +30,8 @@ use crate::{
 /// the list of its nearest existing ancestor from PATH down; a new PATH is open. A node that exists
 /// already is a conflict, unless --overwrite is given. The root, "/", always exists, and keeps its
 /// data without --overwrite. Counters of sequential nodes advance to those of "zk export
-/// --counters", or else past the numbers in the names, except for times and hashes.
+/// --counters", or else past the numbers in the names, except for times and hashes. A counter that
+/// does not fit into --max-counter-steps is named and skipped, and the exit code is then 8.
 ///
 /// The file may be compressed by gzip, and may be an export of zk-shell (cp to json://) or of
 /// ZooNavigator. Their nodes are created below PATH, with the paths that they have in the file, and
@@ -80,19 +81,23 @@ impl Import {
                     Item::Node(entry) => entry,
                     Item::Parent(path) => return plan.add_unless_reserved(Node::parent(join_path(&self.path, &path))),
                 };
-                counters.add(&path, counter);
                 let (path, hides_hashes) = (join_path(&self.path, &path), acl.as_deref().is_some_and(has_masked_users));
+                counters.add(&self.path, &path, counter);
                 plan.add_unless_reserved(Node { path, data, acl, keeps_data: false, hides_hashes })
             };
             import_file::read(input, node_limit(options).0, add).about(&source)?;
             drop(progress);
-            if !self.counters.no_counters {
-                for (path, next) in counters.finish(self.counters.max_counter_steps, |path| join_path(&self.path, path))
-                {
-                    plan.advance_counter(&path, next);
-                }
+            let CounterOptions { no_counters, max_counter_steps } = self.counters;
+            counters.read_target(&mut plan)?;
+            if !no_counters {
+                counters.advance(&mut plan, max_counter_steps);
             }
-            let written = plan.check(self.counters.max_counter_steps)?.write(&Tally::default())?;
+            let written = plan.check(max_counter_steps)?.write(&Tally::default())?;
+            if no_counters {
+                counters.warn_of_collisions();
+            } else {
+                counters.report_skipped(session);
+            }
             session.output.result_in_json(|| json!({ "path": &*self.path, "written": written }))
         })
     }

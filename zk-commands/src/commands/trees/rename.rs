@@ -121,7 +121,7 @@ impl Mv {
             plan.delete(&path, content.node.stat);
             plan.add(content.into_copy(session, copy))?;
         }
-        self.counters.lags(lags).into_iter().for_each(|lag| plan.advance_counter(&lag.path, lag.wanted));
+        self.counters.lags(lags, "/").into_iter().for_each(|lag| plan.advance_counter(&lag.path, lag.wanted));
         Ok(plan)
     }
 }

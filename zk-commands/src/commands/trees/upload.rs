@@ -21,6 +21,7 @@ use crate::{
     options::Options,
     session,
     tree::{
+        file_counters::FileCounters,
         lists,
         progress::Progress,
         rebase::join_path,
@@ -106,6 +107,7 @@ impl Upload {
                 plan.add_parents();
             }
             let mut progress = Progress::with_total("reading", listing.nodes.len() as u64);
+            let mut counters = FileCounters::default();
             for PlannedNode { path, file } in listing.nodes {
                 interrupt::check()?;
                 progress.step();
@@ -115,11 +117,14 @@ impl Upload {
                 // A directory has no data that could replace that of its node.
                 let keeps_data = file.is_none() && self.overwrite;
                 let acl = Some(acl.clone()).filter(|acl| !acl.is_empty());
+                counters.add(&self.path, &path, None);
                 plan.add_unless_reserved(Node { path, data, acl, keeps_data, hides_hashes: false })?;
             }
             drop(progress);
+            counters.read_target(&mut plan)?;
             // Files have no counters, whatever their names.
             let written = plan.check(0)?.write(&Tally::default())?;
+            counters.warn_of_collisions();
             if listing.hidden > 0 {
                 note(format_args!("zk: {} hidden names were left out (--hidden includes them)", listing.hidden));
             }

@@ -11,24 +11,20 @@ use std::{
     slice,
 };
 
-use zk_proto::{
-    acl::Perms,
-    client::Error,
-    code::ErrorCode,
-    path,
-    record::Acl,
-    request::{Create2, Op},
-};
+use zk_proto::{acl::Perms, client::Error, code::ErrorCode, path, record::Acl};
 
-use super::{check::Parents, failure_at, plan::Plan, trial};
+use super::{
+    check::Parents,
+    failure_at,
+    grants::{Access, Opened},
+    plan::Plan,
+};
 use crate::{
     failure::{Exit, Failure, ReadError},
     note::note,
     session::Session,
     tree::{
-        lists::{
-            effective, grants_anyone, has_masked_users, has_scheme, hides_hashes, is_open, reveals_more, unmasked,
-        },
+        lists::{effective, grants_anyone, has_masked_users, hides_hashes, reveals_more, unmasked},
         private_nodes::PrivateNodes,
         rebase::relative_path,
         window::pipelined,
@@ -125,8 +121,13 @@ impl Plan<'_> {
         let mut relisted = self.relisted(denied)?;
         let new = self.steps.iter().filter(|step| step.old.is_none());
         let new = new.filter_map(|step| Some((&*step.path, step.acl.as_deref()?)));
-        let wanted = new.chain(relisted.iter().map(|node| (&*node.wanted.path, &*node.wanted.acl)));
-        let access = Access::learn(self, wanted.collect(), relisted.iter().map(|node| &*node.old))?;
+        let mut wanted = Vec::from_iter(new.chain(relisted.iter().map(|node| (&*node.wanted.path, &*node.wanted.acl))));
+        wanted.dedup_by_key(|(_, acl)| *acl);
+        let lists = wanted.iter().map(|(_, acl)| *acl).chain(relisted.iter().map(|node| &*node.old));
+        let access = Access::learn(self.session, &self.root, lists)?;
+        for (path, acl) in wanted {
+            access.check_kept(acl).map_err(|failure| failure_at(self.session, path, failure))?;
+        }
         self.keep_hidden_lists(&mut relisted, &access, parents);
         self.check_administration(&relisted)?;
         self.note_opened(&relisted);
@@ -217,16 +218,13 @@ impl Plan<'_> {
 
     /// Says so if new lists grant all clients more than the old ones.
     fn note_opened(&self, relisted: &[Relisted]) {
-        let mut opened = relisted.iter().filter(|Relisted { old, wanted }| {
-            wanted.acl.iter().any(|entry| has_scheme(entry, "world") && !grants_anyone(old, entry.perms))
-        });
-        let Some(Relisted { wanted: ListChange { path, .. }, .. }) = opened.next() else { return };
-        let path = self.session.client.root().to_client(path).unwrap_or(path);
-        let others = match opened.count() {
-            0 => String::new(),
-            count => format!("; the same holds for {count} other nodes"),
-        };
-        note(format_args!("zk: {path} is protected, but its new list grants more to all clients{others}"));
+        let mut opened = Opened::default();
+        for Relisted { old, wanted: ListChange { path, acl, .. } } in relisted {
+            opened.add(self.session.client.root().to_client(path).unwrap_or(path), old, acl);
+        }
+        if let Some(opened) = opened.describe() {
+            note(format_args!("zk: {opened}"));
+        }
     }
 
     /// Refuses a list that the command may not replace. Tries one node for each old list.
@@ -247,108 +245,4 @@ impl Plan<'_> {
         }
         Ok(())
     }
-}
-
-/// What the server makes of an id in a list.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Meaning {
-    Invalid,
-    ThisCommand,
-    OtherClients,
-    /// The command may create no node on which to try it.
-    Unknown,
-}
-
-/// What lists grant to the command.
-#[derive(Default)]
-struct Access(HashMap<String, Meaning>);
-
-impl Access {
-    /// Tries each id of the lists once, and refuses a wanted list that the server would refuse or
-    /// change.
-    fn learn<'l>(
-        plan: &Plan<'_>,
-        mut wanted: Vec<(&'l str, &'l [Acl])>,
-        old: impl Iterator<Item = &'l [Acl]>,
-    ) -> Result<Self, Failure> {
-        wanted.dedup_by_key(|(_, acl)| *acl);
-        wanted.retain(|(_, acl)| !is_open(acl));
-        let lists = wanted.iter().map(|(_, acl)| *acl).chain(old.filter(|acl| !is_open(acl)));
-        let mut ids: BTreeMap<_, _> = lists.flatten().map(|entry| (id_of(entry), entry.clone())).collect();
-        if ids.is_empty() {
-            return Ok(Self::default());
-        }
-        ids.extend([own_entry(), no_client()].map(|entry| (id_of(&entry), entry)));
-        let places = trial::each(plan.session, path::ancestors(&plan.root), |parent| {
-            vec![trial::create(&trial::child_of(parent))]
-        })?;
-        let place = places.iter().find(|(_, refused)| refused.is_none()).map_or("/", |(parent, _)| parent);
-        let node = trial::child_of(place);
-        let tried = trial::each(plan.session, ids, |(_, entry)| {
-            let mut acl = vec![Acl { perms: Perms::ALL, id: entry.id.clone() }];
-            // Old releases of ClickHouse Keeper drop this entry, and an empty list is open.
-            acl.extend(has_scheme(entry, "world").then(no_client));
-            let create = Op::Create(Create2 { acl: Some(&acl), ..Create2::new(&node, b"") });
-            vec![create.into_owned(), Op::set_data(&*node, b"", None).into_owned()]
-        })?;
-        let meaning = |refused| match refused {
-            None => Meaning::ThisCommand,
-            Some((0, ErrorCode::InvalidAcl | ErrorCode::BadArguments)) => Meaning::Invalid,
-            Some((1, ErrorCode::NoAuth)) => Meaning::OtherClients,
-            Some(_) => Meaning::Unknown,
-        };
-        let access = Self(tried.into_iter().map(|((id, _), refused)| (id, meaning(refused))).collect());
-        for (path, entry) in wanted.iter().flat_map(|(path, acl)| acl.iter().map(move |entry| (path, entry))) {
-            let why = match access.meaning(entry) {
-                Meaning::Invalid if has_scheme(entry, "auth") => "this command has no credentials (--auth)",
-                Meaning::Invalid => "the server does not accept its scheme or its id",
-                Meaning::OtherClients if has_scheme(entry, "world") => "the server would drop it",
-                _ => continue,
-            };
-            // The id may be a password that was taken for a hash.
-            let scheme = entry.id.scheme.as_deref().unwrap_or_default();
-            let message = format!("invalid access control list: it has an entry of the scheme {scheme}, and {why}");
-            return Err(plan.refusal(path, Exit::Other, message));
-        }
-        Ok(access)
-    }
-
-    fn meaning(&self, entry: &Acl) -> Meaning {
-        self.0.get(&id_of(entry)).copied().unwrap_or(Meaning::Unknown)
-    }
-
-    fn includes_command(&self, entry: &Acl) -> bool {
-        has_scheme(entry, "world") || has_scheme(entry, "auth") || self.meaning(entry) == Meaning::ThisCommand
-    }
-
-    fn grants(&self, acl: &[Acl], needs: Perms) -> bool {
-        let own = acl.iter().filter(|entry| self.includes_command(entry));
-        // The super user passes every list.
-        own.fold(Perms::NONE, |perms, entry| perms | entry.perms).contains(needs) || self.includes_command(&no_client())
-    }
-
-    /// Returns the list with all permissions for the command. Without credentials, it extends an
-    /// entry whose clients may change the list anyway.
-    fn with_own_entry(&self, acl: &[Acl]) -> Option<Rc<[Acl]>> {
-        let own = if self.meaning(&own_entry()) == Meaning::Invalid {
-            let entry = acl.iter().find(|entry| entry.perms.contains(Perms::ADMIN) && self.includes_command(entry))?;
-            Acl { perms: entry.perms | Perms::CREATE | Perms::DELETE | Perms::WRITE, id: entry.id.clone() }
-        } else {
-            own_entry()
-        };
-        Some(acl.iter().cloned().chain([own]).collect())
-    }
-}
-
-fn own_entry() -> Acl {
-    Acl::new(Perms::ALL, "auth", "")
-}
-
-/// Returns an entry that no password matches.
-fn no_client() -> Acl {
-    Acl::digest(Perms::ALL, "zk-trial:none")
-}
-
-fn id_of(entry: &Acl) -> String {
-    [&entry.id.scheme, &entry.id.id].map(|part| part.as_deref().unwrap_or_default()).join(":")
 }

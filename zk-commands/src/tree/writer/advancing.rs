@@ -3,17 +3,23 @@
 //! Each step creates and deletes a child in one transaction, so no client ever lists that child,
 //! and no interruption leaves it.
 
-use std::ops::Range;
+use std::{collections::HashMap, ops::Range};
 
 use zk_proto::{client::Error, code::ErrorCode, path, request::Op};
 
-use super::{check::Parents, failure_at, plan::Plan, trial};
+use super::{
+    check::Parents,
+    failure_at,
+    plan::{Plan, unchanged},
+    trial,
+};
 use crate::{
     failure::{Exit, Failure, ReadError},
     interrupt,
+    note::note,
     session::Session,
     tree::{
-        counters::{Counter, keeper_zxid},
+        counters::{Counter, STEP_COST, keeper_zxid},
         progress::Progress,
         window::{pipelined, pipelined_by_size},
     },
@@ -23,31 +29,55 @@ use crate::{
 const TRANSACTION_BYTES: usize = 32 << 10;
 /// Makes a transaction count as larger, so that at most eight full ones are in flight.
 const WEIGHT: usize = 16;
+/// From so many steps on, other clients notice the load, so the command announces it.
+const MANY_STEPS: u64 = 100_000;
 
 /// A node, and the numbers that it has to skip.
 pub(super) type Gap = (String, Range<u32>);
 
 impl Plan<'_> {
-    /// Returns the numbers that are left to skip once the plan's nodes exist. Refuses more than
-    /// `max_steps` in all.
-    pub(super) fn gaps(&self, parents: &mut Parents, max_steps: u64) -> Result<Vec<Gap>, Failure> {
-        let (new, existing): (Vec<_>, Vec<_>) = self.counters.iter().partition(|(path, _)| self.is_new(path));
-        let mut gaps: Vec<Gap> = new.into_iter().map(|(path, wanted)| (path.clone(), 0..*wanted)).collect();
+    /// Returns the counter that each node has once the plan's nodes exist, if none is advanced.
+    /// `None` for the servers' own nodes and for missing ones. The paths are the client's.
+    pub(crate) fn next_numbers(&mut self, paths: &[&str]) -> Result<Vec<Option<u32>>, Failure> {
+        let parents = self.read_places().and_then(|()| self.parents()).map_err(unchanged)?;
+        let on_server =
+            |path: &&str| (!self.is_reserved(path)).then(|| self.session.client.root().to_server(path).into());
+        let paths: Vec<Option<String>> = paths.iter().map(on_server).collect();
+        let reached = self.reached(paths.iter().filter_map(Option::as_deref), &parents).map_err(unchanged)?;
+        Ok(paths.iter().map(|path| reached.get(path.as_deref()?).copied()).collect())
+    }
+
+    /// As [`next_numbers`](Self::next_numbers), by the servers' paths.
+    fn reached<'p>(
+        &self,
+        paths: impl Iterator<Item = &'p str>,
+        parents: &Parents,
+    ) -> Result<HashMap<&'p str, u32>, Failure> {
+        let created = |path: &str| parents.get(path).map_or(0, |below| below.created);
+        let (new, existing): (Vec<_>, Vec<_>) = paths.partition(|path| self.is_new(path));
+        let mut reached: HashMap<_, _> = new.into_iter().map(|path| (path, created(path))).collect();
         let keeper_zxid = if existing.is_empty() { None } else { keeper_zxid(self.session)? };
         let Session { without_chroot: client, request_timeout, .. } = self.session;
         // Unlike `exists`, this also works with only the permission "a".
-        let read = |(path, _): &&(String, u32)| client.get_acl(path).resend().timeout(*request_timeout).send();
-        for ((path, wanted), read) in pipelined(existing, read) {
-            let counter = match read {
-                Ok((_, stat)) => Counter::read(self.session, path, &stat, keeper_zxid)?,
+        for (path, read) in pipelined(existing, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
+            let now = match read {
+                Ok((_, stat)) => Counter::read(self.session, path, &stat, keeper_zxid)?.next_number(),
+                // In doubt, a counter rather skips numbers than repeats them.
+                Err(Error::Server(ErrorCode::NoAuth)) => 0,
                 Err(Error::Server(ErrorCode::NoNode)) => continue,
                 Err(error) => return Err(failure_at(self.session, path, ReadError(error))),
             };
-            gaps.push((path.clone(), counter.next_number()..*wanted));
+            reached.insert(path, now.saturating_add(created(path)));
         }
-        for (path, numbers) in &mut gaps {
-            numbers.start = numbers.start.saturating_add(parents.get(path).map_or(0, |below| below.created));
-        }
+        Ok(reached)
+    }
+
+    /// Returns the numbers that are left to skip once the plan's nodes exist. Refuses more than
+    /// `max_steps` in all.
+    pub(super) fn gaps(&self, parents: &mut Parents, max_steps: u64) -> Result<Vec<Gap>, Failure> {
+        let reached = self.reached(self.counters.iter().map(|(path, _)| path.as_str()), parents)?;
+        let gap = |(path, wanted): &(String, u32)| Some((path.clone(), *reached.get(path.as_str())?..*wanted));
+        let mut gaps: Vec<Gap> = self.counters.iter().filter_map(gap).collect();
         gaps.retain(|(_, numbers)| !numbers.is_empty());
         for (path, _) in &gaps {
             parents.entry(path.clone()).or_default().skips_numbers = true;
@@ -57,7 +87,8 @@ impl Plan<'_> {
             Some((path, Range { start, end })) if steps > max_steps => {
                 let message = format!(
                     "the next sequential child would get the number {start} instead of {end}, and advancing all \
-                     counters takes {steps} steps: raise --max-counter-steps from {max_steps}, or add --no-counters"
+                     counters takes {steps} steps: raise --max-counter-steps from {max_steps} ({STEP_COST}), or \
+                     add --no-counters if no program creates sequential nodes in the copy"
                 );
                 Err(self.refusal(path, Exit::Other, message))
             }
@@ -90,6 +121,9 @@ pub(super) fn skip_numbers(session: &Session, gaps: &[Gap]) -> Result<(), Failur
         let multi = session.without_chroot.multi().ops(steps(parent, numbers.clone()));
         (numbers.len() * step_bytes(parent) * WEIGHT, multi.timeout(session.request_timeout).send())
     };
+    if let steps @ MANY_STEPS.. = total(gaps) {
+        note(format_args!("zk: advancing counters by {steps} steps (--max-counter-steps); {STEP_COST}"));
+    }
     let mut progress = Progress::with_total("advancing counters", total(gaps));
     for ((parent, numbers), result) in pipelined_by_size(transactions, send) {
         interrupt::check()?;

@@ -70,7 +70,7 @@ impl<'a> Plan<'a> {
         Err(unchanged(self.refusal(path, Exit::Conflict, message)))
     }
 
-    fn parents(&self) -> Result<Parents, Failure> {
+    pub(super) fn parents(&self) -> Result<Parents, Failure> {
         let mut parents = Parents::new();
         for (position, step) in self.steps.iter().enumerate().filter(|(_, step)| step.old.is_none()) {
             let parent = path::parent(&step.path).unwrap_or("/");
@@ -198,13 +198,20 @@ const SET_BYTES: usize = 38;
 
 /// Returns the size of the request that writes a node alone.
 pub(super) fn request_bytes(step: &Step) -> usize {
+    let acl = step.acl.as_deref();
+    match step.old {
+        None => create_bytes(&step.path, step.size(), acl),
+        Some(_) => SET_BYTES + step.path.len() + step.size().max(acl.map_or(0, list_bytes)),
+    }
+}
+
+/// Returns the size of the request that creates a node alone.
+pub(crate) fn create_bytes(path: &str, data_bytes: usize, acl: Option<&[Acl]>) -> usize {
+    SET_BYTES + path.len() + data_bytes + acl.map_or_else(|| list_bytes(&Acl::open()), list_bytes)
+}
+
+fn list_bytes(acl: &[Acl]) -> usize {
     let entry =
         |Acl { id, .. }: &Acl| 12 + id.scheme.as_deref().map_or(0, str::len) + id.id.as_deref().map_or(0, str::len);
-    let list = |acl: &[Acl]| 4 + acl.iter().map(entry).sum::<usize>();
-    let rest = match (&step.old, step.acl.as_deref()) {
-        (None, Some(acl)) => step.size() + list(acl),
-        (None, None) => step.size() + list(&Acl::open()),
-        (Some(_), acl) => step.size().max(acl.map_or(0, list)),
-    };
-    SET_BYTES + step.path.len() + rest
+    4 + acl.iter().map(entry).sum::<usize>()
 }

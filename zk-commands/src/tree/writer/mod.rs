@@ -7,11 +7,15 @@
 //!
 //! [`access`] decides which list each node has meanwhile. The writer works with the servers' paths,
 //! because missing parents may be above the chroot.
+//!
+//! `acl set` needs no plan, but its [`NewList`] gets the same checks of what a list [`grants`].
 
 mod access;
 mod advancing;
 mod check;
+mod grants;
 mod moving;
+mod new_list;
 mod plan;
 mod spool;
 pub(crate) mod trial;
@@ -26,7 +30,7 @@ use bytes::Bytes;
 use clap::Args;
 use zk_proto::record::Acl;
 
-pub(crate) use self::{moving::Move, plan::Plan, write::Checked};
+pub(crate) use self::{check::create_bytes, moving::Move, new_list::NewList, plan::Plan, write::Checked};
 use crate::{failure::Failure, session::Session};
 
 /// What all commands that use the writer say in their help.

@@ -21,8 +21,8 @@ use crate::{
     tree::window::pipelined,
 };
 
-/// How often a trial is sent when the connection breaks or the server throttles it.
-const ATTEMPTS: usize = 4;
+/// How often a harmless write is sent when the connection breaks or the server throttles it.
+pub(super) const ATTEMPTS: usize = 4;
 
 /// The index of the first operation that the server would refuse, and why.
 pub(crate) type Refused = Option<(usize, ErrorCode)>;

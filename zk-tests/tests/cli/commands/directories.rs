@@ -150,9 +150,9 @@ fn an_upload_advances_no_counter_and_reads_directories_together() {
     let (server, zk) = in_memory();
     let source = with_files("many", &[("order-0000020000", b"x")]);
     (0..300).for_each(|number| fs::create_dir(source.join(number.to_string())).unwrap());
-    zk.ok(&format!("upload {} /t", source.display()));
+    zk.run(&format!("upload {} /t", source.display())).warns(&["/t: the counter stays below"]);
 
-    zk.ok(&format!("upload --overwrite {} /t", source.display()));
+    zk.run(&format!("upload --overwrite {} /t", source.display())).warns(&["/t: the counter stays below"]);
 
     assert_eq!(server.get("/t").unwrap().1.cversion, 301);
     // `exists` is the read that shares no request.

@@ -70,7 +70,7 @@ impl Report {
 fn a_closed_root_is_no_problem() {
     let (server, zk) = in_memory();
     zk.ok("create /app");
-    zk.ok("acl set / digest:admin:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
+    zk.lock_out("/", "digest:admin:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 
     let report = Report::run(&Zk::on(format!("{}/app", server.connect_string())), "");
 

@@ -7,7 +7,7 @@ fn create_nodes(zk: &Zk) {
     for line in ["create /t top", "create /t/a 1", "create /t/b 2", "create /t/b/x", "create /t/c 3", "create /t/c/y"] {
         zk.ok(line);
     }
-    zk.ok("acl set /t/b digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
+    zk.lock_out("/t/b", "digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 }
 
 #[test]

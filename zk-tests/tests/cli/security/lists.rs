@@ -62,3 +62,44 @@ fn the_properties_of_kafka_open_no_secret_and_nothing_below_an_unreadable_node()
         }
     });
 }
+
+#[test]
+fn a_password_may_have_a_comma() {
+    let (_server, zk) = in_memory();
+
+    zk.ok("--auth digest:bob:p,w create /a --acl auth:bob:p,w:cdrwa,world:anyone:ra");
+
+    let id = zk_blocking::acl::digest_id("bob", "p,w");
+    assert_eq!(zk.ok("acl get /a"), format!("digest:{id}:cdrwa\nworld:anyone:ra\n"));
+}
+
+#[test]
+fn a_typed_subject_is_stored_as_servers_compare_it_and_an_imported_one_as_it_is() {
+    let server = TestServer::builder().options(|options| options.certificates = true).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    let typed = "x509:CN=app, O=Lab:w";
+
+    zk.run_words(&["create", "/a", "--acl", typed, "--acl", "world:anyone:r"]).ok();
+    zk.run_with("import /b", json!([{ "path": "/", "acl": [typed, "world:anyone:r"] }]).to_string()).ok();
+
+    assert_eq!(zk.ok("acl get /a"), "x509:CN=app,O=Lab:w\nworld:anyone:r\n");
+    assert_eq!(zk.ok("acl get /b"), format!("{typed}\nworld:anyone:r\n"));
+    assert_eq!(zk.run_words(&["find", "/", "--acl", typed]).ok(), "/a\n/b\n");
+    let rare = zk.run_words(&["create", "/c", "--acl", "x509:GIVENNAME=Jo, CN=app:r"]);
+    assert!(rare.stderr.contains("matches no client"), "{rare}");
+}
+
+#[test]
+fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
+    const MERGED: &str = "sasl:kafka:cdrwa,world:anyone:w";
+    let server = TestServer::builder().sasl_user("kafka", "pw").start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    zk.run_with("import /a", json!([{ "path": "/", "acl": [MERGED, "world:anyone:r"] }]).to_string()).ok();
+
+    let shown = zk.run("acl get /a");
+    zk.run_words(&["create", "/copy", "--acl", shown.text()]).ok();
+
+    shown.fails_with_output(0, "'sasl,'kafka:cdrwa%2Cworld:anyone\n: w\nworld:anyone:r\n", &["inside its id"]);
+    assert_eq!(server.node("/copy").unwrap().acl, server.node("/a").unwrap().acl);
+    assert_eq!(zk.ok(&format!("find / --acl {MERGED}")), "/a\n/copy\n");
+}

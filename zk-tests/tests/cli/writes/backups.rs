@@ -8,6 +8,7 @@ fn hashes_and_times_beside_a_sequence_do_not_stop_an_import() {
     let names = [
         ("log", "log-0000000005", 6),
         ("nodes", "node10000000042", 43),
+        ("jobs", "job-202612280000012000", 12_001),
         ("blocks", "202601_1234567890123456789_11223344550000345678", 1),
         ("uuids", "a5c25259-3e76-4bd0-ab73-4c0953598389", 1),
         ("rs", "rs1,16020,1700012345678", 1),
@@ -33,7 +34,8 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         let plain = zk.run("export /t");
         zk.run_with("import /u", zk.ok("export --counters /t")).ok();
 
-        assert!(!plain.text().contains("counter") && plain.text() == zk.ok("export --no-counters /t"));
+        assert!(!plain.text().contains("counter") && plain.text() == zk.run("export --no-counters /t").text());
+        assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
         assert!(notes(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
         for (parent, next) in [("/u", 3), ("/u/q", 2), ("/u/r", 2), ("/u/phones", 1)] {
             assert_eq!(zk.ok(&format!("create -s {parent}/")), format!("{parent}/{next:010}\n"));
@@ -45,12 +47,77 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
 }
 
 #[test]
-fn an_invalid_or_huge_counter_changes_nothing() {
+fn an_invalid_counter_changes_nothing() {
     let (server, zk) = in_memory();
-    for (counter, said) in
-        [("-1", "whole number"), ("2147483648", "whole number"), ("2147483647", "--max-counter-steps")]
-    {
-        zk.run_with("import /t", format!(r#"[{{"counter":{counter},"path":"/"}}]"#)).fails(1, &[said]);
+    for counter in ["-1", "2147483648"] {
+        zk.run_with("import /t", format!(r#"[{{"counter":{counter},"path":"/"}}]"#)).fails(1, &["whole number"]);
     }
     assert!(server.get("/t").is_none());
+}
+
+/// Returns a server with an idle lock that was taken so often, and a queue whose item has number 9.
+fn with_lock_and_queue(acquisitions: i32) -> (TestServer, Zk) {
+    let (server, zk) = in_memory();
+    zk.run_with("shell", "create -p /t/lock\ncreate /t/q").ok();
+    server.set_sequence("/t/lock", acquisitions);
+    server.set_sequence("/t/q", 9);
+    zk.ok("create -s /t/q/item-");
+    (server, zk)
+}
+
+#[test]
+fn a_costly_counter_is_named_by_the_export_and_skipped_by_the_import() {
+    let (_server, zk) = with_lock_and_queue(1_000_100);
+
+    let exported = zk.run("export --counters /t");
+    let imported = zk.run_with("import /u", exported.text());
+
+    assert!(notes(exported).starts_with("zk: /t/lock: an import skips this counter"));
+    imported.fails(8, &["/u/lock: counter skipped", "0 instead of 1000100", "two events"]);
+    assert_eq!(zk.ok("create -s /u/q/"), "/u/q/0000000010\n");
+}
+
+#[test]
+fn counters_with_children_come_first_and_the_advised_run_finishes_the_others() {
+    let (_server, zk) = with_lock_and_queue(5);
+    let backup = zk.ok("export --counters /t");
+    let advice = "--overwrite --max-counter-steps 5 ";
+
+    zk.run_with("import /u --max-counter-steps 9", &*backup).fails(8, &["/u/lock: counter skipped", advice]);
+    zk.run_with(&format!("import /u {advice}"), backup).ok();
+
+    assert_eq!(zk.ok("create -s /u/lock/") + &zk.ok("create -s /u/q/"), "/u/lock/0000000005\n/u/q/0000000010\n");
+}
+
+#[test]
+fn no_command_leaves_a_counter_below_a_child_in_silence() {
+    let (_server, zk) = with_lock_and_queue(5);
+    let backup = file("queue-backup", zk.ok("export --counters /t").as_bytes());
+    zk.ok(&format!("download /t {backup}.d"));
+    for (line, code) in [
+        (&*format!("import /u {backup} --max-counter-steps 0"), 8),
+        (&format!("import /u {backup} --no-counters"), 0),
+        (&format!("upload {backup}.d /u"), 0),
+        ("cp -r /t /u --no-counters", 0),
+        ("mirror /t /u --no-counters", 0),
+        ("mv /t /u --no-counters", 0),
+    ] {
+        zk.run(line).fails(code, &["/u/q: ", "stays below the number of a child"]);
+        zk.ok("rm -r /u");
+    }
+}
+
+#[test]
+fn an_export_names_the_options_that_its_import_needs() {
+    let server = TestServer::builder().jute_max_buffer(4 << 20).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    zk.run_with("--max-size 2M create /large -", vec![b'x'; 1 << 20]).ok();
+    zk.ok("create -p /fixed/child");
+    zk.lock_out("/fixed", "world:anyone:r");
+    for (path, option, value) in [("/large", "--max-size", "2M"), ("/fixed", "--auth", "digest:bob:pw")] {
+        let exported = zk.run(&format!("--max-size 2M export --acl {path}"));
+
+        zk.run_with(&format!("{option} {value} import {path}-copy"), exported.text()).ok();
+        assert!(notes(exported).contains(option), "{path}");
+    }
 }

@@ -33,7 +33,6 @@ fn a_fault_in_the_last_node_of_an_import_changes_nothing() {
             (with_list("/z", &["digest:bob:x:r"]), 5, "hides hashes"),
             (with_list("/mine", &[&owned_by("bob")]), 5, "any credentials"),
             (json!({ "path": "/z", "data": "x".repeat((1 << 20) - 40) }), 1, "--max-size"),
-            (json!({ "path": "/item-0001200000" }), 1, "--max-counter-steps"),
         ] {
             zk.run_with("import --overwrite /t", ending_with(last)).fails(code, &[said, "nothing was changed"]);
         }

@@ -148,6 +148,7 @@ fn the_root_of_a_chroot_is_replaced_by_a_script_and_after_a_yes() {
         &format!("-s @/all import --overwrite / {backup}"),
         &format!("-s @/all upload --overwrite {directory} /"),
         "-s @/all acl set -R / world:anyone:r",
+        "-s @ acl set -R / world:anyone:ra",
     ] {
         for answer in answers {
             let (server, zk) = in_memory();
@@ -190,7 +191,7 @@ fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
     ] {
         let (server, zk) = in_memory();
         zk.run_with("multi", "create /a new\ncreate /a/vault\ncreate /b\ncreate /b/vault\ncreate /b/key\n").ok();
-        zk.ok(&format!("acl set {closed} {}", owned_by("bob")));
+        zk.lock_out(closed, &owned_by("bob"));
         let before = server.dump("/");
 
         zk.run(line).fails(5, &[&format!("{closed}: permission missing"), "nothing was changed"]);

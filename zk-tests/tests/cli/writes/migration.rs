@@ -110,7 +110,7 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     let [(_old, zk), (new, on_new)] = [strict_server(), strict_server()];
     zk.ok("create -p /app/jobs/x");
     zk.ok("quota /app/jobs --hard-nodes 2");
-    zk.ok("acl set /zookeeper/quota/app/jobs/zookeeper_limits world:anyone:r");
+    zk.lock_out("/zookeeper/quota/app/jobs/zookeeper_limits", "world:anyone:r");
     let trees = format!("/app /moved --other {}", new.connect_string());
     notes(zk.run(&format!("mirror {trees} --no-quotas")));
     let line = "~ /jobs quota \"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=2\" -> null\n";

@@ -6,6 +6,7 @@ mod destroying;
 mod exposing;
 mod migration;
 mod moving;
+mod new_lists;
 mod random;
 mod relay;
 mod unfinished;

@@ -16,7 +16,7 @@ fn create_tree(zk: &Zk, children: usize) {
 fn a_node_of_another_owner_does_not_end_a_change_of_lists() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 400);
-    zk.ok("acl set /a/001 world:anyone:r");
+    zk.lock_out("/a/001", "world:anyone:r");
 
     let outcome = zk.run(&format!("{BOB} acl set -R /a auth::cdrwa"));
 
@@ -99,4 +99,24 @@ fn a_closed_output_hides_no_finding() {
 
         assert_eq!(ended.status.code(), Some(code), "{line}");
     }
+}
+
+#[test]
+fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
+    let (server, zk) = in_memory();
+    let lines = (0..300).map(|number| format!("create /a/{number} {}\n", "x".repeat(2000)));
+    zk.run_with("multi", "create /a\n".to_owned() + &lines.collect::<String>()).ok();
+    // The process then lives on for a while after its message.
+    server.swallow_reply(OpCode::CloseSession);
+    let mut running = zk.start("export /a");
+    // The full pipe keeps the export from finishing.
+    let before = std::iter::repeat_with(|| running.line()).take(100).collect::<String>();
+
+    running.signal("TERM");
+
+    let said = std::iter::repeat_with(|| running.note()).find(|note| !note.contains("no session yet")).unwrap();
+    let printed = before + &std::io::read_to_string(running.stdout.take().unwrap()).unwrap();
+    let most: usize = said.split(' ').find_map(|word| word.parse().ok()).unwrap();
+    let nodes = printed.matches("\"path\"").count();
+    assert!(nodes <= most, "{nodes} nodes: {said}");
 }

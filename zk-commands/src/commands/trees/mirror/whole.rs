@@ -7,7 +7,7 @@ use crate::{
     commands::trees::diff::{difference, limits},
     failure::{About, Exit, Failure, keep_finding},
     input::question,
-    note::note,
+    note::{note, warn_once},
     output::{Output, change},
     tree::{
         compare::{Compared, QuotaDifference, TreeRoot, compare, compare_quotas},
@@ -64,6 +64,9 @@ impl MirroredTrees<'_> {
         changed.into_iter().try_for_each(|quota| self.copy_quota(quota))?;
         checked.write(&self.tally)?;
         if self.mirror.follow {
+            if self.mirror.counters.no_counters {
+                warn_once("counters may fall behind the numbers of new children, until a run without --no-counters");
+            }
             // A hard limit could refuse the steps of counters, which go on while the source is in
             // use.
             if !missing.is_empty() && !self.has_noted_quotas.replace(true) {
@@ -132,7 +135,7 @@ impl MirroredTrees<'_> {
             Ok(())
         })?;
         found.is_incomplete = self.source.session.failures.count() > reported + found.occupied;
-        found.lags = self.mirror.counters.lags(lags);
+        found.lags = self.mirror.counters.lags(lags, self.target.path);
         found.lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.wanted));
         Ok((plan, found))
     }

@@ -1,0 +1,59 @@
+//! Tells during an export what an import with default options would not restore.
+
+use zk_proto::{Limits, record::Acl};
+
+use super::{
+    counters::{DEFAULT_STEPS, Lags},
+    file_counters::FileCounters,
+    writer::create_bytes,
+};
+use crate::{note::note, text::and_others};
+
+/// Follows the nodes of an export as an import into a new tree would.
+pub(crate) struct ImportForecast<'a> {
+    root: &'a str,
+    counters: FileCounters,
+    too_large: Vec<String>,
+}
+
+impl<'a> ImportForecast<'a> {
+    pub(crate) fn new(root: &'a str) -> Self {
+        Self { root, counters: FileCounters::default(), too_large: Vec::new() }
+    }
+
+    /// Takes what the file has of the next node.
+    pub(crate) fn add(&mut self, path: &str, data: Option<&[u8]>, acl: Option<&[Acl]>, counter: Option<u32>) {
+        self.counters.add(self.root, path, counter.filter(|counter| *counter > 0));
+        if create_bytes(path, data.map_or(0, <[u8]>::len), acl) > Limits::default().send_frame_bytes {
+            self.too_large.push(path.to_owned());
+        }
+    }
+
+    /// Prints the warnings. `unstored` has the source's counters, if the user may miss them in the
+    /// file.
+    pub(crate) fn warn(mut self, unstored: Option<Lags>) {
+        self.counters.spend(DEFAULT_STEPS);
+        let mut lost = unstored.map(Lags::finish).unwrap_or_default();
+        lost.retain(|lag| self.counters.reached(&lag.path) < lag.wanted);
+        if let Some(first) = lost.first() {
+            let are_lost = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };
+            note(format_args!(
+                "zk: {} {are_lost} that of {}: after an import, sequential nodes there repeat their \
+                 numbers (--counters keeps them)",
+                lost.len(),
+                first.path
+            ));
+        }
+        let mut skipped = self.counters.skipped();
+        if let Some((path, steps)) = skipped.next() {
+            note(format_args!(
+                "zk: {path}: an import skips this counter, which takes {steps} steps, unless you raise \
+                 --max-counter-steps{}",
+                and_others(skipped.count())
+            ));
+        }
+        if let [path, others @ ..] = &self.too_large[..] {
+            note(format_args!("zk: {path}: an import of this node needs --max-size{}", and_others(others.len())));
+        }
+    }
+}

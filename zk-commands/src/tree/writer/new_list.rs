@@ -1,0 +1,217 @@
+//! Checks one access control list, and gives it to a node or a tree. Paths are the client's.
+
+use zk_proto::{
+    acl::Perms,
+    client::{Error, ResponseFuture},
+    code::ErrorCode,
+    recipes::TreeWalk,
+    record::{Acl, Stat},
+    session::State,
+};
+
+use super::{
+    grants::{Access, Opened},
+    plan::unchanged,
+    trial::ATTEMPTS,
+};
+use crate::{
+    failure::{About, Exit, Failure, ReadError},
+    runtime::Wait,
+    session::Session,
+    tree::{
+        lists::{effective, has_scheme},
+        progress::Progress,
+        reserved::Reserved,
+        walk::{Position, walk_tree, walked_nodes},
+        window::Window,
+    },
+    unfinished::Done,
+};
+
+/// A list that the server accepts, for the node or the tree at `root`.
+pub(crate) struct NewList<'a> {
+    session: &'a Session,
+    root: &'a str,
+    acl: &'a [Acl],
+    access: Access,
+}
+
+/// A node of a walk.
+struct Visited {
+    path: String,
+    /// Whether its old list has let the walk list its children.
+    is_listed: bool,
+}
+
+impl<'a> NewList<'a> {
+    /// Refuses a missing node, and a list that the server would refuse.
+    pub(crate) fn check(session: &'a Session, root: &'a str, acl: &'a [Acl]) -> Result<Self, Failure> {
+        // Either of the permissions "r" and "a" allows this.
+        session.read(session.client.get_acl(root)).about(root)?;
+        let access = Access::learn(session, &session.client.root().to_server(root), [acl].into_iter())?;
+        access.check_valid(acl).map_err(unchanged).about(root)?;
+        Ok(Self { session, root, acl, access })
+    }
+
+    /// Returns what the user should know before the list is set.
+    pub(crate) fn risks(&self, is_recursive: bool) -> Result<Vec<String>, Failure> {
+        let Self { root, acl, access, .. } = self;
+        let mut risks = Vec::new();
+        if acl.iter().any(|entry| has_scheme(entry, "world")) {
+            risks.extend(if is_recursive { self.opened_in_tree().map_err(unchanged)? } else { self.opened_root()? });
+        }
+        if access.dropped(acl).is_some() {
+            risks.push("the server drops the entry of the scheme world, and a node without entries is open".into());
+        }
+        if !access.grants(acl, Perms::ADMIN) {
+            let lack = if access.may_grant(acl, Perms::ADMIN) { "may lack" } else { "lack" };
+            risks.push(format!(
+                "in the new list of {root}, your credentials (\"zk whoami\") {lack} the permission \"a\", which you \
+                 need to undo it"
+            ));
+        }
+        Ok(risks)
+    }
+
+    fn opened_root(&self) -> Result<Option<String>, Failure> {
+        let (old, _) = self.read(self.root).wait().map_err(ReadError).about(self.root)?;
+        let mut opened = Opened::default();
+        opened.add(self.root, &effective(old), self.acl);
+        Ok(opened.describe())
+    }
+
+    fn opened_in_tree(&self) -> Result<Option<String>, Failure> {
+        let mut progress = Progress::of_walk("checking", self.session, self.root);
+        let mut opened = Opened::default();
+        let mut hidden = None;
+        let mut compare = |(node, read): (Visited, Result<(Vec<Acl>, Stat), Error>)| match read {
+            Ok((old, stat)) => {
+                opened.add(&node.path, &effective(old), self.acl);
+                if !node.is_listed && stat.num_children > 0 {
+                    hidden.get_or_insert(node.path);
+                }
+                Ok(())
+            }
+            // The command cannot change these nodes either.
+            Err(Error::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => Ok(()),
+            Err(error) => Err(ReadError(error)).about(node.path),
+        };
+        let mut window = Window::new();
+        for walked in walked_nodes(self.walk(self.root)?, self.root) {
+            let (Position { path, .. }, listed) = walked?;
+            progress.step();
+            let request = self.read(&path);
+            window.push(Visited { path, is_listed: listed.is_ok() }, 0, request);
+            window.overflow().map(&mut compare).transpose()?;
+        }
+        window.try_for_each(compare)?;
+        let hidden =
+            hidden.map(|path| format!("the list may open nodes that cannot be checked, as those below {path}"));
+        Ok(opened.describe().into_iter().chain(hidden).reduce(|one, other| format!("{one}; {other}")))
+    }
+
+    /// Sets the list of the root only.
+    pub(crate) fn set_root(&self, version: Option<i32>) -> Result<Stat, Failure> {
+        self.repeat_if_lost(self.root, version, self.send(self.root, version).wait()).about(self.root)
+    }
+
+    /// Sets the lists of the tree, and counts them. Reports the nodes that it has to skip.
+    pub(crate) fn set_tree(&self, done: &Done) -> Result<(), Failure> {
+        let mut progress = Progress::of_walk("setting", self.session, self.root);
+        let mut unlisted = self.set_visible(self.root, false, done, &mut progress)?;
+        while let Some(top) = unlisted.pop() {
+            unlisted.extend(self.set_visible(&top, true, done, &mut progress)?);
+        }
+        Ok(())
+    }
+
+    /// Sets the lists of the nodes that one walk finds. Returns those whose children only the new
+    /// list shows.
+    fn set_visible(
+        &self,
+        top: &str,
+        is_top_set: bool,
+        done: &Done,
+        progress: &mut Progress,
+    ) -> Result<Vec<String>, Failure> {
+        let failures = &self.session.failures;
+        let mut unlisted = Vec::new();
+        let mut finish = |(Visited { path, is_listed }, outcome)| {
+            match self.repeat_if_lost(&path, None, outcome) {
+                Ok(stat) => {
+                    done.add_one();
+                    unlisted.extend((!is_listed && stat.num_children > 0).then_some(path));
+                }
+                Err(Error::Server(ErrorCode::NoNode)) => {}
+                Err(error @ Error::Server(ErrorCode::NoAuth)) => failures.report(Failure::from(error).about(path)),
+                Err(Error::Lost) if self.is_connected() => failures.report(Failure::from(Error::Lost).about(path)),
+                Err(error) => return Err(error).about(path),
+            }
+            Ok(())
+        };
+        let mut window = Window::new();
+        // From the bottom up, because the new list may not allow to list the children.
+        for walked in walked_nodes(self.walk(top)?.children_first(), top) {
+            let (Position { path, depth, .. }, listed) = walked?;
+            let is_set = is_top_set && depth == 0;
+            match listed {
+                Ok(()) if is_set => {}
+                Err(failure) if is_set || failure.code() != Exit::NoAuth as u8 || !self.can_repair(&path) => {
+                    failures.report(failure);
+                }
+                listed => {
+                    progress.step();
+                    let request = self.send(&path, None);
+                    window.push(Visited { path, is_listed: listed.is_ok() }, 0, request);
+                    window.overflow().map(&mut finish).transpose()?;
+                }
+            }
+        }
+        window.try_for_each(finish)?;
+        Ok(unlisted)
+    }
+
+    /// Returns whether the new list leaves no child of an unreadable node out of reach.
+    fn can_repair(&self, path: &str) -> bool {
+        self.access.may_grant(self.acl, Perms::READ)
+            || self.read(path).wait().is_ok_and(|(_, stat)| stat.num_children == 0)
+    }
+
+    /// Repeats a write whose reply was lost. Returns [`Error::Lost`] if its outcome stays unknown.
+    fn repeat_if_lost(&self, path: &str, version: Option<i32>, first: Result<Stat, Error>) -> Result<Stat, Error> {
+        if !matches!(first, Err(Error::Lost)) {
+            return first;
+        }
+        let mut repeats = (1..ATTEMPTS).map(|_| self.send(path, version).wait());
+        match repeats.find(|outcome| !matches!(outcome, Err(Error::Lost))) {
+            Some(outcome @ (Ok(_) | Err(Error::Server(ErrorCode::NoNode)))) => outcome,
+            // The first write may have changed the version, or taken the permission away.
+            Some(Err(Error::Server(ErrorCode::BadVersion | ErrorCode::NoAuth))) => match self.read(path).wait() {
+                Ok((acl, stat))
+                    if acl == self.acl && version.is_none_or(|old| stat.aversion == old.wrapping_add(1)) =>
+                {
+                    Ok(stat)
+                }
+                Ok(_) | Err(_) => first,
+            },
+            Some(Err(_)) | None => first,
+        }
+    }
+
+    fn is_connected(&self) -> bool {
+        matches!(self.session.client.state(), State::Connected { .. })
+    }
+
+    fn walk(&self, top: &str) -> Result<TreeWalk<()>, Failure> {
+        let walk = walk_tree(&self.session.client, self.session, top)?.paths_only();
+        Ok(walk.filter(Reserved::in_tree(self.session, top)?.filter()))
+    }
+
+    fn read(&self, path: &str) -> ResponseFuture<(Vec<Acl>, Stat)> {
+        self.session.client.get_acl(path).timeout(self.session.request_timeout).send()
+    }
+
+    fn send(&self, path: &str, version: Option<i32>) -> ResponseFuture<Stat> {
+        self.session.client.set_acl(path, self.acl).version(version).timeout(self.session.request_timeout).send()
+    }
+}
