@@ -106,11 +106,11 @@ fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
     let (server, zk) = in_memory();
     let lines = (0..300).map(|number| format!("create /a/{number} {}\n", "x".repeat(2000)));
     zk.run_with("multi", "create /a\n".to_owned() + &lines.collect::<String>()).ok();
-    // The process then lives on for a while after its message.
-    server.swallow_reply(OpCode::CloseSession);
     let mut running = zk.start("export /a");
     // The full pipe keeps the export from finishing.
-    let before = std::iter::repeat_with(|| running.line()).take(100).collect::<String>();
+    let before = std::iter::repeat_with(|| running.line()).take(200).collect::<String>();
+    // After its message, the process then waits a while for its session to close.
+    server.pause();
 
     running.signal("TERM");
 
