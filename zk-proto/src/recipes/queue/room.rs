@@ -58,11 +58,19 @@ impl Store {
         }
     }
 
+    /// Sets a persistent watch. Returns `None` when the server has none, or refuses this one.
     async fn watch_children(&self) -> Result<Option<Watcher>, Error> {
+        let client = &self.client;
         let watch = |session| {
-            repeat_in_session(&self.client, move || self.watch(session, &self.path, AddWatchMode::Persistent))
+            repeat_in_session(client, move || {
+                client.add_watch(&self.path, AddWatchMode::Persistent).in_session(session)
+            })
         };
-        in_one_session(&self.client, watch).await.map(|(_, watcher)| watcher)
+        match in_one_session(client, watch).await {
+            Ok((_, watcher)) => Ok(Some(watcher)),
+            Err(Error::Server(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns true when there is room, and false when the watch has ended.

@@ -49,6 +49,10 @@ macro_rules! putting {
             /// With a limit above 20, a waiting producer reads only a `Stat` after each change. The
             /// queue and its clones count the children that are no entries at most once a minute.
             /// Servers before 3.6 cannot be watched without a list.
+            ///
+            /// Such a producer gets an event for each entry that comes or goes, also for each of a
+            /// batch. Producers do not wait in line: the first to see a free place takes it, so a
+            /// distant producer can wait for as long as a nearer one keeps the queue full.
             pub fn limit(mut self, entries: usize, when_full: crate::recipes::WhenFull) -> Self {
                 self.store.limit = Some((entries, when_full));
                 self
@@ -105,6 +109,8 @@ macro_rules! taking {
             /// entries, and updates it by a recursive watch. Shorter queues are listed for each
             /// take. Default: 100. With `usize::MAX`, no list is ever kept: for clients that rarely
             /// take from a queue that other clients change often.
+            ///
+            /// Each client with a kept list gets an event for each entry that comes or goes.
             pub fn keep_list_above(mut self, entries: usize) -> Self {
                 self.store.long = entries;
                 self

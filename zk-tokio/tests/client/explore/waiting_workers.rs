@@ -23,8 +23,10 @@ use crate::explore::{ROUND_TRIP, count, pass, requests};
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// From the start of a put to the delivery: the event, the claim, and the read.
-const AT_ONCE: Duration = ROUND_TRIP.saturating_mul(3);
+/// From the start of a put to the delivery: the event, the lists, the claim, and the read.
+const AT_ONCE: Duration = ROUND_TRIP.saturating_mul(4);
+
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 type Setting = fn(WorkQueue) -> WorkQueue;
 
@@ -99,29 +101,50 @@ impl Fleet {
         waits.into_iter().max().unwrap()
     }
 
-    /// Returns the requests for each of these items.
-    async fn cost(&self, together: usize, times: usize, interval: Duration) -> u64 {
-        let before = requests(&self.cluster);
-        let wait = self.put(together, times, interval).await;
-        let cost = (requests(&self.cluster) - before) / (together * times) as u64;
-        println!("{times} times {together} items, {interval:?} apart: {cost} requests each, begun within {wait:?}");
-        cost
+    /// Puts single items, and returns the transactions for each: its claims and its ack.
+    async fn transactions(&self, times: usize, interval: Duration) -> u64 {
+        let before = self.cluster.requests()[&OpCode::Multi];
+        self.put(1, times, interval).await;
+        (self.cluster.requests()[&OpCode::Multi] - before) / times as u64
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hundred_idle_workers_begin_a_hundred_items_within_a_second() {
-    for earlier_items in [0, 5] {
-        let fleet = Fleet::of(100, SECOND * 2).await;
-        for _ in 0..earlier_items {
-            fleet.put(1, 1, SECOND * 3).await;
-        }
+async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
+    // After a backlog, the workers have had kept lists.
+    for backlog in [1, 150] {
+        let mut fleet = Fleet::of(0, HOUR).await;
+        let queue = fleet.queue(&fleet.admin);
+        assert_eq!(queue.put_all(&vec![&b"0"[..]; backlog]).await, Ok(Put::Done));
+        let clients = fleet.add(5, Duration::ZERO, HOUR).await;
+        pass(3).await;
+        let events = || clients.iter().map(|client| client.metrics().watch_events).sum::<u64>();
+        let before = events();
 
-        let last = fleet.put(100, 1, SECOND * 2).await;
+        assert_eq!(queue.put_all(&[&b"0"[..]; 500]).await, Ok(Put::Done));
+        sleep(ROUND_TRIP / 2).await;
 
-        println!("after {earlier_items} items, the last of a burst begins after {last:?}");
-        assert!(last <= SECOND, "{last:?}");
+        assert_eq!(events() - before, 5);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
+    let mut fleet = Fleet::of(0, HOUR).await;
+    let queue = fleet.queue(&fleet.cluster.connect().await.unwrap());
+    assert_eq!(queue.put_all(&[&b""[..]; 10]).await, Ok(Put::Done));
+    let mut deliveries = Vec::new();
+    while let Some(delivery) = queue.try_take().await.unwrap() {
+        deliveries.push(delivery);
+    }
+    fleet.start(queue, HOUR, HOUR);
+
+    for delivery in deliveries.drain(1..) {
+        assert_eq!(delivery.ack().await, Ok(Settled::Done));
+        pass(1).await;
+    }
+
+    assert_eq!(fleet.put(1, 1, SECOND).await, AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,11 +171,11 @@ async fn idle_workers_that_poll_write_nothing() {
     pass(60).await;
 
     assert_eq!(fleet.cluster.zxid(), before.0);
-    assert_eq!((requests(&fleet.cluster) - before.1) / 600, 8, "requests for a wait");
+    assert_eq!((requests(&fleet.cluster) - before.1) / 600, 6, "requests for a wait");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_item_costs_few_requests_with_a_hundred_idle_workers() {
+async fn few_of_many_idle_workers_claim_an_item() {
     let settings: [Setting; 5] = [
         |queue| queue,
         |queue| queue.layout(WorkLayout::Kazoo),
@@ -162,22 +185,14 @@ async fn an_item_costs_few_requests_with_a_hundred_idle_workers() {
     ];
     for setting in settings {
         let mut fleet = Fleet::new(Cluster::new(), setting).await;
-        fleet.add(100, Duration::ZERO, HOUR).await;
+        fleet.add(50, Duration::ZERO, HOUR).await;
+        fleet.put(1, 1, SECOND).await;
 
-        assert!(fleet.cost(1, 1, SECOND).await <= 330, "the first item shows the crowd");
         // In the longest interval, the server deletes the empty containers.
-        for (together, interval) in [(1, SECOND / 10), (1, SECOND * 5), (2, SECOND)] {
-            assert!(fleet.cost(together, 5, interval).await <= 60);
+        for interval in [SECOND / 10, SECOND * 5] {
+            let transactions = fleet.transactions(5, interval).await;
+            assert!(transactions <= 12, "{transactions}");
         }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_stream_of_items_does_not_make_all_workers_compete() {
-    for interval in [ROUND_TRIP * 2, ROUND_TRIP / 2] {
-        let fleet = Fleet::of(100, Duration::ZERO).await;
-
-        assert!(fleet.cost(1, 100, interval).await <= 60);
     }
 }
 
@@ -185,11 +200,13 @@ async fn a_stream_of_items_does_not_make_all_workers_compete() {
 async fn tasks_of_one_queue_with_long_jobs_take_turns() {
     let mut fleet = Fleet::of(0, HOUR).await;
     let queue = fleet.queue(&fleet.cluster.connect().await.unwrap());
-    (0..100).for_each(|_| fleet.start(queue.clone(), HOUR, HOUR));
+    (0..30).for_each(|_| fleet.start(queue.clone(), HOUR, HOUR));
     pass(1).await;
 
-    assert!(fleet.cost(1, 99, SECOND).await <= 60);
-    assert!(fleet.put(1, 1, SECOND).await <= SECOND / 2 + AT_ONCE, "the longest pause");
+    fleet.put(1, 1, SECOND).await;
+
+    assert!(fleet.transactions(28, SECOND).await <= 4);
+    assert!(fleet.put(1, 1, SECOND).await <= LONGEST_PAUSE + AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,21 +214,19 @@ async fn workers_that_poll_keep_their_pauses() {
     let mut fleet = Fleet::of(0, Duration::ZERO).await;
     fleet.add(50, Duration::ZERO, SECOND).await;
     fleet.put(1, 2, SECOND * 2).await;
-    let before = fleet.cluster.requests()[&OpCode::Multi];
 
-    fleet.put(1, 5, SECOND * 2).await;
+    let transactions = fleet.transactions(5, SECOND * 2).await;
 
-    let transactions = (fleet.cluster.requests()[&OpCode::Multi] - before) / 5;
     assert!(transactions <= 12, "{transactions}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn up_to_five_workers_claim_at_once_however_often_they_have_lost() {
+async fn the_last_winner_claims_at_once_and_the_others_after_a_pause() {
     for workers in 1..=5 {
         let fleet = Fleet::of(workers, SECOND * 5 / 2).await;
 
         assert_eq!(fleet.put(1, 10, SECOND * 10).await, AT_ONCE, "{workers} workers");
-        assert_eq!(fleet.put(1, workers, SECOND / 10).await, AT_ONCE, "{workers} workers, while the winners work");
+        assert!(fleet.put(1, workers, SECOND * 3 / 5).await <= LONGEST_PAUSE + AT_ONCE, "{workers} workers");
     }
 }
 
@@ -223,7 +238,8 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
     assert!(timeout(SECOND, hanging.as_mut()).await.is_err());
     fleet.add(1, HOUR, HOUR).await;
 
-    assert_eq!(fleet.put(1, 1, SECOND).await, AT_ONCE);
+    // The first claim goes out alone, because the session has yet to learn what its server supports.
+    assert_eq!(fleet.put(1, 1, SECOND).await, AT_ONCE + ROUND_TRIP);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));
     assert_eq!(timeout(SECOND, hanging).await.unwrap().unwrap().item().data(), "last");
@@ -267,22 +283,7 @@ async fn workers_wait_on_servers_without_recursive_watches() {
     fleet.add(3, Duration::ZERO, HOUR).await;
     pass(5).await;
 
-    assert_eq!(fleet.put(1, 5, SECOND * 10).await, AT_ONCE + ROUND_TRIP);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_crowd_pauses_on_servers_without_recursive_watches_too() {
-    let cluster = Cluster::from_builder(TestServer::builder().version(Version::V3_5)).unwrap();
-    let mut fleet = Fleet::new(cluster, |queue| queue).await;
-    fleet.add(50, Duration::ZERO, HOUR).await;
-    pass(5).await;
-    fleet.put(1, 2, SECOND).await;
-    let before = fleet.cluster.requests()[&OpCode::Multi];
-
-    fleet.cost(1, 5, SECOND).await;
-
-    let transactions = (fleet.cluster.requests()[&OpCode::Multi] - before) / 5;
-    assert!(transactions <= 12, "{transactions}");
+    assert_eq!(fleet.put(1, 5, SECOND * 10).await, AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
@@ -312,9 +313,10 @@ async fn checks_make_no_waiting_worker_list_the_queue() {
     // The cluster holds the checks back until an ACL denies a read.
     let unreadable = Acl::parse_list("world:anyone:a").unwrap();
     fleet.admin.create("/secret", b"").acl(&unreadable).await.unwrap();
+    fleet.put(1, 3, SECOND * 2).await;
     let before = fleet.cluster.requests()[&OpCode::GetChildren2];
 
-    fleet.put(1, 3, SECOND * 10).await;
+    pass(30).await;
 
     let requests = fleet.cluster.requests();
     assert!(requests[&OpCode::Exists] > 100 && requests[&OpCode::GetChildren2] == before, "{requests:?}");

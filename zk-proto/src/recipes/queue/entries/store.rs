@@ -12,8 +12,8 @@ use super::{
 };
 use crate::{
     Instant, SessionId, Zxid,
-    client::{Client, Error, Watcher},
-    code::{AddWatchMode, CreateMode, ErrorCode},
+    client::{Client, Error},
+    code::{CreateMode, ErrorCode},
     path,
     recipes::{
         cleanup::child,
@@ -173,19 +173,6 @@ impl Store {
             Err(Error::Server(ErrorCode::NoNode)) => Ok((0, 0)),
             Err(Error::Server(ErrorCode::NoAuth)) => Ok((children, 0)),
             Err(error) => Err(error),
-        }
-    }
-
-    /// Sets a persistent watch. Returns `None` when the server has none, or refuses this one.
-    pub(crate) async fn watch(
-        &self,
-        session: SessionId,
-        path: &str,
-        mode: AddWatchMode,
-    ) -> Result<Option<Watcher>, Error> {
-        match self.client.add_watch(path, mode).in_session(session).await {
-            Err(error @ Error::Server(_)) if ErrorClass::of(&error) == ErrorClass::Definite => Ok(None),
-            watcher => watcher.map(Some),
         }
     }
 

@@ -39,7 +39,7 @@ use crate::{
 };
 
 /// The most entries in a flight. Servers log the transactions that fail too.
-pub(super) const MAX_WIDTH: usize = 8;
+const MAX_WIDTH: usize = 8;
 
 /// What a worker remembers for the two rules, and for [waiting](super::wait). Clones of a queue
 /// share it.

@@ -9,7 +9,6 @@ mod claim;
 mod delivery;
 mod finish;
 mod flight;
-mod names;
 mod pause;
 mod wait;
 
@@ -129,25 +128,22 @@ pub use finish::Settled;
 ///
 /// # Waiting workers
 ///
-/// A worker that finds no free item watches the entries and the claims, and gets four events for
-/// each item. It has no node, so no worker waits for one that has crashed or is not polled.
+/// The queue is made for up to about a hundred workers. Give more workers several queues, or let
+/// one task of each process take the items for the others.
 ///
-/// Up to five workers claim a new item at once, and the winner reads it. A worker that loses in
-/// a larger crowd leaves later items to the others for a random pause, and sends nothing if they
-/// claim them. The pause grows with each such loss, up to 0.5 s, and ends when the worker gets an
-/// item. So an item costs about 30 requests with 100 idle workers, and waits for the shortest pause
-/// only if the workers without one are busy or gone.
+/// A worker that finds no free item sets one-shot watches on the entries and the claims, so a put
+/// sends it one event, however many items it has. It has no node, so no worker waits for one that
+/// has crashed or is not polled. After an event and a random pause, it reads both lists again, which
+/// include the items in progress. So a lone item costs each idle worker up to six reads.
 ///
-/// * The first item that new workers wait for costs three requests for each of them, as does the
-///   first after all were busy.
+/// The pause grows while the worker gets nothing, up to 0.5 s, and ends when it gets an item. So the
+/// last winner claims at once. While it is busy or gone, an item waits for the shortest pause among
+/// the others.
+///
+/// * Until a worker loses a claim, its pause counts from its last list, not from the event. So a
+///   single worker begins at once after a quiet time, and new workers all claim their first item.
 /// * A queue and its clones keep the pause from one [`take_timeout`](Self::take_timeout) to the
 ///   next. An item that is free when a take begins is claimed at once.
-/// * A worker measures the crowd by the transactions between the winner's claim and its own. If
-///   other programs write much at that moment, one of few workers can get a pause too.
-/// * A worker learns of entries and claims that it may not read only by its
-///   [checks](crate::recipes#when-events-are-withheld).
-/// * Servers before 3.6 have no recursive watches, and close the connection when the client first
-///   asks for one. There, each item makes all waiting workers list the queue and its claims.
 #[derive(Clone, Debug)]
 pub struct WorkQueue {
     pub(super) store: Store,
@@ -250,7 +246,8 @@ impl WorkQueue {
     }
 
     /// Keeps the list of entries from one take to the next when it has more than so many: see
-    /// [`Queue::keep_list_above`](super::Queue::keep_list_above).
+    /// [`Queue::keep_list_above`](super::Queue::keep_list_above). A worker with a kept list gets an
+    /// event for each item of a [batch](Self::put_all). It drops the list when it has to wait.
     pub fn keep_list_above(mut self, entries: usize) -> Self {
         self.store.long = entries;
         self
@@ -264,6 +261,9 @@ impl WorkQueue {
     /// which do not write. An ack then fails even if another client has deleted the claim and
     /// another worker has made a new one. A take that times out or is dropped just after its claim
     /// counts too, so allow several claims.
+    ///
+    /// Workers then try one item at a time, so all of them together get one item in two round trips,
+    /// unless the queue has [`among`](Self::among).
     ///
     /// The claim must fit into one request with the item's data, so keep items 1 KB below the size
     /// limit: a larger one fails every take until it is deleted. A dead letter gets its ACL as a
@@ -318,6 +318,11 @@ impl WorkQueue {
     /// Puts several items at the end of the queue, all or none. In Curator's layouts they share one
     /// node, and are delivered together, as [parts](super::Item::parts) of one item.
     ///
+    /// Idle workers get one event for the batch. Busy workers that
+    /// [keep the list](Self::keep_list_above), and producers that wait at a [limit](Self::limit),
+    /// get one for each node: 500,000 events for 5,000 items and 100 such clients. A server answers
+    /// no other client while it sends them, so put batches of about a hundred into such a queue.
+    ///
     /// # Errors
     ///
     /// As [`put`](Self::put).
@@ -341,7 +346,7 @@ impl WorkQueue {
 
     /// Takes the first item that no worker has claimed, and waits up to `limit` for one. Returns
     /// `None` when the time is up, which may be before the client has read a queue that has items.
-    /// Each [wait](Self#waiting-workers) costs eight requests, and no write.
+    /// Each [wait](Self#waiting-workers) costs six requests, and no write.
     ///
     /// # Errors
     ///

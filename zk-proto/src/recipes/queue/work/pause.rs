@@ -1,18 +1,19 @@
-//! How long a waiting worker leaves a new entry to the others.
+//! How long a waiting worker leaves the queue to the others.
 //!
-//! A worker begins without a pause. A claim that it loses in a crowd adds a random time, the more
-//! the larger the crowd was. Getting an item ends the pause. So a few workers claim at once, and
-//! the others only when those are busy, gone or hung.
+//! Each pause is a random part of a length that begins at zero, grows while the worker gets no
+//! item, and ends with an item. So the last winners claim at once, and the others only when those
+//! are busy, gone or hung.
 
 use core::time::Duration;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::super::entries::store::random_below;
-use crate::client::Client;
+use crate::client::{Client, Error};
 
-/// So many losers of one entry are no crowd.
-const FEW: i64 = 4;
+/// A lost claim adds the time of so many attempts. Of a hundred losers, about four then try at once.
+const ATTEMPTS_PER_LOSS: u32 = 24;
 
+/// The longest that a pause delays an item.
 const LONGEST: Duration = Duration::from_millis(500);
 
 /// The resolution of common timers.
@@ -21,45 +22,59 @@ const SHORTEST: Duration = Duration::from_millis(1);
 /// The pauses of takes that have ended without an item, so that a loop of `take_timeout` keeps its
 /// own. Never more than there were takes at one time.
 #[derive(Debug, Default)]
-pub(super) struct Pauses(Mutex<Vec<Duration>>);
+pub(super) struct Pauses(Mutex<Vec<(Duration, bool)>>);
 
-/// The pause of one take. Tasks that shared one would all claim at the same moment.
+/// The pause of one take. If tasks shared one, each item would end it for all of them.
 pub(super) struct Pause<'a> {
     length: Duration,
+    has_lost: bool,
     pauses: &'a Pauses,
 }
 
 impl Pauses {
     pub(super) fn resume(&self) -> Pause<'_> {
-        Pause { length: self.lock().pop().unwrap_or_default(), pauses: self }
+        let (length, has_lost) = self.lock().pop().unwrap_or_default();
+        Pause { length, has_lost, pauses: self }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Duration>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<(Duration, bool)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Pause<'_> {
-    pub(super) fn length(&self) -> Duration {
-        self.length
-    }
-
-    /// Notes a lost claim. In a crowd, adds at least the time that the attempt took, in which the
-    /// event of another worker's claim arrives, and at most that time for every two losers.
-    pub(super) fn note_loss(&mut self, client: &Client, losers: i64, took: Duration) {
-        if losers <= FEW {
-            return;
+    pub(super) async fn wait(&self, client: &Client) -> Result<(), Error> {
+        match random_below(client, usize::try_from(self.length.as_micros()).unwrap_or(0)) {
+            0 => Ok(()),
+            micros => client.sleep(Duration::from_micros(micros as u64)).await,
         }
-        let step = took.clamp(SHORTEST, LONGEST);
-        let steps = u32::try_from(losers / 2).unwrap_or(u32::MAX);
-        // Workers at the limit still differ.
-        let least = (self.length + step).min(LONGEST / 2);
-        let most = (self.length + step * steps).min(LONGEST);
-        let range = usize::try_from((most - least).as_micros()).unwrap_or(0);
-        self.length = least + Duration::from_micros(random_below(client, range) as u64);
     }
 
-    pub(super) fn reset(&mut self) {
+    /// Waits for a change of the queue, and for a pause.
+    pub(super) async fn wait_for(&self, client: &Client, change: impl Future<Output = ()>) -> Result<(), Error> {
+        if self.has_lost {
+            change.await;
+            return self.wait(client).await;
+        }
+        // The worker may be the only one, woken by its own acks. Its pause just spaces its lists.
+        self.wait(client).await?;
+        change.await;
+        Ok(())
+    }
+
+    /// Notes a lost claim, which took so long with its lists.
+    pub(super) fn note_loss(&mut self, took: Duration) {
+        self.has_lost = true;
+        self.lengthen(took.clamp(SHORTEST, LONGEST) * ATTEMPTS_PER_LOSS);
+    }
+
+    /// Doubles the length, and adds to it.
+    pub(super) fn lengthen(&mut self, by: Duration) {
+        self.length = (self.length * 2 + by).clamp(SHORTEST, LONGEST);
+    }
+
+    /// Lets the next take begin without a pause.
+    pub(super) fn end(mut self) {
         self.length = Duration::ZERO;
     }
 }
@@ -67,7 +82,7 @@ impl Pause<'_> {
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
         if !self.length.is_zero() {
-            self.pauses.lock().push(self.length);
+            self.pauses.lock().push((self.length, self.has_lost));
         }
     }
 }
