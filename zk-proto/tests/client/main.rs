@@ -23,6 +23,7 @@ mod requests;
 mod sasl;
 mod scene;
 mod sessions;
+mod slow_readers;
 mod support;
 #[cfg(feature = "tracing")]
 mod tracing;

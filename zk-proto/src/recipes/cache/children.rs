@@ -51,7 +51,8 @@ use crate::{
 /// created or deleted, and reads a child when it is new or has changed. After each reconnect, it
 /// compares every child's `Stat`. For more than a hundred children, it sets one recursive watch
 /// instead if the server supports that (3.6 and later), and a new or deleted child then costs no
-/// list. While much more happens below the children than to them, it uses single watches.
+/// list. While much more happens below the children than to them, it uses single watches. A
+/// transaction [costs](super::TreeCache#what-it-costs) each cache up to one event for each node.
 #[must_use = "dropping it ends the watch on the children"]
 #[derive(Clone, Debug)]
 pub struct ChildrenCache(Arc<Handle>);

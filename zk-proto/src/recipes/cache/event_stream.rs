@@ -15,8 +15,12 @@ use crate::recipes::support::wakers::Wait;
 /// then all changes.
 ///
 /// Each reader has a stream of its own. A slow reader gets only the latest state of each node, not
-/// every change. The stream ends after the last event when the client has ended or the cache was
-/// dropped.
+/// every change. Events come in passes over the nodes that have changed, removals first. However
+/// busy other nodes are, the next pass reports a change, and ends with
+/// [`Synced`](CacheEvent::Synced) or [`Stale`](CacheEvent::Stale) if that is news. A node that comes
+/// and goes between two passes has no event, and takes no memory.
+///
+/// The stream ends after the last event when the client has ended or the cache was dropped.
 #[derive(Debug)]
 #[must_use = "streams do nothing unless polled"]
 pub struct CacheEvents {

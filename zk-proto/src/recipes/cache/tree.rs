@@ -72,7 +72,7 @@ use crate::{
 /// * **the server withholds an event**: the last state of the node, until the [next
 ///   check](crate::recipes#when-events-are-withheld)
 /// * **a reader of [`events`](Self::events) is slow**: the reader gets the newest state of each
-///   node, and the cache keeps at most one mark for each node
+///   node, [in turn](CacheEvents)
 /// * **the client has connected to a read-only server, which its configuration allows**: the state
 ///   of that server
 /// * **the last clone of the cache is dropped**: its watches are removed from the server
@@ -84,6 +84,10 @@ use crate::{
 /// node's `Stat`, reads the data where that differs, and lists the nodes that have children. It
 /// reads up to 128 bytes of data without comparing, and 16 KiB with the promise below. On older
 /// servers, each node has two watches, and each change costs a read that sets them again.
+///
+/// A transaction sends each cache an event for each node that it changes below the root, shown or
+/// not, and a server answers no other client meanwhile. Keep transactions small where many clients
+/// follow a tree.
 ///
 /// Each read is a request, unless the client is one for [small nodes](Client::with_small_nodes),
 /// with which a large tree is read several times as fast.

@@ -2,11 +2,15 @@
 //!
 //! Events are the differences between what a reader has received and what the cache knows now. So
 //! for a slow reader, the cache only records which paths have changed, however often they did.
+//!
+//! A reader gets the differences in passes. A path that changes during a pass waits for the next
+//! one, so busy nodes cannot keep the others from their turn.
 
 use core::ops::Bound;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    vec,
 };
 
 use super::super::{
@@ -77,60 +81,84 @@ impl CacheEvent {
     }
 }
 
-/// What a reader of events has received.
+/// What a reader of events has received, and has yet to.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
+    /// The rest of the present pass.
+    pass: vec::IntoIter<CacheEvent>,
+    /// The nodes as the reader has them at the end of the pass.
     published: BTreeMap<Arc<str>, Arc<CachedNode>>,
     sync_state: Option<SyncState>,
-    /// Published nodes that may be gone or replaced by now.
-    maybe_removed: BTreeSet<Arc<str>>,
-    /// Nodes that may be new or changed.
-    maybe_changed: BTreeSet<Arc<str>>,
+    /// The paths for the next pass. Each is published, or in the cache.
+    changed: BTreeSet<Arc<str>>,
 }
 
 impl Reader {
     /// Creates a reader that has yet to receive all nodes.
     pub(crate) fn new(mirror: &Mirror) -> Self {
-        Self { maybe_changed: mirror.nodes().map(|(path, _)| path.clone()).collect(), ..Self::default() }
+        Self { changed: mirror.nodes().map(|(path, _)| path.clone()).collect(), ..Self::default() }
     }
 
     /// Notes that nodes may have changed.
-    pub(crate) fn note(&mut self, changed: &[Arc<str>]) {
-        self.maybe_removed.extend(changed.iter().filter(|path| self.published.contains_key(*path)).cloned());
-        self.maybe_changed.extend(changed.iter().cloned());
+    pub(crate) fn note(&mut self, mirror: &Mirror, changed: &[Arc<str>]) {
+        for path in changed {
+            if self.published.contains_key(path) || mirror.get(path).is_some() {
+                self.changed.insert(path.clone());
+            } else {
+                self.changed.remove(path);
+            }
+        }
     }
 
     /// Returns the next event, given what the cache knows now.
     pub(crate) fn next(&mut self, mirror: &Mirror, sync_state: SyncState) -> Option<CacheEvent> {
-        // The deepest nodes are removed first.
-        while let Some(path) = self.maybe_removed.pop_last() {
-            let Some(published) = self.published.get(&path) else { continue };
-            if mirror.get(&path).is_some_and(|now| now.stat.czxid == published.stat.czxid) {
+        if self.pass.as_slice().is_empty() {
+            let changed = std::mem::take(&mut self.changed);
+            let mut pass = self.publish_removals(mirror, &changed);
+            // Parents sort before their children.
+            pass.extend(changed.into_iter().filter_map(|path| self.publish_node(mirror, path)));
+            pass.extend(self.publish_sync_state(sync_state));
+            self.pass = pass.into_iter();
+        }
+        let mut event = self.pass.next()?;
+        if let CacheEvent::Added { path, node } | CacheEvent::Updated { path, node, .. } = &mut event {
+            // The data may have been set again since the pass began.
+            let newest = self.changed.get(path).and_then(|path| mirror.get(path));
+            if let Some(newest) = newest.filter(|newest| newest.stat.czxid == node.stat.czxid) {
+                *node = newest.clone();
+                self.published.insert(path.clone(), newest.clone());
+            }
+        }
+        Some(event)
+    }
+
+    /// Returns the events of the nodes that are gone or replaced, the deepest first.
+    fn publish_removals(&mut self, mirror: &Mirror, changed: &BTreeSet<Arc<str>>) -> Vec<CacheEvent> {
+        let mut events = Vec::new();
+        for path in changed.iter().rev() {
+            let Some(published) = self.published.get(path) else { continue };
+            if mirror.get(path).is_some_and(|now| now.stat.czxid == published.stat.czxid) {
                 continue;
             }
-            // A published node below it may belong to the node that has replaced this one.
-            let path = match last_below(&self.published, &path) {
-                Some(below) => {
-                    self.maybe_removed.insert(path);
-                    self.maybe_changed.insert(below.clone());
-                    below
-                }
-                None => path,
-            };
-            let node = self.published.remove(&path)?;
-            return Some(CacheEvent::Removed { path, node });
-        }
-        // The highest nodes are added first.
-        while let Some(path) = self.maybe_changed.pop_first() {
-            let Some(node) = mirror.get(&path).cloned() else { continue };
-            match self.published.insert(path.clone(), node.clone()) {
-                None => return Some(CacheEvent::Added { path, node }),
-                Some(old) if Revision::of(&old.stat) != Revision::of(&node.stat) => {
-                    return Some(CacheEvent::Updated { path, old, node });
-                }
-                Some(_) => {}
+            // A published node below it may belong to the node that has replaced this one. Its path
+            // has changed too, so it is added again.
+            for path in paths_below(&self.published, path).iter().rev().chain([path]) {
+                events.extend(self.published.remove_entry(path).map(|(path, node)| CacheEvent::Removed { path, node }));
             }
         }
+        events
+    }
+
+    fn publish_node(&mut self, mirror: &Mirror, path: Arc<str>) -> Option<CacheEvent> {
+        let node = mirror.get(&path)?.clone();
+        match self.published.insert(path.clone(), node.clone()) {
+            None => Some(CacheEvent::Added { path, node }),
+            Some(old) if Revision::of(&old.stat) == Revision::of(&node.stat) => None,
+            Some(old) => Some(CacheEvent::Updated { path, old, node }),
+        }
+    }
+
+    fn publish_sync_state(&mut self, sync_state: SyncState) -> Option<CacheEvent> {
         let is_news = match (self.sync_state, sync_state) {
             (None, SyncState::Stale) => false,
             (published, now) => published != Some(now),
@@ -146,9 +174,9 @@ impl Reader {
     }
 }
 
-/// Returns the descendant of `path` that sorts last.
-fn last_below(nodes: &BTreeMap<Arc<str>, Arc<CachedNode>>, path: &str) -> Option<Arc<str>> {
+/// Returns the descendants of `path`, sorted.
+fn paths_below(nodes: &BTreeMap<Arc<str>, Arc<CachedNode>>, path: &str) -> Vec<Arc<str>> {
     let DescendantRange { from, to } = DescendantRange::of(path);
     let range = (Bound::Excluded(&*from), Bound::Excluded(&*to));
-    nodes.range::<str, _>(range).next_back().map(|(path, _)| path.clone())
+    nodes.range::<str, _>(range).map(|(path, _)| path.clone()).collect()
 }

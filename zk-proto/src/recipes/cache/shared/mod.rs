@@ -122,7 +122,7 @@ impl CacheState {
         }
         self.version += 1;
         self.view = None;
-        self.readers.values_mut().for_each(|reader| reader.note(&changed));
+        self.readers.values_mut().for_each(|reader| reader.note(&self.mirror, &changed));
         self.remember(changed);
         true
     }

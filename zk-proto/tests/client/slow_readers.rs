@@ -1,0 +1,69 @@
+//! Readers that are slower than the changes which they follow.
+
+use crate::prelude::*;
+
+#[test]
+fn busy_nodes_keep_no_change_from_a_reader_of_cache_events() {
+    let set = vec![Op::set_data("/t/b", b"", None)];
+    let replace = vec![Op::delete("/t/b", None), Op::create("/t/b", b"")];
+    for change in [set, replace] {
+        run(async |scene| {
+            let nodes = ["/t", "/t/a", "/t/b", "/t/c"].map(|path| Op::create(path, b""));
+            scene.other.multi().ops(nodes).await.unwrap();
+            let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+            cache.synced().await.unwrap();
+            let mut events = cache.events();
+            let mut read_slowly = async || {
+                let mut read = Vec::new();
+                for _ in 0..4 {
+                    scene.other.multi().ops(change.clone()).await.unwrap();
+                    scene.sleep(100).await;
+                    read.extend(events.next().await);
+                }
+                read
+            };
+
+            let first = read_slowly().await;
+            scene.other.multi().delete("/t/a", None).set_data("/t/c", b"", None).await.unwrap();
+            let second = read_slowly().await;
+
+            assert!(matches!(first[3], CacheEvent::Synced { .. }), "{first:?}");
+            let names: Vec<_> = second.iter().filter_map(CacheEvent::name).collect();
+            assert!(names.contains(&"a") && names.contains(&"c"), "{second:?}");
+        });
+    }
+}
+
+#[test]
+fn an_event_has_data_that_was_set_during_its_pass() {
+    run(async |scene| {
+        scene.other.create("/t/a", b"old").parents().await.unwrap();
+        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+        cache.synced().await.unwrap();
+        let mut events = cache.events();
+        events.next().await;
+
+        scene.other.set_data("/t/a", b"new").await.unwrap();
+        scene.settle().await;
+
+        assert!(matches!(events.next().await, Some(CacheEvent::Added { node, .. }) if node.data == "new"));
+        assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
+        assert_eq!(poll_once(events.next()).await, None);
+    });
+}
+
+#[test]
+fn a_stalled_reader_keeps_nothing_of_a_node_that_came_and_went() {
+    run(async |scene| {
+        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+        let (_stalled, mut events) = (cache.events(), cache.events());
+        assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
+
+        scene.other.create("/t", b"").await.unwrap();
+        let Some(CacheEvent::Added { path, node }) = events.next().await else { panic!("no addition") };
+        scene.other.delete("/t").await.unwrap();
+        assert!(matches!(events.next().await, Some(CacheEvent::Removed { .. })));
+
+        assert_eq!((Arc::strong_count(&path), Arc::strong_count(&node)), (1, 1));
+    });
+}
