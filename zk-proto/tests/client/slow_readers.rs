@@ -67,3 +67,20 @@ fn a_stalled_reader_keeps_nothing_of_a_node_that_came_and_went() {
         assert_eq!((Arc::strong_count(&path), Arc::strong_count(&node)), (1, 1));
     });
 }
+
+#[test]
+fn a_member_that_works_on_one_partition_at_a_time_gets_each_in_turn() {
+    run(async |scene| {
+        let share = Partitioner::new(&scene.client, "/p", ["a", "b", "c"]).unwrap().join("member").unwrap();
+        let mut names = Vec::new();
+
+        for _ in 0..6 {
+            let partition = share.next().await.unwrap();
+            names.push(partition.name().to_owned());
+            scene.settle().await;
+        }
+
+        names.sort();
+        assert_eq!(names, ["a", "a", "b", "b", "c", "c"]);
+    });
+}

@@ -1,7 +1,7 @@
 //! The state shared by a member's handles and its background tasks.
 
 use std::{
-    collections::BTreeMap,
+    collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -16,8 +16,8 @@ use crate::client::{Client, Error};
 pub(super) struct SharedStatus {
     published: Observable<Published>,
     /// Partitions that were acquired, and that [`Share::next`](super::Share::next) has not returned
-    /// yet.
-    ready: Arc<Mutex<BTreeMap<Arc<str>, Acquired>>>,
+    /// yet, oldest first: one that is given back and acquired again overtakes no other.
+    ready: Arc<Mutex<VecDeque<(Arc<str>, Acquired)>>>,
 }
 
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ impl SharedStatus {
         (publisher, Self { published: Observable::clone(&published), ready: Arc::default() })
     }
 
-    fn ready(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Acquired>> {
+    fn ready(&self) -> MutexGuard<'_, VecDeque<(Arc<str>, Acquired)>> {
         self.ready.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -99,7 +99,7 @@ impl SharedStatus {
 
     /// Makes an acquired partition available to [`take`](Self::take).
     pub(super) fn offer(&self, partition: Arc<str>, acquired: Acquired) {
-        self.ready().insert(partition, acquired);
+        self.ready().push_back((partition, acquired));
         self.published.update(|published| {
             published.acquired += 1;
             published.state.refusal = None;
@@ -109,7 +109,10 @@ impl SharedStatus {
 
     /// Releases a partition that was offered and not yet taken.
     pub(super) fn withdraw(&self, partition: &str) {
-        let withdrawn = self.ready().remove(partition);
+        let withdrawn = {
+            let mut ready = self.ready();
+            ready.iter().position(|(name, _)| **name == *partition).and_then(|index| ready.remove(index))
+        };
         drop(withdrawn);
     }
 
@@ -117,7 +120,7 @@ impl SharedStatus {
     pub(super) async fn take(&self) -> Result<(Arc<str>, Acquired), EndReason> {
         loop {
             let before = self.published.get();
-            let next = self.ready().pop_first();
+            let next = self.ready().pop_front();
             match (next, before.end) {
                 // Dropping the lost guard makes the partition's task acquire it again, if the
                 // member should still have it.
