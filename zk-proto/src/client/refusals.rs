@@ -1,7 +1,7 @@
 //! What the recipes of one client know about the server's refusals: how long it has been
-//! throttling, and which nodes it has not let them delete.
+//! throttling, which nodes it has not let them delete, and whether there are new credentials.
 
-use core::time::Duration;
+use core::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 use std::sync::Arc;
 
 use super::{Client, Error, state::shared::Shared};
@@ -14,12 +14,30 @@ pub(crate) struct Refusals {
     overload: Option<(Instant, Duration)>,
     /// The number of [`UndeletedNode`]s.
     pub(super) undeleted_nodes: usize,
+    /// How often [`Client::add_auth`] has added credentials. Wraps around.
+    pub(super) credentials: u32,
 }
 
 impl Client {
     /// Returns whether there is an [`UndeletedNode`].
     pub(crate) fn has_undeleted_nodes(&self) -> bool {
         self.session_ref.shared.lock().refusals.undeleted_nodes > 0
+    }
+
+    /// Returns a count that changes whenever credentials are added.
+    pub(crate) fn auth_count(&self) -> u32 {
+        self.session_ref.shared.lock().refusals.credentials
+    }
+
+    /// Waits until that count differs from `known`. Waits for ever if the client has ended.
+    pub(crate) async fn credentials_added(&self, known: u32) {
+        // New credentials wake the readers of states.
+        let mut states = self.states();
+        poll_fn(|cx| {
+            while let Poll::Ready(Some(_)) = pin!(states.next()).poll(cx) {}
+            if self.auth_count() == known { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
     }
 
     /// Runs `change` on the back-off that all throttled requests share, under the client's lock.

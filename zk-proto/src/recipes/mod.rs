@@ -101,6 +101,12 @@
 //!   that.
 //! * **`NoAuth`, `QuotaExceeded` and `NotReadOnly`** fail a call. Background tasks show the error
 //!   and retry after 0.1 to 10 s, caches after 1 to 64 s.
+//! * A program may **repeat a call** that returns such a task's error in a loop. After `NoAuth`,
+//!   `synced`, `settled` and `ready` make the view read again, at most twice a second, and wait up
+//!   to 2 s for the reply. [`add_auth`](crate::client::Client::add_auth) makes all views read again
+//!   what they were denied. After other errors, and in `gained`, `established`, `joined` and
+//!   `registered`, the call waits 0.1 s for the error to pass. Leave the loop at
+//!   [`Ended`](crate::client::Error::Ended), which comes at once and does not pass.
 //! * An ephemeral node that the server **refuses to delete** stays the client's, even after
 //!   `release` has returned the error. The client retries until the node is gone or the session
 //!   ends, after 0.1 to 10 s, and less often with more than a hundred such nodes. See
@@ -170,7 +176,7 @@ use support::{
     cleanup, futures, guid, lost_write, observable, orphans, parents,
     persistent_map::PersistentMap,
     protected, recheck, registry, report,
-    retry::{self, attempts, pause},
+    retry::{self, attempts, demand, pause},
     revision::Revision,
     search, session, unused_container,
 };

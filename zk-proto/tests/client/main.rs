@@ -18,6 +18,7 @@ mod outages;
 mod prelude;
 mod recipes;
 mod refusals;
+mod repeated_calls;
 mod request_timeout;
 mod requests;
 mod sasl;

@@ -142,7 +142,8 @@ impl Client {
     }
 
     /// Adds credentials to the current connection and every later one. The chroot does not apply.
-    /// The credentials take effect before every request that is made later.
+    /// The credentials take effect before every request that is made later. Caches and other views
+    /// read again what they were not allowed to.
     ///
     /// If a server refuses them, the session ends with
     /// [`AuthFailed`](crate::session::End::AuthFailed).

@@ -141,6 +141,11 @@ impl ClientState {
         self.admit(by)?;
         let tag = Tag(self.requests.0.next_key());
         self.session.add_auth(auth, tag).map_err(|refused| refused.reason)?;
+        #[cfg(feature = "recipes")]
+        {
+            self.refusals.credentials = self.refusals.credentials.wrapping_add(1);
+            self.states.wake_all(wakes);
+        }
         let key = self.requests.0.insert(Slot::waiting(None, None));
         self.wake_driver(wakes);
         Ok(key)

@@ -114,10 +114,11 @@ impl ChildrenCache {
     /// # Errors
     ///
     /// When the client has ended, and while it cannot read the list, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). It keeps trying, so a later call can succeed.
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
+    /// [tries again](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<ChildrenView, Error> {
-        Ok(self.view(self.0.shared.synced(&self.0.client).await?))
+        Ok(self.view(self.0.shared.synced(&self.0.client, &self.0.demand).await?))
     }
 
     /// Waits until the view differs from `known`, and returns it. A change is a new or deleted
@@ -140,7 +141,8 @@ impl ChildrenCache {
     /// # Errors
     ///
     /// When the client has ended, and while it cannot read the list, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). It keeps trying, so a later call can succeed.
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
+    /// [tries again](crate::recipes#when-the-server-refuses).
     pub async fn settled(&self, quiet: Duration) -> Result<ChildrenView, Error> {
         loop {
             let view = self.synced().await?;

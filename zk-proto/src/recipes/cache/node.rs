@@ -16,6 +16,7 @@ use crate::{
     path,
     recipes::{
         Revision,
+        demand::{DENIED, Demand},
         futures::first,
         observable::{Publisher, Status, Subscription, publish},
         pause::Backoff,
@@ -59,7 +60,7 @@ use crate::{
 ///   again; the cache never does (CURATOR-319)
 /// * **the server refuses the read, for instance with [`NoAuth`](ErrorCode::NoAuth)**: the last
 ///   view, stale, with the [error](NodeView::trouble); the cache reads again when the node changes,
-///   after a reconnect, and at growing intervals
+///   after a reconnect or `add_auth`, and at growing intervals
 /// * **the server withholds an event**: the last view, until the [next
 ///   check](crate::recipes#when-events-are-withheld)
 /// * **the client has connected to a read-only server, which its configuration allows**: the state
@@ -76,6 +77,7 @@ pub struct NodeCache(Arc<Handle>);
 #[derive(Debug)]
 struct Handle {
     published: Subscription<NodeView>,
+    demand: Arc<Demand>,
     client: Client,
     path: String,
 }
@@ -175,13 +177,18 @@ impl NodeCache {
         path::validate(path)?;
         let view = NodeView { node: NodeState::Unknown, is_stale: true, trouble: None };
         let (publisher, published) = publish(client, view);
-        client.for_recipe().spawn(|client| follow(client, path.to_string(), publisher));
-        Ok(Self(Arc::new(Handle { published, client: client.for_recipe(), path: path.to_string() })))
+        let demand = Demand::new(client);
+        client.for_recipe().spawn(|client| follow(client, path.to_string(), publisher, demand.clone()));
+        Ok(Self(Arc::new(Handle { published, demand, client: client.for_recipe(), path: path.to_string() })))
     }
 
     /// Returns the path.
     pub fn path(&self) -> &str {
         &self.0.path
+    }
+
+    pub(in crate::recipes) fn demand(&self) -> &Arc<Demand> {
+        &self.0.demand
     }
 
     /// Returns the current view.
@@ -271,14 +278,23 @@ enum Input {
 }
 
 /// Reads the node whenever it changes, until all handles were dropped or the client has ended.
-async fn follow(client: Background, path: String, publisher: Publisher<NodeView>) {
+async fn follow(client: Background, path: String, publisher: Publisher<NodeView>, demand: Arc<Demand>) {
     // The first state is the current one. If the client is connected, that starts the first read.
     let mut states = client.states();
     let mut is_connected = false;
     let mut backoff = Backoff::TREE;
     let mut waiting = Waiting::Change(None, None);
     loop {
-        match next_input(&publisher, &mut states, &mut waiting).await {
+        let is_denied = matches!(waiting, Waiting::Change(..)) && publisher.with(|view| view.trouble == Some(DENIED));
+        let demanded = async {
+            // Boxed, because few caches ever need it.
+            if is_connected && is_denied { Box::pin(demand.next_attempt(&client)).await } else { pending().await }
+        };
+        let input = first! {
+            input = next_input(&publisher, &mut states, &mut waiting) => input,
+            () = demanded => Input::Due,
+        };
+        match input {
             Input::End => return,
             Input::State(State::Connected { .. }) => {
                 is_connected = true;
@@ -303,12 +319,14 @@ async fn follow(client: Background, path: String, publisher: Publisher<NodeView>
             }
             Input::NodeRead(Ok(NodeRead::Hidden(error, watcher))) => {
                 publisher.show_error(error);
+                demand.note_failure();
                 waiting = Waiting::Change(Some(watcher), Some(backoff.wait(&client)));
             }
             // The next connection starts the next read.
             Input::NodeRead(Err(Error::Lost | Error::Ended { .. })) => waiting = Waiting::Change(None, None),
             Input::NodeRead(Err(error)) => {
                 publisher.show_error(error);
+                demand.note_failure();
                 waiting = Waiting::Change(None, Some(backoff.wait(&client)));
             }
         }

@@ -13,7 +13,10 @@ use super::{
 use crate::{
     client::{Client, Error},
     path,
-    recipes::observable::{Subscription, publish},
+    recipes::{
+        demand::Demand,
+        observable::{Subscription, publish},
+    },
 };
 
 /// A local copy of a node and all nodes below it, or of a part of them, kept up to date.
@@ -67,7 +70,7 @@ use crate::{
 ///   until it may
 /// * **the client may not read another node ([`NoAuth`](crate::code::ErrorCode::NoAuth))**: the
 ///   last known state of the node, or nothing, and the [error](CacheView::errors); the cache reads
-///   the node again when it changes, after a reconnect, and at growing intervals
+///   the node again when it changes, after a reconnect or `add_auth`, and at growing intervals
 /// * **the server throttles a read**: the last view, stale until the read has been repeated
 /// * **the server withholds an event**: the last state of the node, until the [next
 ///   check](crate::recipes#when-events-are-withheld)
@@ -106,6 +109,7 @@ pub struct TreeCache(Arc<Handle>);
 #[derive(Debug)]
 pub(super) struct Handle {
     pub(super) shared: Subscription<CacheState>,
+    pub(super) demand: Arc<Demand>,
     pub(super) client: Client,
     pub(super) root: Arc<str>,
 }
@@ -177,10 +181,11 @@ impl TreeCache {
     /// # Errors
     ///
     /// When the client has ended, and while it cannot read the root, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). It keeps trying, so a later call can succeed.
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
+    /// [tries again](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<Arc<CacheView>, Error> {
-        self.0.shared.synced(&self.0.client).await
+        self.0.shared.synced(&self.0.client, &self.0.demand).await
     }
 
     /// Waits until the view differs from `known`, and returns it. The future may be dropped at any
@@ -196,6 +201,10 @@ impl TreeCache {
     /// Returns a stream of changes, which begins with all current nodes.
     pub fn events(&self) -> CacheEvents {
         CacheEvents::new(&self.0.shared)
+    }
+
+    pub(in crate::recipes) fn demand(&self) -> &Arc<Demand> {
+        &self.0.demand
     }
 
     /// Returns the paths of all nodes that may differ between two views of this cache. Returns
@@ -259,7 +268,8 @@ impl Handle {
         let root = scope.root.clone();
         let (publisher, shared) =
             publish(client, CacheState::new(Mirror::new(scope, watching, window, client.hash_key())));
-        client.for_recipe().spawn(|client| follow(client, publisher));
-        Arc::new(Self { shared, client: client.for_recipe(), root })
+        let demand = Demand::new(client);
+        client.for_recipe().spawn(|client| follow(client, publisher, demand.clone()));
+        Arc::new(Self { shared, demand, client: client.for_recipe(), root })
     }
 }

@@ -113,7 +113,8 @@ impl ServiceDirectory {
     /// # Errors
     ///
     /// When the client has ended, and while it cannot read the list of instances, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). It keeps trying, so a later call can succeed.
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
+    /// [tries again](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<ServiceView, Error> {
         Ok(self.view(self.cache.synced().await?))

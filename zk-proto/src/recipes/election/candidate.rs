@@ -23,6 +23,7 @@ use crate::{
     Instant,
     client::{Call, Client, Error},
     code::ErrorCode,
+    recipes::demand::delay_error,
     request::{Multi, OpResult},
     session::{End, Sent},
 };
@@ -90,6 +91,9 @@ impl Candidate {
     /// When the server [refuses](Leadership::Refused) the candidate's node, though the candidate
     /// goes on trying, and when the client has ended.
     pub async fn gained(&self) -> Result<Term, Error> {
+        if let refused @ Leadership::Refused(_) = self.leadership() {
+            delay_error(self.client(), self.changed(&refused)).await;
+        }
         let mut known = self.leadership();
         loop {
             known = match known {

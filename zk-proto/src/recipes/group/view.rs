@@ -48,7 +48,8 @@ impl Members {
     /// # Errors
     ///
     /// When the client has ended, and while it cannot read the list of members, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). It keeps trying, so a later call can succeed.
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
+    /// [tries again](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<GroupView, Error> {
         Ok(self.view(self.cache.synced().await?))

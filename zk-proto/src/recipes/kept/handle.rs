@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     client::{Client, Error},
+    recipes::demand::delay_error,
     session::{End, Sent},
 };
 
@@ -107,6 +108,9 @@ impl Kept {
             KeptState::Ended => Some(Err(ended())),
             KeptState::Present(_) | KeptState::Pending | KeptState::Blocked { .. } | KeptState::Failed(_) => None,
         };
+        if let failed @ KeptState::Failed(_) = self.state() {
+            delay_error(&self.client, self.changed(&failed)).await;
+        }
         self.status.find(settled).await
     }
 

@@ -12,6 +12,7 @@ use super::{
     Revision,
     cache::TreeCache,
     cleanup::child,
+    demand::Demand,
     observable::{Subscription, publish},
     retry::RetryPolicy,
     session::over,
@@ -113,6 +114,7 @@ pub struct SharedMap<C: ValueCodec> {
     has_unique_writes: bool,
     codec: Arc<C>,
     handle: Arc<Subscription<Published<C::Value>>>,
+    demand: Arc<Demand>,
 }
 
 impl<C: ValueCodec> Clone for SharedMap<C> {
@@ -125,6 +127,7 @@ impl<C: ValueCodec> Clone for SharedMap<C> {
             has_unique_writes: self.has_unique_writes,
             codec: self.codec.clone(),
             handle: self.handle.clone(),
+            demand: self.demand.clone(),
         }
     }
 }
@@ -137,6 +140,7 @@ impl<C: ValueCodec> SharedMap<C> {
     /// [`Error::Invalid`] when `root` is not a valid path.
     pub fn new(client: &Client, root: &str, codec: C) -> Result<Self, Error> {
         let cache = TreeCache::new(client, root)?;
+        let demand = cache.demand().clone();
         let codec = Arc::new(codec);
         let (publisher, handle) = publish(client, Published::default());
         let follower = view::follow(cache, codec.clone(), publisher);
@@ -149,6 +153,7 @@ impl<C: ValueCodec> SharedMap<C> {
             has_unique_writes: false,
             codec,
             handle: Arc::new(handle),
+            demand,
         })
     }
 
@@ -189,18 +194,19 @@ impl<C: ValueCodec> SharedMap<C> {
     /// # Errors
     ///
     /// When the client has ended, and while it cannot make the first read of the root, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). It keeps trying, so a later call can succeed.
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
+    /// [tries again](crate::recipes#when-the-server-refuses).
     /// After the first read, a refusal makes the view stale.
     #[doc(alias = "synced")]
     pub async fn ready(&self) -> Result<SharedMapView<C::Value>, Error> {
-        let found = self.handle.find_or_end(|Published { observed, is_initialized }| {
+        let found = self.demand.result(&self.client, &self.handle, |Published { observed, is_initialized }| {
             if *is_initialized {
                 Some(Ok(observed.clone()))
             } else {
                 observed.errors().get(&*self.root).cloned().map(Err)
             }
         });
-        found.await.ok_or_else(|| over(&self.client))?
+        found.await
     }
 
     /// Waits until the view differs from `known`, and returns it. Another write of the same value

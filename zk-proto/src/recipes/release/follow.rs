@@ -79,6 +79,7 @@ impl<C: ReleaseCodec> Follower<C> {
                 first! {
                     newer = changed => newer,
                     waited = retry => waited.map(|()| newest.clone()),
+                    () = self.cache.demand().next_attempt(&self.client) => Ok(newest.clone()),
                 }
             } else {
                 changed.await
@@ -107,23 +108,24 @@ impl<C: ReleaseCodec> Follower<C> {
             // If the pointer keeps changing, still finish each read that was started, so that
             // readers see something.
             first! {
-                followed = &mut following => {
-                    let retry = match followed {
-                        Ok(Followed::Refused(_)) => Some(backoffs.refused.wait(&self.client)),
-                        Ok(Followed::Damaged(_)) => Some(backoffs.damaged.wait(&self.client)),
-                        _ => None,
-                    };
-                    self.publish(view, &newest, Some(followed?));
-                    return Ok((newest, retry));
-                },
-                newer = self.cache.changed(&newest) => {
-                    newest = newer?;
-                    self.publisher.update(|published| {
-                        let was_stale = std::mem::replace(&mut published.observed.is_stale, newest.is_stale);
-                        was_stale != newest.is_stale
-                    });
-                },
-            }
+                            followed = &mut following => {
+                                let retry = match followed {
+                                    Ok(Followed::Refused(_)) => Some(backoffs.refused.wait(&self.client)),
+                                    Ok(Followed::Damaged(_)) => Some(backoffs.damaged.wait(&self.client)),
+                                    _ => None,
+                                };
+                                self.publish(view, &newest, Some(followed?));
+            if retry.is_some() { self.cache.demand().note_failure(); }
+                                return Ok((newest, retry));
+                            },
+                            newer = self.cache.changed(&newest) => {
+                                newest = newer?;
+                                self.publisher.update(|published| {
+                                    let was_stale = std::mem::replace(&mut published.observed.is_stale, newest.is_stale);
+                                    was_stale != newest.is_stale
+                                });
+                            },
+                        }
         }
     }
 

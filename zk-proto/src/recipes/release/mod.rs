@@ -20,6 +20,7 @@ use std::sync::Arc;
 use super::{
     attempts::RetryLoop,
     cache::NodeCache,
+    demand::Demand,
     observable::{self, Subscription},
     retry::RetryPolicy,
     update::{Outcome, Reason},
@@ -279,8 +280,9 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
         let cache = NodeCache::new(client, &paths.current)?;
         let (publisher, published) = observable::publish(client, Published::default());
         let (paths, codec) = (paths.clone(), self.codec.clone());
+        let demand = cache.demand().clone();
         client.spawn(|client| Follower { client, cache, paths, codec, publisher }.run());
-        Ok(FollowedRelease(Arc::new(Handle { published, client: client.for_recipe() })))
+        Ok(FollowedRelease(Arc::new(Handle { published, demand, client: client.for_recipe() })))
     }
 }
 
@@ -293,6 +295,7 @@ pub struct FollowedRelease<T: Send + Sync + 'static>(Arc<Handle<T>>);
 #[derive(Debug)]
 struct Handle<T: Send + Sync + 'static> {
     published: Subscription<Published<NamedRelease<T>>>,
+    demand: Arc<Demand>,
     client: Client,
 }
 
@@ -314,9 +317,10 @@ impl<T: Send + Sync + 'static> FollowedRelease<T> {
     ///
     /// When the client has ended; [`NoAuth`](crate::code::ErrorCode::NoAuth) while it may not make
     /// the first read. After that, a refusal makes the view stale.
+    /// A repeated call [tries again](crate::recipes#when-the-server-refuses).
     #[doc(alias = "synced")]
     pub async fn ready(&self) -> Result<ReleaseView<T>, Error> {
-        self.0.published.ready(&self.0.client).await.map(ReleaseView)
+        self.0.published.ready(&self.0.client, &self.0.demand).await.map(ReleaseView)
     }
 
     /// Waits until there is something other than `known` to show, and returns it: the pointer was

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{
     super::{
         cache::{NodeCache, NodeView},
+        demand::Demand,
         futures::first,
         observable::{Observable, Publisher, Status},
         session::over,
@@ -45,13 +46,13 @@ impl<T> Observable<Published<T>> {
     }
 
     /// Waits until the node was read, or the client may not or cannot read it.
-    pub(in crate::recipes) async fn ready(&self, client: &Client) -> Result<SharedView<T>, Error> {
-        let found = self.find_or_end(|published| match &published.trouble {
+    pub(in crate::recipes) async fn ready(&self, client: &Client, demand: &Demand) -> Result<SharedView<T>, Error> {
+        let found = demand.result(client, self, |published| match &published.trouble {
             _ if published.is_initialized => Some(Ok(published.observed.clone())),
             Some(error @ (Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. })) => Some(Err(error.clone())),
             Some(_) | None => None,
         });
-        found.await.ok_or_else(|| over(client))?
+        found.await
     }
 
     /// Waits until `is_it` accepts the status, and returns the view.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use super::{
     Revision,
     cache::NodeCache,
+    demand::Demand,
     observable::{Subscription, publish},
     retry::RetryPolicy,
     update::{Change, Effect, Found, Outcome, Update},
@@ -97,6 +98,7 @@ pub struct SharedValue<C: ValueCodec> {
     update: Update,
     codec: Arc<C>,
     handle: Arc<Subscription<Published<C::Value>>>,
+    demand: Arc<Demand>,
 }
 
 /// A shared count, as Curator's `SharedCount`.
@@ -104,7 +106,12 @@ pub type SharedCount = SharedValue<Count>;
 
 impl<C: ValueCodec> Clone for SharedValue<C> {
     fn clone(&self) -> Self {
-        Self { update: self.update.clone(), codec: self.codec.clone(), handle: self.handle.clone() }
+        Self {
+            update: self.update.clone(),
+            codec: self.codec.clone(),
+            handle: self.handle.clone(),
+            demand: self.demand.clone(),
+        }
     }
 }
 
@@ -117,11 +124,12 @@ impl<C: ValueCodec> SharedValue<C> {
     pub fn new(client: &Client, path: &str, codec: C) -> Result<Self, Error> {
         let update = Update::new(client, path)?.never_deleted();
         let cache = NodeCache::new(client, path)?;
+        let demand = cache.demand().clone();
         let codec = Arc::new(codec);
         let (publisher, handle) = publish(client, Published::default());
         let follower = follow::follow(cache, codec.clone(), publisher);
         client.spawn(|_| follower);
-        Ok(Self { update, codec, handle: Arc::new(handle) })
+        Ok(Self { update, codec, handle: Arc::new(handle), demand })
     }
 
     /// Sets how often and how long a write is retried while other clients write too. Default:
@@ -163,9 +171,10 @@ impl<C: ValueCodec> SharedValue<C> {
     ///
     /// When the client has ended; [`NoAuth`](crate::code::ErrorCode::NoAuth) while it may not make
     /// the first read, and [`Error::ReplyTooLarge`]. After that, a refusal makes the view stale.
+    /// A repeated call [tries again](crate::recipes#when-the-server-refuses).
     #[doc(alias = "synced")]
     pub async fn ready(&self) -> Result<SharedView<C::Value>, Error> {
-        self.handle.ready(self.update.client()).await
+        self.handle.ready(self.update.client(), &self.demand).await
     }
 
     /// Waits until the view differs from `known`, and returns it. Another write of the same value

@@ -31,7 +31,15 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{client::Error, code::ErrorCode, hash::HashKey, path, recipes::Revision, record::Stat, request::Children};
+use crate::{
+    client::Error,
+    code::ErrorCode,
+    hash::HashKey,
+    path,
+    recipes::{Revision, demand::DENIED},
+    record::Stat,
+    request::Children,
+};
 
 use nodes::{CachedNode, DescendantRange, KnownNode, Nodes};
 use pending_reads::{Expected, InFlight, PendingRead, PendingReads};
@@ -204,6 +212,16 @@ impl Mirror {
     pub(super) fn retry(&mut self) {
         let paths: Vec<Arc<str>> = self.errors.keys().cloned().collect();
         for path in paths {
+            self.touch(&path, ReadKind::Node);
+        }
+    }
+
+    /// Requests the nodes again that the client may not read. If the root is one, that is enough: a
+    /// round follows when it can be read.
+    pub(super) fn retry_denied(&mut self) {
+        let denied = self.errors.iter().filter(|(_, error)| **error == DENIED).map(|(path, _)| path);
+        let due = denied.filter(|path| self.refusal().is_none() || **path == self.scope.root);
+        for path in due.cloned().collect::<Vec<_>>() {
             self.touch(&path, ReadKind::Node);
         }
     }

@@ -16,6 +16,7 @@ use crate::{
     client::{Client, Error},
     recipes::{
         PersistentMap,
+        demand::Demand,
         observable::{Observable, Status},
         session::over,
     },
@@ -86,12 +87,12 @@ impl Shared {
 
     /// Waits until all nodes were read; after a lost connection, until they were read again. Fails
     /// while the server refuses the root.
-    pub(super) async fn synced(&self, client: &Client) -> Result<Arc<CacheView>, Error> {
-        let view = self.find_or_end(|now| match now.mirror.refusal() {
+    pub(super) async fn synced(&self, client: &Client, demand: &Demand) -> Result<Arc<CacheView>, Error> {
+        let view = demand.result(client, self, |now| match now.mirror.refusal() {
             Some(error) => Some(Err(error.clone())),
             None => (now.sync_state != SyncState::Stale).then(|| Ok(now.view())),
         });
-        view.await.ok_or_else(|| over(client))?
+        view.await
     }
 }
 

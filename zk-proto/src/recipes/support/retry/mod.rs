@@ -1,9 +1,10 @@
 //! How often to retry, and how long to wait in between.
 //!
 //! [`attempts`] repeats a write by such a policy. Background tasks never give up, and use
-//! [`pause`].
+//! [`pause`], which a caller can cut short on [`demand`].
 
 pub(crate) mod attempts;
+pub(crate) mod demand;
 pub(crate) mod pause;
 
 use core::time::Duration;

@@ -1,0 +1,126 @@
+//! Programs that repeat a call until the error of a background task has passed.
+
+use crate::{prelude::*, withheld::on_both};
+
+const NO_AUTH: Result<(), Error> = Err(Error::Server(ErrorCode::NoAuth));
+
+type Call = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
+
+fn call<R: 'static, T>(recipe: R, call: impl AsyncFn(&R) -> Result<T, Error> + Copy + 'static) -> Call {
+    let recipe = Rc::new(recipe);
+    Box::new(move || {
+        let recipe = recipe.clone();
+        Box::pin(async move { call(&recipe).await.map(drop) })
+    })
+}
+
+/// Runs a script for each kind of view, with the path that it has been denied for minutes.
+fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
+    type Start = fn(&Client) -> Call;
+    let release: Start = |client| {
+        call(ConfigReleases::new(client, "/t", RawSettings).unwrap().follow().unwrap(), FollowedRelease::ready)
+    };
+    let views: [(&str, Start); 7] = [
+        ("/t", |client| call(TreeCache::new(client, "/t").unwrap(), TreeCache::synced)),
+        ("/t", |client| call(ChildrenCache::new(client, "/t").unwrap(), ChildrenCache::synced)),
+        ("/t", |client| call(Group::new(client, "/t").unwrap().members().unwrap(), Members::synced)),
+        ("/t", |client| call(SharedMap::new(client, "/t", Utf8).unwrap(), SharedMap::ready)),
+        ("/t", |client| call(SharedValue::new(client, "/t", Utf8).unwrap(), SharedValue::ready)),
+        ("/current", release),
+        ("/key", release),
+    ];
+    for (name, start) in views {
+        on_both(async |scene| {
+            let settings = Settings::from([("key".into(), Bytes::new())]);
+            _ = ConfigReleases::new(&scene.other, "/t", RawSettings).unwrap().publish(&settings).await.unwrap();
+            let path = scene.acls().into_keys().find(|path| path.ends_with(name)).unwrap();
+            scene.hide(&path).await;
+            let call = start(&scene.client);
+            assert_eq!(call().await, NO_AUTH);
+            scene.sleep(120_000).await;
+            script(scene, &path, call).await;
+        });
+    }
+}
+
+#[test]
+fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
+    for_denied_views(async |scene, path, call| {
+        let (began, requests) = (scene.now(), scene.requests().len());
+
+        for _ in 0..10 {
+            assert_eq!(zip(call(), call()).await, (NO_AUTH, NO_AUTH));
+        }
+        let requests = scene.requests().len() - requests;
+        scene.show(path).await;
+
+        assert_eq!(call().await, Ok(()));
+        assert_eq!(scene.now().saturating_since(began).as_secs(), 5, "{path}");
+        assert!((10..40).contains(&requests), "{path}: {requests}");
+    });
+}
+
+#[test]
+fn new_credentials_cause_an_attempt() {
+    for_denied_views(async |scene, path, call| {
+        scene.show(path).await;
+
+        scene.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
+        scene.sleep(100).await;
+
+        assert_eq!(poll_once(call()).await, Some(Ok(())), "{path}");
+    });
+}
+
+#[test]
+fn new_credentials_make_a_cache_read_a_denied_child() {
+    on_both(async |scene| {
+        scene.other.create("/t/a", b"").parents().await.unwrap();
+        scene.hide("/t/a").await;
+        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+        scene.sleep(120_000).await;
+        scene.show("/t/a").await;
+
+        scene.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
+        scene.sleep(100).await;
+
+        assert!(cache.get("/t/a").is_some());
+    });
+}
+
+#[test]
+fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
+    for_denied_views(async |scene, path, call| {
+        // A reader of releases forgets a denied setting with the connection.
+        if !path.ends_with("/key") {
+            assert_eq!(scene.offline(call()).await, NO_AUTH);
+        }
+
+        scene.drop_driver();
+
+        assert!(matches!(call().await, Err(Error::Ended { .. })));
+    });
+}
+
+#[test]
+fn a_loop_lets_a_refused_kept_node_or_candidate_try_again() {
+    let recipes: [fn(&Client) -> Call; 2] = [
+        |client| call(KeptNode::new(client, "/t/a").unwrap().keep(), Kept::established),
+        |client| call(LeaderLatch::new(client, "/t").unwrap().campaign(), Candidate::gained),
+    ];
+    for start in recipes {
+        on_both(async |scene| {
+            scene.other.create("/t", b"").await.unwrap();
+            scene.hide("/t").await;
+            let call = start(&scene.client);
+            assert_eq!(call().await, NO_AUTH);
+            scene.show("/t").await;
+
+            let mut calls = 0;
+            while call().await.is_err() {
+                calls += 1;
+                assert!(calls < 10, "the task did not run");
+            }
+        });
+    }
+}
