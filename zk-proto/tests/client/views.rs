@@ -244,3 +244,22 @@ fn a_long_list_has_single_watches_only_while_much_happens_below_its_children() {
         assert_eq!(watches_after(1, 30_000).await, 1);
     });
 }
+
+#[test]
+fn a_view_that_is_denied_a_child_checks_its_root() {
+    on_both(async |scene| {
+        fill(scene, 200, 1).await;
+        let map = SharedMap::new(&scene.client, "/t", Utf8).unwrap();
+        let list = ChildrenCache::new(&scene.client, "/t").unwrap();
+        // The checks have passed the root by then.
+        scene.sleep(30_000).await;
+        assert!(!map.current().is_stale() && !list.snapshot().is_stale());
+
+        for path in paths(200).chain(["/t".to_owned()]) {
+            scene.hide(&path).await;
+        }
+        scene.sleep(15_000).await;
+
+        assert!(map.current().is_stale() && list.snapshot().is_stale());
+    });
+}

@@ -70,7 +70,8 @@ use crate::{
 ///   until it may
 /// * **the client may not read another node ([`NoAuth`](crate::code::ErrorCode::NoAuth))**: the
 ///   last known state of the node, or nothing, and the [error](CacheView::errors); the cache reads
-///   the node again when it changes, after a reconnect or `add_auth`, and at growing intervals
+///   the node again when it changes, after a reconnect or `add_auth`, and at growing intervals. It
+///   also checks whether it may still read the root
 /// * **the server throttles a read**: the last view, stale until the read has been repeated
 /// * **the server withholds an event**: the last state of the node, until the [next
 ///   check](crate::recipes#when-events-are-withheld)

@@ -283,6 +283,11 @@ impl Mirror {
             Answer::Node(node) if pending.expected == Expected::Unchanged && !self.is_as(path, &node.stat) => false,
             Answer::Refused(error) => {
                 let before = self.errors.insert(path.clone(), error.clone());
+                // The client may have lost its permission for the whole tree, which sends no event.
+                // A round has just read the root.
+                if error == DENIED && before.is_none() && !flight.is_required && self.refusal().is_none() {
+                    self.touch(&self.scope.root.clone(), ReadKind::Node);
+                }
                 self.error_changes += u64::from(before != Some(error));
                 true
             }

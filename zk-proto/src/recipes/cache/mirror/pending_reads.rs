@@ -72,7 +72,7 @@ pub(super) struct InFlight {
     /// Whether the node may have changed since, so that the read has to be repeated.
     pub(super) is_dirty: bool,
     /// Whether the present round requires the reads that follow from its reply.
-    is_required: bool,
+    pub(super) is_required: bool,
 }
 
 impl PendingReads {
