@@ -25,6 +25,7 @@ mod sasl;
 mod scene;
 mod sessions;
 mod slow_readers;
+mod successors;
 mod support;
 #[cfg(feature = "tracing")]
 mod tracing;

@@ -58,6 +58,11 @@ use crate::{
 /// cache is not a log: it may skip intermediate states. A node that was deleted and created again
 /// is a new node, and is [removed and added](super::CacheEvent), even if the versions are the same.
 ///
+/// A fresh view shows no removal without the additions that the cache knew of by then. So if a node
+/// is created before another one is deleted, every fresh view has one of them, unless the client may
+/// not read the new one, or their parent is replaced too. If reading the additions takes over a
+/// second, the view shows the removal, and is stale until it has them.
+///
 /// What the cache shows in each case:
 ///
 /// * **connection lost**: the last view, [stale](CacheView::is_stale) until all nodes are read

@@ -48,8 +48,8 @@ impl CacheView {
     }
 
     /// Returns whether the view may be outdated: the client has no connection, has not read all
-    /// nodes again since the last one was lost, may not read the root, or has to repeat a read that
-    /// the server throttled.
+    /// nodes again since the last one was lost, may not read the root, has to repeat a read that
+    /// the server throttled, or shows a removal ahead of new nodes that are slow to read.
     pub fn is_stale(&self) -> bool {
         self.sync_state == SyncState::Stale
     }

@@ -30,8 +30,8 @@ pub enum GroupEvent {
     /// All members are known. The first `Synced` follows the events of the initial members; another
     /// one follows each [`Stale`](Self::Stale).
     Synced,
-    /// The connection is lost. This client does not see changes until the next
-    /// [`Synced`](Self::Synced).
+    /// The view is [stale](GroupView::is_stale), as when the connection is lost. This client may
+    /// miss changes until the next [`Synced`](Self::Synced).
     Stale,
 }
 

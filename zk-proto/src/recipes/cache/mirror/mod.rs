@@ -16,12 +16,14 @@
 //!
 //! [`nodes`] contains the copy, as far as the [`scope`] of the cache reaches. [`pending_reads`]
 //! notes what has yet to be read, and [`reads`] are the requests for that. [`check`] finds the
-//! changes whose events a server has withheld.
+//! changes whose events a server has withheld. [`removals`] wait for [`additions`].
 
+mod additions;
 mod check;
 pub(super) mod nodes;
 pub(super) mod pending_reads;
 pub(super) mod reads;
+mod removals;
 pub(super) mod scope;
 
 use std::{
@@ -44,6 +46,7 @@ use crate::{
 use nodes::{CachedNode, DescendantRange, KnownNode, Nodes};
 use pending_reads::{Expected, InFlight, PendingRead, PendingReads};
 use reads::{Answer, ReadKind, ReadMode};
+use removals::Removals;
 use scope::Scope;
 
 /// How the cache learns of changes.
@@ -65,6 +68,7 @@ pub(super) struct Mirror {
     window: usize,
     nodes: Nodes,
     pending_reads: PendingReads,
+    removals: Removals,
     /// Whether changes may have been missed, and the cache has not begun to read again.
     is_in_doubt: bool,
     errors: BTreeMap<Arc<str>, Error>,
@@ -82,6 +86,7 @@ impl Mirror {
             window: window.max(1),
             nodes: Nodes::default(),
             pending_reads: PendingReads::new(hash_key),
+            removals: Removals::default(),
             is_in_doubt: true,
             errors: BTreeMap::new(),
             error_changes: 0,
@@ -132,7 +137,10 @@ impl Mirror {
 
     /// Returns whether everything was read since the last [`rescan`](Self::rescan).
     pub(super) fn is_complete(&self) -> bool {
-        !self.is_in_doubt && self.pending_reads.are_answered() && self.refusal().is_none()
+        !self.is_in_doubt
+            && self.pending_reads.are_answered()
+            && !self.removals.are_required()
+            && self.refusal().is_none()
     }
 
     /// Takes the paths of nodes that have changed.
@@ -187,7 +195,7 @@ impl Mirror {
     pub(super) fn touch(&mut self, path: &str, read_kind: ReadKind) {
         if self.scope.reaches(path) {
             let read_kind = if read_kind == ReadKind::Node { self.first_read(path) } else { read_kind };
-            self.pending_reads.add(path.into(), read_kind, Expected::Anything);
+            self.pending_reads.add(path.into(), read_kind, Expected::Anything, self.may_add(path, read_kind));
         }
     }
 
@@ -204,7 +212,7 @@ impl Mirror {
     pub(super) fn touch_deleted(&mut self, path: &str) {
         let read_kind = self.first_read(path);
         if self.knows(path) || self.errors.contains_key(path) || self.pending_reads.contains(path, read_kind) {
-            self.pending_reads.add(path.into(), read_kind, Expected::Deleted);
+            self.pending_reads.add(path.into(), read_kind, Expected::Deleted, false);
         }
     }
 
@@ -307,7 +315,11 @@ impl Mirror {
             }
             Answer::Absent => {
                 self.clear_error(path);
-                self.remove(path);
+                if flight.is_awaited {
+                    // A newcomer that is gone already may have a successor too.
+                    self.pending_reads.additions.extend_wait();
+                }
+                self.remove_after_additions(path);
                 let is_reported =
                     *read_kind == ReadKind::Presence || self.watching == Watching::Whole || *path != self.scope.root;
                 if !is_reported {
@@ -316,6 +328,13 @@ impl Mirror {
                 true
             }
         };
+        if is_answer {
+            self.pending_reads.settle_addition(&pending, flight.is_dirty && self.may_add(path, *read_kind));
+        }
+        if !self.pending_reads.are_answered() {
+            self.removals.require();
+        }
+        self.advance_removals();
         let is_valid = is_answer && flight.round == self.pending_reads.round();
         self.pending_reads.finish(pending, is_valid, !is_answer || flight.is_dirty);
     }
@@ -341,16 +360,20 @@ impl Mirror {
             // again.
             return;
         }
+        self.removals.cancel(path);
+        let mut was_shown = false;
         let mut entry = self.nodes.entry(path);
         if matches!(&entry, Entry::Occupied(known) if known.get().node.stat.czxid != stat.czxid) {
             drop(entry);
+            was_shown = self.get(path).is_some();
             self.remove(path);
             entry = self.nodes.entry(path);
         }
         let is_new = matches!(entry, Entry::Vacant(_));
         let known = match entry {
             Entry::Vacant(place) => {
-                let known = KnownNode::new(Arc::new(node), self.scope.shows(path));
+                let is_shown = self.scope.shows(path) && (was_shown || !self.removals.hold_newcomer(path));
+                let known = KnownNode::new(Arc::new(node), is_shown);
                 if known.is_shown {
                     self.changed.push(path.clone());
                 }
@@ -423,18 +446,18 @@ impl Mirror {
         let mut names: Vec<&str> = names.iter().collect();
         names.sort_unstable();
         let before: Vec<Arc<str>> = self.nodes.children(path).cloned().collect();
-        for child in before.iter().filter(|child| names.binary_search(&path::name(child)).is_err()) {
-            self.remove(child);
-        }
         let mut child = DescendantRange::of(path).from;
         let prefix_len = child.len();
-        for name in names {
+        for name in &names {
             child.truncate(prefix_len);
             child.push_str(name);
             let is_new = before.binary_search_by(|known| (**known).cmp(&child)).is_err();
-            if (is_new || !is_known) && self.scope.contains(&child) {
+            if (is_new || !is_known || self.removals.contains(&child)) && self.scope.contains(&child) {
                 self.pending_reads.follow_up(child.as_str().into(), ReadKind::Node, flight);
             }
+        }
+        for child in before.iter().filter(|child| names.binary_search(&path::name(child)).is_err()) {
+            self.remove_after_additions(child);
         }
     }
 
@@ -444,6 +467,7 @@ impl Mirror {
             if known.is_shown {
                 self.changed.push(path.clone());
             }
+            self.removals.cancel(&path);
             self.removed.push(path);
         }
     }

@@ -2,7 +2,10 @@
 
 use std::{collections::VecDeque, fmt, sync::Arc};
 
-use super::reads::ReadKind;
+use super::{
+    additions::{Additions, Ticket},
+    reads::ReadKind,
+};
 use crate::{
     hash::{HashKey, Table},
     path,
@@ -48,6 +51,7 @@ pub(super) struct PendingReads {
     /// How many reads wait for the server.
     in_flight: usize,
     required: usize,
+    pub(super) additions: Additions,
 }
 
 struct State {
@@ -61,6 +65,8 @@ struct State {
     expected: Expected,
     /// Whether the cache is incomplete without the answer.
     is_required: bool,
+    /// `Some` if the read may add a node.
+    ticket: Option<Ticket>,
     flight: Option<InFlight>,
 }
 
@@ -73,6 +79,8 @@ pub(super) struct InFlight {
     pub(super) is_dirty: bool,
     /// Whether the present round requires the reads that follow from its reply.
     pub(super) is_required: bool,
+    /// Whether removals wait for it, and for the reads that follow from its reply.
+    pub(super) is_awaited: bool,
 }
 
 impl PendingReads {
@@ -86,6 +94,7 @@ impl PendingReads {
             round: 0,
             in_flight: 0,
             required: 0,
+            additions: Additions::default(),
         }
     }
 
@@ -123,12 +132,39 @@ impl PendingReads {
     }
 
     /// Queues a read. If it is in flight, it is repeated after its reply.
-    pub(super) fn add(&mut self, path: Arc<str>, read_kind: ReadKind, expected: Expected) {
+    pub(super) fn add(&mut self, path: Arc<str>, read_kind: ReadKind, expected: Expected, may_add: bool) {
         let Some((index, state)) = self.open(path, read_kind, false, |_| true) else { return };
         // Children are deleted before their parent, but have to be read after it.
         if std::mem::replace(&mut state.expected, expected) == Expected::Deleted && state.is_due {
             state.void_places += 1;
             self.due.push_back(index);
+        }
+        if may_add {
+            self.count_addition(index, false);
+        }
+    }
+
+    fn count_addition(&mut self, index: u32, is_awaited: bool) {
+        if let Some(state) = &mut self.open[index as usize] {
+            self.additions.insert(&mut state.ticket, is_awaited);
+        }
+    }
+
+    /// Makes the present round depend on the reads that may add a node.
+    pub(super) fn require_additions(&mut self) {
+        for state in self.open.iter_mut().flatten().filter(|state| state.ticket.is_some() && !state.is_required) {
+            state.is_required = true;
+            self.required += 1;
+        }
+    }
+
+    /// Notes that a read was answered. `may_add` says whether a repeat follows that may add a node.
+    pub(super) fn settle_addition(&mut self, pending: &PendingRead, may_add: bool) {
+        if let Some(state) = &mut self.open[pending.index as usize] {
+            self.additions.remove(&mut state.ticket);
+        }
+        if may_add {
+            self.count_addition(pending.index, false);
         }
     }
 
@@ -143,7 +179,10 @@ impl PendingReads {
     /// flight.
     pub(super) fn follow_up(&mut self, path: Arc<str>, read_kind: ReadKind, cause: &InFlight) {
         let present = self.round;
-        self.open(path, read_kind, cause.is_required && cause.round == present, |flight| flight.round != present);
+        let is_required = cause.is_required && cause.round == present;
+        if let Some((index, _)) = self.open(path, read_kind, is_required, |flight| flight.round != present) {
+            self.count_addition(index, cause.is_awaited);
+        }
     }
 
     fn requires(&self, path: &str) -> bool {
@@ -169,6 +208,7 @@ impl PendingReads {
                 void_places: 0,
                 expected,
                 is_required: false,
+                ticket: None,
                 flight: None,
             })
         });
@@ -227,7 +267,7 @@ impl PendingReads {
             expected => expected,
         };
         state.is_due = false;
-        state.flight = Some(InFlight { round: self.round, is_dirty: false, is_required: false });
+        state.flight = Some(InFlight { round: self.round, is_dirty: false, is_required: false, is_awaited: false });
         self.in_flight += usize::from(expected != Expected::Deleted);
         Some(PendingRead { path: state.path.clone(), read_kind: state.read_kind, expected, index })
     }
@@ -236,6 +276,7 @@ impl PendingReads {
     pub(super) fn take_in_flight(&mut self, pending: &PendingRead) -> Option<InFlight> {
         let state = self.open[pending.index as usize].as_mut()?;
         let mut flight = state.flight.take()?;
+        flight.is_awaited = self.additions.is_awaited(state.ticket);
         // A round does not wait for nodes that are created while it lasts, or it might never end.
         // But an event may also lead to an old node that the parent's list has yet to name, or to a
         // list that stands in for the round's own.
@@ -263,7 +304,7 @@ impl PendingReads {
             self.free.push(index);
         }
         if self.len() == 0 && self.open.len() > KEPT {
-            *self = Self { round: self.round, ..Self::new(self.hash_key) };
+            *self = Self { round: self.round, additions: self.additions, ..Self::new(self.hash_key) };
         }
     }
 }

@@ -194,6 +194,9 @@ fn each_round_lists_again_and_takes_what_it_finds() {
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(2, 1, 1, 3)));
         answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(3, 3, 0, 3)));
+        if watching == Watching::Each {
+            answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
+        }
         assert_eq!(shown(&mirror), [("/r", 1, 1), ("/r/a", 2, 1), ("/r/a/c", 3, 3)]);
         assert_eq!(changed(&mut mirror), ["/r/a", "/r/a/b", "/r/a/c"]);
     }

@@ -61,8 +61,8 @@ pub enum CacheEvent {
         /// the client may not read: see [`CacheView::errors`](crate::recipes::CacheView::errors).
         zxid: Zxid,
     },
-    /// The connection is lost, events were missed, or the server has throttled a read or refuses
-    /// the root. The client will read again.
+    /// The connection is lost, events were missed, the server has throttled a read or refuses the
+    /// root, or a removal could not wait for new nodes. The client will read again.
     Stale,
 }
 

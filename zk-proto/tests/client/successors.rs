@@ -1,0 +1,109 @@
+//! What a cache shows while new nodes take the place of old ones.
+
+use crate::{prelude::*, withheld::on_both};
+
+/// Creates `/t/old` and so many other children.
+async fn fill(scene: &Scene, others: usize) {
+    let others = (0..others).map(|number| Op::create(format!("/t/other-{number}"), b""));
+    scene.other.multi().create("/t", b"").create("/t/old", b"").ops(others).await.unwrap();
+}
+
+async fn synced_list(scene: &Scene, others: usize) -> (ChildrenCache, ChildrenView) {
+    fill(scene, others).await;
+    let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+    let view = cache.synced().await.unwrap();
+    (cache, view)
+}
+
+#[test]
+fn a_list_shows_a_removal_together_with_the_additions_that_it_knows_of() {
+    for others in [0, 200] {
+        run(async |scene| {
+            let (cache, before) = synced_list(&scene, others).await;
+            scene.limit_replies(50);
+
+            scene.other.multi().delete("/t/old", None).create("/t/a", b"").create("/t/b", b"").await.unwrap();
+            let view = cache.changed(&before).await.unwrap();
+
+            assert_eq!(["old", "a", "b"].map(|name| view.get(name).is_some()), [false, true, true]);
+            assert!(!view.is_stale());
+        });
+    }
+}
+
+#[test]
+fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
+    for configure in [|builder| builder, TreeCacheBuilder::watch_each_node] {
+        run(async |scene| {
+            fill(&scene, 0).await;
+            let cache = configure(TreeCache::builder(&scene.client, "/t").unwrap()).start();
+            let mut view = cache.synced().await.unwrap();
+            scene.limit_replies(50);
+
+            scene.other.create("/t/zone/new", b"").parents().await.unwrap();
+            scene.other.delete("/t/old").await.unwrap();
+            while view.get("/t/old").is_some() {
+                view = cache.changed(&view).await.unwrap();
+            }
+
+            assert!(view.get("/t/zone/new").is_some() && !view.is_stale(), "{view:?}");
+        });
+    }
+}
+
+#[test]
+fn an_unreadable_newcomer_holds_back_no_removal() {
+    on_both(async |scene| {
+        let (cache, _) = synced_list(scene, 0).await;
+
+        let newcomer = scene.other.create("/t/new", b"").acl(&Acl::creator_all()).send();
+        scene.other.delete("/t/old").await.unwrap();
+        newcomer.await.unwrap();
+        scene.sleep(100).await;
+
+        let view = cache.snapshot();
+        assert_eq!((view.len(), view.errors().count(), view.is_stale()), (0, 1, false));
+    });
+}
+
+#[test]
+fn a_removal_waits_a_second_for_slow_newcomers_and_then_the_view_is_stale() {
+    run(async |scene| {
+        let (cache, before) = synced_list(&scene, 0).await;
+        scene.limit_replies(20);
+        let began = scene.now();
+
+        let newcomers = (0..60).map(|number| Op::create(format!("/t/{number}"), b""));
+        scene.other.multi().ops(newcomers).delete("/t/old", None).await.unwrap();
+        let view = cache.changed(&before).await.unwrap();
+
+        assert_eq!(scene.now().saturating_since(began).as_secs(), 1);
+        assert!(view.get("old").is_none() && view.is_stale());
+        assert_eq!(cache.synced().await.unwrap().len(), 60);
+    });
+}
+
+#[test]
+fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
+    // A node lives for so many changes, so many milliseconds apart. The first are too brief to read.
+    for (lifetime, interval) in [(1, 5), (20, 25)] {
+        run(async |scene| {
+            let (cache, _) = synced_list(&scene, 0).await;
+            scene.limit_replies(200);
+
+            for number in 0..300 {
+                scene.other.create(&format!("/t/{number}"), b"").await.unwrap();
+                if number >= lifetime {
+                    scene.other.delete(&format!("/t/{}", number - lifetime)).await.unwrap();
+                }
+                if number == 100 {
+                    scene.other.delete("/t/old").await.unwrap();
+                }
+                scene.sleep(interval).await;
+
+                assert!(!cache.snapshot().is_stale());
+                assert!(number < 130 || cache.get("old").is_none());
+            }
+        });
+    }
+}
