@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::{acl::DefaultAcl, client::Client, request::Op};
+use crate::{acl::DefaultAcl, client::Client, path::CONFIG_NODE, request::Op};
 
 /// The maximum size of a transaction in a server's log: half of what the followers of 3.4 accept.
 const TRANSACTION_BYTES: usize = 512 << 10;
@@ -42,8 +42,9 @@ impl WriteBudget {
     }
 
     /// Counts `ops`, which a server has applied in so many `transactions`. Sends transactions
-    /// without effect until the client is down to the average, or to that of single writes. Their
-    /// results do not matter: a server logs a failed check too.
+    /// without effect until the client is down to the average, or to that of single writes. They
+    /// check the one node that every user may read, because an audit log lists each failure. A
+    /// server without that node logs the failed check as a transaction too.
     ///
     /// Smaller transactions would each cost a round trip, because a second one in flight overtakes
     /// the first if that has to be sent again.
@@ -55,6 +56,6 @@ impl WriteBudget {
             *credit = (allowed + spacers * AVERAGE_BYTES).saturating_sub(bytes).min(TRANSACTION_BYTES) as u32;
             spacers
         });
-        (0..spacers).for_each(|_| self.client.multi().check("/", None).send().detach());
+        (0..spacers).for_each(|_| self.client.multi().check(CONFIG_NODE, None).send().detach());
     }
 }
