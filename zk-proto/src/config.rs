@@ -56,8 +56,9 @@ pub struct Config {
     /// without the server's confirmation, and expires there.
     ///
     /// A value that the program sets is a hard limit. The default is a marker of about 2 s that
-    /// stands for a soft one: while queued writes are being answered, closing goes on until the
-    /// server is silent for 2 s, and for at most a session timeout.
+    /// stands for a soft one: closing goes on while the session is connected, and has unanswered
+    /// writes or has yet to tell the server, for at most a session timeout. With either, the reads
+    /// that are still queued in front of a write fail after half the time.
     pub close_timeout: Duration,
     /// Ends the session as expired when no server was reached for this long. Default never: only a
     /// server knows that a session has ended, and a restarted ensemble keeps old ones.
@@ -207,8 +208,9 @@ pub struct Limits {
     /// How many requests may be in flight, however fast the server is. The others wait. Default
     /// 16,384.
     pub in_flight_requests: usize,
-    /// The floor of the window: how many requests may be in flight before the server has answered
-    /// any. Default 32; `usize::MAX` turns the window off.
+    /// The floor of the window: how many reads may be in flight before the server has answered
+    /// any. A write, `exists` or `sync` counts as a sixteenth of a read. Default 32; `usize::MAX`
+    /// turns the window off.
     ///
     /// Beyond the floor, a connection has as much in flight as its server has answered in the last
     /// sixteenth of the session timeout plus one round trip, counting only the last 8 MiB. The

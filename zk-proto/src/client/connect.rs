@@ -202,7 +202,7 @@ impl<R> Builder<R> {
     }
 
     /// Sets how long closing the session may take, and before that the background tasks. By
-    /// default 2 s, and [longer](Config::close_timeout) while queued writes are being answered.
+    /// default 2 s, and [longer](Config::close_timeout) while it is connected and has writes.
     pub fn close_timeout(mut self, timeout: Duration) -> Self {
         self.config().close_timeout = timeout;
         self

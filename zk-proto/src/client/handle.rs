@@ -286,7 +286,7 @@ impl Client {
     ///
     /// Closing begins with the call, not with the first poll. The future completes when the session
     /// has ended: when the server has confirmed it, or when the time limit has passed. By default,
-    /// that limit grows up to a session timeout while queued writes are being answered. Writes that
+    /// that limit grows up to a session timeout while it is connected and has writes. Writes that
     /// the client gives up fail, count as [`abandoned_writes`](Metrics::abandoned_writes), and
     /// cause a warning through `tracing`.
     ///

@@ -135,6 +135,7 @@ pub enum RequestError {
     #[error("{0}")]
     Server(ErrorCode),
     /// The link was lost after the request was sent: the server may or may not have applied it.
+    /// The writes that were queued behind a lost write fail so too.
     #[error("connection lost before the reply; the request may have been applied")]
     Lost,
     /// The server has handled the request, but its reply is larger than the limit and was thrown

@@ -109,6 +109,8 @@ use link::{
 };
 use liveness::Liveness;
 use loss::History;
+#[cfg(feature = "recipes")]
+pub(crate) use requests::window::RECENT_BYTES;
 use requests::{bundle::Bundling, capabilities, deadlines::Deadlines, send_queue::SendQueue};
 use stats::SessionStats;
 use watches::Watches;
@@ -338,7 +340,7 @@ impl<T, W: Clone> Session<T, W> {
         Ok(())
     }
 
-    /// Closes the session in order: sends the queued requests, then tells the server, for at most
+    /// Closes the session in order: sends the queued requests, then tells the server, within the
     /// [`close_timeout`](Config::close_timeout). Writes that are unanswered by then fail, and
     /// count as [`abandoned_writes`](crate::metrics::Metrics::abandoned_writes).
     ///

@@ -34,7 +34,7 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
                 let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
                 scene.limit_replies(100);
 
-                for read in Vec::from_iter((0..1_500).map(|_| scene.client.exists("/").send())) {
+                for read in Vec::from_iter((0..1_500).map(|_| scene.client.get_data("/").send())) {
                     read.await.unwrap();
                 }
 
@@ -53,7 +53,7 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
         async |scene| {
             let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
             scene.limit_replies(100);
-            let read = |client: Client| scene.spawn(async move { client.exists("/").await });
+            let read = |client: Client| scene.spawn(async move { client.get_data("/").await });
             let _reads = Vec::from_iter((0..4_000).map(|_| read(scene.client.clone())));
 
             scene.offline(async { assert_ne!(held.status(), LockStatus::Held) }).await;
@@ -145,6 +145,105 @@ fn a_lost_multi_read_is_repeated_unless_it_is_huge_or_has_no_caller() {
 }
 
 #[test]
+fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
+    for (large_nodes, expected) in [(30, Ok(500)), (34, Err(Error::LostRepeatedly { connections: 1 }))] {
+        run(async |scene| {
+            scene.other.create("/huge", vec![0; 1_000_000]).await.unwrap();
+            let paths = (0..500).map(|index| if index % 14 == 0 && index / 14 < large_nodes { "/huge" } else { "/" });
+            for _ in 0..5 {
+                let mut fault = Some(Fault::Lose(Lost::Request));
+                scene.set_filter(move |_, request| fault.take_if(|_| request.op == OpCode::MultiRead));
+
+                let read = paths.clone().fold(scene.client.multi_read(), |call, path| call.get_data(path));
+
+                assert_eq!(read.await.map(|results| results.len()), expected);
+            }
+        });
+    }
+}
+
+#[test]
+fn the_writes_behind_a_lost_write_fail_and_the_reads_go_on() {
+    run(async |scene| {
+        create_tree(&scene, 0).await;
+        scene.set_filter(|position, _| (position == 50).then_some(Fault::Lose(Lost::Request)));
+
+        let writes = Vec::from_iter((0..2_000).map(|number| scene.client.create(&format!("/t/{number}"), b"").send()));
+        let (children, _) = scene.client.get_children("/t").await.unwrap();
+
+        assert_eq!(children.len(), 50);
+        for (number, write) in writes.into_iter().enumerate() {
+            assert_eq!(write.await.err(), (number >= 50).then_some(Error::Lost));
+        }
+    });
+}
+
+#[test]
+fn a_holder_keeps_its_lock_beside_a_burst_of_writes_at_80_a_second_or_with_a_lower_floor() {
+    for (rate, floor) in [(80, 32), (20, 4)] {
+        let mut limits = zk_proto::Limits::default();
+        limits.min_in_flight_requests = floor;
+        run_with(
+            |builder| builder.session_timeout(10 * SECOND).limits(limits),
+            async |scene| {
+                let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
+                scene.limit_replies(rate);
+
+                for write in Vec::from_iter((0..rate * 100).map(|_| scene.client.set_data("/", b"").send())) {
+                    write.await.unwrap();
+                }
+
+                assert_eq!(held.status(), LockStatus::Held, "at {rate} a second");
+            },
+        );
+    }
+}
+
+/// The example of the guide: 300 writes a second with a timeout of 2 s, for a server that does 250.
+#[test]
+fn low_limits_shed_the_load_that_a_server_cannot_take() {
+    let mut low = zk_proto::Limits::default();
+    low.in_flight_requests = 200;
+    low.backlog_requests = 100;
+    for (limits, successes) in [(zk_proto::Limits::default(), 0..1), (low, 1_200..1_300)] {
+        run_with(
+            |builder| builder.session_timeout(10 * SECOND).limits(limits).request_timeout(2 * SECOND),
+            async |scene| {
+                scene.limit_replies(250);
+                let mut writes = Vec::new();
+                for _ in 0..2_000 {
+                    writes.extend((0..3).map(|_| scene.client.set_data("/", b"").send()));
+                    scene.sleep(10).await;
+                }
+
+                let mut succeeded = 0;
+                for write in writes.split_off(4_500) {
+                    succeeded += usize::from(write.await.is_ok());
+                }
+                assert!(successes.contains(&succeeded), "{succeeded} writes of the last 5 s");
+            },
+        );
+    }
+}
+
+#[test]
+fn combined_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
+    run(async |scene| {
+        scene.other.set_acl("/", &["world:anyone:c".parse().unwrap()]).await.unwrap();
+
+        let mut writes =
+            BulkWrites::new(&scene.client, (0..500).map(|number| Op::create(format!("/{number}"), &[0; 1_024])));
+        while let Some(written) = writes.next().await {
+            written.result.unwrap();
+        }
+
+        scene.client.sync("/").await.unwrap();
+        let padding = scene.requests().into_iter().find(|request| request.entries == [OpCode::Check]).unwrap();
+        scene.client.multi().check(&padding.path.unwrap(), None).await.unwrap();
+    });
+}
+
+#[test]
 fn combined_writes_average_64_kib_a_transaction() {
     run(async |scene| {
         scene.client.create("/n", b"").await.unwrap();
@@ -190,10 +289,33 @@ fn close_tells_the_server_behind_a_backlog_of_reads_and_removes_no_watches() {
         let watched = scene.client.exists("/alive").watch().await.unwrap();
         scene.limit_replies(100);
         drop(watched);
-        let _reads = Vec::from_iter((0..5_000).map(|_| scene.client.exists("/").send()));
+        let _reads = Vec::from_iter((0..5_000).map(|_| scene.client.get_data("/").send()));
 
         assert!(timed(&scene, scene.client.close()).await < 4 * SECOND);
 
         assert_eq!((scene.ephemerals().len(), count(&scene, OpCode::RemoveWatches)), (0, 0));
     });
+}
+
+#[test]
+fn close_gives_reads_all_its_time_unless_a_write_waits_behind_them() {
+    for limit in [None, Some(2 * SECOND)] {
+        for (reads_before, reads_after, are_all_answered) in [(0, 1_900, true), (900, 900, true), (5_000, 0, false)] {
+            let configure =
+                |builder: Builder| limit.into_iter().fold(builder.session_timeout(10 * SECOND), Builder::close_timeout);
+            run_with(configure, async |scene| {
+                scene.limit_replies(1_000);
+                let read = |_| scene.client.get_data("/").send();
+                let mut reads = Vec::from_iter((0..reads_before).map(read));
+                let write = scene.client.create("/alive", b"").ephemeral().send();
+                reads.extend((0..reads_after).map(read));
+
+                assert!(timed(&scene, scene.client.close()).await < 2 * SECOND);
+
+                write.await.unwrap();
+                assert!(scene.ephemerals().is_empty());
+                assert_eq!(reads.pop().unwrap().await.is_ok(), are_all_answered);
+            });
+        }
+    }
 }

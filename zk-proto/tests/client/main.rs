@@ -7,6 +7,7 @@ mod auto_traits;
 mod background;
 mod callers_code;
 mod codecs;
+mod costly_nodes;
 mod created_nodes;
 mod drive;
 mod every_recipe;

@@ -15,7 +15,7 @@
 //   no IO. Begin reading there.
 // * `engine` is the background task. It sends the reads, and receives the replies and events.
 //   Its `sweep` looks for changes whose events were withheld, and `list_watch` chooses the
-//   watches of a list.
+//   watches of a list. `quarantine` holds back the reads that cost the connection.
 // * `shared` is what the task shares with callers. They get a `view` of all nodes, or the
 //   changes as an `event_stream`.
 
@@ -26,6 +26,7 @@ mod event_stream;
 mod list_watch;
 mod mirror;
 mod node;
+mod quarantine;
 mod shared;
 mod sweep;
 mod tree;

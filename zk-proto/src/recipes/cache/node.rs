@@ -61,6 +61,8 @@ use crate::{
 /// * **the server refuses the read, for instance with [`NoAuth`](ErrorCode::NoAuth)**: the last
 ///   view, stale, with the [error](NodeView::trouble); the cache reads again when the node changes,
 ///   after a reconnect or `add_auth`, and at growing intervals
+/// * **the read keeps costing the connection**: the same with [`Error::LostRepeatedly`], but the
+///   cache reads again only at growing intervals
 /// * **the server withholds an event**: the last view, until the [next
 ///   check](crate::recipes#when-events-are-withheld)
 /// * **the client has connected to a read-only server, which its configuration allows**: the state
@@ -277,12 +279,17 @@ enum Input {
     SessionOver,
 }
 
+/// After so many lost reads in a row, the read itself is the likely cause. A rolling restart of five
+/// servers loses fewer.
+const SUSPECT_LOSSES: u32 = 6;
+
 /// Reads the node whenever it changes, until all handles were dropped or the client has ended.
 async fn follow(client: Background, path: String, publisher: Publisher<NodeView>, demand: Arc<Demand>) {
     // The first state is the current one. If the client is connected, that starts the first read.
     let mut states = client.states();
     let mut is_connected = false;
     let mut backoff = Backoff::TREE;
+    let mut losses = 0;
     let mut waiting = Waiting::Change(None, None);
     loop {
         let is_denied = matches!(waiting, Waiting::Change(..)) && publisher.with(|view| view.trouble == Some(DENIED));
@@ -296,6 +303,13 @@ async fn follow(client: Background, path: String, publisher: Publisher<NodeView>
         };
         match input {
             Input::End => return,
+            Input::State(State::Connected { .. }) if losses >= SUSPECT_LOSSES => {
+                is_connected = true;
+                // A back-off goes on. A read begins again, because its session may have ended.
+                if let Waiting::Reply(_) = waiting {
+                    waiting = read_again(&client, &path, None, waiting);
+                }
+            }
             Input::State(State::Connected { .. }) => {
                 is_connected = true;
                 backoff.reset();
@@ -309,8 +323,13 @@ async fn follow(client: Background, path: String, publisher: Publisher<NodeView>
                 publisher.show(|view| view.is_stale = true);
             }
             Input::Due => waiting = read_again(&client, &path, None, waiting),
-            Input::SessionOver => waiting = Waiting::Change(None, None),
+            // The next connection starts the next read.
+            Input::SessionOver | Input::NodeRead(Err(Error::Ended { .. })) => {
+                losses = 0;
+                waiting = Waiting::Change(None, None);
+            }
             Input::NodeRead(Ok(NodeRead::Node(node, watcher))) => {
+                losses = 0;
                 backoff.reset();
                 publisher.show(|view| {
                     *view = NodeView { node, is_stale: !is_connected, trouble: None };
@@ -318,12 +337,20 @@ async fn follow(client: Background, path: String, publisher: Publisher<NodeView>
                 waiting = Waiting::Change(Some(watcher), None);
             }
             Input::NodeRead(Ok(NodeRead::Hidden(error, watcher))) => {
+                losses = 0;
                 publisher.show_error(error);
                 demand.note_failure();
                 waiting = Waiting::Change(Some(watcher), Some(backoff.wait(&client)));
             }
-            // The next connection starts the next read.
-            Input::NodeRead(Err(Error::Lost | Error::Ended { .. })) => waiting = Waiting::Change(None, None),
+            Input::NodeRead(Err(Error::Lost)) => {
+                losses += 1;
+                let retry = (losses >= SUSPECT_LOSSES).then(|| backoff.wait(&client));
+                if retry.is_some() {
+                    publisher.show_error(Error::LostRepeatedly { connections: losses });
+                    demand.note_failure();
+                }
+                waiting = Waiting::Change(None, retry);
+            }
             Input::NodeRead(Err(error)) => {
                 publisher.show_error(error);
                 demand.note_failure();

@@ -77,6 +77,9 @@ use crate::{
 ///   last known state of the node, or nothing, and the [error](CacheView::errors); the cache reads
 ///   the node again when it changes, after a reconnect or `add_auth`, and at growing intervals. It
 ///   also checks whether it may still read the root
+/// * **the read of a node [keeps costing the connection](Error::LostRepeatedly)**: as for a node
+///   that it may not read, but the cache reads it again only when it has shrunk, and at intervals
+///   that grow from half a minute to a quarter of an hour
 /// * **the server throttles a read**: the last view, stale until the read has been repeated
 /// * **the server withholds an event**: the last state of the node, until the [next
 ///   check](crate::recipes#when-events-are-withheld)

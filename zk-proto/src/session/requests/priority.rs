@@ -2,7 +2,7 @@
 //! asks how much it may queue.
 
 use super::{
-    entry::{Frame, RequestId},
+    entry::{Entry, Frame, RequestId},
     send_queue::SendQueue,
 };
 use crate::code::OpCode;
@@ -51,7 +51,9 @@ impl<T> SendQueue<T> {
         entry.id = RequestId::BEFORE_ALL;
         entry.overtakes = true;
         entry.promise = None;
-        self.entries.insert(self.entries.partition_point(|other| other.overtakes), entry);
+        // A holder's check also overtakes the many requests that measure a lost read.
+        let is_ahead = |other: &Entry<T>| other.overtakes && (entry.measures().is_some() || other.measures().is_none());
+        self.entries.insert(self.entries.partition_point(is_ahead), entry);
     }
 
     /// Returns whether a waiting request would remove or replace a watch that overtakes it.

@@ -45,7 +45,7 @@ pub(in crate::session) fn count_loss<T>(in_flight: &mut VecDeque<Entry<T>>, caus
 impl<T> Entry<T> {
     /// Returns whether no other request may be in flight together with this one.
     pub(super) fn goes_alone(&self) -> bool {
-        self.losses >= LOSSES_UNTIL_ALONE || self.is_sampled()
+        self.losses >= LOSSES_UNTIL_ALONE || self.is_measured()
     }
 
     /// Returns the error of a read that has lost too many connections to be sent again.

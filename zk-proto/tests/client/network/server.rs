@@ -23,6 +23,8 @@ pub(crate) struct Request {
     pub(crate) op: OpCode,
     /// The operations of a multi.
     pub(crate) entries: Vec<OpCode>,
+    /// The path of a read of data or children, or of the first operation of a multi.
+    pub(crate) path: Option<String>,
 }
 
 impl Request {
@@ -31,10 +33,16 @@ impl Request {
         let RequestHeader { xid, op } = decoder.get().unwrap();
         let multi = match op {
             OpCode::Ping | OpCode::CloseSession => return None,
-            OpCode::Multi => decoder.get().unwrap(),
+            OpCode::Multi => {
+                let multi = decoder.clone().get().unwrap();
+                decoder.get::<MultiHeader>().unwrap();
+                multi
+            }
             _ => MultiRequest::default(),
         };
-        Some(Self { xid, op, entries: multi.entries.iter().map(|entry| entry.header.op).collect() })
+        let has_path = matches!(op, OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 | OpCode::Multi);
+        let path = has_path.then(|| decoder.required_text().unwrap().into());
+        Some(Self { xid, op, path, entries: multi.entries.iter().map(|entry| entry.header.op).collect() })
     }
 }
 

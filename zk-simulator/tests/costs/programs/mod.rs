@@ -38,6 +38,7 @@ programs! {
     "holder-burst" => holding[calls::large_write_burst],
 
     "holder-cache" => holding[views::large_cache],
+    "changed-cache" => holding[views::changed_cache],
     "mixed-cache" => holding_and_reading[views::large_cache],
     "mixed-walk" => holding_and_reading[data::large_walk],
     "mixed-release" => holding_and_reading[views::large_release],

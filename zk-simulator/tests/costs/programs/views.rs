@@ -23,6 +23,21 @@ async fn load_cache(run: &Run, client: &Client, children: usize, bytes: usize) -
     ensure(view.len() == children + 1, "the cache lacks nodes")
 }
 
+/// All nodes change at once, so after a restart the small `Stat`s lead to large reads.
+pub(super) async fn changed_cache(run: &Run, client: &Client) -> Fallible {
+    let paths = run.create_tree(run.scaled(200), 1_000).await?;
+    let cache = TreeCache::new(client, "/tree")?;
+    cache.synced().await?;
+    run.begin(2).await;
+    let data = Bytes::from(vec![1; 100_000]);
+    for path in &paths {
+        run.operator.set_data(path, data.clone()).await?;
+    }
+    let is_new = |path: &String| cache.get(path).is_some_and(|node| node.stat.version == 1);
+    run.timed(run.until(|| paths.iter().rev().all(is_new))).await;
+    Ok(())
+}
+
 pub(super) async fn large_release(run: &Run, client: &Client) -> Fallible {
     let published = settings(run.scaled(200), vec![0; 60_000].into());
     _ = ConfigReleases::new(&run.operator, "/config", RawSettings)?.publish(&published).await?;

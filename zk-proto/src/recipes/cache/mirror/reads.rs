@@ -71,25 +71,31 @@ pub(crate) enum Read {
 }
 
 impl Read {
-    /// Sends a request.
+    /// Sends a request. With `resend`, the session repeats even a read of data or children that
+    /// sets a watch.
     pub(crate) fn send(
         client: &Client,
         path: &str,
         read_kind: ReadKind,
         read_mode: ReadMode,
         wants_data: bool,
+        resend: bool,
     ) -> Self {
         match (read_kind, read_mode) {
             (_, ReadMode::Deleted) => Self::Deleted,
             (ReadKind::Node, ReadMode::Watched) if wants_data => {
-                Self::WatchedData(client.get_data(path).watch().send())
+                let call = client.get_data(path).watch();
+                Self::WatchedData(if resend { call.resend() } else { call }.send())
             }
             (ReadKind::Node, ReadMode::Watched) => Self::WatchedStat(client.exists(path).watch().send()),
             (ReadKind::Node, ReadMode::Plain | ReadMode::Brief(_)) if wants_data => {
                 Self::Data(client.get_data(path).send())
             }
             (ReadKind::Node, ReadMode::Plain | ReadMode::Brief(_)) => Self::Stat(client.exists(path).send()),
-            (ReadKind::Children, ReadMode::Watched) => Self::WatchedList(client.get_children(path).watch().send()),
+            (ReadKind::Children, ReadMode::Watched) => {
+                let call = client.get_children(path).watch();
+                Self::WatchedList(if resend { call.resend() } else { call }.send())
+            }
             (ReadKind::Children, ReadMode::Plain) => Self::List(client.get_children(path).send()),
             (ReadKind::Children, ReadMode::Brief(names)) => {
                 Self::Names(client.request(GetChildren::new(path)).expecting_names(names).send())

@@ -28,6 +28,8 @@ impl Backoff {
     pub(crate) const TASK: Self = Self::new(Duration::from_millis(100), Duration::from_secs(10));
     /// For a task that may repeat a request for each of many nodes.
     pub(crate) const TREE: Self = Self::new(Duration::from_secs(1), Duration::from_secs(64));
+    /// For a read that costs the client several connections each time.
+    pub(crate) const COSTLY: Self = Self::new(Duration::from_secs(30), Duration::from_secs(960));
 
     const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, longest, last: None }

@@ -51,6 +51,28 @@ fn a_new_connection_begins_at_the_floor() {
 }
 
 #[test]
+fn a_small_write_weighs_a_sixteenth_of_a_read() {
+    let mut pair = Pair::connected();
+    queue_reads(&mut pair, 2);
+    for _ in 0..1_000 {
+        pair.submit(&SetData { path: "/a", data: Bytes::new().into(), version: Version::Any }, 'w');
+    }
+
+    assert_eq!(pair.asked().len(), 2 + 30 * 16);
+}
+
+#[test]
+fn one_large_reply_does_not_lower_the_floor() {
+    let mut pair = Pair::connected();
+    queue_reads(&mut pair, 1);
+    round(&mut pair, MOMENT, &vec![0; 100_000]);
+
+    queue_reads(&mut pair, 100);
+
+    assert_eq!(pair.asked().len(), 32 + 1);
+}
+
+#[test]
 fn large_writes_count_by_their_size() {
     let mut pair = Pair::connected();
     let data = Bytes::from(vec![0; 100_000]);

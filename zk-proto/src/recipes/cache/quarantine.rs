@@ -1,0 +1,86 @@
+//! Keeps a cache from repeating the reads that cost the connection.
+//!
+//! The session finds such a read, and fails it with [`Error::LostRepeatedly`]. Each lost connection
+//! begins a round that would ask for it again. Instead, the cache sends a *probe*, which reads only
+//! the node's `Stat`, until the node has shrunk or a back-off has passed.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::mirror::{
+    pending_reads::PendingRead,
+    reads::{Answer, ReadKind},
+};
+use crate::{
+    Instant,
+    client::{Client, Error},
+    recipes::pause::{Backoff, jittered},
+};
+
+/// The reads that have cost connections, by their paths.
+#[derive(Default)]
+pub(super) struct Quarantine(BTreeMap<Arc<str>, CostlyRead>);
+
+struct CostlyRead {
+    read_kind: ReadKind,
+    error: Error,
+    backoff: Backoff,
+    /// When it may be sent again.
+    until: Instant,
+    /// The fewest bytes or children that a probe has shown.
+    least_size: Option<i32>,
+}
+
+impl Quarantine {
+    /// Returns whether a probe has to take the place of a read.
+    pub(super) fn holds(&self, client: &Client, pending: &PendingRead) -> bool {
+        let costly = self.0.get(&pending.path);
+        costly.is_some_and(|costly| costly.read_kind == pending.read_kind && client.driver_time() < costly.until)
+    }
+
+    /// Begins, prolongs or ends the quarantine of a read, by its answer.
+    pub(super) fn handle_answer(&mut self, client: &Client, pending: &PendingRead, answer: &Answer) {
+        let PendingRead { path, read_kind, .. } = pending;
+        if let Answer::Refused(error @ Error::LostRepeatedly { .. }) = answer {
+            let earlier = self.0.remove(path).filter(|costly| costly.read_kind == *read_kind);
+            let (mut backoff, least_size) =
+                earlier.map_or((Backoff::COSTLY, None), |costly| (costly.backoff, costly.least_size));
+            let now = client.driver_time();
+            let until = now + jittered(client, backoff.count(now));
+            self.0.insert(
+                path.clone(),
+                CostlyRead { read_kind: *read_kind, error: error.clone(), backoff, until, least_size },
+            );
+            return;
+        }
+        let is_over = self.0.get(path).is_some_and(|costly| match answer {
+            Answer::Absent => true,
+            Answer::Node(_) | Answer::Children(..) | Answer::Present => costly.read_kind == *read_kind,
+            Answer::Refused(_) | Answer::Lost => false,
+        });
+        if is_over {
+            self.0.remove(path);
+        }
+    }
+
+    /// Turns the answer to a probe into that to its read. Returns whether the node has shrunk, so
+    /// that the read is worth another attempt.
+    pub(super) fn handle_probe(&mut self, path: &str, answer: &mut Answer) -> bool {
+        if let Answer::Absent = answer {
+            self.0.remove(path);
+        }
+        let Answer::Node(node) = answer else { return false };
+        let Some(costly) = self.0.get_mut(path) else {
+            // The costly node was deleted meanwhile, and this is another one.
+            *answer = Answer::Present;
+            return true;
+        };
+        let size = if costly.read_kind == ReadKind::Children { node.stat.num_children } else { node.stat.data_length };
+        let has_shrunk = size < *costly.least_size.get_or_insert(size);
+        if has_shrunk {
+            costly.least_size = Some(size);
+            costly.until = Instant::ORIGIN;
+        }
+        *answer = Answer::Refused(costly.error.clone());
+        has_shrunk
+    }
+}

@@ -1,0 +1,78 @@
+//! Caches with a node whose read ends the connection each time.
+
+use crate::{prelude::*, scene::Loss as Lost};
+
+const COSTLY: &str = "/t/50";
+const DATA: &[OpCode] = &[OpCode::GetData];
+const LISTS: &[OpCode] = &[OpCode::GetChildren, OpCode::GetChildren2];
+
+/// Creates 102 nodes, and lets these reads of one of them cost the connection.
+async fn prepare(scene: &Scene, ops: &'static [OpCode]) {
+    let children = (0..100).map(|number| Op::create(format!("/t/{number}"), b"large"));
+    scene.other.multi().create("/t", b"").ops(children).create("/t/50/below", b"").await.unwrap();
+    scene.set_filter(|_, request| {
+        (ops.contains(&request.op) && request.path.as_deref() == Some(COSTLY)).then_some(Fault::Lose(Lost::Reply))
+    });
+}
+
+#[test]
+fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
+    for (ops, readable) in [(DATA, 100), (LISTS, 101)] {
+        for configure in [|builder| builder, TreeCacheBuilder::watch_each_node] {
+            run(async |scene| {
+                prepare(&scene, ops).await;
+                let cache = configure(TreeCache::builder(&scene.client, "/t").unwrap()).start();
+
+                let view = cache.synced().await.unwrap();
+                assert_eq!((view.len(), view.errors().len()), (readable, 1));
+                assert!(matches!(view.errors()[COSTLY], Error::LostRepeatedly { .. }));
+
+                for _ in 0..30 {
+                    scene.other.set_data(COSTLY, b"other").await.unwrap();
+                    scene.sleep(10_000).await;
+                }
+                assert!(scene.faults().len() <= 40, "{} connections in 300 s", scene.faults().len());
+
+                scene.stop_refusing();
+                scene.sleep(600_000).await;
+                assert_eq!((cache.snapshot().len(), cache.snapshot().errors().len()), (102, 0));
+            });
+        }
+    }
+}
+
+#[test]
+fn a_tree_cache_notices_at_once_that_the_node_has_shrunk_or_is_gone() {
+    let shrink = vec![Op::set_data(COSTLY, b"", None)];
+    let delete = vec![Op::delete("/t/50/below", None), Op::delete(COSTLY, None)];
+    for (repair, nodes) in [(shrink, 102), (delete, 100)] {
+        run(async |scene| {
+            prepare(&scene, DATA).await;
+            let cache = TreeCache::new(&scene.client, "/t").unwrap();
+            cache.synced().await.unwrap();
+
+            scene.stop_refusing();
+            scene.other.multi().ops(repair).await.unwrap();
+            scene.sleep(1).await;
+
+            assert_eq!((cache.snapshot().len(), cache.snapshot().errors().len()), (nodes, 0));
+        });
+    }
+}
+
+#[test]
+fn a_node_cache_reports_the_error_and_backs_off() {
+    run(async |scene| {
+        prepare(&scene, DATA).await;
+        let [costly, harmless] = [COSTLY, "/t/1"].map(|path| NodeCache::new(&scene.client, path).unwrap());
+
+        scene.sleep(300_000).await;
+        assert!(matches!(costly.current().trouble, Some(Error::LostRepeatedly { .. })));
+        assert_eq!(harmless.current().data().unwrap(), "large");
+        assert!(scene.faults().len() <= 20, "{} connections in 300 s", scene.faults().len());
+
+        scene.stop_refusing();
+        scene.sleep(65_000).await;
+        assert_eq!((costly.current().is_stale, costly.current().trouble), (false, None));
+    });
+}
