@@ -21,6 +21,9 @@ fn runs_in_ci(workload: &dyn Workload) -> u64 {
 /// `.ci/nightly interleavings` does.
 const HANDOVERS: &str = "handovers";
 
+/// The mistakes that the table of costs finds.
+const COSTS: &str = "costs";
+
 /// Mistakes that an application rarely sees: the client distributes everything that one read has
 /// brought at once, so a caller that finds the reply mostly finds the event too. The tests of the
 /// session find them.
@@ -58,7 +61,7 @@ fn selected() -> Vec<(&'static str, &'static dyn Workload)> {
     for name in &named {
         assert!(MISTAKES.iter().any(|(listed, _)| listed == name), "no mistakes are listed for a workload {name}");
     }
-    let is_selected = |name: &str| name != HANDOVERS && (named.is_empty() || named.contains(&name));
+    let is_selected = |name: &str| ![HANDOVERS, COSTS].contains(&name) && (named.is_empty() || named.contains(&name));
     let of_workload = |(name, mistakes): &(&str, &'static [&'static str])| {
         let workload = workload(name).unwrap_or_else(|| panic!("no workload is called {name}"));
         mistakes.iter().map(move |mistake| (*mistake, workload))

@@ -2,6 +2,8 @@
 //! `table.txt`. The README beside this file explains the table.
 
 mod conditions;
+#[cfg(zk_broken)]
+mod mistakes;
 mod programs;
 mod run;
 mod table;
@@ -38,6 +40,8 @@ fn find_problems() -> Fallible<Vec<String>> {
         [flag, scale, rest @ ..] if flag == "--scale" => {
             (Mode::Scale(scale.parse().ok().filter(|scale| (1.0..=1.5).contains(scale)).ok_or(USAGE)?), rest)
         }
+        #[cfg(zk_broken)]
+        [flag] if flag == "--mistakes" => return Ok(mistakes::missed(&fs::read_to_string(STORED)?.parse()?)),
         all => (Mode::Compare, all),
     };
     let programs = choose(prefixes)?;
