@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::{
-    client::{Client, Error, ResponseFuture},
+    Limits,
+    client::{Builder, Client, Error, ResponseFuture},
     recipes::{Lock, LockStatus, TreeCache, TreeWalk},
 };
 
-use super::script::{Script, Worker};
+use super::script::{Script, Worker, end_on_expiry_once_in};
 use crate::sim::futures::before;
-use crate::sim::{Application, Phase, Rng, Workload, net::Capacity};
+use crate::sim::{Application, Phase, Process, Rng, Workload, net::Capacity};
 
 const ROOT: &str = "/load";
 const NODES: usize = 400;
@@ -24,6 +25,10 @@ const BURSTS: usize = 2;
 
 /// For how long a burst of plain calls keeps a connection or a server busy.
 const BURST_SECONDS: usize = 8;
+
+/// From this rate on, a server answers the writes that the default floor admits to four clients
+/// within about half of the shortest session timeout.
+const RATE_FOR_DEFAULT_FLOOR: usize = 800;
 
 /// Guards beside bursts of reads, writes, bundles, a cache and a walk, in slow worlds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,6 +59,15 @@ struct Bursts {
 
 impl Script for Bursts {
     const CHECK: &'static str = "progress";
+
+    /// Lowers the floor for a slower server, as a holder must that writes in bursts.
+    fn configure(&self, process: &Process, builder: Builder) -> Builder {
+        let rate = process.net.borrow().capacity.expect("a load test has one").requests_per_second;
+        let mut limits = Limits::default();
+        limits.min_in_flight_requests =
+            limits.min_in_flight_requests * rate.min(RATE_FOR_DEFAULT_FLOOR) / RATE_FOR_DEFAULT_FLOOR;
+        end_on_expiry_once_in(Self::ENDS_ONCE_IN, process, builder.limits(limits))
+    }
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().hold());
