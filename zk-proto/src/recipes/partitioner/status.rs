@@ -11,13 +11,16 @@ use super::super::{
 };
 use crate::client::{Client, Error};
 
+/// Partitions with their names.
+type Ready = VecDeque<(Arc<str>, Acquired)>;
+
 /// The state of one member. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct SharedStatus {
     published: Observable<Published>,
     /// Partitions that were acquired, and that [`Share::next`](super::Share::next) has not returned
     /// yet, oldest first: one that is given back and acquired again overtakes no other.
-    ready: Arc<Mutex<VecDeque<(Arc<str>, Acquired)>>>,
+    ready: Arc<Mutex<Ready>>,
 }
 
 #[derive(Clone, Debug)]
@@ -51,7 +54,7 @@ impl SharedStatus {
         (publisher, Self { published: Observable::clone(&published), ready: Arc::default() })
     }
 
-    fn ready(&self) -> MutexGuard<'_, VecDeque<(Arc<str>, Acquired)>> {
+    fn ready(&self) -> MutexGuard<'_, Ready> {
         self.ready.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
