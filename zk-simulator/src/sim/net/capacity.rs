@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::{Instant, code::OpCode, record::RequestHeader, wire::Decoder};
+use zk_proto::{Instant, record::RequestHeader, wire::Decoder};
 
 use super::{Net, OPERATOR, SimEvent};
 use crate::sim::{
