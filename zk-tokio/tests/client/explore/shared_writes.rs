@@ -334,7 +334,7 @@ async fn writes_are_as_fast_as_single_ones_after_a_loss_or_failure_and_then_shar
         (began.elapsed().div_duration_f64(ROUND_TRIP).round() as u32, transactions(&cluster) - before)
     };
 
-    assert_eq!(round("/missing").await, (3, 101), "the window takes two round trips to open");
+    assert_eq!(round("/missing").await, (2, 101), "the transaction fails, and the single writes follow");
     for _ in 0..4 {
         assert_eq!(round("/a").await, (1, 100));
     }
@@ -343,7 +343,7 @@ async fn writes_are_as_fast_as_single_ones_after_a_loss_or_failure_and_then_shar
     cluster.cut_after(OpCode::Multi);
     round("/a").await;
     pass(10).await;
-    assert_eq!(round("/a").await, (3, 100), "32, 64 and the rest");
+    assert_eq!(round("/a").await, (1, 100), "the floor admits all of them");
     pass(60).await;
     assert_eq!(round("/a").await, (1, 1));
 }
