@@ -88,8 +88,8 @@ pub struct Deed {
 /// Everything that was committed in a world: the source of truth for all checks.
 #[derive(Debug, Default)]
 pub struct Oracle {
-    /// Whether a lost write has reached the leader after later requests of its session.
-    pub(crate) has_late_write: bool,
+    /// The lost writes that have reached the leader after later requests of their sessions.
+    late: BTreeSet<Zxid>,
     /// The session whose writes a stalled server holds back.
     pub(crate) stalled: Option<SessionId>,
     nodes: BTreeMap<Arc<str>, Vec<(Zxid, Option<NodeState>)>>,
@@ -216,6 +216,11 @@ impl Oracle {
         self.deeds.get(&zxid)
     }
 
+    /// Returns whether a stalled server has delivered a transaction late.
+    pub(crate) fn is_late(&self, zxid: Zxid) -> bool {
+        self.late.contains(&zxid)
+    }
+
     /// Returns the transactions that wrote this data into a node.
     pub fn writes_of(&self, data: &[u8]) -> &[Zxid] {
         self.payloads.get(data).map_or(&[], Vec::as_slice)
@@ -257,12 +262,13 @@ impl Oracle {
     ///
     /// When the transaction contradicts the history.
     pub(crate) fn commit(&mut self, transaction: &Transaction) -> Result<(), Violation> {
-        let Transaction { zxid, at, session, effects } = transaction;
+        let Transaction { zxid, at, session, effects, is_late } = transaction;
         let (zxid, session) = (*zxid, *session);
         if zxid <= self.last {
             return Err(wrong(zxid, format!("it comes behind {}", self.last)));
         }
         self.last = zxid;
+        self.late.extend(is_late.then_some(zxid));
         let mut deed = Deed { session, is_effective: !effects.is_empty(), paths: BTreeSet::new() };
         for effect in effects {
             match effect {
@@ -444,7 +450,7 @@ mod tests {
     }
 
     fn commit(oracle: &mut Oracle, zxid: i64, effects: Vec<Effect>) -> Result<(), Violation> {
-        oracle.commit(&Transaction { zxid: Zxid(zxid), at: Instant::ORIGIN, session: SESSION, effects })
+        oracle.commit(&Transaction { zxid: Zxid(zxid), at: Instant::ORIGIN, session: SESSION, effects, is_late: false })
     }
 
     fn created(path: &str, owner: Option<SessionId>) -> Effect {

@@ -11,7 +11,7 @@ use zk_proto::{
     client::{Builder, Client, Error},
 };
 
-use super::{Rng, executor::NewJobs, net::Net, oracle::Oracle, report::Violation};
+use super::{Rng, check::excuses::Scope, executor::NewJobs, net::Net, oracle::Oracle, report::Violation};
 
 /// A kind of program that clients run in worlds. Each world has an [`Application`] of its own.
 pub trait Workload: Sync {
@@ -146,6 +146,18 @@ impl Process {
     /// error.
     pub fn is_refusal(&self, error: &Error) -> bool {
         self.net.borrow().refusals.refusals().any(|refusal| error.code() == Some(refusal.code()))
+    }
+
+    /// Returns the scope of a call that begins now, and uses these trees.
+    pub(crate) fn scope(&self, roots: &[&str]) -> Scope {
+        Scope { process: self.number, roots: roots.iter().map(ToString::to_string).collect(), since: self.now() }
+    }
+
+    /// Returns whether a server has refused a request of a call with this error, and a fault explains
+    /// that.
+    pub(crate) fn is_refusal_in(&self, scope: &Scope, error: &Error) -> bool {
+        let net = self.net.borrow();
+        self.is_refusal(error) && error.code().is_some_and(|code| net.wire.excuses().has_refused(scope, code))
     }
 
     /// Returns whether a server was too busy to set the client's watches again on its latest

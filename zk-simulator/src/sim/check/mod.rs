@@ -1,5 +1,6 @@
 //! Checks that apply to every world, with any workload.
 
+pub(crate) mod excuses;
 mod heartbeats;
 pub(crate) mod progress;
 pub(crate) mod sessions;

@@ -13,9 +13,8 @@ fn allowed(promised: Duration) -> Duration {
 }
 
 /// Checks a guard that is presumed lost, after a server with a quorum was reachable for some time.
-/// The promise is for up to three servers, which may have been silent.
-pub(crate) fn check_presumed_loss(served_for: Duration, timeout: Duration, servers: usize) -> Result<(), Violation> {
-    ensure(servers > 3 || served_for <= allowed(timeout / 2), "guard", || {
+pub(crate) fn check_presumed_loss(served_for: Duration, timeout: Duration) -> Result<(), Violation> {
+    ensure(served_for <= allowed(timeout / 2), "guard", || {
         format!("loses a guard with a timeout of {timeout:?}, and could reach a server for the last {served_for:?}")
     })
 }

@@ -173,8 +173,13 @@ mod tests {
     #[test]
     fn a_client_that_ends_closes_its_session() {
         let mut oracle = Oracle::default();
-        let transaction =
-            |zxid, effect| Transaction { zxid: Zxid(zxid), at: at(1), session: SESSION, effects: vec![effect] };
+        let transaction = |zxid, effect| Transaction {
+            zxid: Zxid(zxid),
+            at: at(1),
+            session: SESSION,
+            effects: vec![effect],
+            is_late: false,
+        };
         oracle.commit(&transaction(1, Effect::Began { timeout_ms: 5_000 })).unwrap();
         assert_eq!(check_closed(&[(1, SESSION)], &oracle).unwrap_err().check, "close");
 

@@ -49,6 +49,8 @@ pub(super) enum State {
 
 pub(super) enum ToLeader {
     Proposal(Proposal),
+    /// A request that a stalled server has held back while its session went on elsewhere.
+    Late(Proposal),
     /// The server has heard from these sessions, which have these timeouts.
     Touched(BTreeMap<SessionId, i32>),
 }

@@ -22,6 +22,8 @@ pub(crate) struct Transaction {
     pub(crate) session: SessionId,
     /// Its effects, in order. A write that failed has none.
     pub(crate) effects: Vec<Effect>,
+    /// Whether a stalled server has held it back while its session went on elsewhere.
+    pub(crate) is_late: bool,
 }
 
 /// A position in the log: the number of transactions before it.
@@ -122,6 +124,11 @@ impl Ensemble {
             match arrival {
                 Arrival::ToLeader { from } => match self.members[from].to_leader.take(self.now) {
                     Some(ToLeader::Proposal(proposal)) => self.decide(from, proposal),
+                    Some(ToLeader::Late(proposal)) => {
+                        let earlier = self.history.len();
+                        self.decide(from, proposal);
+                        self.history[earlier..].iter_mut().for_each(|transaction| transaction.is_late = true);
+                    }
                     Some(ToLeader::Touched(sessions)) => {
                         for (session, timeout_ms) in sessions {
                             self.committed.touch_session(session, timeout_ms, self.now);
@@ -192,7 +199,7 @@ impl Ensemble {
         if effects.contains(&Effect::Ended) {
             self.homes.remove(&txn.session);
         }
-        self.history.push(Transaction { zxid: txn.zxid, at: self.now, session: txn.session, effects });
+        self.history.push(Transaction { zxid: txn.zxid, at: self.now, session: txn.session, effects, is_late: false });
         let committed = self.log.push(txn, asking);
         for to in 0..self.members.len() {
             if self.members[to].is_serving() {

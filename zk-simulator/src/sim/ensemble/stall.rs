@@ -56,7 +56,8 @@ impl Ensemble {
         if handshakes_first {
             held.sort_by_key(|proposal| !is_handshake(proposal));
         }
-        held.into_iter().for_each(|proposal| member.to_leader.send(now, ToLeader::Proposal(proposal)));
+        let message = if handshakes_first { ToLeader::Late } else { ToLeader::Proposal };
+        held.into_iter().for_each(|proposal| member.to_leader.send(now, message(proposal)));
         self.deliver();
     }
 }

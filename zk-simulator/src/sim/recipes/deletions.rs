@@ -67,7 +67,7 @@ impl Worker<Deletions> {
         if self.client.sync(tree).resend().await.is_err() {
             return false;
         }
-        let Some(count) = self.ok(delete_recursive(&self.client, tree).await) else { return false };
+        let Some(count) = self.call(&[tree], delete_recursive(&self.client, tree)).await else { return false };
         self.count(match count {
             0 => "there was none",
             1 => "deleted",

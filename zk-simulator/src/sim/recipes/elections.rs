@@ -20,6 +20,7 @@ use zk_proto::{
 };
 
 use super::script::{Script, Worker};
+use crate::sim::check::excuses::Scope;
 use crate::sim::futures::for_some_polls;
 use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 
@@ -176,6 +177,7 @@ struct Campaign {
     election: usize,
     on_suspend: OnSuspend,
     candidate: Candidate,
+    scope: Scope,
 }
 
 impl Worker<Entrants> {
@@ -246,12 +248,12 @@ impl Worker<Entrants> {
         let latch = if self.number() % 2 == 0 { latch.fast_handover() } else { latch };
         let on_suspend = self.choose(&POLICIES);
         let latch = latch.on_suspend(on_suspend).data(format!("P{}", self.number()).as_bytes());
-        Campaign { election, on_suspend, candidate: latch.campaign() }
+        Campaign { election, on_suspend, candidate: latch.campaign(), scope: self.scope(&[path]) }
     }
 
     /// Returns whether a read-only server, a quota or an ACL explains an error.
-    fn is_excused(&self, error: &Error) -> bool {
-        error.code() == Some(ErrorCode::NotReadOnly) || self.is_refused(error)
+    fn is_excused(&self, campaign: &Campaign, error: &Error) -> bool {
+        error.code() == Some(ErrorCode::NotReadOnly) || self.is_refused(&campaign.scope, error)
     }
 
     /// Follows the changes of its leadership for a while, and acts while it leads.
@@ -262,7 +264,7 @@ impl Worker<Entrants> {
                 return;
             }
             if let Ok(now) = self.within(6_000, campaign.candidate.changed(&known)).await {
-                self.check_transition(&known, &now, &mut newest);
+                self.check_transition(campaign, &known, &now, &mut newest);
                 known = now;
             }
             self.check_policy(campaign).await;
@@ -275,7 +277,7 @@ impl Worker<Entrants> {
     }
 
     /// Checks that gains and losses alternate, and that tokens grow.
-    fn check_transition(&self, known: &Leadership, now: &Leadership, newest: &mut Option<Term>) {
+    fn check_transition(&self, campaign: &Campaign, known: &Leadership, now: &Leadership, newest: &mut Option<Term>) {
         let wrong = |what: &str| self.fail("alternation", format!("{what}: {known:?}, then {now:?}"));
         match now {
             Leadership::Leading(term) => {
@@ -307,7 +309,7 @@ impl Worker<Entrants> {
                     _ => return wrong("an unknown loss"),
                 });
             }
-            Leadership::Refused(error) if self.is_excused(error) => self.count("refused"),
+            Leadership::Refused(error) if self.is_excused(campaign, error) => self.count("refused"),
             Leadership::Refused(_) => wrong("is refused"),
             Leadership::Over => self.count("over"),
             _ => {}
@@ -373,7 +375,7 @@ impl Worker<Entrants> {
             match self.client.timeout(self.millis(1, 9_000), campaign.candidate.lead(work)).await {
                 Ok(Ok(LeadOutcome::Done(()))) => self.count("led to the end of the work"),
                 Ok(Ok(LeadOutcome::Lost(_))) => self.count("work cut short"),
-                Ok(Err(error)) if self.is_over() || self.is_excused(&error) => return,
+                Ok(Err(error)) if self.is_over() || self.is_excused(campaign, &error) => return,
                 Ok(Err(error)) => self.violate(error.to_string()),
                 Err(_) => self.count("work given up"),
             }

@@ -81,7 +81,7 @@ fn path(node: usize) -> String {
 impl Worker<Bursts> {
     async fn hold(self) {
         let lock = Lock::new(&self.client, &self.own_path()).expect("the path is fine");
-        let Some(guard) = self.ok(lock.acquire().await) else { return };
+        let Some(guard) = self.call(&[], lock.acquire()).await else { return };
         self.spawn(self.clone().work());
         match before(&self.process, Phase::Leaving, guard.changed(LockStatus::Held)).await {
             Some(status) => self.violate(format!("its lock is {status:?} without a fault")),
@@ -93,20 +93,24 @@ impl Worker<Bursts> {
         if self.number() == 1 {
             self.create_all(&[ROOT]).await;
             let data = self.data();
-            self.finish("written", at_once(NODES, |node| self.client.create(&path(node), data.clone()).send())).await;
+            self.finish(&[], "written", at_once(NODES, |node| self.client.create(&path(node), data.clone()).send()))
+                .await;
         }
         while self.created(&path(NODES - 1)).is_none() && self.sleep(Duration::from_millis(500)).await {}
-        self.ok(self.client.sync(ROOT).await);
+        self.call(&[], self.client.sync(ROOT).send()).await;
         for _ in 0..BURSTS {
             if !self.pause(3_000).await || !self.is_active() {
                 return;
             }
             match self.below(5) {
-                0 => self.finish("read", self.read(&self.client)).await,
-                1 => self.finish("read in bundles", self.read(&self.client.with_small_nodes(self.data().len()))).await,
-                2 => self.finish("written", self.write()).await,
-                3 => self.finish("cached", self.cache()).await,
-                _ => self.finish("walked", self.walk()).await,
+                0 => self.finish(&[], "read", self.read(&self.client)).await,
+                1 => {
+                    self.finish(&[], "read in bundles", self.read(&self.client.with_small_nodes(self.data().len())))
+                        .await
+                }
+                2 => self.finish(&[], "written", self.write()).await,
+                3 => self.finish(&[], "cached", self.cache()).await,
+                _ => self.finish(&[], "walked", self.walk()).await,
             };
         }
     }

@@ -23,6 +23,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker, check_none_left};
 use super::task::Task;
+use crate::sim::check::excuses::Scope;
 use crate::sim::futures::{for_some_polls, now_or_never};
 use crate::sim::{Oracle, Rng, Violation, report::ensure};
 
@@ -308,9 +309,9 @@ impl Worker<Ledger> {
         AtomicNumber::new(&self.client, path).expect("the path is fine")
     }
 
-    fn check_number_error(&self, error: &NumberError) {
+    fn check_number_error(&self, scope: &Scope, error: &NumberError) {
         match error {
-            NumberError::Client(error) => self.check_error(error),
+            NumberError::Client(error) => self.check_error(scope, error),
             error => self.violate(error.to_string()),
         }
     }
@@ -326,12 +327,12 @@ impl Worker<Ledger> {
         let (delta, declines) = (self.choose(&[1, 1, 1, 2]), self.once_in(20));
 
         let session = self.client.session();
-        let failed_links = self.failed_links();
+        let scope = self.scope(&[path]);
         record.borrow_mut().perhaps += delta;
         let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
         let outcome = for_some_polls(adding, self.rarely_few_polls(8, 8)).await;
 
-        let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(error));
+        let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
         let changes = audit.check(self, path, reported, effect);
         record.borrow_mut().settle(delta, reported);
         match reported {
@@ -346,7 +347,7 @@ impl Worker<Ledger> {
         if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
             self.count("unknown, of what was to be once");
             let had_no_time = retry.pause(1, Duration::MAX, 0).is_none();
-            let was_refused = self.may_have_refused_repeat(failed_links);
+            let was_refused = self.has_refused_repeat(&scope);
             self.ensure(
                 had_no_time || was_refused || self.client.session() != session || self.is_over(),
                 "exactly once",
@@ -378,8 +379,11 @@ impl Worker<Ledger> {
         let (delta, record) = (self.choose(&[1, 2, 3]), &self.shared.numbers[SHARED]);
         let limit = if self.once_in(5) { self.millis(0, 30) } else { Duration::from_secs(3_600) };
         record.borrow_mut().perhaps += delta;
+        let scope = self.scope(&[NUMBERS[SHARED].0]);
         let outcome = self.client.timeout(limit, number.add(delta)).await.ok();
-        record.borrow_mut().settle(delta, Reported::of(outcome.as_ref(), |error| self.check_number_error(error)));
+        record
+            .borrow_mut()
+            .settle(delta, Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error)));
         match outcome {
             Some(Ok(Outcome::Applied(counted))) => {
                 self.count("added beside others");
@@ -395,12 +399,13 @@ impl Worker<Ledger> {
 
     /// Takes an id.
     async fn take(&self, ids: &mut IdAllocator) {
+        let scope = self.scope(&[IDS]);
         match for_some_polls(ids.take(), self.rarely_few_polls(8, 8)).await {
             Some(Ok(id)) => {
                 self.count("id taken");
                 self.ensure(self.shared.ids.borrow_mut().insert(id), "ids", || format!("{id} was taken twice"));
             }
-            Some(Err(error)) => self.check_number_error(&error),
+            Some(Err(error)) => self.check_number_error(&scope, &error),
             None => {}
         }
     }
@@ -420,12 +425,13 @@ impl Worker<Ledger> {
             }
             Ok(())
         });
+        let scope = self.scope(&[from, to, ABSENT]);
         let outcome = for_some_polls(transferring, self.rarely_few_polls(8, 12)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| match error {
             // The parent of the accounts does not exist yet.
             Error::Server(ErrorCode::NoNode) => {}
-            error => self.check_error(error),
+            error => self.check_error(&scope, error),
         });
         let changes = audit.check(self, from, reported, Effect::AtMostOnce);
         match reported {
@@ -457,9 +463,10 @@ impl Worker<Ledger> {
             is_deletion = change == Change::Delete;
             change
         });
+        let scope = self.scope(&[LOG]);
         let outcome = for_some_polls(changing, self.rarely_few_polls(8, 8)).await;
 
-        let reported = Reported::of(outcome.as_ref(), |error| self.check_error(error));
+        let reported = Reported::of(outcome.as_ref(), |error| self.check_error(&scope, error));
         let changes = audit.check(self, LOG, reported, effect);
         match reported {
             Reported::Applied if is_deletion => self.count("log deleted"),

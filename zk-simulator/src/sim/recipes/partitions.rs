@@ -186,7 +186,8 @@ impl Worker<Shares> {
                 }
                 self.count_if(is_blocked, "blocked");
                 let share = member.into_value().share;
-                self.give_up(share, self.choose(&EXITS), 4, ["share dropped", "share left"], Share::leave).await;
+                self.give_up(&[PATH], share, self.choose(&EXITS), 4, ["share dropped", "share left"], Share::leave)
+                    .await;
             }
             if !self.pause(700).await {
                 break;
@@ -246,7 +247,7 @@ impl Worker<Shares> {
             self.sleep(pause).await;
         }
         drop((belief, assignment));
-        self.give_up(partition, self.choose(&EXITS), 4, ["dropped", "released"], Partition::release).await;
+        self.give_up(&[PATH], partition, self.choose(&EXITS), 4, ["dropped", "released"], Partition::release).await;
     }
 
     /// Returns why the partition must be returned, unless the member stops by itself.

@@ -14,6 +14,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use super::values::was_as_expected;
+use crate::sim::check::excuses::Scope;
 use crate::sim::futures::for_some_polls;
 use crate::sim::{Change, Oracle, Violation, report::ensure};
 
@@ -175,20 +176,26 @@ impl Worker<Publications> {
 
     /// Follows the current release, for a while at a time.
     async fn watch(self) {
-        let check = |before: &_, seen: &_| self.expect(self.check_view(before, seen));
         let is_newest = |seen: &ReleaseView<Version>, oracle: &Oracle| {
             seen.set_by() == oracle.node(CURRENT).map(|node| node.mzxid) && !seen.is_stale() && !is_denied(seen)
         };
         while self.is_active() {
             let followed = self.releases().follow().expect("the path is fine");
             let changed = async |before: &_| followed.changed(before).await;
-            self.follow_views(30, || followed.current(), changed, check, is_newest).await;
+            let scope = self.scope(&[PATH]);
+            let check = |before: &_, seen: &_| self.expect(self.check_view(&scope, before, seen));
+            self.follow_views(&scope, 30, || followed.current(), changed, check, is_newest).await;
         }
         self.stay().await;
     }
 
     /// Checks a view against the committed history.
-    fn check_view(&self, before: &ReleaseView<Version>, seen: &ReleaseView<Version>) -> Result<(), Violation> {
+    fn check_view(
+        &self,
+        scope: &Scope,
+        before: &ReleaseView<Version>,
+        seen: &ReleaseView<Version>,
+    ) -> Result<(), Violation> {
         let wrong = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {before:?}")));
         self.count_if(seen.is_stale(), "seen stale");
         let Some(set_by) = seen.set_by() else {
@@ -210,7 +217,7 @@ impl Worker<Publications> {
                 self.count_if(seen.value().is_some(), "seen rejected, with an older value");
                 Ok(())
             }
-            Some(_) if is_denied(seen) && self.is_refusal(&Error::Server(ErrorCode::NoAuth)) => Ok(()),
+            Some(_) if is_denied(seen) && self.is_refusal_in(scope, &Error::Server(ErrorCode::NoAuth)) => Ok(()),
             Some(_) => wrong("a good release that was rejected"),
             None if version.number == UNWANTED => wrong("an unwanted release"),
             None if seen.name() != Some(&*name) || seen.value() != Some(&version) => wrong("not what was current"),
@@ -231,7 +238,7 @@ impl Worker<Publications> {
                 0 => self.damage(&followed.current()).await,
                 1 => self.delete_as_operator(CURRENT, "pointer deleted").await,
                 2..=5 => self.switch(&releases, &followed).await,
-                6 | 7 => _ = self.count_if(self.ok(releases.prune().await) > Some(0), "pruned"),
+                6 | 7 => _ = self.count_if(self.call(&[PATH], releases.prune()).await > Some(0), "pruned"),
                 8 => {
                     let (polls, version) = (self.below(12), self.next_version());
                     self.count_if(for_some_polls(releases.publish(&version), polls).await.is_none(), "dropped");
@@ -239,7 +246,7 @@ impl Worker<Publications> {
                 9..=13 => self.publish_after(&releases, &followed.current()).await,
                 _ => {
                     let version = self.next_version();
-                    self.check_outcome(version, "published", releases.publish(&version).await);
+                    self.check_outcome(&self.scope(&[PATH]), version, "published", releases.publish(&version).await);
                 }
             }
         };
@@ -259,6 +266,7 @@ impl Worker<Publications> {
     /// Publishes, and checks that the expected release was current before.
     async fn publish_after(&self, releases: &ConfigReleases<Versions>, seen: &ReleaseView<Version>) {
         let version = self.next_version();
+        let scope = self.scope(&[PATH]);
         let outcome = releases.publish_after(seen, &version).await;
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not published: it was not as expected");
         if let Ok(Outcome::Applied(name)) = &outcome {
@@ -268,22 +276,23 @@ impl Worker<Publications> {
             });
             self.require(is_right, || format!("{name} was published, but did not replace {seen:?}"));
         }
-        self.check_outcome(version, "published as expected", outcome);
+        self.check_outcome(&scope, version, "published as expected", outcome);
     }
 
     async fn switch(&self, releases: &ConfigReleases<Versions>, followed: &FollowedRelease<Version>) {
-        let Some(names) = self.ok(releases.list().await).filter(|names| !names.is_empty()) else { return };
+        let Some(names) = self.call(&[PATH], releases.list()).await.filter(|names| !names.is_empty()) else { return };
         // The oldest release is the one that another client may be about to delete.
         let name = &names[if self.once_in(2) { 0 } else { self.below(names.len()) }];
         // The release may have been deleted since.
         if !self.pause(100).await {
             return;
         }
+        let scope = self.scope(&[PATH]);
         let outcome = match self.once_in(2) {
             true => releases.switch_after(&followed.current(), name).await,
             false => releases.switch_to(name).await,
         };
-        match self.ok(outcome) {
+        match self.ok(&scope, outcome) {
             Some(Outcome::Applied(())) => self.count("switched"),
             Some(Outcome::NotApplied(Reason::Declined)) => self.count("not switched"),
             Some(Outcome::Unknown) => self.count("outcome unknown"),
@@ -299,10 +308,16 @@ impl Worker<Publications> {
     }
 
     /// Checks that a publication became current if it was applied, and not if it was not.
-    fn check_outcome(&self, version: Version, counter: &'static str, outcome: Result<Outcome<String>, Error>) {
+    fn check_outcome(
+        &self,
+        scope: &Scope,
+        version: Version,
+        counter: &'static str,
+        outcome: Result<Outcome<String>, Error>,
+    ) {
         let was_current =
             self.oracle(|oracle| switches(oracle).any(|(_, name)| published(oracle, &name) == Some(version)));
-        match self.ok(outcome) {
+        match self.ok(scope, outcome) {
             Some(Outcome::Applied(_)) => {
                 self.count(counter);
                 self.count_if(size(version.number) > BATCH as u64, "published in several steps");

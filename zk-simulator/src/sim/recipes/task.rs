@@ -13,6 +13,7 @@ use zk_proto::{
 };
 
 use super::script::{Entry, Registry};
+use crate::sim::check::excuses::Scope;
 use crate::sim::futures::{for_some_polls, now_or_never};
 use crate::sim::{Oracle, Phase, Process};
 
@@ -123,11 +124,22 @@ impl Task {
         self.calls.add(self, what.into())
     }
 
+    /// Waits for a call that uses these trees. Returns its output, or checks its error.
+    pub(super) async fn call<T>(&self, roots: &[&str], call: impl Future<Output = Result<T, Error>>) -> Option<T> {
+        let scope = self.scope(roots);
+        self.ok(&scope, call.await)
+    }
+
     /// Waits for a call that must return before the world is at rest. Returns whether it has
     /// succeeded, and counts that.
-    pub(super) async fn finish(&self, counter: &'static str, call: impl Future<Output = Result<(), Error>>) -> bool {
+    pub(super) async fn finish(
+        &self,
+        roots: &[&str],
+        counter: &'static str,
+        call: impl Future<Output = Result<(), Error>>,
+    ) -> bool {
         let _call = self.begin(format!("to have {counter}"));
-        self.count_if(self.ok(call.await).is_some(), counter)
+        self.count_if(self.call(roots, call).await.is_some(), counter)
     }
 
     /// Drops a future after a random number of polls, unless it ends before.
@@ -144,6 +156,7 @@ impl Task {
     /// waited for `leave` with success.
     pub(super) async fn give_up<G>(
         &self,
+        roots: &[&str],
         guard: G,
         exit: Exit,
         most_polls: usize,
@@ -156,7 +169,7 @@ impl Task {
                 self.count(dropped);
             }
             Exit::Cancel => _ = self.cancel(most_polls, leave(guard)).await,
-            Exit::Wait => return self.finish(left, leave(guard)).await,
+            Exit::Wait => return self.finish(roots, left, leave(guard)).await,
         }
         false
     }
@@ -202,33 +215,27 @@ impl Task {
     }
 
     /// Returns whether a recipe may report this error as a refusal of the server: that of a quota
-    /// or an ACL of this world. Recipes send throttled requests again.
-    pub(super) fn is_refused(&self, error: &Error) -> bool {
-        self.is_refusal(error) && error.code() != Some(ErrorCode::ThrottledOp)
+    /// or an ACL that the call has met. Recipes send throttled requests again.
+    pub(super) fn is_refused(&self, scope: &Scope, error: &Error) -> bool {
+        self.is_refusal_in(scope, error) && error.code() != Some(ErrorCode::ThrottledOp)
     }
 
-    /// Returns how many attempts of the client to connect have failed.
-    pub(super) fn failed_links(&self) -> u64 {
-        self.client.metrics().links_failed
-    }
-
-    /// Returns whether a server may have refused to repeat a write that can land late, so that no
-    /// client can know its outcome. That takes a [failed link](Self::failed_links) during the call.
-    pub(super) fn may_have_refused_repeat(&self, failed_before: u64) -> bool {
-        let is_refused = |code| self.is_refusal(&Error::Server(code));
-        self.failed_links() > failed_before && (is_refused(ErrorCode::QuotaExceeded) || is_refused(ErrorCode::NoAuth))
+    /// Returns whether a server has refused to repeat a write that can land late, so that no client
+    /// can know its outcome.
+    pub(super) fn has_refused_repeat(&self, scope: &Scope) -> bool {
+        self.net.borrow().wire.excuses().has_refused_repeat(scope)
     }
 
     /// Reports a violation, unless the client has ended or a server has refused.
-    pub(super) fn check_error(&self, error: &Error) {
+    pub(super) fn check_error(&self, scope: &Scope, error: &Error) {
         self.note(|| format!("has a call that fails: {error}"));
-        let is_expected = matches!(error, Error::Ended { .. }) || self.is_over() || self.is_refused(error);
-        self.require(is_expected, || format!("a call fails: {error}"));
+        let is_expected = matches!(error, Error::Ended { .. }) || self.is_over() || self.is_refused(scope, error);
+        self.require(is_expected, || format!("a call on {:?} from {:?} fails: {error}", scope.roots, scope.since));
     }
 
     /// Returns the output of a call, or checks its error.
-    pub(super) fn ok<T>(&self, result: Result<T, Error>) -> Option<T> {
-        result.inspect_err(|error| self.check_error(error)).ok()
+    pub(super) fn ok<T>(&self, scope: &Scope, result: Result<T, Error>) -> Option<T> {
+        result.inspect_err(|error| self.check_error(scope, error)).ok()
     }
 
     /// Counts an event if it has happened, and returns whether it has.

@@ -157,7 +157,7 @@ impl Worker<Holders> {
             match self.below(6) {
                 0 => {
                     self.forget_belief(path);
-                    let Some(was_ours) = self.ok(lease.give_up().await) else { return };
+                    let Some(was_ours) = self.call(&[path], lease.give_up()).await else { return };
                     self.count(if was_ours { "given up" } else { "not given up: held by another client" });
                 }
                 1 => {
@@ -176,7 +176,7 @@ impl Worker<Holders> {
             if self.obtain(&lease, path, &clock).await {
                 self.count("obtained at rest");
                 self.forget_belief(path);
-                self.ok(lease.give_up().await);
+                self.call(&[path], lease.give_up()).await;
                 break;
             }
             if !self.sleep(Duration::from_secs(1)).await {
@@ -194,7 +194,7 @@ impl Worker<Holders> {
         if beliefs.borrow().get(&key).is_some_and(|(until, _)| clock.get() + duration < *until) {
             self.forget_belief(path);
         }
-        let leased = self.ok(lease.try_obtain(duration).await);
+        let leased = self.call(&[path], lease.try_obtain(duration)).await;
         let was_ours = self.forget_belief(path);
         match leased {
             Some(Leased::Obtained { until }) => {

@@ -13,6 +13,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use super::task::Task;
+use crate::sim::check::excuses::Scope;
 use crate::sim::{NodeState, Oracle};
 
 const VALUES: [&str; 2] = ["/values/a", "/values/b"];
@@ -129,6 +130,7 @@ impl Task {
     /// the newest.
     pub(super) async fn follow_views<V>(
         &self,
+        scope: &Scope,
         most: usize,
         current: impl Fn() -> V,
         changed: impl AsyncFn(&V) -> Result<V, Error>,
@@ -144,7 +146,7 @@ impl Task {
                 }
                 Err(Error::TimedOut { .. }) => {}
                 Err(error) => {
-                    self.check_error(&error);
+                    self.check_error(scope, &error);
                     break;
                 }
             }
@@ -159,7 +161,7 @@ impl Task {
         let _call = self.begin("to see the newest view");
         let mut seen = current();
         while !self.oracle(|oracle| is_newest(&seen, oracle)) {
-            let Some(newer) = self.ok(changed(&seen).await) else { return };
+            let Some(newer) = self.ok(scope, changed(&seen).await) else { return };
             seen = newer;
         }
         self.count("newest at rest");
@@ -189,8 +191,8 @@ impl Task {
         }
     }
 
-    fn count_outcome<T>(&self, counter: &'static str, outcome: Result<Outcome<T>, Error>) -> Option<T> {
-        match self.ok(outcome)? {
+    fn count_outcome<T>(&self, scope: &Scope, counter: &'static str, outcome: Result<Outcome<T>, Error>) -> Option<T> {
+        match self.ok(scope, outcome)? {
             Outcome::Applied(output) => {
                 self.count(counter);
                 return Some(output);
@@ -202,9 +204,9 @@ impl Task {
     }
 
     /// Counts the outcome of a conditional write. Returns its transaction, if that is known.
-    fn count_swap(&self, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
+    fn count_swap(&self, scope: &Scope, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not set: it was not as expected");
-        Some(self.count_outcome("set as expected", outcome)??.mzxid)
+        Some(self.count_outcome(scope, "set as expected", outcome)??.mzxid)
     }
 }
 
@@ -235,7 +237,15 @@ impl Worker<Values> {
         };
         while self.is_active() {
             let value = SharedValue::new(&self.client, path, Decimal).expect("the path is fine");
-            self.follow_views(30, || value.current(), async |known| value.changed(known).await, check, is_newest).await;
+            self.follow_views(
+                &self.scope(&[path]),
+                30,
+                || value.current(),
+                async |known| value.changed(known).await,
+                check,
+                is_newest,
+            )
+            .await;
         }
         self.stay().await;
     }
@@ -246,14 +256,15 @@ impl Worker<Values> {
         let write = async || {
             let (seen, new) = (value.current(), self.below(5) as u64);
             let _call = self.begin(format!("to write {path}"));
+            let scope = self.scope(&[path]);
             match self.below(10) {
                 0 => _ = self.count_if(self.client.set_data(path, NONSENSE).await.is_ok(), "spoilt"),
                 1 => self.delete_as_operator(path, "deleted").await,
-                2 => _ = self.count_outcome("seeded", value.set_if_missing(&new).await),
-                3 => _ = self.count_outcome("set", value.set(&new).await),
+                2 => _ = self.count_outcome(&scope, "seeded", value.set_if_missing(&new).await),
+                3 => _ = self.count_outcome(&scope, "set", value.set(&new).await),
                 4 => _ = self.count_if(self.cancel(8, value.set(&new)).await.is_none(), "dropped"),
                 _ => {
-                    let Some(zxid) = self.count_swap(value.compare_and_set(&seen, &new).await) else { return };
+                    let Some(zxid) = self.count_swap(&scope, value.compare_and_set(&seen, &new).await) else { return };
                     let is_right = self.oracle(|oracle| was_as_expected(oracle, path, zxid, seen.set_by()));
                     self.require(is_right, || format!("{zxid} has set {path}, which was not {seen:?}"));
                 }
@@ -285,7 +296,15 @@ impl Worker<Maps> {
         while self.is_active() {
             let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is fine");
             let check = |known: &_, seen: &_| self.check_view(known, seen);
-            self.follow_views(60, || map.current(), async |known| map.changed(known).await, check, is_newest).await;
+            self.follow_views(
+                &self.scope(&[MAP]),
+                60,
+                || map.current(),
+                async |known| map.changed(known).await,
+                check,
+                is_newest,
+            )
+            .await;
         }
         self.stay().await;
     }
@@ -313,20 +332,23 @@ impl Worker<Maps> {
             let (key, new) = (self.choose(&KEYS), self.below(5) as u64);
             let path = format!("{MAP}/{key}");
             let _call = self.begin(format!("to write {key}"));
+            let scope = self.scope(&[&path]);
             match self.below(12) {
                 0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
-                2 => _ = self.count_outcome("seeded", map.set_if_missing(key, &new).await),
-                3 => _ = self.count_outcome("set", map.set(key, &new).await),
+                2 => _ = self.count_outcome(&scope, "seeded", map.set_if_missing(key, &new).await),
+                3 => _ = self.count_outcome(&scope, "set", map.set(key, &new).await),
                 4 => _ = self.count_if(self.cancel(8, map.set(key, &new)).await.is_none(), "dropped"),
                 5 | 6 => {
-                    let emptied = self.count_outcome("removed", map.remove(key).await).flatten();
+                    let emptied = self.count_outcome(&scope, "removed", map.remove(key).await).flatten();
                     self.count_if(emptied.is_some(), "removed, with another below it");
                 }
                 _ => {
                     let seen = map.current();
                     // Gives other clients a chance to write.
                     self.pause(300).await;
-                    let Some(zxid) = self.count_swap(map.compare_and_set(&seen, key, &new).await) else { return };
+                    let Some(zxid) = self.count_swap(&scope, map.compare_and_set(&seen, key, &new).await) else {
+                        return;
+                    };
                     let expected = seen.entry(key).map(MapEntry::set_by);
                     let is_right = self.oracle(|oracle| was_entry_as_expected(oracle, &path, zxid, expected));
                     self.require(is_right, || format!("{zxid} has set {key}, which was not as of {expected:?}"));

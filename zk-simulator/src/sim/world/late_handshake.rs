@@ -55,7 +55,6 @@ impl World {
         self.net.borrow_mut().wire.oracle.stalled = None;
         if is_abandoned && self.ensemble.holds_write(server) {
             self.net.borrow_mut().coverage.count("fault", "late-handshake");
-            self.net.borrow_mut().wire.oracle.has_late_write = true;
         }
         self.net.borrow_mut().note(|| format!("S{server} ends its stall"));
         self.ensemble.end_stall(server, is_abandoned, self.now());

@@ -5,6 +5,7 @@
 //! has read before. `replies` checks replies against the requests, and against what the ensemble
 //! has committed. Begin with [`Wire::sent`] and [`Wire::read`].
 
+mod refusals;
 mod replies;
 mod requests;
 #[cfg(test)]
@@ -21,7 +22,7 @@ use zk_proto::{
     wire::{Decoder, Jute, split_frame},
 };
 
-use super::heartbeats::Heartbeats;
+use super::{excuses::Excuses, heartbeats::Heartbeats};
 use crate::sim::{
     oracle::Oracle,
     report::{Coverage, Trace, Violation},
@@ -42,6 +43,7 @@ struct Asked {
     xid: i32,
     op: OpCode,
     path: String,
+    body: Bytes,
 }
 
 #[derive(Debug, Default)]
@@ -141,6 +143,7 @@ struct History {
     unset: BTreeMap<u32, Zxid>,
     /// The processes whose latest server was too busy to set watches again.
     deferred: BTreeSet<u32>,
+    excuses: Excuses,
 }
 
 /// The time, and where events are recorded.
@@ -175,6 +178,9 @@ impl Wire {
     /// Notes that a client has closed a connection, or has seen that it is lost.
     pub(crate) fn close(&mut self, id: u32, now: Instant) {
         let Some(link) = self.links.remove(&id) else { return };
+        if let Stage::Connecting(session) = link.stage {
+            self.history.excuses.handle_unanswered_handshake(session, now);
+        }
         if let Stage::Open(_) | Stage::OutOfOrder = link.stage {
             // What the client has just read may have made it set a watch.
             let is_busy = !link.asked.is_empty() || link.auths > 0 || !link.up.is_empty() || link.read_at == now;
@@ -218,6 +224,11 @@ impl Wire {
                 format!("client P{} has heard nothing on C{id} since {:?}, and keeps it", link.process, link.read_at),
             )),
         }
+    }
+
+    /// Returns what servers have refused.
+    pub(crate) fn excuses(&self) -> &Excuses {
+        &self.history.excuses
     }
 
     /// Returns whether a client has asked to close a session.

@@ -10,11 +10,11 @@ use zk_proto::{
         ConnectResponse, Create2Response, CreateResponse, GetChildren2Response, GetDataResponse, ReplyHeader, Stat,
         WatcherEvent,
     },
-    wire::Decoder,
+    wire::{Decoder, Jute},
 };
 
 use super::{AUTH, Asked, History, Link, NOTIFICATION, Notes, PING, SET_WATCHES, Stage};
-use crate::sim::{oracle::Oracle, report::Violation};
+use crate::sim::{check::excuses::Refused, oracle::Oracle, report::Violation};
 
 impl Link {
     /// Checks a frame that the client reads.
@@ -83,7 +83,7 @@ impl Link {
         history: &mut History,
         notes: &mut Notes<'_>,
     ) -> Result<(), Violation> {
-        let mut input = Decoder::new(frame);
+        let mut input = Decoder::new(frame.clone());
         let header: ReplyHeader = self.decode(&mut input)?;
         let ReplyHeader { xid, zxid, err } = header;
         match xid {
@@ -105,13 +105,17 @@ impl Link {
             }
             _ => {}
         }
-        let Some(Asked { op, path, .. }) = self.take_asked(xid, err) else {
+        let Some(asked) = self.take_asked(xid, err) else {
             if self.has_dropped_reply {
                 self.stage = Stage::OutOfOrder;
                 return Ok(());
             }
             return Err(self.wrong(format!("a reply to xid {xid} out of order")));
         };
+        for (path, code) in asked.refusals(err, &frame.slice(ReplyHeader::MIN_BYTES..)) {
+            history.excuses.handle_refusal(Refused { process: self.process, session, path, code, at: notes.now });
+        }
+        let Asked { op, path, .. } = asked;
         notes.note(|| format!("{self} < #{xid} {op} {path}: {err}, {zxid}"));
         if (xid, err) == (SET_WATCHES, ErrorCode::ThrottledOp) {
             history.deferred.insert(self.process);

@@ -79,7 +79,7 @@ impl Link {
                 return Ok(());
             }
             (OpCode::SetWatches | OpCode::SetWatches2, SET_WATCHES) => {
-                let since = Zxid(Decoder::new(body).long().unwrap_or_default());
+                let since = Zxid(Decoder::new(body.clone()).long().unwrap_or_default());
                 self.check_replay(since, history.last_reported(session))?;
             }
             (OpCode::CloseSession, _) => _ = history.closing.insert(session),
@@ -90,7 +90,7 @@ impl Link {
         if self.asked.iter().any(|asked| asked.xid == xid && xid > 0) {
             return Err(self.wrong(format!("writes xid {xid} again before it was answered")));
         }
-        self.asked.push_back(Asked { xid, op, path });
+        self.asked.push_back(Asked { xid, op, path, body });
         Ok(())
     }
 

@@ -51,6 +51,7 @@ impl Actor {
     pub(super) async fn multi_read(&self, path: &str) {
         let before = self.before();
         let other = self.path();
+        let scope = self.process.scope(&[&self.server_path(path)]);
         let call = self.client.multi_read().get_data(path).get_children(&other).get_data("/none");
         if let Some(results) = self.ask(&format!("multi read {path}"), call).await {
             match &results[..] {
@@ -59,7 +60,7 @@ impl Actor {
                         let data = node.data.clone().unwrap_or_default();
                         self.check_shown(path, Some(&node.stat), Some(&data), &before);
                     }
-                    ReadResult::Error(code) if self.process.is_refusal(&Error::Server(*code)) => {}
+                    ReadResult::Error(code) if self.process.is_refusal_in(&scope, &Error::Server(*code)) => {}
                     ReadResult::Error(_) => self.check_shown(path, None, None, &before),
                     ReadResult::Children(_) => self.process.fail("reads", "children for data"),
                     _ => {}

@@ -2,8 +2,6 @@
 //! only if it had no chance to reach a server in time.
 
 use zk_proto::{
-    client::Error,
-    code::ErrorCode,
     recipes::{Lock, Loss},
     session::State,
 };
@@ -32,17 +30,19 @@ impl Script for Holders {
 
 impl Worker<Holders> {
     async fn hold_until_lost(&self) {
-        let lock = Lock::new(&self.client, &format!("/locks/{}", self.number())).expect("the path is fine");
-        let Some(guard) = self.ok(lock.acquire().await) else { return };
+        let path = format!("/locks/{}", self.number());
+        let lock = Lock::new(&self.client, &path).expect("the path is fine");
+        let Some(guard) = self.call(&[&path], lock.acquire()).await else { return };
         let State::Connected { timeout, .. } = self.client.state() else { return };
         let Some(loss) = before(&self.process, Phase::Leaving, guard.lost()).await else {
             return self.count("held to the end");
         };
         self.count_loss(loss);
         // A server that throttles the holder's sync does not show that it has a quorum.
-        if loss == Loss::Presumed && !self.is_refusal(&Error::Server(ErrorCode::ThrottledOp)) {
+        let is_throttled = self.net.borrow().wire.excuses().has_throttled(guard.session(), self.now() - timeout);
+        if loss == Loss::Presumed && !is_throttled {
             let served_for = self.net.borrow().served_for(self.number());
-            self.expect(check_presumed_loss(served_for, timeout, self.client.servers().len()));
+            self.expect(check_presumed_loss(served_for, timeout));
         }
     }
 }

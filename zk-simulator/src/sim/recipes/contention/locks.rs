@@ -92,7 +92,9 @@ impl Worker<Locks> {
                 Attempt::Cancel(_) | Attempt::Wait(_) => lock.acquire().await.map(Some),
             }
         };
-        let Some(held) = self.acquire(path, attempt, stays, inspect_polls(call, || polls += 1)).await else { return };
+        let Some(held) = self.acquire(&[path], attempt, stays, inspect_polls(call, || polls += 1)).await else {
+            return;
+        };
         self.count("acquired");
         self.count_if(matches!(attempt, Attempt::Try), "tried and taken");
         // It took longer than a round trip without contention.
@@ -104,7 +106,7 @@ impl Worker<Locks> {
                 return self.pass_on(held, path).await;
             }
         }
-        self.hold(held, GUARDED[index]).await;
+        self.hold(held, path, GUARDED[index]).await;
     }
 
     /// Releases so soon that the next waiter relies on its watches. An operator may delete that
@@ -118,11 +120,11 @@ impl Worker<Locks> {
         if let Some(next) = next.filter(|_| !self.is_settling() && self.once_in(2)) {
             self.delete_as_operator(&next, "deleted the next waiter").await;
         }
-        self.release(held, false, LockGuard::release).await;
+        self.release(&[lock], held, false, LockGuard::release).await;
     }
 
     /// Uses what is held, while operators interfere.
-    async fn hold(&self, held: LockGuard, guarded: &str) {
+    async fn hold(&self, held: LockGuard, lock: &str, guarded: &str) {
         let (path, token) = (held.path(), held.fencing_token());
         self.note(|| format!("holds {path} with token {token}"));
         if let Some(created) = self.created(path) {
@@ -158,7 +160,7 @@ impl Worker<Locks> {
             }
             known = status;
         }
-        self.release(held, !self.once_in(2), LockGuard::release).await;
+        self.release(&[lock], held, !self.once_in(2), LockGuard::release).await;
     }
 }
 

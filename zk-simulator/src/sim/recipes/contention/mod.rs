@@ -61,12 +61,13 @@ impl Task {
     /// wait in its first session only.
     async fn acquire<G, E: Into<SemaphoreError>>(
         &self,
-        name: &str,
+        roots: &[&str],
         attempt: Attempt,
         stays: bool,
         call: impl Future<Output = Result<Option<G>, E>>,
     ) -> Option<G> {
-        let _call = self.begin(format!("to acquire {name}"));
+        let _call = self.begin(format!("to acquire {}", roots.join(", ")));
+        let scope = self.scope(roots);
         let (otherwise, polls) = match attempt {
             Attempt::Try => ("tried in vain", usize::MAX),
             Attempt::Timeout(_) | Attempt::Wait(_) => ("not had in time", usize::MAX),
@@ -76,19 +77,25 @@ impl Task {
             Ok(Some(guard)) => return Some(guard),
             Ok(None) => self.count(otherwise),
             Err(SemaphoreError::Client(Error::SessionChanged)) if stays => self.count("stayed in its session"),
-            Err(SemaphoreError::Client(error)) => self.check_error(&error),
+            Err(SemaphoreError::Client(error)) => self.check_error(&scope, &error),
             Err(error) => self.require(self.is_over(), || format!("acquiring fails: {error}")),
         }
         None
     }
 
     /// Drops a guard, or releases it and waits for that.
-    async fn release<G>(&self, guard: G, drops: bool, release: impl AsyncFnOnce(G) -> Result<(), Error>) {
+    async fn release<G>(
+        &self,
+        roots: &[&str],
+        guard: G,
+        drops: bool,
+        release: impl AsyncFnOnce(G) -> Result<(), Error>,
+    ) {
         if drops {
             drop(guard);
             self.count("dropped");
         } else {
-            self.finish("released", release(guard)).await;
+            self.finish(roots, "released", release(guard)).await;
         }
     }
 

@@ -55,7 +55,7 @@ impl Worker<MultiLocks> {
             let path = self.choose(&LOCKS);
             let lock = Lock::new(&self.client, path).expect("the path is fine");
             let _call = self.begin(format!("to acquire {path}"));
-            if let Some(_held) = self.ok(lock.acquire().await) {
+            if let Some(_held) = self.call(&[path], lock.acquire()).await {
                 self.count("got one alone");
                 self.pause(1_000).await;
             }
@@ -77,13 +77,13 @@ impl Worker<MultiLocks> {
                 Attempt::Cancel(_) | Attempt::Wait(_) => locks.acquire().await.map(Some),
             }
         };
-        if let Some(all) = self.acquire(&paths.join(", "), attempt, stays, call).await {
-            self.hold(all).await;
+        if let Some(all) = self.acquire(&paths, attempt, stays, call).await {
+            self.hold(&paths, all).await;
         }
     }
 
     /// Uses what is held, while operators interfere.
-    async fn hold(&self, all: MultiLockGuard) {
+    async fn hold(&self, paths: &[&str], all: MultiLockGuard) {
         self.note(|| format!("holds {:?}", all.iter().map(|(_, held)| held.path()).collect::<Vec<_>>()));
         self.count("got several");
         let is_held = |held: &LockGuard| {
@@ -108,6 +108,6 @@ impl Worker<MultiLocks> {
                 break;
             }
         }
-        self.release(all, self.once_in(2), MultiLockGuard::release).await;
+        self.release(paths, all, self.once_in(2), MultiLockGuard::release).await;
     }
 }

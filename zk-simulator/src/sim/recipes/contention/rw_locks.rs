@@ -128,7 +128,7 @@ impl Worker<Holders> {
                 (_, true) => Some(Holding::Write(lock.write().await?)),
             })
         };
-        if let Some(holding) = self.acquire(LOCKS[index], attempt, stays, call).await {
+        if let Some(holding) = self.acquire(&[LOCKS[index]], attempt, stays, call).await {
             self.hold(index, holding).await;
         }
     }
@@ -172,7 +172,7 @@ impl Worker<Holders> {
             }
         }
         drop(belief);
-        self.release(holding, self.once_in(2), Holding::release).await;
+        self.release(&[LOCKS[lock]], holding, self.once_in(2), Holding::release).await;
     }
 
     /// Downgrades to a reader, or cancels that at a random point.
@@ -183,6 +183,7 @@ impl Worker<Holders> {
             // An operator deletes the writer's node first.
             _ = self.client.delete(&writer).await;
         }
+        let scope = self.scope(&[&writer]);
         match for_some_polls(write.downgrade(), self.rarely_few_polls(4, 4)).await {
             None => self.count("gave up going on as reader"),
             Some(Ok(read)) => {
@@ -201,7 +202,7 @@ impl Worker<Holders> {
             }
             Some(Err(Error::SessionChanged)) => self.count("could not go on as reader"),
             Some(Err(error)) if error.code() == Some(ErrorCode::NoNode) => self.count("could not go on as reader"),
-            Some(Err(error)) => self.check_error(&error),
+            Some(Err(error)) => self.check_error(&scope, &error),
         }
         None
     }

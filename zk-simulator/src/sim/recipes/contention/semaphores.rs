@@ -162,7 +162,7 @@ impl Worker<Holders> {
                 Attempt::Cancel(_) | Attempt::Wait(_) => semaphore.acquire_many(count).await.map(Some),
             }
         };
-        if let Some(leases) = self.acquire(place.path, attempt, stays, call).await {
+        if let Some(leases) = self.acquire(&[place.path, COUNT], attempt, stays, call).await {
             self.count(if leases.len() == 1 { "got one" } else { "got several" });
             self.hold(index, asked, leases).await;
         }
@@ -194,7 +194,7 @@ impl Worker<Holders> {
                 self.count_loss(loss);
             }
             held.pop();
-            self.release(lease, self.once_in(2), Lease::release).await;
+            self.release(&[path], lease, self.once_in(2), Lease::release).await;
         }
     }
 }

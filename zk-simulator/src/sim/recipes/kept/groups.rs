@@ -203,7 +203,15 @@ impl Worker<Memberships> {
                 if is_last {
                     return;
                 }
-                self.give_up(membership, self.choose(&EXITS), 6, ["dropped", "left"], Membership::leave).await;
+                self.give_up(
+                    &[group.path()],
+                    membership,
+                    self.choose(&EXITS),
+                    6,
+                    ["dropped", "left"],
+                    Membership::leave,
+                )
+                .await;
             }
             if !self.pause(700).await {
                 return;

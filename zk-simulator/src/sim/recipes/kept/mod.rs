@@ -59,7 +59,7 @@ impl Ledger {
         let Some(name) = self.numbered.iter().find(|name| change.path.contains(*name)) else { return Ok(()) };
         let siblings = oracle.children(path::parent(&change.path).unwrap_or_default());
         let all: Vec<&str> = siblings.filter(|path| path.contains(name)).collect();
-        if all.len() > 1 && oracle.has_late_write {
+        if all.len() > 1 && are_twins(&all, oracle) {
             self.twins.extend(all.into_iter().max().map(str::to_owned));
             return Ok(());
         }
@@ -103,6 +103,13 @@ impl Ledger {
         let what = format!("{by} deletes {} of {} in {}, for no reason", change.path, before.owner, change.zxid);
         Err(Violation::new("registration", what))
     }
+}
+
+/// Returns whether one session has created all these nodes, and all but one by late writes.
+fn are_twins(paths: &[&str], oracle: &Oracle) -> bool {
+    let nodes = paths.iter().filter_map(|path| oracle.node(path));
+    let owners: BTreeSet<SessionId> = nodes.clone().map(|node| node.owner).collect();
+    owners.len() == 1 && nodes.filter(|node| !oracle.is_late(node.czxid)).count() <= 1
 }
 
 /// Returns the path of a node that exists.

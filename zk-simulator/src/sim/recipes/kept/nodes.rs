@@ -300,8 +300,9 @@ impl Worker<Keepers> {
             }
             0 => _ = self.count_if(self.cancel(6, kept.remove()).await.is_none(), "removal given up"),
             1 | 2 => {
+                let root = if kind == Kind::Sequential { PASSING } else { &path };
                 // An operator's write may still arrive, but the keeper does not recreate the node.
-                if self.finish("removed", kept.remove()).await && kind == Kind::Persistent {
+                if self.finish(&[root], "removed", kept.remove()).await && kind == Kind::Persistent {
                     self.require(self.created(&path).is_none(), || format!("{path} was removed, and is there"));
                 }
             }

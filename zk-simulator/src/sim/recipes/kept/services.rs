@@ -205,7 +205,14 @@ impl Worker<Registrations> {
             }
             // A permanent instance would stay for ever without an owner.
             let exit = self.choose(if service_type == ServiceType::Permanent { &[Exit::Wait] } else { &EXITS });
-            if self.give_up(registration, exit, 6, ["dropped", "unregistered"], ServiceRegistration::unregister).await {
+            let root = match service_type {
+                ServiceType::DynamicSequential => path::parent(&path).unwrap_or(BASE),
+                _ => &path,
+            };
+            if self
+                .give_up(&[root], registration, exit, 6, ["dropped", "unregistered"], ServiceRegistration::unregister)
+                .await
+            {
                 self.require(self.created(&path).is_none(), || format!("{id} was unregistered, and is there"));
             }
             if !self.pause(700).await {

@@ -152,14 +152,20 @@ impl Task {
 
     /// Puts an item, and drops the future after a number of polls. Returns `None` if it was
     /// dropped.
-    async fn put(&self, put: impl Future<Output = Result<Put, Error>>, polls: usize) -> Option<Result<Put, Error>> {
+    async fn put(
+        &self,
+        roots: &[&str],
+        put: impl Future<Output = Result<Put, Error>>,
+        polls: usize,
+    ) -> Option<Result<Put, Error>> {
+        let scope = self.scope(roots);
         let outcome = before(self, Phase::Leaving, for_some_polls(put, polls)).await.flatten();
         match &outcome {
             Some(Ok(Put::Done)) => self.count("put"),
             Some(Ok(Put::Unknown)) => self.count("put perhaps"),
             Some(Ok(Put::Full)) => self.count("put refused: full"),
             Some(Ok(_)) => {}
-            Some(Err(error)) => self.check_error(error),
+            Some(Err(error)) => self.check_error(&scope, error),
             None => self.count("put given up"),
         }
         outcome

@@ -165,7 +165,7 @@ impl Worker<Plain> {
             }
             let item = ItemRecord { queue: name, process: self.number(), may_repeat, rank, ..ItemRecord::default() };
             let data = self.shared.history.borrow_mut().add(item);
-            let outcome = self.put(queue.put(rank, data.as_bytes()), self.rarely_few_polls(8, 12)).await;
+            let outcome = self.put(&[name], queue.put(rank, data.as_bytes()), self.rarely_few_polls(8, 12)).await;
             if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
                 self.count_if(item.puts > 1, "put twice on demand");
                 item.outcome = outcome;
@@ -206,7 +206,7 @@ impl Worker<Plain> {
                 polls += 1;
                 note_time();
             };
-            let taken = self.ok(self.shared.clients.take(&self, name, attempt, call, on_poll).await);
+            let taken = self.call(&[name], self.shared.clients.take(&self, name, attempt, call, on_poll)).await;
             self.count_if(matches!(taken, Some(Some(_))) && polls > 6, "taken after waiting");
             match taken {
                 Some(Some(Taken::Item(item))) => {

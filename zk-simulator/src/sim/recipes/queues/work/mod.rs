@@ -200,20 +200,21 @@ impl Worker<Work> {
             AnyQueue::Ids(queue) => {
                 let id = self.choose(&IDS);
                 let text = add_item(Some(id));
-                let outcome = self.put(queue.put(id, text.as_bytes()), polls).await;
+                let outcome = self.put(&[paths.queue], queue.put(id, text.as_bytes()), polls).await;
                 (vec![text], outcome)
             }
             AnyQueue::Plain(queue) if self.once_in(4) => {
                 // Some layouts write several items into one entry.
                 let is_framed = !paths.entries.ends_with("/entries");
                 let (first, second) = (add_item(None), if is_framed { "besides".to_owned() } else { add_item(None) });
-                let outcome = self.put(queue.put_all(&[first.as_bytes(), second.as_bytes()]), polls).await;
+                let outcome =
+                    self.put(&[paths.queue], queue.put_all(&[first.as_bytes(), second.as_bytes()]), polls).await;
                 self.count_if(matches!(outcome, Some(Ok(Put::Done))), "put several");
                 (vec![first, second], outcome)
             }
             AnyQueue::Plain(queue) => {
                 let (text, priority) = (add_item(None), self.choose(&[1, 5, 200]));
-                let outcome = self.put(queue.put_with_priority(priority, text.as_bytes()), polls).await;
+                let outcome = self.put(&[paths.queue], queue.put_with_priority(priority, text.as_bytes()), polls).await;
                 (vec![text], outcome)
             }
         }
@@ -232,6 +233,7 @@ impl Worker<Work> {
                     Attempt::Cancel(_) | Attempt::Wait(_) => queue.take().await.map(Some),
                 })
             };
+            let scope = self.scope(&[paths.queue]);
             match self.shared.clients.take(&self, paths.queue, attempt, call, || {}).await {
                 Ok(Some(delivery)) => {
                     if is_ordered && session == Some(delivery.session()) {
@@ -247,7 +249,7 @@ impl Worker<Work> {
                         self.check_nothing_was_free(paths, seen);
                     }
                 }
-                Err(error) => self.check_error(&error),
+                Err(error) => self.check_error(&scope, &error),
             }
             if !self.is_settling() {
                 self.interfere(&queue).await;
@@ -279,7 +281,7 @@ impl Worker<Work> {
         self.note(|| format!("has {} by {}", delivery.item().path(), delivery.session()));
         self.check_delivery(paths, &delivery);
         if self.is_settling() {
-            return self.ack(delivery).await;
+            return self.ack(paths, delivery).await;
         }
         let held = self.shared.held.add(self, delivery);
         self.interfere_with(&held).await;
@@ -294,10 +296,15 @@ impl Worker<Work> {
                 drop(delivery);
                 self.count("dropped");
             }
-            1 | 2 => _ = self.finish("nacked", delivery.nack()).await,
-            3 => _ = self.count_if(self.ok(delivery.requeue_at_tail().await) == Some(Settled::Done), "requeued"),
+            1 | 2 => _ = self.finish(&[paths.queue], "nacked", delivery.nack()).await,
+            3 => {
+                _ = self.count_if(
+                    self.call(&[paths.queue], delivery.requeue_at_tail()).await == Some(Settled::Done),
+                    "requeued",
+                )
+            }
             4 => _ = self.cancel(6, delivery.ack()).await,
-            _ => self.ack(delivery).await,
+            _ => self.ack(paths, delivery).await,
         }
     }
 
@@ -312,15 +319,15 @@ impl Worker<Work> {
         self.delete_as_operator(path, counter).await;
     }
 
-    async fn ack(&self, delivery: Delivery) {
+    async fn ack(&self, paths: &QueuePaths, delivery: Delivery) {
         let (entry, id) = (delivery.item().path().to_owned(), delivery.item().id());
         let (claim, session) = (delivery.claim().to_owned(), delivery.session());
-        let failed_links = self.failed_links();
+        let scope = self.scope(&[paths.queue]);
         match delivery.ack().await {
             Ok(Settled::Done) => self.check_acked(entry, id),
-            Ok(Settled::Unknown) if self.may_have_refused_repeat(failed_links) => self.count("acked perhaps"),
+            Ok(Settled::Unknown) if self.has_refused_repeat(&scope) => self.count("acked perhaps"),
             Ok(refused) => self.check_refusal(&refused, &entry, id, &claim, session),
-            Err(error) => self.check_error(&error),
+            Err(error) => self.check_error(&scope, &error),
         }
     }
 }

@@ -1,23 +1,21 @@
 //! Barriers: single ones ("gates"), which some clients set while others wait, and double ones
 //! ("rooms"), which clients enter and leave together.
 
+mod gates;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use zk_proto::{
     SessionId, Zxid, path,
-    recipes::{Barrier, DoubleBarrier, DoubleBarrierGuard, DoubleBarrierLayout},
+    recipes::{DoubleBarrier, DoubleBarrierGuard, DoubleBarrierLayout},
     session::WatchedEventKind,
 };
 
 use super::script::{Registry, Script, Worker};
-use crate::sim::futures::{before, for_some_polls};
+use crate::sim::futures::before;
 use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
-
-/// The paths of single barriers.
-const GATES: [&str; 2] = ["/gates/a", "/gates/b"];
 
 /// The paths of double barriers, and how many members open each.
 const ROOMS: [(&str, usize); 2] = [("/rooms/two", 2), ("/rooms/three", 3)];
@@ -76,6 +74,7 @@ struct Rooms {
     rooms: RefCell<[Room; ROOMS.len()]>,
     /// The rooms that clients wait to enter.
     entering: Registry<&'static str>,
+    setters: Registry<gates::Setter>,
 }
 
 impl Script for Rooms {
@@ -89,7 +88,8 @@ impl Script for Rooms {
         }
     }
 
-    fn check_change(&self, change: &Change, _: &Oracle) -> Result<(), Violation> {
+    fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        gates::check_change(&self.setters, change, oracle)?;
         let parent = path::parent(&change.path);
         let Some(index) = ROOMS.iter().position(|(room, _)| Some(*room) == parent) else { return Ok(()) };
         let room = &mut self.rooms.borrow_mut()[index];
@@ -136,86 +136,6 @@ impl Script for Rooms {
 }
 
 impl Worker<Rooms> {
-    fn gate(&self, path: &str) -> Barrier {
-        Barrier::new(&self.client, path).expect("the path is fine")
-    }
-
-    /// Sets and removes gates, and writes to them, which must not let a waiter pass.
-    async fn operate_gates(self) {
-        let operate = async || {
-            let path = self.choose(&GATES);
-            let gate = if self.once_in(4) { self.gate(path).ephemeral() } else { self.gate(path) };
-            match self.below(8) {
-                0..=2 => _ = self.count_if(self.ok(gate.set().await).is_some(), "barrier set"),
-                3..=4 => self.remove(&gate).await,
-                5 => _ = self.cancel(6, gate.set()).await,
-                _ => _ = self.client.set_data(path, b"boo").await,
-            }
-        };
-        if !self.repeat(1_500, operate).await {
-            return;
-        }
-        // All waiters must pass in the end. A `set` that was cancelled may still take effect a
-        // little later.
-        for _ in 0..4 {
-            for path in GATES {
-                self.remove(&self.gate(path)).await;
-            }
-            if !self.sleep(Duration::from_millis(500)).await {
-                return;
-            }
-        }
-        self.stay().await;
-    }
-
-    async fn remove(&self, gate: &Barrier) {
-        let (began, session) = (self.committed(), self.client.session());
-        let Some(was_set) = self.ok(gate.remove().await) else { return };
-        self.count(if was_set { "barrier removed" } else { "nothing to remove" });
-        let removed = self.oracle(|oracle| {
-            let is_own = |zxid| oracle.deed(zxid).map(|deed| deed.session) == session;
-            let is_removal = |change: &&Change| {
-                &*change.path == gate.path() && change.kind == WatchedEventKind::NodeDeleted && is_own(change.zxid)
-            };
-            oracle.changes_since(began).iter().filter(is_removal).count()
-        });
-        // No other task of this process removes gates. An ephemeral gate is deleted with its
-        // session, but then the session has changed.
-        if removed > 1 && self.client.session() == session {
-            self.violate(format!("{} was removed {removed} times by one call", gate.path()));
-        }
-    }
-
-    async fn wait_at_gates(self) {
-        while self.is_active() {
-            let path = self.choose(&GATES);
-            let (gate, began) = (self.gate(path), self.committed());
-            let call = self.begin(format!("to pass {path}"));
-            let passed = for_some_polls(gate.wait(), self.rarely_few_polls(6, 10)).await;
-            drop(call);
-            let Some(passed) = passed else {
-                self.count("gave up waiting");
-                continue;
-            };
-            if self.ok(passed).is_none() {
-                return;
-            }
-            let states = self.oracle(|oracle| {
-                let states = oracle.states(path, began, oracle.last());
-                (states.len(), states.iter().any(Option::is_none))
-            });
-            match states {
-                (1, true) => self.count("passed at once"),
-                (_, true) => self.count("passed after waiting"),
-                (_, false) => self.violate(format!("{path} was passed although it was closed all the time")),
-            }
-            if !self.pause(500).await {
-                return;
-            }
-        }
-        self.stay().await;
-    }
-
     /// Enters and leaves a room again and again.
     async fn visit(self, room: usize) {
         let (path, wanted) = ROOMS[room];
@@ -229,7 +149,7 @@ impl Worker<Rooms> {
                 _ = self.client.delete(&own).await;
             }
             self.pause(600).await;
-            self.leave(inside, &own).await;
+            self.leave(inside, path, &own).await;
         };
         self.repeat_and_stay(600, visit).await;
     }
@@ -237,6 +157,7 @@ impl Worker<Rooms> {
     async fn enter(&self, room: usize, barrier: &DoubleBarrier) -> Option<DoubleBarrierGuard> {
         let (began, session) = (self.committed(), self.client.session());
         let entering = self.shared.entering.add(self, ROOMS[room].0);
+        let scope = self.scope(&[ROOMS[room].0]);
         let entered = match self.below(6) {
             0 => {
                 let entered = before(self, Phase::Leaving, self.cancel(12, barrier.enter())).await?;
@@ -248,7 +169,7 @@ impl Worker<Rooms> {
             _ => before(self, Phase::Leaving, barrier.enter()).await?.map(Some),
         };
         drop(entering);
-        let inside = self.ok(entered)?;
+        let inside = self.ok(&scope, entered)?;
         match &inside {
             Some(inside) => self.check_entered(room, inside, began),
             None => self.check_withdrawn(room, session, began),
@@ -289,7 +210,7 @@ impl Worker<Rooms> {
         }
     }
 
-    async fn leave(&self, inside: DoubleBarrierGuard, own: &str) {
+    async fn leave(&self, inside: DoubleBarrierGuard, room: &str, own: &str) {
         let _call = self.begin(format!("to leave as {own}"));
         match self.below(6) {
             0 => {
@@ -298,7 +219,7 @@ impl Worker<Rooms> {
             }
             1 => _ = self.count_if(self.cancel(12, inside.leave()).await.is_none(), "gave up leaving"),
             _ => {
-                if self.finish("left", inside.leave()).await {
+                if self.finish(&[room], "left", inside.leave()).await {
                     self.require(self.created(own).is_none(), || format!("{own} has left and is still there"));
                 }
             }

@@ -1,0 +1,51 @@
+//! Finds the refusals in a reply.
+
+use bytes::Bytes;
+use zk_proto::{
+    code::{ErrorCode, OpCode},
+    record::{MultiOp, MultiRequest, MultiResponse, MultiResult},
+    wire::Decoder,
+};
+
+use super::Asked;
+use crate::sim::Refusal;
+
+impl Asked {
+    /// Returns the paths for which a reply refuses this request, each with its code.
+    pub(super) fn refusals(&self, err: ErrorCode, reply: &Bytes) -> Vec<(String, ErrorCode)> {
+        if !matches!(self.op, OpCode::Multi | OpCode::MultiRead) {
+            return Vec::from_iter(is_refusal(err).then(|| (self.path.clone(), err)));
+        }
+        let reply: MultiResponse = Decoder::new(reply.clone()).get().unwrap_or_default();
+        let codes = reply.entries.iter().map(|entry| match &entry.body {
+            MultiResult::Error(error) => error.err,
+            _ => ErrorCode::Ok,
+        });
+        let Some(code) = codes.clone().chain([err]).find(|code| is_refusal(*code)) else { return Vec::new() };
+        let request: MultiRequest = Decoder::new(self.body.clone()).get().unwrap_or_default();
+        let paths = request.entries.into_iter().map(|entry| path_of(entry.body));
+        // Reads fail one by one, and a transaction fails as a whole.
+        if self.op == OpCode::MultiRead && err == ErrorCode::Ok {
+            return paths.zip(codes).filter(|(_, code)| is_refusal(*code)).collect();
+        }
+        paths.map(|path| (path, code)).collect()
+    }
+}
+
+fn is_refusal(code: ErrorCode) -> bool {
+    Refusal::ALL.iter().any(|refusal| refusal.code() == code)
+}
+
+fn path_of(op: MultiOp) -> String {
+    let path = match op {
+        MultiOp::Create(request) => request.path,
+        MultiOp::CreateTtl(request) => request.path,
+        MultiOp::Delete(request) => request.path,
+        MultiOp::SetData(request) => request.path,
+        MultiOp::Check(request) => request.path,
+        MultiOp::GetData(request) => request.path,
+        MultiOp::GetChildren(request) => request.path,
+        _ => None,
+    };
+    path.map(String::from).unwrap_or_default()
+}

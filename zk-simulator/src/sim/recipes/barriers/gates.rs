@@ -1,0 +1,142 @@
+//! Single barriers, which some clients set and remove while others wait.
+//!
+//! A gate must not come back after its removal. So each creation needs a `set` of that session and
+//! path that is under way, or was given up.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use zk_proto::{SessionId, recipes::Barrier, session::WatchedEventKind};
+
+use super::Rooms;
+use crate::sim::futures::for_some_polls;
+use crate::sim::recipes::script::{Registry, Script, Worker};
+use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
+
+const GATES: [&str; 2] = ["/gates/a", "/gates/b"];
+
+/// The calls of one client that may still create one gate.
+#[derive(Default)]
+pub(super) struct Setter {
+    path: &'static str,
+    /// Whether a `set` has begun, and neither it nor a later call has succeeded.
+    is_setting: Cell<bool>,
+    /// The session whose server was stalled when a `set` was given up.
+    given_up_in_stall: Cell<Option<SessionId>>,
+}
+
+/// Checks that a client that creates a gate has a reason.
+pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+    let Change { zxid, path, kind: WatchedEventKind::NodeCreated } = change else { return Ok(()) };
+    let session = oracle.deed(*zxid).map(|deed| deed.session);
+    let mut setters = setters.all().into_iter().filter(|setter| setter.path == &**path);
+    let Some(setter) = setters.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
+    let is_given_up = oracle.is_late(*zxid) && setter.given_up_in_stall.take() == session;
+    ensure(setter.is_setting.get() || is_given_up, Rooms::CHECK, || {
+        format!("{path} comes back in {zxid}, after client P{} has finished setting it", setter.task.number())
+    })
+}
+
+impl Worker<Rooms> {
+    fn gate(&self, path: &str) -> Barrier {
+        Barrier::new(&self.client, path).expect("the path is fine")
+    }
+
+    /// Sets and removes gates, and writes to them, which must not let a waiter pass.
+    pub(super) async fn operate_gates(self) {
+        let setters = GATES.map(|path| self.shared.setters.add(&self, Setter { path, ..Setter::default() }));
+        let operate = async || {
+            let setter = &setters[self.below(GATES.len())];
+            let gate = if self.once_in(4) { self.gate(setter.path).ephemeral() } else { self.gate(setter.path) };
+            match self.below(8) {
+                0..=2 => self.set(setter, &gate, usize::MAX).await,
+                3..=4 => self.remove(setter, &gate).await,
+                5 => self.set(setter, &gate, self.below(6)).await,
+                _ => _ = self.client.set_data(setter.path, b"boo").await,
+            }
+        };
+        if !self.repeat(1_500, operate).await {
+            return;
+        }
+        // All waiters must pass in the end. Other clients may still finish a `set`. This hides
+        // nothing, because each creation and each removal is checked.
+        while self.phase() < Phase::Leaving && self.sleep(Duration::from_secs(1)).await {
+            for setter in setters.iter().filter(|setter| self.created(setter.path).is_some()) {
+                self.remove(setter, &self.gate(setter.path)).await;
+            }
+        }
+    }
+
+    /// Sets a gate, and gives up after a number of polls.
+    async fn set(&self, setter: &Setter, gate: &Barrier, polls: usize) {
+        let follows_given_up = setter.is_setting.replace(true);
+        let is_set = for_some_polls(self.call(&[setter.path], gate.set()), polls).await.flatten().is_some();
+        if follows_given_up || !is_set {
+            self.note_given_up(setter);
+        }
+        setter.is_setting.set(!is_set);
+        self.count_if(is_set, "barrier set");
+    }
+
+    /// Notes whether a stalled server may have the create of a `set` that was given up.
+    fn note_given_up(&self, setter: &Setter) {
+        let session = self.client.session();
+        if self.oracle(|oracle| oracle.stalled) == session {
+            setter.given_up_in_stall.set(session);
+        }
+    }
+
+    async fn remove(&self, setter: &Setter, gate: &Barrier) {
+        let (began, session) = (self.committed(), self.client.session());
+        let Some(was_set) = self.call(&[setter.path], gate.remove()).await else { return };
+        if setter.is_setting.take() {
+            self.note_given_up(setter);
+        }
+        let is_gone = self.created(setter.path).is_none_or(|created| created > began);
+        self.require(is_gone, || format!("{} was removed, and is still there", setter.path));
+        self.count(if was_set { "barrier removed" } else { "nothing to remove" });
+        let removed = self.oracle(|oracle| {
+            let is_own = |zxid| oracle.deed(zxid).map(|deed| deed.session) == session;
+            let is_removal = |change: &&Change| {
+                &*change.path == gate.path() && change.kind == WatchedEventKind::NodeDeleted && is_own(change.zxid)
+            };
+            oracle.changes_since(began).iter().filter(is_removal).count()
+        });
+        // No other task of this process removes gates. An ephemeral gate is deleted with its
+        // session, but then the session has changed.
+        if removed > 1 && self.client.session() == session {
+            self.violate(format!("{} was removed {removed} times by one call", gate.path()));
+        }
+    }
+
+    pub(super) async fn wait_at_gates(self) {
+        while self.is_active() {
+            let path = self.choose(&GATES);
+            let (gate, began) = (self.gate(path), self.committed());
+            let call = self.begin(format!("to pass {path}"));
+            let scope = self.scope(&[path]);
+            let passed = for_some_polls(gate.wait(), self.rarely_few_polls(6, 10)).await;
+            drop(call);
+            let Some(passed) = passed else {
+                self.count("gave up waiting");
+                continue;
+            };
+            if self.ok(&scope, passed).is_none() {
+                return;
+            }
+            let states = self.oracle(|oracle| {
+                let states = oracle.states(path, began, oracle.last());
+                (states.len(), states.iter().any(Option::is_none))
+            });
+            match states {
+                (1, true) => self.count("passed at once"),
+                (_, true) => self.count("passed after waiting"),
+                (_, false) => self.violate(format!("{path} was passed although it was closed all the time")),
+            }
+            if !self.pause(500).await {
+                return;
+            }
+        }
+        self.stay().await;
+    }
+}
