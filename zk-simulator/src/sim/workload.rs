@@ -92,12 +92,23 @@ pub enum Phase {
     Leaving,
 }
 
+/// How often a workload meets a lost write that lands after later requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LateWrites {
+    /// Its checks do not allow for one.
+    #[default]
+    Never,
+    /// As one fault among all others.
+    Rare,
+    /// In some worlds, most faults are stalls. Only few of them catch the write that a remedy is for.
+    Frequent,
+}
+
 /// State shared by all processes of a world.
 #[derive(Default)]
 pub(crate) struct Common {
     pub(crate) phase: Cell<Phase>,
-    /// Whether the checks of the workload allow for a lost write that lands after later requests.
-    pub(crate) bears_late_writes: Cell<bool>,
+    pub(crate) late_writes: Cell<LateWrites>,
     /// Whether the workload is known to leave the servers, timeouts and back-off of clients alone.
     pub(crate) has_default_pace: Cell<bool>,
     waiting: RefCell<Vec<Waker>>,

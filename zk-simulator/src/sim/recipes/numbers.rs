@@ -25,6 +25,7 @@ use super::script::{Script, Worker, check_none_left};
 use super::task::Task;
 use crate::sim::check::excuses::Scope;
 use crate::sim::futures::{for_some_polls, now_or_never};
+use crate::sim::workload::LateWrites;
 use crate::sim::{Oracle, Rng, Violation, report::ensure};
 
 /// The numbers, the layout of each, and whether a change may be carried out twice.
@@ -114,6 +115,7 @@ struct Ledger {
 
 impl Script for Ledger {
     const CHECK: &'static str = "number";
+    const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().run());

@@ -12,6 +12,7 @@ use zk_proto::{
 };
 
 use super::task::Task;
+use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Change, Oracle, Process, Violation, report::ensure};
 
 /// What the clients of a recipe do, and the checks on it. One value serves all processes of a
@@ -21,8 +22,7 @@ pub(super) trait Script: Sized + 'static {
     const CHECK: &'static str;
     /// One client in so many ends when its session expires.
     const ENDS_ONCE_IN: usize = 6;
-    /// Whether the checks allow for a lost write that lands after later requests.
-    const BEARS_LATE_WRITES: bool = true;
+    const LATE_WRITES: LateWrites = LateWrites::Rare;
 
     fn configure(&self, process: &Process, builder: Builder) -> Builder {
         end_on_expiry_once_in(Self::ENDS_ONCE_IN, process, builder)
@@ -93,7 +93,7 @@ impl<S: Script> Application for Running<S> {
     }
 
     fn start(&mut self, process: Process, client: Client) {
-        process.common.bears_late_writes.set(S::BEARS_LATE_WRITES);
+        process.common.late_writes.set(S::LATE_WRITES);
         process.common.has_default_pace.set(true);
         let task = Task { process, client, calls: self.calls.clone(), check: S::CHECK };
         S::start(Worker { task, shared: self.script.clone() });

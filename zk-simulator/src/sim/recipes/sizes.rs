@@ -16,6 +16,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use crate::sim::futures::{before, now_or_never};
+use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Phase, Process, Rng, Workload};
 
 const ROOT: &str = "/sizes";
@@ -81,7 +82,7 @@ struct Nodes {
 impl Script for Nodes {
     const CHECK: &'static str = "reads";
     // It checks the order of plain writes, also of lost ones.
-    const BEARS_LATE_WRITES: bool = false;
+    const LATE_WRITES: LateWrites = LateWrites::Never;
 
     fn configure(&self, process: &Process, mut builder: Builder) -> Builder {
         if has_many_ids(process) {

@@ -36,14 +36,16 @@ impl World {
             self.rng.millis(500, 6_000)
         };
         self.schedule(pause, SimEvent::NextFault);
-        let fault = self.rng.choose(&Fault::ALL);
+        let is_extra_stall = self.draw_extra_stall();
+        let fault = if is_extra_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
         // Forked in any case, so that the rest of the world stays the same if a kind of fault is
         // switched off.
         let mut rng = self.rng.fork();
         std::mem::swap(&mut rng, &mut self.rng);
         let is_wanted = self.config.faults.contains(fault)
             && self.config.fault_limit.is_none_or(|limit| self.net.borrow().faults < limit);
-        if is_wanted && self.inject(fault) {
+        let is_injected = is_wanted && if is_extra_stall { self.stall_server() } else { self.inject(fault) };
+        if is_injected {
             self.net.borrow_mut().faults += 1;
         }
         self.rng = rng;
@@ -203,6 +205,11 @@ impl World {
         }
         inject(self, process);
         true
+    }
+
+    fn stall_server(&mut self) -> bool {
+        self.late_handshake.is_none()
+            && self.with_link(Some(Fault::StallUp), |world, id| _ = world.begin_late_handshake(id))
     }
 
     fn break_link(&mut self, fault: Fault, close: Close) -> bool {

@@ -6,6 +6,16 @@
 
 use super::World;
 use crate::sim::net::{Recovery, SimEvent};
+use crate::sim::workload::LateWrites;
+
+/// With [`LateWrites::Frequent`], one world in so many has mostly stalls.
+const STALLING_WORLD_ONCE_IN: u64 = 4;
+
+/// In such a world, one fault in so many is drawn as usual.
+const OTHER_FAULT_ONCE_IN: usize = 5;
+
+/// Recipes wait for 12 s, by a clock that may be fast.
+const LONGEST_STALL_MS: u64 = 11_000;
 
 /// The stall of a world. There is one at a time.
 #[derive(Clone, Copy, Debug)]
@@ -16,9 +26,20 @@ pub(super) struct LateHandshake {
 }
 
 impl World {
+    /// Draws whether a stall takes the place of the next fault.
+    pub(super) fn draw_extra_stall(&mut self) -> bool {
+        self.common.late_writes.get() == LateWrites::Frequent
+            && self.seed % STALLING_WORLD_ONCE_IN == 0
+            && self.ensemble.len() > 1
+            && !self.rng.once_in(OTHER_FAULT_ONCE_IN)
+    }
+
     /// Stalls the server of a connection. Returns whether that was possible.
     pub(super) fn begin_late_handshake(&mut self, id: u32) -> bool {
-        if self.late_handshake.is_some() || self.ensemble.len() < 2 || !self.common.bears_late_writes.get() {
+        if self.late_handshake.is_some()
+            || self.ensemble.len() < 2
+            || self.common.late_writes.get() == LateWrites::Never
+        {
             return false;
         }
         let place = self.net.borrow().connections.get(&id).map(|connection| (connection.process, connection.endpoint));
@@ -26,7 +47,7 @@ impl World {
         let Some(session) = self.inspect(process).and_then(|inspection| inspection.session) else { return false };
         self.ensemble.stall(endpoint.server, session);
         self.late_handshake = Some(LateHandshake { process, server: endpoint.server, is_abandoned: false });
-        let (cut, end) = (self.rng.millis(500, 3_000), self.rng.millis(5_000, 12_000));
+        let (cut, end) = (self.rng.millis(500, 3_000), self.rng.millis(5_000, LONGEST_STALL_MS));
         self.schedule(cut, SimEvent::Recovery(Recovery::CutOff(id)));
         self.schedule(end, SimEvent::Recovery(Recovery::LateHandshake));
         let until = self.now() + end;

@@ -15,6 +15,7 @@ use zk_proto::{
 
 use super::script::{Registry, Script, Worker};
 use crate::sim::futures::before;
+use crate::sim::workload::LateWrites;
 use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
 
 /// The paths of double barriers, and how many members open each.
@@ -79,6 +80,7 @@ struct Rooms {
 
 impl Script for Rooms {
     const CHECK: &'static str = "barrier";
+    const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().operate_gates());

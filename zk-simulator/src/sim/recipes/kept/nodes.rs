@@ -18,6 +18,7 @@ use zk_proto::{
 use super::Ledger;
 use crate::sim::recipes::script::{Entry, Registry, Script, Worker, check_none_left};
 use crate::sim::recipes::task::Task;
+use crate::sim::workload::LateWrites;
 use crate::sim::{Change, NodeState, Oracle, Violation};
 
 /// The parents of the ephemeral and of the persistent nodes.
@@ -93,6 +94,7 @@ struct Keepers {
 
 impl Script for Keepers {
     const CHECK: &'static str = "kept";
+    const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
         for task in 0..worker.between(1, 3) {

@@ -15,6 +15,7 @@ use zk_proto::{
 use super::{Clients, FOREIGN_CHILD, KEEPS_ABOVE};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
+use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
 use history::{History, ItemRecord, LastTaken, millis};
 
@@ -75,6 +76,7 @@ struct Plain {
 
 impl Script for Plain {
     const CHECK: &'static str = "queue";
+    const LATE_WRITES: LateWrites = LateWrites::Frequent;
     const ENDS_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
