@@ -11,6 +11,11 @@ impl Reconciler {
         }
         // A read-only server would refuse even to look for a node that it has never admitted.
         if self.plan.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node {
+            // The server may have refused only the repeat of a lost create.
+            if let Some(session) = self.session {
+                let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Numbered { kept: None } };
+                self.context(session).remove_late_nodes(naming);
+            }
             return Ok(());
         }
         // Dropping the step cancels requests that were not sent yet.

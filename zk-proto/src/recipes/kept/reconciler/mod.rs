@@ -418,7 +418,10 @@ impl Reconciler {
             }
             (Action::Refuse, Some(_)) => {
                 self.fail(Error::Server(ErrorCode::NodeExists));
-                self.watcher = None;
+                // Once that node is gone, a late create can give this client one, which it must keep.
+                if self.plan.lost_creates.oldest().and_then(|write| write.unsettled(&self.client)).is_none() {
+                    self.watcher = None;
+                }
             }
         }
     }
