@@ -147,7 +147,11 @@ impl FileCounters {
         let mut ignored = self.0.iter().filter(|(_, node)| is_ignored(node));
         if let Some((path, _)) = ignored.next() {
             let others = and_others(ignored.count());
-            note(format_args!("zk: {path}: names with numbers from times or hashes advance no counter{others}"));
+            // A prefix may end like a hash, as `node` does.
+            let risk = "if they are sequential after all, creates there may fail";
+            note(format_args!(
+                "zk: {path}: names with numbers from times or hashes advance no counter ({risk}){others}"
+            ));
         }
         for (path, _) in self.skipped() {
             let node = &self.0[path];

@@ -20,7 +20,7 @@ pub enum OnSuspend {
     UntilPresumedLost,
     /// When the server says so. Another candidate may lead while the connection is lost: **two
     /// leaders at once**, which only [transactions](super::Candidate::transaction) and
-    /// [fencing tokens](Term::fencing_token) tell apart.
+    /// [fencing tokens](super::Term::fencing_token) tell apart.
     UntilExpired,
 }
 
