@@ -337,23 +337,21 @@ pub async fn a_server_that_stops_reading_costs_the_connection_and_not_the_sessio
     line.sever();
     line.mend();
 
-    let (mut done, mut lost) = (0, 0);
+    let mut lost = 0;
     for pending in stuck {
-        match in_time(pending).await {
-            Ok(_) => done += 1,
-            Err(Error::Lost) => lost += 1,
+        // The queued writes fail with those in flight.
+        match in_time(pending).await.unwrap_err() {
+            Error::Lost => lost += 1,
             // More than the backlog can hold.
-            Err(error) => assert_eq!(error, Error::Full),
+            error => assert_eq!(error, Error::Full),
         }
     }
-    assert!(
-        lost > 0 && done > 0,
-        "{lost} were sent and {done} were still queued when the client gave up the connection"
-    );
+    assert!(lost > 0);
+    in_time(client.set_data("/node", &large)).await.unwrap();
     assert_eq!(client.session(), session);
     let (data, stat) = in_time(client.get_data("/node")).await.unwrap();
     assert_eq!(data, large);
-    assert!((done..=done + lost).contains(&stat.version), "{} of {done} and {lost} in doubt", stat.version);
+    assert!((1..=1 + lost).contains(&stat.version), "version {} with {lost} in doubt", stat.version);
 }
 
 pub async fn idempotent_writes_succeed_whichever_reply_is_lost(context: TestContext) {
