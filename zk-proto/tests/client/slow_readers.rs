@@ -84,3 +84,18 @@ fn a_member_that_works_on_one_partition_at_a_time_gets_each_in_turn() {
         assert_eq!(names, ["a", "a", "b", "b", "c", "c"]);
     });
 }
+
+#[test]
+fn a_pass_that_ends_without_a_connection_does_not_say_synced() {
+    run(async |scene| {
+        scene.other.create("/t", b"").await.unwrap();
+        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+        cache.synced().await.unwrap();
+        let mut events = cache.events();
+        events.next().await;
+
+        assert_eq!(scene.offline(poll_once(events.next())).await, None);
+
+        assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
+    });
+}

@@ -18,7 +18,9 @@ use crate::recipes::support::wakers::Wait;
 /// every change. Events come in passes over the nodes that have changed, removals first. However
 /// busy other nodes are, the next pass reports a change, and ends with
 /// [`Synced`](CacheEvent::Synced) or [`Stale`](CacheEvent::Stale) if that is news. A node that comes
-/// and goes between two passes has no event, and takes no memory.
+/// and goes between two passes has no event, and takes no memory. One that is deleted during a pass
+/// is removed in the next. Between two events of a pass, a reader may lack both an old node and its
+/// successor: use a view where that matters.
 ///
 /// The stream ends after the last event when the client has ended or the cache was dropped.
 #[derive(Debug)]

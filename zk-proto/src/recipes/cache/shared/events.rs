@@ -86,6 +86,8 @@ impl CacheEvent {
 pub(crate) struct Reader {
     /// The rest of the present pass.
     pass: vec::IntoIter<CacheEvent>,
+    /// The state of the cache when the pass began, until the pass has ended with it.
+    state_of_pass: Option<SyncState>,
     /// The nodes as the reader has them at the end of the pass.
     published: BTreeMap<Arc<str>, Arc<CachedNode>>,
     sync_state: Option<SyncState>,
@@ -113,14 +115,17 @@ impl Reader {
     /// Returns the next event, given what the cache knows now.
     pub(crate) fn next(&mut self, mirror: &Mirror, sync_state: SyncState) -> Option<CacheEvent> {
         if self.pass.as_slice().is_empty() {
+            if let Some(event) = self.end_pass(sync_state) {
+                return Some(event);
+            }
             let changed = std::mem::take(&mut self.changed);
             let mut pass = self.publish_removals(mirror, &changed);
             // Parents sort before their children.
             pass.extend(changed.into_iter().filter_map(|path| self.publish_node(mirror, path)));
-            pass.extend(self.publish_sync_state(sync_state));
+            self.state_of_pass = Some(sync_state);
             self.pass = pass.into_iter();
         }
-        let mut event = self.pass.next()?;
+        let Some(mut event) = self.pass.next() else { return self.end_pass(sync_state) };
         if let CacheEvent::Added { path, node } | CacheEvent::Updated { path, node, .. } = &mut event {
             // The data may have been set again since the pass began.
             let newest = self.changed.get(path).and_then(|path| mirror.get(path));
@@ -158,7 +163,11 @@ impl Reader {
         }
     }
 
-    fn publish_sync_state(&mut self, sync_state: SyncState) -> Option<CacheEvent> {
+    /// Returns the event that ends a pass, if it is news. It is `Synced` only if the cache was
+    /// synced when the pass began, and is not stale `now`.
+    fn end_pass(&mut self, now: SyncState) -> Option<CacheEvent> {
+        let at_start = self.state_of_pass.take()?;
+        let sync_state = if now == SyncState::Stale { now } else { at_start };
         let is_news = match (self.sync_state, sync_state) {
             (None, SyncState::Stale) => false,
             (published, now) => published != Some(now),
