@@ -58,7 +58,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// * [`Error::Lost`]: other clients have changed the node since, so that it does not tell, or the
 ///   server refuses the read or the repeat.
-/// * [`Error::LostRepeatedly`]: the write has cost four connections.
+/// * [`Error::LostRepeatedly`]: the write was lost with four connections, in flight or queued
+///   behind another lost write.
 /// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) covers all attempts, and the wait.
 /// * [`Error::Ended`]: no repeat is sent in another session.
 #[must_use = "a call does nothing until `.await` or `.wait()`"]
