@@ -74,6 +74,8 @@ struct CallOptions {
     timeout: Option<Duration>,
     pin: Option<SessionId>,
     resend: bool,
+    /// How often the write that this call repeats was lost.
+    losses: u8,
     /// The promised size of the result.
     small: Option<usize>,
     /// The client's chroot, if the call creates a node directly below it.
@@ -141,6 +143,13 @@ impl<'a, R: Request, T> Call<'a, R, T> {
     {
         let (request, options) = (self.request.clone(), self.options.clone());
         Self { client: self.client, request, acl: self.acl, submission: self.submission, options, finish: self.finish }
+    }
+
+    /// See [`Session::set_losses_of_last`](crate::Session::set_losses_of_last).
+    #[cfg(feature = "recipes")]
+    pub(crate) fn after_losses(mut self, losses: u8) -> Self {
+        self.options.losses = losses;
+        self
     }
 
     /// Applies the client's request timeout to a call that a recipe hands to its caller.
@@ -212,12 +221,15 @@ impl<'a, R: Request, T> Call<'a, R, T> {
         timeout: Option<Duration>,
         wakes: &mut DeferredWakes,
     ) -> Result<Key, SubmitErrorKind> {
-        let CallOptions { timeout: _, pin, resend, small, parent: _, error: _ } = self.options;
+        let CallOptions { timeout: _, pin, resend, losses, small, parent: _, error: _ } = self.options;
         let resend = resend || (matches!(self.submission, Submission::Plain) && self.request.op().is_read());
         let options = SubmitOptions { root: Some(self.client.root.clone()), timeout, pin, resend };
         let priority = self.client.priority;
         inner.session.set_overfill(priority == Priority::Holder);
         let key = inner.submit(self.client.session_ref.by, &self.request, self.submission, small, options, wakes)?;
+        if losses > 0 {
+            inner.session.set_losses_of_last(losses);
+        }
         match priority {
             Priority::Plain => {}
             Priority::Pipelined => inner.session.exclude_queue_time_of_last(),

@@ -6,12 +6,12 @@ use core::{fmt, pin::Pin};
 
 use super::{CreateWithParents, lost_write::Verdict};
 use crate::{
-    SessionId,
     client::{Call, CallError, Error, Subject},
+    code::ErrorCode,
     record::Stat,
-    request::{Create2, Delete, InvalidRequest, Request, SetData, Version},
+    request::{Create2, Delete, InvalidRequest, Request, SetData},
 };
-use plan::{Kind, Origin, Plan};
+use plan::{Origin, Plan, Repeat};
 
 type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
@@ -29,7 +29,7 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// ```
 ///
 /// A first attempt that is answered has the result of a plain call, and sends nothing more.
-/// After a lost reply, the client reads the node, and writes again if that is needed:
+/// After a lost reply, the client writes again. If the server refuses that, the node decides:
 ///
 /// | call | after a lost reply |
 /// |---|---|
@@ -58,8 +58,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// * [`Error::Lost`]: other clients have changed the node since, so that it does not tell, or the
 ///   server refuses the read or the repeat.
-/// * [`Error::LostRepeatedly`]: the write was lost with four connections, in flight or queued
-///   behind another lost write.
+/// * [`Error::LostRepeatedly`]: the write was lost with four connections, the last time alone. A
+///   repeat that was only queued when its connection was lost does not count.
 /// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) covers all attempts, and the wait.
 /// * [`Error::Ended`]: no repeat is sent in another session.
 #[must_use = "a call does nothing until `.await` or `.wait()`"]
@@ -69,11 +69,11 @@ pub struct IdempotentCall<'a, T> {
 }
 
 impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
-    /// `send` makes the write, in this session if it gets one. `look` says what the node shows.
+    /// `send` makes the write, or a repeat. `look` says what the node shows after a repeat has failed.
     fn new<S, L>(
         plan: Plan<'a>,
-        send: impl Fn(Option<SessionId>) -> S + Send + Sync + 'a,
-        look: impl Fn(Origin) -> L + Send + Sync + 'a,
+        send: impl Fn(Option<Repeat>) -> S + Send + Sync + 'a,
+        look: impl Fn(Origin, Option<ErrorCode>) -> L + Send + Sync + 'a,
     ) -> Self
     where
         S: Future<Output = Result<T, Error>> + Send + 'a,
@@ -110,21 +110,20 @@ impl<'a> Call<'a, SetData<'a>, Stat> {
     /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
     pub fn idempotent(self) -> IdempotentCall<'a, Stat> {
         let SetData { path, data, version } = self.parts().1.clone();
-        let kind = if version == Version::Any { Kind::Overwrite } else { Kind::Versioned };
-        let plan = Plan::new(&self, path, kind);
-        let look = move |origin| plan.look_for_data(origin, version, data.clone());
-        IdempotentCall::new(plan, move |session| self.again_in(session).into_future(), look)
+        let plan = Plan::new(&self, path);
+        let look = move |origin, _| plan.look_for_data(origin, version, data.clone());
+        IdempotentCall::new(plan, move |repeat| self.attempt(repeat).into_future(), look)
     }
 }
 
 impl<'a> Call<'a, Delete<'a>, ()> {
     /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
     pub fn idempotent(self) -> IdempotentCall<'a, ()> {
-        let plan = Plan::new(&self, self.parts().1.path, Kind::Existence);
+        let plan = Plan::new(&self, self.parts().1.path);
         IdempotentCall::new(
             plan,
-            move |session| self.again_in(session).into_future(),
-            move |origin| plan.look_for_absence(origin),
+            move |repeat| self.attempt(repeat).into_future(),
+            move |origin, refusal| plan.look_for_absence(origin, refusal),
         )
     }
 }
@@ -149,9 +148,9 @@ impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
         if create.mode.is_sequential() {
             self.fail_with(Error::Invalid(Box::new(InvalidRequest::SequentialNotIdempotent)));
         }
-        let plan = Plan::new(&self, create.path, Kind::Existence);
-        let look = move |origin| plan.look_for_node(origin, create.clone());
-        IdempotentCall::new(plan, move |session| send(self.again_in(session)), look)
+        let plan = Plan::new(&self, create.path);
+        let look = move |origin, refusal| plan.look_for_node(origin, refusal, create.clone());
+        IdempotentCall::new(plan, move |repeat| send(self.attempt(repeat)), look)
     }
 }
 
@@ -164,7 +163,10 @@ impl<'a> CreateWithParents<'a, (String, Stat)> {
 }
 
 impl<R: Request + Clone, T> Call<'_, R, T> {
-    fn again_in(&self, session: Option<SessionId>) -> Self {
-        session.into_iter().fold(self.again(), Self::in_session)
+    fn attempt(&self, repeat: Option<Repeat>) -> Self {
+        match repeat {
+            None => self.again(),
+            Some(Repeat { session, losses }) => self.again().in_session(session).after_losses(losses),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! What an idempotent call does after a lost reply: look at the node, repeat, and wait out a stall.
+//! What an idempotent call does after a lost reply: repeat, look at the node, and wait out a stall.
 
 use core::{future::pending, time::Duration};
 
@@ -20,19 +20,8 @@ use crate::{
 };
 
 /// A write that was lost so often is probably the cause, as one that is too large for the server.
-/// Each of those connections had answered a `sync` just before, except the first.
-const MAX_LOSSES: u32 = 4;
-
-/// What a write depends on.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// Nothing. So the node does not show whether it was applied.
-    Overwrite,
-    /// A version that it raises. So the node shows that it has landed.
-    Versioned,
-    /// Whether the node exists, which a later write can change back.
-    Existence,
-}
+/// The session sends the last attempt alone, so that no other write is to blame.
+const MAX_LOSSES: u8 = 4;
 
 #[derive(Clone, Copy)]
 pub(super) struct Plan<'a> {
@@ -40,27 +29,32 @@ pub(super) struct Plan<'a> {
     pub(super) op: OpCode,
     pub(super) path: &'a str,
     limit: Option<Duration>,
-    kind: Kind,
 }
 
 /// What the client knew when it made the first attempt.
 #[derive(Clone, Copy)]
 pub(super) struct Origin {
-    write: Write,
     session: SessionId,
     last_zxid: Zxid,
 }
 
+/// An attempt after the first.
+#[derive(Clone, Copy)]
+pub(super) struct Repeat {
+    pub(super) session: SessionId,
+    pub(super) losses: u8,
+}
+
 impl<'a> Plan<'a> {
-    pub(super) fn new<T>(call: &Call<'a, impl Request, T>, path: &'a str, kind: Kind) -> Self {
+    pub(super) fn new<T>(call: &Call<'a, impl Request, T>, path: &'a str) -> Self {
         let (client, request, limit) = call.parts();
-        Self { client, op: request.op(), path, limit, kind }
+        Self { client, op: request.op(), path, limit }
     }
 
     pub(super) async fn run<T, S, L>(
         self,
-        send: impl Fn(Option<SessionId>) -> S,
-        look: impl Fn(Origin) -> L,
+        send: impl Fn(Option<Repeat>) -> S,
+        look: impl Fn(Origin, Option<ErrorCode>) -> L,
     ) -> Result<T, Error>
     where
         S: Future<Output = Result<T, Error>>,
@@ -74,60 +68,77 @@ impl<'a> Plan<'a> {
             answer => return answer,
         }
         // A lazy client had no session when the call began.
-        let origin = Origin { write, session: session.or(client.session()).ok_or(Error::Lost)?, last_zxid };
+        let origin = Origin { session: session.or(client.session()).ok_or(Error::Lost)?, last_zxid };
         let elapsed = async {
             let Some(limit) = limit else { return pending().await };
             limit.await
         };
+        let settle = async move {
+            let (repeated, losses) = self.repeat(origin.session, send).await?;
+            self.settle(write, repeated, losses, move |refusal| look(origin, refusal)).await
+        };
         first! {
-            outcome = Box::pin(self.settle(origin, send, look)) => outcome,
+            outcome = Box::pin(settle) => outcome,
             elapsed = elapsed => Err(elapsed.map_or_else(in_doubt, |()| Error::TimedOut { sent: Sent::Perhaps })),
         }
     }
 
-    async fn settle<T, S, L>(
+    /// Repeats the write until a server answers it, or it has cost too many connections. Returns
+    /// that result, and the number of losses.
+    ///
+    /// It does not read first: the repeats of a burst would wait behind all those reads.
+    async fn repeat<T, S: Future<Output = Result<T, Error>>>(
         self,
-        origin: Origin,
-        send: impl Fn(Option<SessionId>) -> S,
-        look: impl Fn(Origin) -> L,
-    ) -> Result<T, Error>
-    where
-        S: Future<Output = Result<T, Error>>,
-        L: Future<Output = Result<Verdict<T>, Error>>,
-    {
-        let (client, write) = (self.client, origin.write);
+        session: SessionId,
+        send: impl Fn(Option<Repeat>) -> S,
+    ) -> Result<(Result<T, Error>, u8), Error> {
+        let client = &self.client.for_recipe();
         let mut losses = 1;
-        let applied = loop {
-            match write.judge(client, look(origin).await.map_err(in_doubt)?) {
-                Verdict::Applied(applied) if self.kind == Kind::Versioned && losses == 1 => return Ok(applied),
-                // Another client may have done the same, so the lost write can still land.
-                Verdict::Applied(applied) => break applied,
-                Verdict::Unknown if self.kind != Kind::Overwrite => return Err(Error::Lost),
-                _ if losses == MAX_LOSSES => return Err(Error::LostRepeatedly { connections: losses }),
-                Verdict::NotApplied | Verdict::MayLand(_) | Verdict::Unknown => {}
-            }
-            let refusal = match retry_throttled(client, || send(Some(origin.session))).await {
-                Ok(applied) => break applied,
-                Err(Error::Lost) => {
+        loop {
+            match retry_throttled(client, || send(Some(Repeat { session, losses }))).await {
+                // It was only queued behind another lost write.
+                Err(Error::Lost) => {}
+                Err(error @ Error::LostRepeatedly { .. }) => {
                     losses += 1;
-                    continue;
+                    if losses == MAX_LOSSES {
+                        return Ok((Err(error), losses));
+                    }
+                    // A balancer or a failing server may end every connection, whatever is sent.
+                    repeat_in_session(client, || client.sync(self.path).in_session(session)).await.map_err(in_doubt)?;
                 }
-                Err(error) if error.code().is_some() => error,
-                Err(error) => return Err(in_doubt(error)),
-            };
-            // The conflict may be with the lost write. And an error of the server promises that
-            // nothing is applied, so that write must not land later either.
-            write.wait(client).await;
-            return match look(origin).await.map_err(in_doubt)? {
-                Verdict::Applied(applied) => Ok(applied),
-                Verdict::NotApplied => Err(refusal),
-                // No trace of the write is left.
-                _ if refusal.code() == Some(ErrorCode::NoNode) => Err(refusal),
-                Verdict::MayLand(_) | Verdict::Unknown => Err(Error::Lost),
-            };
+                Err(error) if error.code().is_none() => return Err(in_doubt(error)),
+                answer => return Ok((answer, losses)),
+            }
+        }
+    }
+
+    /// Returns the result of the call, once no lost attempt can land any more.
+    async fn settle<T, L: Future<Output = Result<Verdict<T>, Error>>>(
+        self,
+        write: Write,
+        repeated: Result<T, Error>,
+        losses: u8,
+        look: impl Fn(Option<ErrorCode>) -> L,
+    ) -> Result<T, Error> {
+        let Err(error) = repeated else {
+            write.wait(self.client).await;
+            return repeated;
         };
-        write.wait(client).await;
-        Ok(applied)
+        // The conflict may be with a lost attempt.
+        let mut shown = look(error.code()).await.map_err(in_doubt)?;
+        let is_applied = matches!(shown, Verdict::Applied(_));
+        // A raised version makes a late attempt fail. Whether a node exists can change back.
+        let has_landed = is_applied && self.op == OpCode::SetData && losses == 1;
+        if !has_landed && write.wait(self.client).await && !is_applied {
+            shown = look(error.code()).await.map_err(in_doubt)?;
+        }
+        match shown {
+            Verdict::Applied(applied) => Ok(applied),
+            Verdict::NotApplied => Err(error),
+            // That error leaves the outcome open, or no trace of the write is left.
+            _ if matches!(error.code(), None | Some(ErrorCode::NoNode)) => Err(error),
+            Verdict::MayLand(_) | Verdict::Unknown => Err(Error::Lost),
+        }
     }
 
     /// Returns what the node shows of a `set_data`.
@@ -137,11 +148,7 @@ impl<'a> Plan<'a> {
         version: Version,
         data: Payload<'_>,
     ) -> Result<Verdict<Stat>, Error> {
-        let Version::Exactly(version) = version else {
-            let client = self.client.for_recipe();
-            repeat_in_session(&client, || client.sync(self.path).in_session(origin.session)).await?;
-            return Ok(Verdict::Unknown);
-        };
+        let Version::Exactly(version) = version else { return Ok(Verdict::Unknown) };
         let Some((found, stat)) = self.read(origin).await? else { return Ok(Verdict::NotApplied) };
         Ok(match stat.version.wrapping_sub(version) {
             1 if found == data.as_bytes().unwrap_or_default() => Verdict::Applied(stat),
@@ -154,10 +161,14 @@ impl<'a> Plan<'a> {
     pub(super) async fn look_for_node(
         self,
         origin: Origin,
+        refusal: Option<ErrorCode>,
         create: Create2<'_>,
     ) -> Result<Verdict<(String, Stat)>, Error> {
         let owner = if create.mode.is_ephemeral() { origin.session } else { SessionId(0) };
-        Ok(match self.read(origin).await?.filter(|(_, stat)| stat.ephemeral_owner == owner) {
+        Ok(match self.read(origin).await? {
+            // The node that was in the way may have been this call's.
+            None if refusal == Some(ErrorCode::NodeExists) => Verdict::Unknown,
+            Some((_, stat)) if stat.ephemeral_owner != owner => Verdict::NotApplied,
             Some((found, stat)) if stat.version == 0 && found == create.data.as_bytes().unwrap_or_default() => {
                 Verdict::Applied((self.path.into(), stat))
             }
@@ -167,9 +178,10 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns what the node shows of a `delete`.
-    pub(super) async fn look_for_absence(self, origin: Origin) -> Result<Verdict, Error> {
-        let stat = exists_now(&self.client.for_recipe(), origin.session, self.path).await?;
-        Ok(if stat.is_none() { Verdict::Applied(()) } else { Verdict::NotApplied })
+    pub(super) async fn look_for_absence(self, origin: Origin, refusal: Option<ErrorCode>) -> Result<Verdict, Error> {
+        let is_gone = refusal == Some(ErrorCode::NoNode)
+            || exists_now(&self.client.for_recipe(), origin.session, self.path).await?.is_none();
+        Ok(if is_gone { Verdict::Applied(()) } else { Verdict::NotApplied })
     }
 
     async fn read(self, Origin { session, .. }: Origin) -> Result<Option<(Bytes, Stat)>, Error> {

@@ -2,6 +2,7 @@
 //!
 //! A read can be the reason for the loss: the server may refuse its size or run out of memory, or
 //! the network may drop large packets. One loss looks like a restart, so only their number tells.
+//! The same holds for the repeats of an idempotent write, which its caller submits.
 
 use alloc::collections::VecDeque;
 
@@ -20,6 +21,9 @@ const SUSPECTS: usize = 32;
 
 /// After so many losses, a read has a connection to itself until its reply.
 const LOSSES_UNTIL_ALONE: u8 = 2;
+
+/// The same for a repeated write. Its first loss says little, because it may have been queued then.
+const WRITE_LOSSES_UNTIL_ALONE: u8 = LOSSES_UNTIL_ALONE + 1;
 
 /// From this loss on, a read fails if its connection has answered something else. A rolling restart
 /// of five servers causes one less at most.
@@ -44,12 +48,25 @@ pub(in crate::session) fn count_loss<T>(in_flight: &mut VecDeque<Entry<T>>, caus
 
 impl<T> Entry<T> {
     /// Returns whether no other request may be in flight together with this one.
+    #[inline]
     pub(super) fn goes_alone(&self) -> bool {
-        self.losses >= LOSSES_UNTIL_ALONE || self.is_measured()
+        match self.losses {
+            0 => false,
+            losses if self.is_repeated_write() => losses >= WRITE_LOSSES_UNTIL_ALONE,
+            losses => losses >= LOSSES_UNTIL_ALONE || self.is_measured(),
+        }
     }
 
-    /// Returns the error of a read that has lost too many connections to be sent again.
+    fn is_repeated_write(&self) -> bool {
+        self.losses > 0 && !self.resend && self.is_write()
+    }
+
+    /// Returns the error of a read that has lost too many connections to be sent again, or of a
+    /// repeated write that was in flight.
     pub(in crate::session) fn repeated_loss(&self, has_link_replied: bool) -> Option<RequestError> {
+        if self.is_repeated_write() {
+            return self.sent.map(|_| RequestError::LostRepeatedly { connections: u32::from(self.losses) + 1 });
+        }
         (self.losses >= LAST_LOSS && has_link_replied)
             .then_some(RequestError::LostRepeatedly { connections: self.losses.into() })
     }
@@ -64,6 +81,16 @@ impl<T> SendQueue<T> {
 }
 
 impl<T, W: Clone> Session<T, W> {
+    /// Marks the write that was submitted last as the repeat of one that was lost so often. If it is
+    /// lost in flight, it fails with `LostRepeatedly`; if it was only queued, with `Lost`.
+    #[cfg(feature = "client")]
+    #[cold]
+    pub(crate) fn set_losses_of_last(&mut self, losses: u8) {
+        if let Some(entry) = self.send_queue.get_mut(RequestId(self.next_request)) {
+            entry.losses = losses;
+        }
+    }
+
     /// Sends a request at most once, because its caller does not wait for the reply. A `sync` is
     /// the exception.
     pub(crate) fn stop_repeating(&mut self, request: RequestId) {

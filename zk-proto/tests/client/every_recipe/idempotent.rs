@@ -110,3 +110,35 @@ fn repeats_end_with_the_time_limit_the_session_and_the_fourth_connection() {
         );
     }
 }
+
+#[test]
+fn a_burst_on_a_slow_server_outlives_many_connections() {
+    run(async |scene| {
+        let paths = Vec::from_iter((0..4_000).map(|number| format!("/t/{number}")));
+        scene.other.multi().create("/t", b"").ops(paths.iter().map(|path| Op::create(path, b""))).await.unwrap();
+        scene.limit_replies(250);
+        scene.set_filter(|position, _| (position % 700 == 10).then_some(Fault::Lose(Loss::Reply)));
+
+        let deletes = Vec::from_iter(paths.into_iter().map(|path| {
+            let client = scene.client.clone();
+            scene.spawn(async move { client.delete(&path).idempotent().await })
+        }));
+
+        for delete in deletes {
+            assert_eq!(delete.await, Ok(()));
+        }
+        assert!(scene.faults().len() > 4 && scene.children("/t").is_empty(), "{:?}", scene.faults());
+    });
+}
+
+#[test]
+fn a_write_that_costs_each_connection_does_not_fail_the_one_behind_it() {
+    run(async |scene| {
+        scene.set_filter(|_, request| (request.op == OpCode::SetData).then_some(Fault::Lose(Loss::Request)));
+
+        let harmful = scene.client.set_data("/", b"").idempotent().into_future();
+        let (harmful, other) = zip(harmful, scene.client.create("/a", b"").idempotent().into_future()).await;
+
+        assert_eq!((harmful.err(), other.err()), (Some(Error::LostRepeatedly { connections: 4 }), None));
+    });
+}
