@@ -379,3 +379,38 @@ fn the_sweep_for_a_late_membership_leaves_the_clients_next_node_alone() {
         });
     }
 }
+
+#[test]
+fn a_kept_node_whose_repeat_was_refused_is_swept_after_its_removal() {
+    for mode in [KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
+        run_short(async |scene| {
+            with_late(&scene, OpCode::Create2, async {
+                let kept = KeptNode::new(&scene.client, "/n").unwrap().mode(mode).keep();
+                scene.sleep(1).await;
+                scene.refuse_all(&[OpCode::Create2], ErrorCode::QuotaExceeded);
+                assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));
+                kept.remove().await.unwrap();
+            })
+            .await;
+
+            assert_eq!((scene.sent(OpCode::Delete), scene.ephemerals()), (1, vec![]), "{mode:?}");
+        });
+    }
+}
+
+#[test]
+fn a_kept_node_that_has_failed_for_a_foreign_one_notices_its_late_create() {
+    run_short(async |scene| {
+        let kept = with_late(&scene, OpCode::Create2, async {
+            let kept = KeptNode::new(&scene.client, "/n").unwrap().on_foreign(OnForeign::Fail).keep();
+            scene.sleep(1).await;
+            scene.other.create("/n", b"").ephemeral().await.unwrap();
+            assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::NodeExists));
+            scene.other.delete("/n").await.unwrap();
+            kept
+        })
+        .await;
+
+        assert_eq!((kept.presence().is_some(), scene.ephemerals()), (true, vec!["/n".into()]));
+    });
+}
