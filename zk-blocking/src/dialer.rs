@@ -150,3 +150,56 @@ impl Network for Threads {
         Ok(stream)
     }
 }
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::net::{Shutdown, TcpListener};
+
+    use signal_hook::{consts::SIGPIPE, iterator::Signals};
+    use zk_proto::{Config, ConnectString, Session};
+
+    use super::*;
+
+    /// A connection that breaks as soon as the pump has found it open.
+    struct Breaking(TcpStream);
+
+    impl Read for Breaking {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.0.shutdown(Shutdown::Write)?;
+            self.0.read(buffer)
+        }
+    }
+
+    impl Write for Breaking {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.write(bytes)
+        }
+
+        fn write_vectored(&mut self, chunks: &[io::IoSlice<'_>]) -> io::Result<usize> {
+            self.0.write_vectored(chunks)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            self.0.flush()
+        }
+    }
+
+    #[test]
+    fn a_write_to_a_closed_connection_raises_no_signal() {
+        let mut signals = Signals::new([SIGPIPE]).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let connect: ConnectString = listener.local_addr().unwrap().to_string().parse().unwrap();
+        let mut session: Session<()> = Session::new(Config::from(connect), 1);
+        let (mut pump, mut dialer) = (Pump::default(), Dialer::new());
+
+        let cause = loop {
+            dialer.turn_with(&mut pump, &mut session, Instant::ORIGIN, |_, _, stream| Ok(Breaking(stream)));
+            if let Some(zk_proto::session::Event::LinkFailed { cause, .. }) = session.poll_event() {
+                break cause.to_string();
+            }
+        };
+
+        assert!(cause.contains("pipe"), "{cause}");
+        assert_eq!(signals.pending().count(), 0);
+    }
+}

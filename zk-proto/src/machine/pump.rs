@@ -1,7 +1,10 @@
 //! The bytes between a machine and its sockets.
 
 use core::{mem, task::Waker, time::Duration};
-use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::{
+    borrow::Cow,
+    io::{self, ErrorKind, IoSlice, Read, Write},
+};
 
 use bytes::{Buf, BytesMut};
 
@@ -15,8 +18,11 @@ const READ_BYTES: usize = 16 * 1024;
 const READS_A_TURN: usize = 8;
 const WRITES_A_TURN: usize = 32;
 
-/// How many chunks go into one write.
-const CHUNKS_A_WRITE: usize = 16;
+/// Smaller chunks are copied into one write of up to this size.
+const GATHERED_BYTES: usize = 64 * 1024;
+
+/// Enough for that size: a payload has a chunk of its own from 4 KiB on, behind one with its header.
+const CHUNKS_A_WRITE: usize = 32;
 
 /// Moves bytes between a [`Machine`] and its transports: any stream that reads and writes without
 /// blocking.
@@ -238,9 +244,8 @@ impl<S: Read + Write> Transport<S> {
     /// Writes the rest of the last bytes.
     fn send(&mut self, links: &mut Links) -> io::Result<()> {
         while let Some(bytes) = &mut self.output {
-            let mut chunks = [IoSlice::new(&[]); CHUNKS_A_WRITE];
-            let count = bytes.chunks_vectored(&mut chunks);
-            match self.stream.write_vectored(&chunks[..count]) {
+            // A socket's `write_vectored` can raise `SIGPIPE`; its `write` does not.
+            match self.stream.write(&gather(bytes)) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => bytes.advance(count),
                 Err(error) if is_unready(&error) => return Ok(()),
@@ -254,6 +259,21 @@ impl<S: Read + Write> Transport<S> {
         }
         Ok(())
     }
+}
+
+/// Returns the bytes for the next write in one piece.
+fn gather(bytes: &Transmit) -> Cow<'_, [u8]> {
+    let wanted = bytes.remaining().min(GATHERED_BYTES);
+    if bytes.chunk().len() >= wanted {
+        return Cow::Borrowed(bytes.chunk());
+    }
+    let mut chunks = [IoSlice::new(&[]); CHUNKS_A_WRITE];
+    let count = bytes.chunks_vectored(&mut chunks);
+    let mut gathered = Vec::with_capacity(wanted);
+    for chunk in &chunks[..count] {
+        gathered.extend_from_slice(&chunk[..chunk.len().min(wanted - gathered.len())]);
+    }
+    Cow::Owned(gathered)
 }
 
 fn is_unready(error: &io::Error) -> bool {
