@@ -55,21 +55,26 @@ impl Leadership {
 }
 
 /// Why a candidate does not lead any more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeadershipLoss {
     /// The connection is lost, or the server refuses to show the node. When a server shows it in
     /// time, the candidate leads again, in the same term.
+    #[error("the connection is lost, or the server refuses to show the node")]
     Suspended,
     /// No server has shown the node before the session could expire. If the session survives after
     /// all, the candidate leads again when a server does.
+    #[error("no server answered before the session could expire")]
     Presumed,
     /// The session is over, or the client has ended.
+    #[error("the session or the client has ended")]
     SessionOver,
     /// Another client has deleted the node, or the servers were
     /// [restored](super::super::Loss::Removed).
+    #[error("the node was deleted, or the servers were restored")]
     Removed,
     /// The candidate has [given up](super::Candidate::relinquish) the term.
+    #[error("the candidate has given up the term")]
     GivenUp,
 }
 

@@ -21,7 +21,7 @@ pub enum LockStatus {
 }
 
 /// Why a lock was lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum Loss {
     /// No server answered before the session could expire. [`Client::last_lapse`] says why.
@@ -32,12 +32,15 @@ pub enum Loss {
     /// the session could have expired.
     ///
     /// [`Client::last_lapse`]: crate::client::Client::last_lapse
+    #[error("no server answered before the session could expire")]
     Presumed,
     /// The session is over, or the client has ended: it was closed or detached, its authentication
     /// has failed, or its driver was dropped. The server deletes the node with the session.
+    #[error("the session or the client has ended")]
     SessionOver,
     /// Another client has deleted the node. Or the servers were restored from a backup that lacks
     /// it, or that has an earlier holder: the client deletes the node then.
+    #[error("the node was deleted, or the servers were restored")]
     Removed,
 }
 

@@ -26,14 +26,17 @@ pub struct Partition {
 }
 
 /// Why a member should release a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum PartitionEnd {
     /// Another member should have it, and waits. This member still has it until it releases it.
+    #[error("the partition is assigned to another member")]
     Reassigned,
     /// The member has left its share, or the client has ended.
+    #[error("the member has left, or the client has ended")]
     Left,
     /// The member has lost the partition.
+    #[error("the partition is lost: {0}")]
     Lost(Loss),
 }
 
