@@ -53,6 +53,10 @@ fn an_error_names_the_operation_the_path_and_the_chroot() {
             (OpCode::GetData, Some("/a"), Error::Server(ErrorCode::NoNode))
         );
         assert_eq!(message(client.delete("/a").detailed().await), r#"delete "/a": no such node"#);
+        assert_eq!(
+            message(client.create("/a/b", b"").detailed().await),
+            r#"create2 "/a/b": no such node; its parent is missing, which a create with `.parents()` adds"#
+        );
         assert_eq!(message(client.set_data("/app", b"").detailed().await), r#"setData "/app": permission missing"#);
         assert_eq!(
             message(below.create("/a/b", b"").parents().detailed().await),

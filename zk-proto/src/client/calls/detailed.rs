@@ -6,7 +6,7 @@ use super::call::Call;
 use crate::{
     Chroot,
     client::{Client, ConnectFailure, Error},
-    code::OpCode,
+    code::{ErrorCode, OpCode},
     request::Request,
 };
 
@@ -28,6 +28,14 @@ pub struct CallError {
     no_connection: Option<Box<ConnectFailure>>,
 }
 
+impl CallError {
+    fn lacks_parent(&self) -> bool {
+        use OpCode::{Create, Create2, CreateContainer, CreateTtl};
+        matches!(self.operation, Create | Create2 | CreateContainer | CreateTtl)
+            && self.error == Error::Server(ErrorCode::NoNode)
+    }
+}
+
 impl fmt::Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.operation)?;
@@ -38,6 +46,9 @@ impl fmt::Display for CallError {
             }
         }
         write!(f, ": {}", self.error)?;
+        if self.lacks_parent() {
+            f.write_str("; its parent is missing, which a create with `.parents()` adds")?;
+        }
         self.no_connection.iter().try_for_each(|failure| write!(f, "; not connected: {}", failure.causes()))
     }
 }
