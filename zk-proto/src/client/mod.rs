@@ -47,13 +47,16 @@
 //! its operation and error, inside the span of its caller. All of these name the session, server,
 //! operation and cause, and never a path, data or a secret. A subscriber may call the client, too.
 //!
+//! Five failed connections and five slow replies a minute are warnings; the others are debug events.
+//!
 //! Only two targets name paths, as the server has them:
 //!
 //! * `zk::cleanup`: a recipe's node that the server refuses to delete (warn), and the same node
 //!   when it is gone (info).
-//! * `zk::recipes`: a lock or leadership lost, a candidate refused, a kept node failed, and a
-//!   request refused in a call of a recipe (warn); leadership gained or given up, and a kept node
-//!   recovered (info); a lock acquired, and any other failed request of a recipe (debug).
+//! * `zk::recipes`: a lock or leadership lost, a candidate refused, a kept node failed, a value
+//!   rejected, and a request refused in a call of a recipe (warn); leadership gained or given up,
+//!   and a kept node recovered (info); a lock acquired, and any other failed request of a recipe
+//!   (debug).
 
 // Callers use the files of this folder, such as `handle` (the client) and `watcher`, and `calls`
 // for requests. They share `state`, behind one mutex, with `driver`, which connects the session to

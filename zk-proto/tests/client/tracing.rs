@@ -398,3 +398,44 @@ fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
         assert!(!notices.is_empty() && notices.iter().all(|line| line == refused), "{notices:?}");
     });
 }
+
+#[test]
+fn five_failed_dials_and_five_slow_replies_a_minute_are_warnings() {
+    with_default(Listener::default(), |listener| {
+        run(async |scene| {
+            let count = |text: &str| {
+                let lines = listener.take();
+                ["WARN", "DEBUG"]
+                    .map(|level| lines.iter().filter(|line| line.starts_with(&format!("{level} {text}"))).count())
+            };
+
+            scene.offline(scene.sleep(110_000)).await;
+            assert_eq!(count("could not connect"), [10, scene.client.metrics().links_failed as usize - 10]);
+
+            scene.settle().await;
+            scene.limit_replies(10);
+            for read in Vec::from_iter((0..30).map(|_| scene.client.get_data("/").send())) {
+                read.await.unwrap();
+            }
+            assert_eq!(count("slow reply"), [5, scene.client.metrics().slow as usize - 5]);
+        });
+    });
+}
+
+#[test]
+fn a_rejected_value_is_traced_once_and_without_its_data() {
+    listen(async |scene, listener| {
+        let _value = SharedValue::new(&scene.client, "/value", Count).unwrap();
+        let _map = SharedMap::new(&scene.client, "/map", Count).unwrap();
+        let _releases = ConfigReleases::new(&scene.client, "/releases", RawSettings).unwrap().follow().unwrap();
+
+        for path in ["/app/value", "/app/map/key", "/app/releases/current"] {
+            scene.other.create(path, b"swordfish").parents().await.unwrap();
+            scene.sleep(60_000).await;
+            scene.offline(async {}).await;
+
+            let rejected = format!("WARN value rejected; `rejected` of the view says why path={path:?}");
+            assert_eq!(listener.notices(&scene).await, [rejected]);
+        }
+    });
+}

@@ -16,6 +16,8 @@ pub(super) mod task_queue;
 pub(super) mod timers;
 mod trace_buffer;
 pub(super) mod wait_queue;
+#[cfg(feature = "tracing")]
+mod warning_rate;
 pub(super) mod watchers;
 
 use core::{any::Any, task::Waker};
@@ -104,6 +106,7 @@ pub(crate) struct ClientState {
     pub(crate) lists_set: u64,
     /// Why the last attempt with each server failed.
     pub(crate) failures: Vec<(Server, String)>,
+    warning_rates: trace_buffer::Rates,
     /// Why the system could not start the driver.
     pub(crate) start_failure: Option<Box<str>>,
     /// The waker of a `connect` that is to fail after the first round over the servers.
@@ -173,6 +176,7 @@ impl ClientState {
             recipe_failures: Default::default(),
             lists_set: 0,
             failures: Vec::new(),
+            warning_rates: None,
             start_failure: None,
             round_waker: None,
             phase: Phase::Open,
@@ -235,7 +239,7 @@ impl ClientState {
             self.wait_queue.wake_first(wakes);
             self.drain();
         }
-        wakes.trace.warnings(&mut self.session);
+        wakes.trace.warnings(&mut self.session, &mut self.warning_rates);
     }
 
     /// Distributes the queued events. Returns whether there were any.
@@ -323,7 +327,7 @@ impl ClientState {
             Some(stage) => format!("{cause}, waiting for the {stage}"),
             None => cause.to_string(),
         };
-        wakes.trace.link_failed(&self.session, &server, &text);
+        wakes.trace.link_failed(&self.session, &mut self.warning_rates, &server, &text);
         self.failures.retain(|(known, _)| !known.same_place(&server));
         // The server list may change any number of times; drop the failures of servers that left
         // it.

@@ -6,13 +6,15 @@
 //! feature `tracing`, this type does nothing.
 
 #[cfg(not(feature = "tracing"))]
-pub(crate) use off::TraceBuffer;
+pub(crate) use off::{Rates, TraceBuffer};
 #[cfg(feature = "tracing")]
-pub(crate) use on::TraceBuffer;
+pub(crate) use on::{Rates, TraceBuffer};
 
 #[cfg(not(feature = "tracing"))]
 mod off {
     use crate::{Server, client::state::Session, session::State};
+
+    pub(crate) type Rates = Option<core::convert::Infallible>;
 
     /// Does nothing.
     #[derive(Debug, Default)]
@@ -21,9 +23,9 @@ mod off {
     impl TraceBuffer {
         pub(crate) fn state(&mut self, _: &Session, _: &State) {}
 
-        pub(crate) fn link_failed(&mut self, _: &Session, _: &Server, _: &str) {}
+        pub(crate) fn link_failed(&mut self, _: &Session, _: &mut Rates, _: &Server, _: &str) {}
 
-        pub(crate) fn warnings(&mut self, _: &mut Session) {}
+        pub(crate) fn warnings(&mut self, _: &mut Session, _: &mut Rates) {}
 
         pub(crate) fn emit(&mut self) {}
     }
@@ -37,13 +39,16 @@ mod on {
 
     use crate::{
         Server, SessionId,
-        client::state::Session,
+        client::state::{Session, warning_rate::WarningRates},
         code::OpCode,
         session::{DisconnectReason, End, SessionReport, State},
     };
 
     /// The target of all events.
     const TARGET: &str = "zk";
+
+    /// Boxed, because most clients have no warnings.
+    pub(crate) type Rates = Option<Box<WarningRates>>;
 
     /// The recorded events.
     #[derive(Debug, Default)]
@@ -64,11 +69,13 @@ mod on {
             session: SessionId,
             server: Server,
             cause: String,
+            is_warning: bool,
         },
         Slow {
             session: SessionId,
             op: OpCode,
             took: Duration,
+            is_warning: bool,
         },
         Ephemerals {
             session: SessionId,
@@ -104,23 +111,28 @@ mod on {
         }
 
         /// Records a connection that failed before it served the session.
-        pub(crate) fn link_failed(&mut self, session: &Session, server: &Server, cause: &str) {
-            self.0.push(Note::LinkFailed { session: name(session), server: server.clone(), cause: cause.into() });
+        pub(crate) fn link_failed(&mut self, session: &Session, rates: &mut Rates, server: &Server, cause: &str) {
+            let is_warning = rates.get_or_insert_default().failed_dials.admit(session.now());
+            self.0.push(Note::LinkFailed {
+                session: name(session),
+                server: server.clone(),
+                cause: cause.into(),
+                is_warning,
+            });
         }
 
         /// Records the slow replies since the last call, that there are too many ephemeral nodes,
         /// and that a node was larger than promised.
-        pub(crate) fn warnings(&mut self, session: &mut Session) {
+        pub(crate) fn warnings(&mut self, session: &mut Session, rates: &mut Rates) {
             if let Some(bytes) = session.take_ephemerals_warning() {
                 self.0.push(Note::Ephemerals { session: name(session), bytes });
             }
             if let Some(bytes) = session.take_oversized_warning() {
                 self.0.push(Note::Oversized { session: name(session), bytes });
             }
-            let slow = session.take_slow_answers();
-            if !slow.is_empty() {
-                let name = name(session);
-                self.0.extend(slow.iter().map(|slow| Note::Slow { session: name, op: slow.op, took: slow.took }));
+            for slow in session.take_slow_answers() {
+                let is_warning = rates.get_or_insert_default().slow_replies.admit(session.now());
+                self.0.push(Note::Slow { session: name(session), op: slow.op, took: slow.took, is_warning });
             }
         }
 
@@ -143,7 +155,10 @@ mod on {
     impl Note {
         fn emit(self) {
             match self {
-                Self::LinkFailed { session, server, cause } => {
+                Self::LinkFailed { session, server, cause, is_warning: false } => {
+                    debug!(target: TARGET, %session, %server, cause, "could not connect");
+                }
+                Self::LinkFailed { session, server, cause, is_warning: true } => {
                     warn!(target: TARGET, %session, %server, cause, "could not connect");
                 }
                 Self::Ephemerals { session, bytes } => warn!(
@@ -158,7 +173,10 @@ mod on {
                     target: TARGET, %session, abandoned_writes = writes,
                     "closed before all writes were answered: await them first, or raise close_timeout"
                 ),
-                Self::Slow { session, op, took } => {
+                Self::Slow { session, op, took, is_warning: false } => {
+                    debug!(target: TARGET, %session, %op, took_ms = millis(took), "slow reply");
+                }
+                Self::Slow { session, op, took, is_warning: true } => {
                     warn!(target: TARGET, %session, %op, took_ms = millis(took), "slow reply");
                 }
                 Self::State { session, server, state, valid_for, loss } => match state {

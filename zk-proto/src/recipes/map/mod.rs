@@ -143,8 +143,7 @@ impl<C: ValueCodec> SharedMap<C> {
         let demand = cache.demand().clone();
         let codec = Arc::new(codec);
         let (publisher, handle) = publish(client, Published::default());
-        let follower = view::follow(cache, codec.clone(), publisher);
-        client.spawn(|_| follower);
+        client.spawn(|client| view::follow(client, cache, codec.clone(), publisher));
         Ok(Self {
             client: client.for_recipe(),
             root: root.into(),

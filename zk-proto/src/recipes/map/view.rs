@@ -7,9 +7,13 @@ use super::super::{
     cache::{CacheView, CachedNode, TreeCache},
     futures::first,
     observable::{Publisher, Status},
+    report::Report,
     value::{CodecError, ValueCodec},
 };
-use crate::{Zxid, client::Error};
+use crate::{
+    Zxid,
+    client::{Background, Error},
+};
 
 /// The entries of a [`SharedMap`](super::SharedMap) at one moment. Cheap to clone.
 #[derive(Debug)]
@@ -63,6 +67,7 @@ impl<T> SharedMapView<T> {
         view: &CacheView,
         changed: Option<&[Arc<str>]>,
         codec: &C,
+        on_rejected: impl Fn(&str),
     ) -> (Self, bool) {
         let known = &self.0.entries;
         let mut entries = if changed.is_some() { known.clone() } else { Entries::default() };
@@ -80,7 +85,8 @@ impl<T> SharedMapView<T> {
                 known => {
                     is_changed = true;
                     let last = known.and_then(|(_, known)| known.value.clone());
-                    let next = MapEntry::next(last, revision, codec.read(&node.data));
+                    let next =
+                        MapEntry::next(last, revision, codec.read(&node.data).inspect_err(|_| on_rejected(path)));
                     (known.map_or_else(|| key.into(), |(key, _)| key.clone()), Arc::new(next))
                 }
             };
@@ -208,14 +214,20 @@ impl<T> Status for Published<T> {
 
 /// Decodes changed nodes until all handles were dropped or the client has ended. The task owns the
 /// cache, which keeps the session open, so it has to end when the last handle is dropped.
-pub(super) async fn follow<C: ValueCodec>(cache: TreeCache, codec: Arc<C>, published: Publisher<Published<C::Value>>) {
+pub(super) async fn follow<C: ValueCodec>(
+    client: Background,
+    cache: TreeCache,
+    codec: Arc<C>,
+    published: Publisher<Published<C::Value>>,
+) {
     let mut view = cache.snapshot();
     let mut before: Option<Arc<CacheView>> = None;
     loop {
         // The codec runs outside the lock.
         let known = published.with(|published| published.observed.clone());
         let changed = before.and_then(|before| cache.changes(&before, &view));
-        let (next, is_other) = known.next(cache.path(), &view, changed.as_deref(), &*codec);
+        let on_rejected = |path: &str| Report::ValueRejected.emit(&client, path);
+        let (next, is_other) = known.next(cache.path(), &view, changed.as_deref(), &*codec, on_rejected);
         published.update(|published| {
             let is_new = is_other || published.is_initialized != view.is_initialized();
             if is_new {

@@ -9,6 +9,7 @@ use super::{
         futures::first,
         observable::Publisher,
         pause::Backoff,
+        report::Report,
         session::repeat,
         value::{CodecError, Published},
     },
@@ -168,6 +169,10 @@ impl<C: ReleaseCodec> Follower<C> {
             Followed::Refused(code) => Some(Err(CodecError::new(code))),
             Followed::MovedOn => None,
         });
+        // A damaged release is read again and again.
+        if matches!(read, Some(Some(Err(_)))) && self.publisher.view().revision != view.revision() {
+            Report::ValueRejected.emit(&self.client, &self.paths.current);
+        }
         self.publisher.update(|published| {
             let observed = &mut published.observed;
             observed.is_stale = newest.is_stale || is_forbidden;

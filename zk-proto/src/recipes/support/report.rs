@@ -18,6 +18,8 @@ pub(crate) enum Report<'a> {
     CandidateRefused(&'a Error),
     KeptNodeFailed(&'a Error),
     KeptNodeRecovered,
+    /// Without the reason, in which a program's codec may quote the data.
+    ValueRejected,
 }
 
 impl Report<'_> {
@@ -29,8 +31,11 @@ impl Report<'_> {
             Self::LockLost(_) => client.count_failure(|counts| &mut counts.locks_lost),
             Self::LeadershipLost(..) => client.count_failure(|counts| &mut counts.leaderships_lost),
             Self::KeptNodeFailed(_) => client.count_failure(|counts| &mut counts.kept_node_failures),
-            Self::LockAcquired(_) | Self::LeadershipGained(_) | Self::CandidateRefused(_) | Self::KeptNodeRecovered => {
-            }
+            Self::LockAcquired(_)
+            | Self::LeadershipGained(_)
+            | Self::CandidateRefused(_)
+            | Self::KeptNodeRecovered
+            | Self::ValueRejected => {}
         }
         #[cfg(feature = "tracing")]
         self.trace(client, path);
@@ -61,6 +66,9 @@ impl Report<'_> {
             Self::CandidateRefused(error) => warn!(target: TARGET, path = ?path(), %error, "candidate refused"),
             Self::KeptNodeFailed(error) => warn!(target: TARGET, path = ?path(), %error, "kept node failed"),
             Self::KeptNodeRecovered => info!(target: TARGET, path = ?path(), "kept node recovered"),
+            Self::ValueRejected => {
+                warn!(target: TARGET, path = ?path(), "value rejected; `rejected` of the view says why")
+            }
         }
     }
 }

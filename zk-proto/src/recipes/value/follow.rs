@@ -8,13 +8,14 @@ use super::{
         demand::Demand,
         futures::first,
         observable::{Observable, Publisher, Status},
+        report::Report,
         session::over,
     },
     ValueCodec,
     view::SharedView,
 };
 use crate::{
-    client::{Client, Error},
+    client::{Background, Client, Error},
     code::ErrorCode,
 };
 
@@ -69,10 +70,15 @@ impl<T> Observable<Published<T>> {
 /// Decodes the node whenever it changes, until all handles were dropped or the client has ended.
 /// The task owns the cache, which keeps the session open, so it has to end when the last handle is
 /// dropped.
-pub(super) async fn follow<C: ValueCodec>(cache: NodeCache, codec: Arc<C>, published: Publisher<Published<C::Value>>) {
+pub(super) async fn follow<C: ValueCodec>(
+    client: Background,
+    cache: NodeCache,
+    codec: Arc<C>,
+    published: Publisher<Published<C::Value>>,
+) {
     let mut view = cache.current();
     loop {
-        publish(&view, &*codec, &published);
+        publish(&view, &*codec, &published, || Report::ValueRejected.emit(&client, cache.path()));
         first! {
             () = published.unwanted() => return,
             newer = cache.changed(&view) => match newer {
@@ -85,13 +91,18 @@ pub(super) async fn follow<C: ValueCodec>(cache: NodeCache, codec: Arc<C>, publi
 }
 
 /// Publishes a view of the cache.
-fn publish<C: ValueCodec>(view: &NodeView, codec: &C, published: &Observable<Published<C::Value>>) {
+fn publish<C: ValueCodec>(
+    view: &NodeView,
+    codec: &C,
+    published: &Observable<Published<C::Value>>,
+    on_rejected: impl Fn(),
+) {
     let known = published.view();
     let revision = view.revision();
     let is_known = revision == known.revision;
     // The codec runs outside the lock, and not at all when only the connection was lost or made.
     let read = match view.data() {
-        Some(data) if !is_known => Some(codec.read(data)),
+        Some(data) if !is_known => Some(codec.read(data).inspect_err(|_| on_rejected())),
         Some(_) | None => None,
     };
     published.update(|published| {

@@ -127,8 +127,7 @@ impl<C: ValueCodec> SharedValue<C> {
         let demand = cache.demand().clone();
         let codec = Arc::new(codec);
         let (publisher, handle) = publish(client, Published::default());
-        let follower = follow::follow(cache, codec.clone(), publisher);
-        client.spawn(|_| follower);
+        client.spawn(|client| follow::follow(client, cache, codec.clone(), publisher));
         Ok(Self { update, codec, handle: Arc::new(handle), demand })
     }
 

@@ -1,0 +1,36 @@
+//! Bounds the rate of warnings that an outage or an overload repeats.
+
+use core::time::Duration;
+
+use crate::Instant;
+
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// Enough to name each server of a large ensemble once.
+const WARNINGS_A_PERIOD: u8 = 5;
+
+/// The rates of a client.
+#[derive(Debug, Default)]
+pub(crate) struct WarningRates {
+    pub(super) failed_dials: WarningRate,
+    pub(super) slow_replies: WarningRate,
+}
+
+/// The rate of one kind of warning.
+#[derive(Debug, Default)]
+pub(super) struct WarningRate {
+    period_end: Option<Instant>,
+    events: u8,
+}
+
+impl WarningRate {
+    /// Counts an event. Returns whether it gets a warning.
+    pub(super) fn admit(&mut self, now: Instant) -> bool {
+        if self.period_end.is_none_or(|end| end <= now) {
+            self.period_end = Some(now + PERIOD);
+            self.events = 0;
+        }
+        self.events = self.events.saturating_add(1);
+        self.events <= WARNINGS_A_PERIOD
+    }
+}
