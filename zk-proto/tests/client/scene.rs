@@ -305,6 +305,7 @@ pub(crate) fn run_unconnected<F: Future>(
 ) -> F::Output {
     let mut options = Options::default();
     options.version = version;
+    options.withhold_replayed_events = version == Version::V3_9;
     options.enforce_quota = true;
     options.container_check_interval = Duration::from_secs(10);
     let shared = Rc::new(Shared {

@@ -164,6 +164,33 @@ fn a_wait_survives_one_denied_check_and_fails_after_the_second() {
 }
 
 #[test]
+fn a_cache_finds_a_change_whose_replayed_event_was_withheld() {
+    for (version, is_withheld) in [(Version::V3_8, false), (Version::V3_9, true)] {
+        on(version, defaults(), async |scene| {
+            scene.other.create("/a", b"old").await.unwrap();
+            scene.other.create("/b", b"old").await.unwrap();
+            let cache = NodeCache::new(&scene.client, "/a").unwrap();
+            let (_, _, mut watch) = scene.client.get_data("/b").watch().await.unwrap();
+            scene.sleep(MOMENT).await;
+
+            scene
+                .offline(async {
+                    for path in ["/a", "/b"] {
+                        scene.hide(path).await;
+                        scene.other.set_data(path, b"new").await.unwrap();
+                    }
+                })
+                .await;
+            assert_eq!(scene.within(BOUND, watch.next()).await.is_none(), is_withheld);
+            scene.show("/a").await;
+            scene.sleep(2 * BOUND).await;
+
+            assert_eq!(cache.current().data().unwrap(), "new");
+        });
+    }
+}
+
+#[test]
 fn a_throttled_check_is_made_again() {
     on_both(async |scene| {
         let wait = wait_at_barrier(scene).await;

@@ -100,7 +100,7 @@ fn start_server(directory: &Directory) -> ensemble::Server {
     directory.write("service.toml", include_str!("../../../zk-tokio/examples/service.toml"));
     let identity = directory.write("server.pem", authority.issue(["localhost"]).key_store());
     let server = ensemble::Builder::new().tls(identity, roots).digest_md5([("orders", "sasl\"secret")]);
-    server.required_sasl().system_property("zookeeper.fips-mode", "false").start().unwrap()
+    server.required_sasl().start().unwrap()
 }
 
 /// Runs commands in ZooKeeper's own shell.

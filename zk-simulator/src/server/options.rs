@@ -134,6 +134,9 @@ pub struct Options {
     /// `-Dzookeeper.watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized`:
     /// without persistent watches, for which the server returns a marshalling error.
     pub optimized_watches: bool,
+    /// Whether a returning client gets no event for what it has missed of a node that it may not
+    /// read, as on ZooKeeper 3.9.6. The watch is used up. Deletions are sent in either case.
+    pub withhold_replayed_events: bool,
     /// Whether hard quotas are enforced.
     pub enforce_quota: bool,
     /// How often the server checks for overdue containers and TTL nodes.
@@ -179,6 +182,7 @@ impl Default for Options {
             extended_types: true,
             persistent_watches: true,
             optimized_watches: false,
+            withhold_replayed_events: false,
             enforce_quota: false,
             container_check_interval: Duration::from_secs(1),
             container_max_never_used: None,

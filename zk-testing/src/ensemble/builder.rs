@@ -135,8 +135,10 @@ impl Builder {
         self.property("authProvider.sasl", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
     }
 
-    /// Serves SASL with DIGEST-MD5, for these users and passwords.
-    pub fn digest_md5<'a>(self, users: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+    /// Serves SASL with DIGEST-MD5, for these users and passwords. Turns `zookeeper.fips-mode` off
+    /// unless it is set, because from 3.9.6 on a server refuses DIGEST-MD5 in that mode.
+    pub fn digest_md5<'a>(mut self, users: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+        self.system_properties.entry("zookeeper.fips-mode".into()).or_insert_with(|| "false".into());
         let escaped = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"");
         let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
         let users = users.into_iter().map(|(user, password)| format!(" \"user_{user}\"=\"{}\"", escaped(password)));

@@ -1,8 +1,8 @@
 //! Watch events: those of changes, and those that a returning client has missed.
 //!
 //! A connection gets an event only if it may read the node, by its ACL before a deletion. A
-//! one-shot watch is used up in any case. Events that a returning client has missed are sent
-//! without an ACL check, and carry no zxid.
+//! one-shot watch is used up in any case. Events that a returning client has missed carry no zxid,
+//! and their ACL is checked only with `withhold_replayed_events`.
 
 use std::collections::BTreeSet;
 
@@ -60,11 +60,14 @@ impl Server {
         let zxid = if self.options.version < Version::V3_9 { NO_ZXID } else { zxid };
         let is_filtered = self.options.version >= Version::V3_8;
         for slot in watchers {
-            let is_reader = |identities: &[_]| !is_filtered || allows(acl, Perms::READ, identities);
-            if self.connections.get(slot).is_some_and(|connection| is_reader(&connection.identities)) {
+            if self.connections.get(slot).is_some() && (!is_filtered || self.may_read(slot, acl)) {
                 self.send_event(slot, &Text::from(path), event, zxid);
             }
         }
+    }
+
+    fn may_read(&self, slot: Slot, acl: &AclList) -> bool {
+        self.connections.get(slot).is_some_and(|connection| allows(acl, Perms::READ, &connection.identities))
     }
 
     fn send_event(&mut self, slot: Slot, path: &Text, event: EventType, zxid: Zxid) {
@@ -123,6 +126,11 @@ impl Server {
     }
 
     fn catch_up(&mut self, slot: Slot, path: &str, event: EventType) {
+        if self.options.withhold_replayed_events
+            && self.tree.get(path).is_some_and(|node| !self.may_read(slot, &node.acl))
+        {
+            return;
+        }
         self.send_event(slot, &java::write(path), event, NO_ZXID);
     }
 

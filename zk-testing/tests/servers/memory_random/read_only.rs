@@ -22,7 +22,7 @@ use crate::{
         coverage::{HANDSHAKES, OPERATIONS},
         edge_cases::node,
         server_pair::ServerPair,
-        settings::{LONG_MS, Settings, imitated_version},
+        settings::{LONG_MS, Settings},
         step::{Body, Version},
         step_generator::StepGenerator,
     },
@@ -81,7 +81,7 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     // The next session is a transaction on the server in memory, and on a real one unless it is
     // local.
     let base = if has_local_sessions { counted - 1 } else { counted };
-    let memory = Server::new(Settings::Default.options(imitated_version(real)), 0);
+    let memory = Server::new(Settings::Default.options(real), 0);
     let mut servers = ServerPair::new(memory, real.address(), base, REPLY_TIMEOUT);
     for path in ["/a", "/a/a", "/a/b", "/b", "/b/a", "/c", "/q"] {
         servers.ask(0, OpCode::Create, node(path, CreateMode::Persistent));

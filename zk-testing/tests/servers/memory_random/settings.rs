@@ -48,7 +48,7 @@ impl Settings {
     /// Starts a new pair of servers.
     pub(crate) fn start(self, reply_timeout: Duration) -> (ensemble::Server, ServerPair) {
         let real = self.configure(ensemble::Builder::new()).start().expect("a real server starts");
-        let options = self.options(imitated_version(&real));
+        let options = self.options(&real);
         let servers = ServerPair::new(Server::new(options, 0), real.address(), 0, reply_timeout);
         (real, servers)
     }
@@ -74,9 +74,16 @@ impl Settings {
         }
     }
 
-    pub(crate) fn options(self, version: Version) -> Options {
+    pub(crate) fn options(self, real: &ensemble::Server) -> Options {
+        let release = release(real);
         let mut options = Options::default();
-        options.version = version;
+        options.version = match release {
+            (0..=4, _) => Version::V3_4,
+            (5, _) => Version::V3_5,
+            (6..=8, _) => Version::V3_8,
+            (9.., _) => Version::V3_9,
+        };
+        options.withhold_replayed_events = release >= (9, 6);
         options.super_digest = Some(SUPER.into());
         options.max_session_timeout = Some(MAX_SESSION_TIMEOUT);
         options.container_check_interval = FOREVER;
@@ -99,15 +106,10 @@ impl Settings {
     }
 }
 
-/// Returns the release of a real server.
-pub(crate) fn imitated_version(real: &ensemble::Server) -> Version {
+/// Returns the minor version and the patch of a real server.
+fn release(real: &ensemble::Server) -> (u8, u8) {
     let status = real.four_letter("srvr").expect("a real server tells its version");
-    let release =
-        status.strip_prefix("Zookeeper version: 3.").and_then(|rest| rest.split('.').next()?.parse::<u8>().ok());
-    match release {
-        Some(0..=4) => Version::V3_4,
-        Some(5) => Version::V3_5,
-        Some(6..=8) => Version::V3_8,
-        Some(9..) | None => Version::V3_9,
-    }
+    let version = status.strip_prefix("Zookeeper version: 3.").unwrap_or_default();
+    let mut numbers = version.split(['.', '-', ',']).map_while(|number| number.parse().ok());
+    (numbers.next().unwrap_or(9), numbers.next().unwrap_or(0))
 }
