@@ -112,7 +112,7 @@ impl Member {
         for is_write in [false, true].into_iter().cycle() {
             *self.call_began.lock().expect("no holder panics") = Some(Instant::now());
             let has_failed = if is_write {
-                client.set_data(&path, &SMALL_DATA).await.is_err()
+                client.set_data(&path, &SMALL_DATA).idempotent().await.is_err()
             } else {
                 client.get_data(&path).await.is_err()
             };
