@@ -45,10 +45,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      # As `rust-version` in Cargo.toml.
-      - run: rustup toolchain install 1.85 --profile minimal && rustup default 1.85
-      - run: .ci/install kerberos
-      - run: cargo check --all-features -p zk-proto -p zk-tokio -p zk-async-std -p zk-blocking
+      - run: .ci/nightly --strict oldest-rust
 
   features:
     runs-on: ubuntu-latest

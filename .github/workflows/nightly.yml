@@ -14,12 +14,12 @@ jobs:
       matrix:
         stages:
           - rotation scenarios newer-server old-servers kerberos aws-lc-rs comparison
-          - full-sizes sessions commands simulator server-memory
+          - sessions commands simulator server-memory
           - mistakes interleavings chaos-mistakes
           - blocked-runtime losses soak chaos
           - fuzz
           - mutants
-          - features instructions bench miri platforms newest released mixed-releases api packages dependencies
+          - features instructions bench miri oldest-rust platforms newest released mixed-releases api packages dependencies
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
