@@ -1,5 +1,8 @@
 //! Prints a node and all nodes below it, one line for each node.
 //!
+//! The view's `errors` are the nodes that this client may not read; an export without them should
+//! fail or warn.
+//!
 //! ```text
 //! cargo run -q -p zk-tokio --example export_tree
 //! ```

@@ -1,5 +1,8 @@
 //! A store of JSON documents. A write fails if the document has changed since it was read.
 //!
+//! After `Error::Lost`, the document may have been written, so the caller reads it again. That read
+//! follows a `sync`, or it could miss the write. `recipes::update` does all of this for you.
+//!
 //! ```text
 //! cargo run -q -p zk-tokio --features json --example metadata_store
 //! ```

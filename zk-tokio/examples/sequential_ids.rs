@@ -1,5 +1,8 @@
 //! Unique numbers for several processes, from the names of sequential nodes.
 //!
+//! A lost reply leaves a gap. A parent has about two billion numbers, and starts from 0 again when
+//! it is deleted. Each id costs two writes; an `IdAllocator` allocates them in blocks.
+//!
 //! ```text
 //! cargo run -q -p zk-tokio --example sequential_ids
 //! ```

@@ -1,5 +1,8 @@
 //! An operator that creates the nodes of a new cluster, and deletes them with the cluster.
 //!
+//! A multi creates all nodes or none, so `NodeExists` is no failure. `delete_recursive` also
+//! deletes nodes that others create meanwhile, and succeeds when there are none.
+//!
 //! ```text
 //! cargo run -q -p zk-tokio --example subtree
 //! ```

@@ -1,5 +1,8 @@
 //! Copies a tree from one ensemble to another, and keeps the copy up to date.
 //!
+//! It compares caches of both trees, so the next comparison repairs a crash, a lost reply or
+//! another client's change to the copy.
+//!
 //! ```text
 //! cargo run -q -p zk-tokio --example sync_ensembles
 //! ```

@@ -3,6 +3,24 @@
 #[doc = include_str!("first_program.md")]
 pub mod first_program {}
 
+#[doc = include_str!("configuration.md")]
+pub mod configuration {}
+
+#[doc = include_str!("service_discovery.md")]
+pub mod service_discovery {}
+
+#[doc = include_str!("leader.md")]
+pub mod leader {}
+
+#[doc = include_str!("shutdown.md")]
+pub mod shutdown {}
+
+#[doc = include_str!("first_test.md")]
+pub mod first_test {}
+
+#[doc = include_str!("calls.md")]
+pub mod calls {}
+
 #[doc = include_str!("sessions.md")]
 pub mod sessions {}
 
@@ -18,23 +36,11 @@ pub mod errors {}
 #[doc = include_str!("recipes.md")]
 pub mod recipes {}
 
-pub mod programs;
-
-#[doc = include_str!("configuration.md")]
-pub mod configuration {}
-
-#[cfg_attr(feature = "discovery", doc = include_str!("service_discovery.md"))]
-#[cfg_attr(not(feature = "discovery"), doc = "This chapter needs the feature `discovery`: `cargo doc --all-features`.")]
-pub mod service_discovery {}
-
 #[doc = include_str!("membership.md")]
 pub mod membership {}
 
 #[doc = include_str!("security.md")]
 pub mod security {}
-
-#[doc = include_str!("service.md")]
-pub mod service {}
 
 #[doc = include_str!("blocking.md")]
 pub mod blocking {}
@@ -47,6 +53,14 @@ pub mod testing {}
 
 #[doc = include_str!("fuzzing.md")]
 pub mod fuzzing {}
+
+pub mod programs;
+
+#[doc = include_str!("shared_settings.md")]
+pub mod shared_settings {}
+
+#[doc = include_str!("service.md")]
+pub mod service {}
 
 #[doc = include_str!("operating.md")]
 pub mod operating {}

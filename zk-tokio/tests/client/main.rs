@@ -8,3 +8,7 @@ mod own_thread;
 mod recipe_costs;
 mod recipe_limits;
 mod runtimes;
+#[cfg(all(feature = "discovery", feature = "json"))]
+#[allow(dead_code, reason = "each step has a `main`")]
+#[rustfmt::skip]
+mod tutorial;
