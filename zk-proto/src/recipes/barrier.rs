@@ -52,6 +52,8 @@ use crate::{
 /// * **the future is dropped**
 ///   * while waiting: nothing is left behind
 ///   * while setting or removing: the change may be applied or not
+/// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
+///   expire
 /// * **another client deletes the node**
 ///   * while waiting: the waiter goes on
 ///   * while setting or removing: nothing

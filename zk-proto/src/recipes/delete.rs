@@ -24,6 +24,8 @@ const MAX_ATTEMPTS: usize = 64;
 /// clients create in the meantime are deleted too. If the connection breaks, the deletion continues
 /// on the next one, and includes nodes that were created again by then.
 ///
+/// Dropping the future stops the deletion, and may leave a part of the tree.
+///
 /// # Errors
 ///
 /// * [`Error::Invalid`] when the path is not valid.

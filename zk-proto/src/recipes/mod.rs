@@ -71,6 +71,21 @@
 //! the background what they leave on the server. No destructor waits. Nothing is left when the last
 //! client of the session is dropped, because that closes the session.
 //!
+//! **Keep each handle in a variable.** `gained`, `registered`, `joined`, `established`, `ready` and
+//! `synced` return a description, not a guard. Called on a temporary handle, they succeed, and the
+//! end of the statement drops the handle.
+//!
+//! # Blocking
+//!
+//! Recipes run in the client's driver, which on an async runtime is by default one of the program's
+//! tasks. While blocking code keeps it from running, views do not change, dropped guards keep their
+//! nodes, and no heartbeat goes out. After the session timeout, the servers delete the client's
+//! ephemeral nodes. [`dedicated_thread`](crate::client::Builder::dedicated_thread) prevents that,
+//! except for code that the driver itself calls, such as a codec.
+//!
+//! Nothing interrupts blocking work when its lock or term is lost. Check [`LockGuard::status`] or
+//! [`Candidate::is_leading`] between its steps, and write in the guard's transactions.
+//!
 //! # When the client ends
 //!
 //! A client ends when it is closed or detached, when its credentials are refused, when its driver

@@ -54,6 +54,8 @@ const MAX_ATTEMPTS: usize = 16;
 ///   * while held: [`Loss::SessionOver`], for all locks
 /// * **the future, or [`MultiLockGuard`], is dropped**: all nodes are deleted in the background,
 ///   the last first
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and
+///   another client takes over while the blocking work goes on
 /// * **the time is up**: the same
 /// * **another client deletes a node**
 ///   * while waiting: begins again from the first lock

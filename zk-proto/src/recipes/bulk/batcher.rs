@@ -64,6 +64,8 @@ const HAND_OVER: Duration = Duration::from_millis(2);
 ///   next session
 /// * **the future is dropped**: a write that waits is withdrawn; one that is part of a transaction
 ///   may still be applied, before any later write
+/// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
+///   expire
 ///
 /// # Memory
 ///

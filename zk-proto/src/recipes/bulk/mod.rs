@@ -66,6 +66,8 @@ const OPERATIONS: usize = 1000;
 /// * **session expired**: [`Error::Ended`] for the operations in flight; the rest follows in the
 ///   next session
 /// * **the stream is dropped**: up to 1,000 operations may have been applied without a result
+/// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
+///   expire
 ///
 /// This is not one transaction: other clients may see some of the writes before the rest. For a
 /// single transaction, use [`Client::multi`]. For writes that come from many tasks, use a

@@ -111,6 +111,8 @@ impl ChildrenCache {
     /// Waits until all children were read: for the first time, or again after a lost connection.
     /// Returns the view. The future may be dropped at any moment.
     ///
+    /// The view is a snapshot. Keep this handle to get later ones.
+    ///
     /// # Errors
     ///
     /// When the client has ended, and while it cannot read the list, as with

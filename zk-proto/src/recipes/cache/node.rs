@@ -68,6 +68,8 @@ use crate::{
 /// * **the client has connected to a read-only server, which its configuration allows**: the state
 ///   of that server
 /// * **the last clone of the cache is dropped**: its watch is removed from the server
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
+///   meanwhile
 ///
 /// The cache costs one watch on the server, and a read for each change. After a reconnect, it reads
 /// more than 128 bytes of data only if the `Stat` differs. The session stays open as long as the

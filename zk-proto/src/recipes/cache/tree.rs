@@ -88,6 +88,8 @@ use crate::{
 /// * **the client has connected to a read-only server, which its configuration allows**: the state
 ///   of that server
 /// * **the last clone of the cache is dropped**: its watches are removed from the server
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
+///   meanwhile
 ///
 /// # What it costs
 ///
@@ -186,6 +188,8 @@ impl TreeCache {
 
     /// Waits until all nodes were read: for the first time, or again after a lost connection.
     /// Returns the view. The future may be dropped at any moment.
+    ///
+    /// The view is a snapshot. Keep this handle to get later ones.
     ///
     /// # Errors
     ///

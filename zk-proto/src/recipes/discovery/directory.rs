@@ -110,6 +110,8 @@ impl ServiceDirectory {
     /// Waits until all instances were read: for the first time, or again after a lost connection.
     /// Returns the view. The future may be dropped at any moment.
     ///
+    /// The view is a snapshot. Keep this handle to get later ones.
+    ///
     /// # Errors
     ///
     /// When the client has ended, and while it cannot read the list of instances, as with

@@ -82,6 +82,8 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 ///     [`Failed`](super::KeptState::Failed)
 /// * **[`ServiceDirectory`] dropped, with its clones and providers**
 ///   * a directory: it stops following the service
+/// * **the program [blocks](crate::recipes#blocking) the driver**: views do not change meanwhile,
+///   and the session can expire
 /// * **a node does not contain an instance, or the client may not read it**
 ///   * a directory: left out, and [reported](ServiceView::unreadable) with the reason
 ///

@@ -80,6 +80,8 @@ impl ServiceProvider {
 
     /// Waits until all instances were read: see [`ServiceDirectory::synced`].
     ///
+    /// The view is a snapshot. Keep this handle to get later ones.
+    ///
     /// # Errors
     ///
     /// As [`ServiceDirectory::synced`].

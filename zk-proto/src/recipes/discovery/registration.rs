@@ -109,6 +109,10 @@ impl ServiceRegistration {
 
     /// Waits until the instance is registered as it was set last.
     ///
+    /// **Keep the registration in a variable:** a [`Presence`] is no guard.
+    /// `register(..)?.registered().await?;` unregisters a dynamic instance at the semicolon.
+    /// Dropping this future only ends the wait.
+    ///
     /// # Errors
     ///
     /// When the server refuses permanently, or the client has ended.

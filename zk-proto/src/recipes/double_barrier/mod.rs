@@ -75,6 +75,8 @@ const MAX_ATTEMPTS: usize = 16;
 ///   * while leaving: the member has left, and waits for the others
 /// * **the future, or [`DoubleBarrierGuard`], is dropped**: the node is deleted in the background;
 ///   it may have been counted
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and its
+///   ephemeral node with it
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails; the client
 ///   deletes its node as soon as it may
 /// * **another client deletes the node**

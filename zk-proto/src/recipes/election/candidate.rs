@@ -86,6 +86,11 @@ impl Candidate {
 
     /// Waits until the candidate leads.
     ///
+    /// **Keep the candidate in a variable:** a [`Term`] is no guard.
+    /// `latch.campaign().gained().await?;` withdraws at the semicolon, so every process gets a
+    /// term. Prefer [`lead`](Self::lead), which also stops the work when the term ends. Dropping
+    /// this future only ends the wait.
+    ///
     /// # Errors
     ///
     /// When the server [refuses](Leadership::Refused) the candidate's node, though the candidate
@@ -123,6 +128,9 @@ impl Candidate {
     /// it has reached; the next call goes on with an interrupted term. Dropping this future drops
     /// the work and gives up the term. Concurrent calls share the term, so tasks that must take
     /// turns need a candidate each.
+    ///
+    /// The work stops only at an `.await`. Code that [blocks](crate::recipes#blocking), and tasks
+    /// or threads that the work has spawned, run on after the term.
     ///
     /// # Errors
     ///

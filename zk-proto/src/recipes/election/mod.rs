@@ -31,6 +31,27 @@ pub use status::{Leadership, LeadershipLoss, Term};
 /// An election among clients on any machine. One of them leads at a time, in the order in which
 /// they came, and each learns when its term begins and ends.
 ///
+/// [`lead`](Candidate::lead) waits for a term, and runs a job until it is done or the term is lost:
+///
+/// ```
+/// # use zk_proto::client::{Client, Error};
+/// # use zk_proto::recipes::{LeaderLatch, LeadOutcome};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// // Dropping the candidate withdraws it, so keep it in a variable.
+/// let candidate = LeaderLatch::new(&client, "/elections/report")?.campaign();
+/// let job = candidate.lead(async |term| {
+///     candidate.transaction(&term).set_data("/report", b"mine", None).await
+/// });
+/// match job.await? {
+///     LeadOutcome::Done(written) => println!("{:?}", written?),
+///     LeadOutcome::Lost(why) => println!("the job was dropped: {why:?}"),
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// To follow each change of leadership instead:
+///
 /// ```
 /// # use zk_proto::client::{Client, Error};
 /// # use zk_proto::recipes::{LeaderLatch, Leadership};
@@ -51,21 +72,6 @@ pub use status::{Leadership, LeadershipLoss, Term};
 ///         _ => println!("not the leader"),
 ///     }
 /// }
-/// # }
-/// ```
-///
-/// For work that ends, and that one process at a time should do, in turns:
-///
-/// ```
-/// # use zk_proto::client::{Client, Error};
-/// # use zk_proto::recipes::{LeaderLatch, LeadOutcome};
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// # async fn rotate_logs() {}
-/// let candidate = LeaderLatch::new(&client, "/elections/logs")?.campaign();
-/// while let LeadOutcome::Lost(why) = candidate.lead(|_term| rotate_logs()).await? {
-///     println!("lost leadership before the work was done: {why:?}");
-/// }
-/// # Ok(())
 /// # }
 /// ```
 ///
@@ -98,6 +104,8 @@ pub use status::{Leadership, LeadershipLoss, Term};
 ///   * while leading: [`LeadershipLoss::SessionOver`], then the same
 /// * **[`Candidate`] is dropped**: its node is deleted in the background, even if its creation is
 ///   still under way
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and
+///   another client takes over while the blocking work goes on
 /// * **another client deletes the node, or the whole election**
 ///   * while waiting: the candidate goes to the end of the queue
 ///   * while leading: [`LeadershipLoss::Removed`], then the same

@@ -59,6 +59,8 @@ use crate::{
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: [`Observed::Refused`], until
 ///   a retry succeeds
 /// * **the [`Observation`] is dropped**: the client removes its watches from the server
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
+///   meanwhile
 ///
 /// While there is a leader, the only watch is on its node, so other participants that come and go
 /// wake no observer.

@@ -56,6 +56,10 @@ impl Membership {
     /// Waits until this client is a member with the latest payload. When another process has the
     /// same id, that is after it has left.
     ///
+    /// **Keep the membership in a variable:** a [`Presence`] is no guard.
+    /// `join(..)?.joined().await?;` leaves the group at the semicolon. Dropping this future only
+    /// ends the wait.
+    ///
     /// # Errors
     ///
     /// An error that would come again, or [`Error::Ended`] when the client has ended.

@@ -82,6 +82,8 @@ pub use view::{GroupView, Members};
 ///     [`Joined`](GroupEvent::Joined), or [`Rejoined`](GroupEvent::Rejoined)
 /// * **[`Members`] and its events dropped**
 ///   * a client that follows the members: the client stops following the members
+/// * **the program [blocks](crate::recipes#blocking) the driver**: views do not change meanwhile,
+///   and the session can expire
 /// * **the client may not read a member's node**
 ///   * a client that follows the members: [`GroupView::errors`] names the node; the member is not
 ///     listed

@@ -45,6 +45,8 @@ impl Members {
     /// Waits until the client has read all members, at the beginning or after a lost connection,
     /// and returns them. The future may be dropped at any moment.
     ///
+    /// The view is a snapshot. Keep this handle to get later ones.
+    ///
     /// # Errors
     ///
     /// When the client has ended, and while it cannot read the list of members, as with

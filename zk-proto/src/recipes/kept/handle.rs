@@ -97,6 +97,9 @@ impl Kept {
     /// still return the earlier presence. To wait for the next one, compare [`Presence::created`],
     /// and use [`changed`](Self::changed).
     ///
+    /// **Keep this handle in a variable:** a [`Presence`] is no guard.
+    /// `keep().established().await?;` deletes an ephemeral node at the semicolon.
+    ///
     /// # Errors
     ///
     /// A [failure](KeptState::Failed) that needs an operator or another program, such as `NoAuth`,

@@ -69,6 +69,8 @@ const TOUCH: &str = "touch";
 ///   its number
 /// * **[`Kept`] dropped, or the future of [`Kept::remove`]**: deletes an ephemeral node of this
 ///   session in the background, even if its creation is still under way; other nodes stay
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and its
+///   ephemeral node with it
 /// * **another client deletes the node**: creates it again, after a growing delay if that goes on
 /// * **another client writes to the node**: overwrites the data, or accepts it: [`OnChange`]
 /// * **another client's node is there**: waits, replaces it, or fails: [`OnForeign`]

@@ -76,6 +76,8 @@ pub use status::{LockStatus, Loss};
 ///     own
 /// * **the client ends**: waiting fails, and a held lock has [`Loss::SessionOver`]
 /// * **the future, or [`LockGuard`], is dropped**: the node is deleted in the background
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and
+///   another client takes over while the blocking work goes on
 /// * **another client deletes the node**
 ///   * while waiting: the waiter goes to the end of the queue
 ///   * while held: [`Loss::Removed`]

@@ -86,6 +86,8 @@ pub use view::{MapEntry, SharedMapView};
 ///   retries reads
 /// * **the last clone of the handle is dropped**
 ///   * a write: may or may not be applied
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
+///   meanwhile
 ///
 /// A client sees its own writes when the server reports them, as all others do. The outcome of a
 /// write contains what was written.
@@ -189,6 +191,8 @@ impl<C: ValueCodec> SharedMap<C> {
     /// Waits until the client has read all entries, and returns the view. It may be older than a
     /// write of this client that has succeeded already; [`changed`](Self::changed) returns that one
     /// a moment later. The future may be dropped at any moment.
+    ///
+    /// The view is a snapshot. Keep this handle to get later ones.
     ///
     /// # Errors
     ///

@@ -55,6 +55,8 @@ pub use layout::NumberLayout;
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails, and nothing
 ///   was changed
 /// * **the future is dropped**: the change may be applied or not
+/// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
+///   expire
 /// * **another client deletes the node**: the number starts at zero again
 /// * **the node contains something else**: [`NumberError::Corrupt`], until a client
 ///   [sets](Self::set) the number

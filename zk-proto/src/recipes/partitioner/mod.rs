@@ -80,6 +80,8 @@ const DEFAULT_SETTLE: Duration = Duration::from_secs(1);
 /// * **a member releases a partition that it should keep**: it gets the partition again
 /// * **the [`Share`] is dropped, or [left](Share::leave)**: the member leaves the group at once; it
 ///   has to [give back](PartitionEnd::Left) its partitions, and others get them then
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and
+///   another client takes over while the blocking work goes on
 /// * **a member does not release a partition that it should give back**: the next owner waits
 /// * **another client deletes a lock's node**: the partition is [lost](PartitionEnd::Lost), and
 ///   assigned again once it is released

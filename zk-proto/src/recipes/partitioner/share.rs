@@ -36,6 +36,9 @@ impl Share {
     /// Waits for the next partition that the member has acquired. The future may be dropped at any
     /// moment.
     ///
+    /// **Keep the share in a variable.** A temporary one leaves at the semicolon, and its partition
+    /// has then [ended](Partition::ended).
+    ///
     /// # Errors
     ///
     /// When the client has ended.

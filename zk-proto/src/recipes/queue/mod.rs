@@ -79,6 +79,8 @@ pub use work::{Delivery, Settled, WorkLayout, WorkQueue};
 ///   * while putting: the item may be put all the same
 ///   * while taking: an item that was just taken is lost. With `exact` the client tries to
 ///     [put it back](Self::exact)
+/// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
+///   expire
 /// * **another client deletes the item**
 ///   * while putting: it is gone
 ///   * while taking: the next item is taken

@@ -89,6 +89,8 @@ pub use view::ReleaseView;
 ///   [`prune`](Self::prune) deletes the remains of the first attempt
 /// * **the future is dropped**: the release may be current or not; an incomplete one never becomes
 ///   current, and the next [`prune`](Self::prune) deletes it
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
+///   meanwhile
 /// * **a release is deleted while a client reads it**: the pointer has moved on, and the client
 ///   follows it
 /// * **the current release is damaged, or the pointer names none**: readers keep the last release,
@@ -312,6 +314,8 @@ impl<T: Send + Sync + 'static> FollowedRelease<T> {
     }
 
     /// Waits until the first read is done. Returns the release, or a view without one. Cancel safe.
+    ///
+    /// The view is a snapshot. Keep this handle to get later ones.
     ///
     /// # Errors
     ///

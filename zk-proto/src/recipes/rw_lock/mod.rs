@@ -65,6 +65,8 @@ pub use write::WriteGuard;
 ///     [otherwise](Self::stay_in_session)
 ///   * while held: [`Loss::SessionOver`](super::Loss)
 /// * **the future, or the guard, is dropped**: the node is deleted in the background
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and
+///   another client takes over while the blocking work goes on
 /// * **another client deletes the node**
 ///   * while waiting: the waiter goes to the end of the queue
 ///   * while held: [`Loss::Removed`](super::Loss)

@@ -71,6 +71,8 @@ pub use maximum::Maximum;
 /// * **the future, or a lease, is dropped**
 ///   * while waiting: all its nodes are deleted in the background
 ///   * while held: the lease's node is
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and
+///   another client takes over while the blocking work goes on
 /// * **another client deletes a node**
 ///   * while waiting: the waiter goes to the end of the queue
 ///   * while held: [`Loss::Removed`](super::Loss), for that lease

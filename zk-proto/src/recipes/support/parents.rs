@@ -31,6 +31,8 @@ const MAX_ATTEMPTS: usize = 16;
 /// [`default_acl`](crate::client::Builder::default_acl), and those above it a list as with
 /// [`Call::parents`].
 ///
+/// Dropping the future may leave a part of the path created.
+///
 /// # Errors
 ///
 /// Those of the server, such as [`NoAuth`](ErrorCode::NoAuth); [`NoNode`](ErrorCode::NoNode) when

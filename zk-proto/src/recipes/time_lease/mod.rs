@@ -63,6 +63,7 @@ const HOLDER: &str = "lease_holder";
 /// * **connection lost before the reply**: the client tries again, and sees whether it already has
 ///   the lease
 /// * **the future is dropped**: the client may have the lease or not
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the lease runs out all the same
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails, unless a
 ///   read shows that the lease is another holder's
 /// * **another client deletes the node**: the lease is free

@@ -113,6 +113,8 @@ pub async fn try_update<E: From<Error>>(
 /// * **session expired**: the same in the next session. If the node is unchanged, the client
 ///   repeats the write for the same version, so that a delayed first one cannot be applied too
 /// * **the future is dropped**: a write that was sent may be applied or not
+/// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
+///   expire
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails, and nothing
 ///   was changed
 /// * **the node is deleted**: the function gets `None`

@@ -70,6 +70,8 @@ use crate::{
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails, and nothing
 ///   was changed; without writes, it checks by reads instead
 /// * **the future is dropped**: everything was written, or nothing
+/// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
+///   expire
 ///
 /// The absence of a node is checked too: the transaction creates and deletes it, which fires
 /// watches on it and on its parent. Nodes are compared by their versions, with the same limits as

@@ -86,8 +86,11 @@ pub(super) use follow::Published;
 ///   * a write: overwrites the data, if its condition allows that
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: a write fails; the view is
 ///   stale until a retry succeeds
-/// * **the last clone of the handle is dropped**
+/// * **the last clone of the handle is dropped**: the client stops following the node
+/// * **the future is dropped**
 ///   * a write: may or may not be applied
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
+///   meanwhile
 ///
 /// A client sees its own writes when the server reports them, as all others do. The outcome of a
 /// write contains what was written.
@@ -165,6 +168,8 @@ impl<C: ValueCodec> SharedValue<C> {
     /// Waits until the client has read the node, and returns the view. It may be older than a write
     /// of this client that has succeeded already; [`changed`](Self::changed) returns that one a
     /// moment later. The future may be dropped at any moment.
+    ///
+    /// The view is a snapshot. Keep this handle to get later ones.
     ///
     /// # Errors
     ///

@@ -80,6 +80,8 @@ pub use finish::Settled;
 ///   * while working: the claim is lost, and an ack changes nothing: [`Settled::ClaimLost`], or
 ///     [`Settled::Unknown`] if it was in flight
 /// * **the future, or the [`Delivery`], is dropped**: the claim is deleted in the background
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and
+///   another client takes over while the blocking work goes on
 /// * **another client deletes the claim**
 ///   * while taking: the next item is taken
 ///   * while working: [`Loss::Removed`](crate::recipes::Loss::Removed). Before the event arrives,
