@@ -5,12 +5,7 @@
 //!
 //! # Features
 //!
-//! None is on by default.
-//!
-//! | feature | what it adds |
-//! |---|---|
-//! | `tls-ring` | the cryptography provider ring; TLS needs a provider |
-//! | `kerberos` | `--sasl kerberos`, which is built with a library of the system |
+//! None is on by default. One table lists the [features of all crates](zk_proto#features).
 
 // `args` lists the commands. Each file in `commands` contains related commands, with their options
 // and help. They share the other files: `options` has the options of all commands, `session` opens

@@ -31,23 +31,7 @@
 //! | [`metrics`] | counters and latencies of a session |
 //! | [`code`], [`acl`], [`path`], [`sasl`] | the protocol's numbers, permissions, paths, and SASL |
 //!
-//! # Features
-//!
-//! | feature | what it adds |
-//! |---|---|
-//! | `recipes` (default) | coordination recipes over the client |
-//! | `client` (default) | the asynchronous client: needs `std`, but no runtime |
-//! | `std` | the standard library; without it the crate is `no_std` with `alloc` |
-//! | `tls` | TLS by rustls; also `tls-ring`, `tls-platform` for the platform's roots, and `tls-stores` for key stores |
-//! | `digest-md5` | SASL with user and password, `sasl::DigestMd5` |
-//! | `digest-id` | ids of the scheme `digest` for ACLs, `acl::digest_id` |
-//! | `json`, `gzip` | codecs for the data of nodes, `recipes::Json` and `recipes::Gzip` |
-//! | `serde` | `Serialize` and `Deserialize`, for example for stats and ACLs |
-//! | `storage` | reads the transaction logs and snapshots of servers, `storage` |
-//! | `tracing` | emits events about sessions, connections and slow replies |
-//! | `arbitrary` | `Arbitrary` for records, requests and exchanges, for fuzz targets |
-//!
-//! Without features, the crate depends only on `bytes` and `thiserror`.
+#![doc = include_str!("../docs/features.md")]
 //!
 //! # A session by hand
 //!

@@ -31,11 +31,7 @@
 //!
 //! # Features
 //!
-//! | feature | what it adds |
-//! |---|---|
-//! | `toml` | `Settings::from_file`; the adapters' feature `settings` enables it |
-//! | `tls`, `tls-ring`, `tls-stores`, `tracing` | the same as in the adapters, which enable them |
-//! | `kerberos` | Kerberos by `zk-gssapi`; see [`KerberosLogin`] |
+//! One table lists the [features of all crates](zk_proto#features).
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod credentials;

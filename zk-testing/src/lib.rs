@@ -29,12 +29,7 @@
 //!
 //! # Features
 //!
-//! | feature | what it adds |
-//! |---|---|
-//! | `simulator` (default) | the simulator and its workloads in [`sim`], which otherwise has only `Rng`; without it, the crate compiles faster |
-//! | `tokio` | the module `tokio`: `Cluster`, a server inside the runtime of a test and on its clock, and `explore`, which runs a test once for each moment at which something can go wrong |
-//! | `tls` | a [`TestServer`] that speaks TLS, and an `Authority` that issues certificates |
-//! | `conformance` | the suite of scenarios that an adapter of yours has to pass; takes in `tls` |
+//! One table lists the [features of all crates](zk_proto#features).
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "tls")]

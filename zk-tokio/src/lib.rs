@@ -39,23 +39,7 @@
 //!
 //! # Features
 //!
-//! None is on by default.
-//!
-//! | feature | what it adds |
-//! |---|---|
-//! | `tls-ring` | TLS by rustls, with cryptography by ring: the module `tls`, and `Builder::tls` |
-//! | `tls` | the same with another cryptography provider |
-//! | `tls-platform` | trusts the platform's certificate authorities |
-//! | `tls-stores` | key stores (PKCS #12, JKS) and encrypted PEM keys: `tls::KeyStore` |
-//! | `dns-srv` | connect strings like `dns-srv://name`, for servers that DNS SRV records list |
-//! | `digest-md5` | SASL by user and password: `sasl::DigestMd5` |
-//! | `digest-id` | ids of the scheme `digest` for ACLs: `acl::digest_id` |
-//! | `discovery` | service discovery with Curator's JSON: `recipes::discovery` |
-//! | `json` | JSON as a codec for data of nodes: `recipes::Json` |
-//! | `gzip` | a codec for data as Curator's `compressed()` writes it: `recipes::Gzip` |
-//! | `serde` | `Serialize` and `Deserialize` for stats, ACLs and ids |
-//! | `settings` | `builder_from_env`, and the module `settings`: TOML, Java's properties and `jaas.conf` |
-//! | `tracing` | events about sessions, connections and slow replies, and a span for each request |
+//! None is on by default. One table lists the [features of all crates](zk_proto#features).
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod connector;
