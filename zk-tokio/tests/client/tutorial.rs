@@ -353,5 +353,139 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 }
 
-#[path = "../../examples/orders/main.rs"]
-mod first_test;
+mod first_test {
+mod service {
+mod config {
+use zk_tokio::recipes::{Json, SharedValue};
+use zk_tokio::{Client, Error};
+
+#[derive(serde::Deserialize, serde::Serialize)]
+struct Settings {
+    rate: usize,
+}
+
+pub(super) struct Config(SharedValue<Json<Settings>>);
+
+impl Config {
+    pub(super) async fn follow(client: &Client) -> Result<Self, Error> {
+        let settings = SharedValue::new(client, "/orders/config", Json::new())?;
+        settings.ready().await?; // the first read
+        Ok(Self(settings))
+    }
+
+    /// Returns the orders per second, from memory.
+    pub(super) fn rate(&self) -> usize {
+        self.0.current().value().map_or(10, |settings| settings.rate)
+    }
+}
+}
+mod job {
+use std::time::Duration;
+
+use tokio::time::sleep;
+use zk_tokio::recipes::{LeadOutcome, LeaderLatch, ensure_path};
+use zk_tokio::{Client, Error};
+
+use super::config::Config;
+
+pub(super) async fn ship(client: &Client, config: &Config) -> Result<(), Error> {
+    let candidate = LeaderLatch::new(client, "/orders/leader")?.campaign();
+    loop {
+        let job = candidate.lead(async |term| -> Result<(), Error> {
+            ensure_path(client, "/orders/new", None).await?;
+            ensure_path(client, "/orders/shipped", None).await?;
+            loop {
+                let (orders, _) = client.get_children("/orders/new").await?;
+                for order in orders.iter().take(config.rate()) {
+                    candidate
+                        .transaction(&term)
+                        .delete(&format!("/orders/new/{order}"), None)
+                        .set_data("/orders/shipped", order.as_bytes(), None)
+                        .await?;
+                    println!("shipped {order}");
+                }
+                sleep(Duration::from_secs(1)).await;
+            }
+        });
+        match job.await? {
+            LeadOutcome::Lost(why) => println!("no longer leading: {why:?}"),
+            LeadOutcome::Done(result) => println!("the job ended: {result:?}"),
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+}
+mod registry {
+use zk_tokio::recipes::discovery::{Discovery, ServiceInstance, ServiceRegistration};
+use zk_tokio::{Client, Error};
+
+pub(super) async fn register(client: &Client, port: u16) -> Result<ServiceRegistration, Error> {
+    let id = format!("localhost:{port}");
+    let instance = ServiceInstance::new("orders", &id).address("localhost").port(port);
+    let registration = Discovery::new(client, "/services")?.register(&instance)?;
+    registration.registered().await?;
+    Ok(registration)
+}
+}
+
+use zk_tokio::{Client, Error};
+
+pub(crate) async fn run(client: &Client, port: u16) -> Result<(), Error> {
+    let config = config::Config::follow(client).await?;
+    let _registration = registry::register(client, port).await?;
+    job::ship(client, &config).await
+}
+
+#[test]
+fn each_order_is_shipped_once() {
+    use tokio::time::{Duration, sleep, timeout};
+    use zk_testing::tokio::{Cluster, explore};
+
+    explore(|cluster: Cluster| async move {
+        let shop = cluster.reliable().connect().await?; // meets no faults
+        shop.create("/orders/new/book", b"").parents().await?;
+        shop.create("/orders/new/lamp", b"").await?;
+        for port in [8001, 8002] {
+            cluster.process(&format!("orders-{port}"), move |process| async move {
+                run(&process.connect().await.unwrap(), port).await.unwrap();
+            });
+        }
+
+        // Faults take time to heal, so wait for the expected state.
+        let count = |path| cluster.children(path).map_or(0, |names| names.len());
+        let settled = async {
+            while count("/orders/new") > 0 || count("/services/orders") < 2 {
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        timeout(Duration::from_secs(120), settled).await?;
+        assert_eq!(shop.get_data("/orders/shipped").await?.1.version, 2, "one write each");
+        Ok::<_, Box<dyn std::error::Error>>(())
+    });
+}
+}
+
+use std::{env, error::Error};
+
+use tokio::signal;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().init();
+    let port = env::args().nth(1).ok_or("usage: orders PORT")?.parse()?;
+    let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
+
+    #[cfg(unix)]
+    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = signal::windows::ctrl_shutdown()?;
+    let client = zk_tokio::builder(&servers)?.dedicated_thread().connect_lazy();
+    let outcome = tokio::select! {
+        failed = service::run(&client, port) => failed,
+        _ = terminate.recv() => Ok(()),
+        _ = signal::ctrl_c() => Ok(()),
+    };
+    client.close().await;
+    Ok(outcome?)
+}
+}

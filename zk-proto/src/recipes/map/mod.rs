@@ -84,7 +84,8 @@ pub use view::{MapEntry, SharedMapView};
 ///   * a write: creates it again
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: a write fails; the client
 ///   retries reads
-/// * **the last clone of the handle is dropped**
+/// * **the last clone of the handle is dropped**: the client stops following the nodes
+/// * **the future is dropped**
 ///   * a write: may or may not be applied
 /// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
 ///   meanwhile
