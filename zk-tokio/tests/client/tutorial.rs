@@ -328,7 +328,7 @@ pub(crate) async fn run(client: &Client, port: u16) -> Result<(), Error> {
 }
 }
 
-use std::{env, error::Error};
+use std::{env, error::Error, time::Duration};
 
 use tokio::signal;
 
@@ -342,7 +342,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
     #[cfg(windows)]
     let mut terminate = signal::windows::ctrl_shutdown()?;
-    let client = zk_tokio::builder(&servers)?.dedicated_thread().connect_lazy();
+    let client = zk_tokio::builder(&servers)?
+        .close_timeout(Duration::from_secs(2))
+        .dedicated_thread()
+        .connect_lazy();
     let outcome = tokio::select! {
         failed = service::run(&client, port) => failed,
         _ = terminate.recv() => Ok(()),
@@ -465,7 +468,7 @@ fn each_order_is_shipped_once() {
 }
 }
 
-use std::{env, error::Error};
+use std::{env, error::Error, time::Duration};
 
 use tokio::signal;
 
@@ -479,7 +482,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
     #[cfg(windows)]
     let mut terminate = signal::windows::ctrl_shutdown()?;
-    let client = zk_tokio::builder(&servers)?.dedicated_thread().connect_lazy();
+    let client = zk_tokio::builder(&servers)?
+        .close_timeout(Duration::from_secs(2))
+        .dedicated_thread()
+        .connect_lazy();
     let outcome = tokio::select! {
         failed = service::run(&client, port) => failed,
         _ = terminate.recv() => Ok(()),
