@@ -200,7 +200,7 @@ pub(super) async fn ship(client: &Client, config: &Config) -> Result<(), Error> 
             }
         });
         match job.await? {
-            LeadOutcome::Lost(why) => println!("no longer leading: {why:?}"),
+            LeadOutcome::Lost(why) => println!("no longer leading: {why}"),
             LeadOutcome::Done(result) => println!("the job ended: {result:?}"),
         }
         sleep(Duration::from_secs(1)).await;
@@ -299,7 +299,7 @@ pub(super) async fn ship(client: &Client, config: &Config) -> Result<(), Error> 
             }
         });
         match job.await? {
-            LeadOutcome::Lost(why) => println!("no longer leading: {why:?}"),
+            LeadOutcome::Lost(why) => println!("no longer leading: {why}"),
             LeadOutcome::Done(result) => println!("the job ended: {result:?}"),
         }
         sleep(Duration::from_secs(1)).await;
@@ -411,7 +411,7 @@ pub(super) async fn ship(client: &Client, config: &Config) -> Result<(), Error> 
             }
         });
         match job.await? {
-            LeadOutcome::Lost(why) => println!("no longer leading: {why:?}"),
+            LeadOutcome::Lost(why) => println!("no longer leading: {why}"),
             LeadOutcome::Done(result) => println!("the job ended: {result:?}"),
         }
         sleep(Duration::from_secs(1)).await;

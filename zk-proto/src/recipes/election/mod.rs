@@ -44,7 +44,7 @@ pub use status::{Leadership, LeadershipLoss, Term};
 /// });
 /// match job.await? {
 ///     LeadOutcome::Done(written) => println!("{:?}", written?),
-///     LeadOutcome::Lost(why) => println!("the job was dropped: {why:?}"),
+///     LeadOutcome::Lost(why) => println!("the job was dropped: {why}"),
 /// }
 /// # Ok(())
 /// # }
