@@ -57,7 +57,8 @@
 //!
 //! # Features
 //!
-//! None is on by default. One table lists the [features of all crates](zk_proto#features).
+//! None is on by default. One table lists the [features of all crates](zk_proto#features):
+//! `zk-proto/docs/features.md` in the repository.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod client_thread;

@@ -5,7 +5,8 @@
 //!
 //! # Features
 //!
-//! None is on by default. One table lists the [features of all crates](zk_proto#features).
+//! None is on by default. One table lists the [features of all crates](zk_proto#features):
+//! `zk-proto/docs/features.md` in the repository.
 
 // `args` lists the commands. Each file in `commands` contains related commands, with their options
 // and help. They share the other files: `options` has the options of all commands, `session` opens

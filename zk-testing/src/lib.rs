@@ -29,7 +29,8 @@
 //!
 //! # Features
 //!
-//! One table lists the [features of all crates](zk_proto#features).
+//! One table lists the [features of all crates](zk_proto#features):
+//! `zk-proto/docs/features.md` in the repository.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "tls")]
