@@ -189,7 +189,7 @@ mod tests {
         let mut signals = Signals::new([SIGPIPE]).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let connect: ConnectString = listener.local_addr().unwrap().to_string().parse().unwrap();
-        let mut session: Session<()> = Session::new(Config::from(connect), 1);
+        let mut session: Session<()> = Session::new(Config::from(connect), [1; 32]);
         let (mut pump, mut dialer) = (Pump::default(), Dialer::new());
 
         let cause = loop {

@@ -269,7 +269,7 @@ impl<'a> Replay<'a> {
         let is_complete = newest <= last
             || self.until == Some(Moment::Zxid(last))
             || (count(newest) == 0 && self.files.can_follow(last, Zxid(newest.0 + 1)));
-        let what = format_args!("the files end with this transaction, but the server has reached {newest}");
+        let what = format!("the files end with this transaction, but the server has reached {newest}");
         let failure = Failure::new(Exit::Other, what).about(last);
         (!is_complete).then(|| if self.files.has_logs() { failure } else { failure.with_note(NO_LOGS) })
     }
@@ -283,7 +283,7 @@ impl<'a> Replay<'a> {
             );
         }
         if self.damaged_parts > 0 {
-            let what = format_args!("{} parts are missing or damaged: see the messages above", self.damaged_parts);
+            let what = format!("{} parts are missing or damaged: see the messages above", self.damaged_parts);
             let failure = Failure::new(Exit::Other, what);
             return Err(match self.intact_until {
                 Some(last) => failure.with_note(format_args!("the files are complete up to {last}")),

@@ -61,7 +61,7 @@ impl<'a> Deletion<'a> {
                 return match self.undeletable.len() {
                     0 => Ok(self.deleted.count()),
                     undeletable => {
-                        let message = format_args!("{undeletable} nodes could not be deleted");
+                        let message = format!("{undeletable} nodes could not be deleted");
                         Err(Failure::new(Exit::NoAuth, message).about(root))
                     }
                 };

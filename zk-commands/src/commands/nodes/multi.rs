@@ -105,7 +105,7 @@ impl Multi {
                 match failed_index(&error).and_then(|index| lines.get(index)) {
                     Some((number, operation)) => {
                         let message = error.code().map_or_else(|| error.to_string(), |code| code.to_string());
-                        let message = format_args!("{}: {message}; no operation was applied", operation.path());
+                        let message = format!("{}: {message}; no operation was applied", operation.path());
                         Failure::new(crate::failure::exit_for_error(&error), message).about(source.line(*number))
                     }
                     None => Failure::from(error).about(&source),
