@@ -40,10 +40,12 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// # What it cannot tell apart
 ///
-/// * Another client's equal write counts as this one. So two clients that both raise a counter
-///   from 5 to 6 can both succeed: use an [`AtomicNumber`](super::AtomicNumber) for that.
+/// * Another client's equal write counts as this one, unless it is older than the last reply before
+///   this call. So two clients that both raise a counter from 5 to 6 can both succeed: use an
+///   [`AtomicNumber`](super::AtomicNumber) for that.
 /// * A write that another client has undone counts as not applied. The repeat then overwrites that
-///   client's data, creates the node again, or deletes the new node of that name.
+///   client's data, creates the node again, or deletes the new node of that name. A `set_data` whose
+///   node is gone fails with `NoNode`.
 ///
 /// # Order
 ///
@@ -61,7 +63,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// * [`Error::LostRepeatedly`]: the write was lost with four connections, the last time alone. A
 ///   repeat that was only queued when its connection was lost does not count.
 /// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) covers all attempts, and the wait.
-/// * [`Error::Ended`]: no repeat is sent in another session.
+/// * [`Error::Ended`]: no repeat is sent in another session. ClickHouse Keeper resumes no session,
+///   so each lost reply ends the call there.
 #[must_use = "a call does nothing until `.await` or `.wait()`"]
 pub struct IdempotentCall<'a, T> {
     plan: Plan<'a>,

@@ -96,7 +96,7 @@ impl<'a> Plan<'a> {
         let mut losses = 1;
         loop {
             match retry_throttled(client, || send(Some(Repeat { session, losses }))).await {
-                // It was only queued behind another lost write.
+                // The session does not suspect it, for example because it was only queued.
                 Err(Error::Lost) => {}
                 Err(error @ Error::LostRepeatedly { .. }) => {
                     losses += 1;
@@ -151,8 +151,9 @@ impl<'a> Plan<'a> {
         let Version::Exactly(version) = version else { return Ok(Verdict::Unknown) };
         let Some((found, stat)) = self.read(origin).await? else { return Ok(Verdict::NotApplied) };
         Ok(match stat.version.wrapping_sub(version) {
+            _ if stat.mzxid <= origin.last_zxid => Verdict::NotApplied,
             1 if found == data.as_bytes().unwrap_or_default() => Verdict::Applied(stat),
-            2.. if stat.mzxid > origin.last_zxid => Verdict::Unknown,
+            2.. => Verdict::Unknown,
             _ => Verdict::NotApplied,
         })
     }
@@ -168,11 +169,11 @@ impl<'a> Plan<'a> {
         Ok(match self.read(origin).await? {
             // The node that was in the way may have been this call's.
             None if refusal == Some(ErrorCode::NodeExists) => Verdict::Unknown,
-            Some((_, stat)) if stat.ephemeral_owner != owner => Verdict::NotApplied,
+            Some((_, stat)) if stat.ephemeral_owner != owner || stat.czxid <= origin.last_zxid => Verdict::NotApplied,
             Some((found, stat)) if stat.version == 0 && found == create.data.as_bytes().unwrap_or_default() => {
                 Verdict::Applied((self.path.into(), stat))
             }
-            Some((_, stat)) if stat.version != 0 && stat.czxid > origin.last_zxid => Verdict::Unknown,
+            Some((_, stat)) if stat.version != 0 => Verdict::Unknown,
             Some(_) | None => Verdict::NotApplied,
         })
     }

@@ -32,6 +32,7 @@ const LAST_LOSS: u8 = 6;
 /// Counts the loss of a connection against the requests that may have caused it.
 #[cold]
 pub(in crate::session) fn count_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
+    acquit_writes(in_flight);
     if *cause == DisconnectReason::Left {
         return;
     }
@@ -44,6 +45,15 @@ pub(in crate::session) fn count_loss<T>(in_flight: &mut VecDeque<Entry<T>>, caus
     if let (DisconnectReason::Violation(_), Some(oldest @ Entry { bundled: 1, .. })) = (cause, in_flight.front_mut()) {
         oldest.resend &= !core::mem::replace(&mut oldest.suspect, true);
     }
+}
+
+/// Lets a loss count only against the oldest repeated writes and the largest one. Otherwise a few
+/// losses would make a whole burst go alone, one write at a time.
+fn acquit_writes<T>(in_flight: &mut VecDeque<Entry<T>>) {
+    let repeats = in_flight.iter().rev().filter(|entry| entry.is_repeated_write());
+    let largest = repeats.max_by_key(|entry| entry.frame_bytes).map(|entry| entry.id);
+    let younger = in_flight.iter_mut().filter(|entry| entry.is_repeated_write()).skip(SUSPECTS);
+    younger.filter(|entry| Some(entry.id) != largest).for_each(|entry| entry.losses = 0);
 }
 
 impl<T> Entry<T> {
@@ -62,7 +72,7 @@ impl<T> Entry<T> {
     }
 
     /// Returns the error of a read that has lost too many connections to be sent again, or of a
-    /// repeated write that was in flight.
+    /// repeated write that is a suspect.
     pub(in crate::session) fn repeated_loss(&self, has_link_replied: bool) -> Option<RequestError> {
         if self.is_repeated_write() {
             return self.sent.map(|_| RequestError::LostRepeatedly { connections: u32::from(self.losses) + 1 });
@@ -81,8 +91,8 @@ impl<T> SendQueue<T> {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Marks the write that was submitted last as the repeat of one that was lost so often. If it is
-    /// lost in flight, it fails with `LostRepeatedly`; if it was only queued, with `Lost`.
+    /// Marks the write that was submitted last as the repeat of one that was lost so often. It fails
+    /// with `LostRepeatedly` if it may have caused the next loss, and otherwise with `Lost`.
     #[cfg(feature = "client")]
     #[cold]
     pub(crate) fn set_losses_of_last(&mut self, losses: u8) {

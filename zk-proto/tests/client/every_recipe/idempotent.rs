@@ -142,3 +142,34 @@ fn a_write_that_costs_each_connection_does_not_fail_the_one_behind_it() {
         assert_eq!((harmful.err(), other.err()), (Some(Error::LostRepeatedly { connections: 4 }), None));
     });
 }
+
+#[test]
+fn an_equal_write_from_before_the_call_is_a_conflict() {
+    run(async |scene| {
+        scene.other.multi().create("/a", b"").create("/b", b"").set_data("/b", b"1", None).await.unwrap();
+        scene.client.sync("/").await.unwrap();
+        let mut fault = Some(Fault::Lose(Loss::Reply));
+        scene.set_filter(move |_, _| fault.take());
+
+        let create = scene.client.create("/a", b"").idempotent().into_future();
+        let (created, set) = zip(create, scene.client.set_data("/b", b"1").version(0).idempotent().into_future()).await;
+
+        assert_eq!(created, Err(Error::Server(ErrorCode::NodeExists)));
+        assert_eq!(set, Err(Error::Server(ErrorCode::BadVersion)));
+    });
+}
+
+#[test]
+fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
+    run(async |scene| {
+        scene.set_filter(|position, _| (position < 3).then_some(Fault::Lose(Loss::Request)));
+        let write = |client: Client| scene.spawn(async move { client.set_data("/", b"").idempotent().await });
+
+        for write in Vec::from_iter((0..300).map(|_| write(scene.client.clone()))) {
+            write.await.unwrap();
+        }
+
+        // Each suspect sends a `sync`.
+        assert!(scene.sent(OpCode::Sync) <= 2 * 33, "{}", scene.sent(OpCode::Sync));
+    });
+}
