@@ -26,6 +26,9 @@ pub(super) struct Stream {
     next: Vec<usize>,
     /// Events since the owner was asked to read again.
     early: Vec<(WatchedEventKind, String, Option<Zxid>)>,
+    /// Whether the children changed without an event before the owner read again. A session that
+    /// follows the list by its `cversion` may still report that, once.
+    may_catch_up: bool,
     /// How often the owner was asked to read again.
     pub(super) resyncs: u64,
 }
@@ -42,6 +45,7 @@ impl Stream {
             looked: Zxid(0),
             next: Vec::new(),
             early: Vec::new(),
+            may_catch_up: false,
             resyncs: 0,
         };
         stream.look(oracle);
@@ -74,6 +78,8 @@ impl Stream {
         self.look(oracle);
         self.covered = Some(covered);
         let first = self.first_behind(covered);
+        let unreported = self.next.first().and_then(|next| self.due.get(*next..first)).unwrap_or_default();
+        self.may_catch_up = unreported.iter().any(|due| due.1 == WatchedEventKind::NodeChildrenChanged);
         let early = std::mem::take(&mut self.early);
         let is_reported = |count: &usize| {
             let (reported, due) = (&early[early.len() - count..], self.due.get(first..first + count));
@@ -117,7 +123,9 @@ impl Stream {
         let advanced = self.next.iter().filter(fits).map(|index| index + 1);
         let next: BTreeSet<usize> = advanced.chain(self.next.iter().filter(is_again).copied()).collect();
         if next.is_empty() {
-            return Err(self.wrong(kind, path, zxid));
+            let is_of_list = kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none();
+            let catches_up = is_of_list && std::mem::take(&mut self.may_catch_up);
+            return if catches_up { Ok(()) } else { Err(self.wrong(kind, path, zxid)) };
         }
         self.next = next.into_iter().collect();
         Ok(())
@@ -243,6 +251,20 @@ mod tests {
         stream.check_event(NodeDataChanged, "/a", None, &oracle).unwrap();
 
         assert_eq!(stream.check(Zxid(6), &oracle), Ok(()));
+    }
+
+    #[test]
+    fn a_change_of_the_list_during_a_resync_may_be_reported_late_once() {
+        for (history, allowed) in [("+/a +/a/b =/a", 1), ("+/a =/a =/a", 0)] {
+            let oracle = Oracle::with_history(false, history);
+            let mut stream = Stream::new("/a", false, Zxid(1), &oracle);
+            stream.resync();
+            stream.read_again(Zxid(3), &oracle);
+
+            let accepted = (0..2).filter(|_| stream.check_event(NodeChildrenChanged, "/a", None, &oracle).is_ok());
+
+            assert_eq!(accepted.count(), allowed, "{history}");
+        }
     }
 
     #[test]
