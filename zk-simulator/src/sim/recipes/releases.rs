@@ -2,7 +2,7 @@
 //! client ever sees a mix of two releases.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use zk_proto::{
@@ -96,8 +96,8 @@ struct Publications {
     count: Cell<u64>,
     /// The names of releases that were damaged.
     damaged: RefCell<BTreeSet<String>>,
-    /// The publications that were reported as not applied.
-    failed: RefCell<BTreeSet<u64>>,
+    /// The publications that were reported as not applied, with the last transaction at that time.
+    failed: RefCell<BTreeMap<u64, Zxid>>,
 }
 
 impl Script for Publications {
@@ -121,7 +121,11 @@ impl Script for Publications {
         }
         let Some(name) = current(oracle, oracle.last()) else { return Ok(()) };
         if let Some(version) = (&*change.path == CURRENT).then(|| published(oracle, &name)).flatten() {
-            let has_failed = self.failed.borrow().contains(&version.publication);
+            // No condition tells a late write that the pointer was deleted, and has its version again.
+            let created = oracle.node_at(CURRENT, change.zxid).map(|node| node.czxid);
+            let meets_new_pointer =
+                |reported| oracle.is_late(change.zxid) && created > Some(reported) && created < Some(change.zxid);
+            let has_failed = self.failed.borrow().get(&version.publication).is_some_and(|at| !meets_new_pointer(*at));
             ensure(!has_failed, Self::CHECK, || format!("{version:?} was not published, and is current"))?;
         }
         if self.damaged.borrow().contains(&name) { Ok(()) } else { check_current(oracle, &name) }
@@ -325,7 +329,7 @@ impl Worker<Publications> {
             }
             Some(Outcome::NotApplied(_)) => {
                 self.require(!was_current, || format!("{version:?} was not published, but became current"));
-                self.shared.failed.borrow_mut().insert(version.publication);
+                self.shared.failed.borrow_mut().insert(version.publication, self.oracle(Oracle::last));
             }
             Some(Outcome::Unknown) => self.count("outcome unknown"),
             None => {}
