@@ -27,8 +27,9 @@ const BURSTS: usize = 2;
 const BURST_SECONDS: usize = 8;
 
 /// From this rate on, a server answers the writes that the default floor admits to four clients
-/// within about half of the shortest session timeout.
-const RATE_FOR_DEFAULT_FLOOR: usize = 800;
+/// within a third of the shortest session timeout. A guard can wait for that twice: while a full
+/// socket blocks a write batch, no later message can confirm the session.
+const RATE_FOR_DEFAULT_FLOOR: usize = 1_200;
 
 /// Guards beside bursts of reads, writes, bundles, a cache and a walk, in slow worlds.
 #[derive(Clone, Copy, Debug, Default)]
