@@ -45,6 +45,23 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
 }
 
 #[test]
+fn a_holder_keeps_its_lock_through_a_burst_of_writes_behind_one_of_reads() {
+    run_short(async |scene| {
+        let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
+        scene.limit_replies(200);
+
+        for read in Vec::from_iter((0..600).map(|_| scene.client.get_data("/").send())) {
+            read.await.unwrap();
+        }
+        for write in Vec::from_iter((0..2_400).map(|_| scene.client.set_data("/", b"").send())) {
+            write.await.unwrap();
+        }
+
+        assert_eq!(held.status(), LockStatus::Held);
+    });
+}
+
+#[test]
 fn a_holders_sync_and_check_overtake_a_full_send_queue() {
     let mut limits = zk_proto::Limits::default();
     limits.backlog_requests = 2_000;

@@ -2,7 +2,9 @@
 //!
 //! *Recently* is the last sixteenth of the session timeout plus one round trip, and at most the
 //! last 8 MiB. So a heartbeat waits about that long behind requests, and a server holds about that
-//! much for the connection. The rule applies to the weight of requests, and to their bytes.
+//! much for the connection. The rule applies to the weight of requests, to their bytes, and to the
+//! number of their frames. Without the last, each reply to a read would admit sixteen writes, and
+//! each bundle hundreds of single reads.
 
 use core::time::Duration;
 
@@ -33,6 +35,7 @@ const AVERAGED_WEIGHT: usize = AVERAGED_READS * READ_WEIGHT;
 #[derive(Clone, Copy, Debug, Default)]
 struct Answered {
     requests: u32,
+    frames: u32,
     weight: u32,
     request_bytes: u32,
     reply_bytes: u32,
@@ -43,6 +46,7 @@ struct Answered {
 pub(in crate::session) struct Room {
     pub(in crate::session) weight: usize,
     pub(in crate::session) bytes: usize,
+    pub(in crate::session) frames: usize,
 }
 
 #[derive(Debug)]
@@ -56,6 +60,8 @@ pub(in crate::session) struct Window {
     /// The size of the requests in flight.
     bytes_in_flight: usize,
     weight_in_flight: usize,
+    /// Below the truth while the reads of a bundle are being added.
+    frames_in_flight: isize,
     /// The moving average of the size of replies, for the weight of one read.
     average_bytes: usize,
 }
@@ -64,7 +70,15 @@ impl Window {
     pub(in crate::session) fn new(handshake_sent: Instant, now: Instant) -> Self {
         let round_trip_nanos = now.nanos_since(handshake_sent);
         let parts = Default::default();
-        Self { parts, part_end: now, round_trip_nanos, bytes_in_flight: 0, weight_in_flight: 0, average_bytes: 0 }
+        Self {
+            parts,
+            part_end: now,
+            round_trip_nanos,
+            bytes_in_flight: 0,
+            weight_in_flight: 0,
+            frames_in_flight: 0,
+            average_bytes: 0,
+        }
     }
 
     /// Returns whether [`forget_old`](Self::forget_old) is due.
@@ -93,9 +107,12 @@ impl Window {
     }
 
     #[inline]
-    pub(in crate::session) fn handle_sent(&mut self, weight: usize, request_bytes: usize) {
-        self.weight_in_flight += weight;
-        self.bytes_in_flight += request_bytes;
+    pub(in crate::session) fn handle_sent<T>(&mut self, entry: &Entry<T>) {
+        self.weight_in_flight += entry.weight();
+        self.bytes_in_flight += entry.bytes();
+        // Each read behind the first one of a bundle will count itself too.
+        let followers = entry.bundled as isize - 1;
+        self.frames_in_flight += 1 - followers;
     }
 
     /// Counts a frame that answers `first` and its bundle, which had `request_bytes` together.
@@ -103,6 +120,7 @@ impl Window {
     pub(super) fn handle_reply<T>(&mut self, first: &Entry<T>, request_bytes: u32, bytes: usize, took_nanos: u64) {
         let weight = usize::from(first.bundled) * first.weight();
         self.weight_in_flight = self.weight_in_flight.saturating_sub(weight);
+        self.frames_in_flight -= 1;
         self.average_bytes -= self.average_bytes / AVERAGED_WEIGHT * weight.min(AVERAGED_WEIGHT);
         self.bytes_in_flight = self.bytes_in_flight.saturating_sub(request_bytes as usize);
         self.round_trip_nanos = self.round_trip_nanos.min(took_nanos);
@@ -111,6 +129,7 @@ impl Window {
         }
         // No sum overflows: each request has some bytes, and no frame has more than 2 GiB.
         self.parts[0].requests += u32::from(first.bundled);
+        self.parts[0].frames += 1;
         self.parts[0].weight += weight as u32;
         self.parts[0].request_bytes += request_bytes;
         self.handle_reply_bytes(bytes);
@@ -143,11 +162,16 @@ impl Window {
     pub(in crate::session) fn room(&self, floor: usize) -> Room {
         let bytes = floor.saturating_mul(ORDINARY_BYTES).saturating_add(self.sum(|part| part.request_bytes));
         let weight = self.reads_in(floor).saturating_mul(READ_WEIGHT).saturating_add(self.sum(|part| part.weight));
-        Room { weight: weight.saturating_sub(self.weight_in_flight), bytes: bytes.saturating_sub(self.bytes_in_flight) }
+        let frames = floor.max(1).saturating_mul(READ_WEIGHT).saturating_add(self.sum(|part| part.frames));
+        Room {
+            weight: weight.saturating_sub(self.weight_in_flight),
+            bytes: bytes.saturating_sub(self.bytes_in_flight),
+            frames: frames.saturating_add_signed(-self.frames_in_flight),
+        }
     }
 
     #[inline]
     pub(in crate::session) fn has_room(&self, floor: usize) -> bool {
-        self.weight_in_flight == 0 || matches!(self.room(floor), Room { weight: 1.., bytes: 1.. })
+        self.weight_in_flight == 0 || matches!(self.room(floor), Room { weight: 1.., bytes: 1.., frames: 1.. })
     }
 }
