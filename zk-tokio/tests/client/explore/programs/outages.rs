@@ -293,3 +293,9 @@ async fn work_queue_outlasts_an_outage_and_stops() {
     })
     .await;
 }
+
+#[cfg(all(feature = "discovery", feature = "json"))]
+#[tokio::test(start_paused = true)]
+async fn orders_outlasts_an_outage_and_stops() {
+    assert_outlasts_and_stops(async |client| Ok(crate::tutorial::first_test::service::run(client, 8001).await?)).await;
+}
