@@ -218,6 +218,8 @@ pub struct Limits {
     pub min_in_flight_requests: usize,
     /// The write batch: about how many bytes are given to the transport at once. Default 128 KiB.
     /// If the link is lost, the requests among them are in doubt.
+    ///
+    /// While a client holds a guard, a batch takes no further request after 16 KiB.
     pub helping_bytes: usize,
     /// The maximum number of reads in one request. Only reads of nodes that were
     /// [promised](crate::Session::submit_small) to be small share one. Default 128; 1 turns it off.

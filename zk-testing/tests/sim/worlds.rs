@@ -158,6 +158,13 @@ fn without_the_window_load_costs_guards_and_fills_servers() {
 }
 
 #[test]
+fn a_holder_whose_writes_fill_the_socket_keeps_its_lock() {
+    let coverage = run_all(886..887, &Config::default(), sim::workload("load").unwrap());
+
+    assert!(coverage.missing([("workload", "held throughout")]).is_empty(), "{coverage}");
+}
+
+#[test]
 fn a_client_that_stays_away_after_the_last_fault_is_noticed() {
     let impatient = Reconfigured(sim::Holders, |builder| builder.link_timeout(Duration::from_millis(1)));
 
