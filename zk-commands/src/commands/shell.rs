@@ -167,7 +167,7 @@ fn run_interactive(shell: &mut Interpreter<'_>) -> Result<(), Failure> {
     loop {
         let line = match editor.readline(&format!("{}> ", escape::line(&node_path::current_node()))) {
             Ok(line) => line,
-            Err(ReadlineError::Interrupted) => continue,
+            Err(ReadlineError::Interrupted | ReadlineError::WindowResized) => continue,
             Err(ReadlineError::Eof) => return Ok(()),
             Err(error) => return Err(failure(error)),
         };
