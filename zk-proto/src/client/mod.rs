@@ -47,7 +47,7 @@
 //! its operation and error, inside the span of its caller. All of these name the session, server,
 //! operation and cause, and never a path, data or a secret. A subscriber may call the client, too.
 //!
-//! Five failed connections and five slow replies a minute are warnings; the others are debug events.
+//! Five failed connections and five slow replies a minute are warnings; the rest are debug events.
 //!
 //! Only two targets name paths, as the server has them:
 //!

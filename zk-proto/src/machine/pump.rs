@@ -21,7 +21,7 @@ const WRITES_A_TURN: usize = 32;
 /// Smaller chunks are copied into one write of up to this size.
 const GATHERED_BYTES: usize = 64 * 1024;
 
-/// Enough for that size: a payload has a chunk of its own from 4 KiB on, behind one with its header.
+/// Enough for that size: a payload has its own chunk from 4 KiB on, behind one with its header.
 const CHUNKS_A_WRITE: usize = 32;
 
 /// Moves bytes between a [`Machine`] and its transports: any stream that reads and writes without

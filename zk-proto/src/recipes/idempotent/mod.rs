@@ -44,8 +44,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///   this call. So two clients that both raise a counter from 5 to 6 can both succeed: use an
 ///   [`AtomicNumber`](super::AtomicNumber) for that.
 /// * A write that another client has undone counts as not applied. The repeat then overwrites that
-///   client's data, creates the node again, or deletes the new node of that name. A `set_data` whose
-///   node is gone fails with `NoNode`.
+///   client's data, creates the node again, or deletes the new node of that name. A `set_data`
+///   whose node is gone fails with `NoNode`.
 ///
 /// # Order
 ///
@@ -72,7 +72,7 @@ pub struct IdempotentCall<'a, T> {
 }
 
 impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
-    /// `send` makes the write, or a repeat. `look` says what the node shows after a repeat has failed.
+    /// `send` makes the write, or a repeat. `look` says what the node shows after a failed repeat.
     fn new<S, L>(
         plan: Plan<'a>,
         send: impl Fn(Option<Repeat>) -> S + Send + Sync + 'a,

@@ -91,8 +91,8 @@ impl<T> SendQueue<T> {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Marks the write that was submitted last as the repeat of one that was lost so often. It fails
-    /// with `LostRepeatedly` if it may have caused the next loss, and otherwise with `Lost`.
+    /// Marks the write that was submitted last as the repeat of one that was lost so often. It
+    /// fails with `LostRepeatedly` if it may have caused the next loss, and otherwise with `Lost`.
     #[cfg(feature = "client")]
     #[cold]
     pub(crate) fn set_losses_of_last(&mut self, losses: u8) {

@@ -121,7 +121,7 @@ impl Script for Publications {
         }
         let Some(name) = current(oracle, oracle.last()) else { return Ok(()) };
         if let Some(version) = (&*change.path == CURRENT).then(|| published(oracle, &name)).flatten() {
-            // No condition tells a late write that the pointer was deleted, and has its version again.
+            // A late write cannot tell that the pointer was deleted, and has its version again.
             let created = oracle.node_at(CURRENT, change.zxid).map(|node| node.czxid);
             let meets_new_pointer =
                 |reported| oracle.is_late(change.zxid) && created > Some(reported) && created < Some(change.zxid);
