@@ -153,7 +153,7 @@ fn without_the_window_load_costs_guards_and_fills_servers() {
         builder.limits(limits)
     });
 
-    assert_eq!(failed_checks(0..8, &unlimited), ["held replies", "progress"].into());
+    assert_eq!(failed_checks(0..16, &unlimited), ["held replies", "progress"].into());
     run_all(0..sized(2, 8), &Config::default(), &sim::Load);
 }
 
