@@ -142,10 +142,7 @@ fn access_lists(servers: &mut ServerPair) {
         ("world", &["anyone", "someone", ""]),
         ("auth", &["", "ignored"]),
         ("digest", &["a:b", "a", "a:", ":b", "a:b:", "a:b::", "a::b", "a:b:c", ":", "", "a😀:b"]),
-        (
-            "ip",
-            &["127.0.0.1", "127.0.0.2", "+127.0.0.001", "127.0.0", "127.0.0.1.1", "256.0.0.1", "::1", "localhost", ""],
-        ),
+        ("ip", &["127.0.0.1", "127.0.0.2", "+127.0.0.001", "127.0.0", "127.0.0.1.1", "256.0.0.1", "localhost", ""]),
         ("ip", &["127.0.0.2/30", "127.0.0.2/31", "10.0.0.0/0", "127.0.0.1/32", "127.0.0.1/+8"]),
         ("ip", &["127.0.0.1/33", "127.0.0.1/-1", "127.0.0.1/"]),
         ("sasl", &["bob"]),
@@ -160,6 +157,10 @@ fn access_lists(servers: &mut ServerPair) {
     let mut lists = vec![vec![], [Acl::creator_all(), vec![anyone.clone(), anyone]].concat()];
     for (scheme, ids) in ids {
         lists.extend(ids.iter().map(|id| vec![Acl::new(Perms::READ, scheme, id)]));
+    }
+    // The 3.9 in memory is 3.9.3, and later ones accept IPv6 (ZOOKEEPER-4240).
+    if servers.memory.options().version < zk_testing::server::Version::V3_9 {
+        lists.push(vec![Acl::ip(Perms::READ, "::1")]);
     }
     lists.push(vec![entry(Perms::ALL, None, Some("x"))]);
     for scheme in [None, Some("world"), Some("digest"), Some("ip"), Some("nosuch"), Some("auth")] {
