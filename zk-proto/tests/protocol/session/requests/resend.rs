@@ -1,5 +1,7 @@
 //! Reads that are sent again after a link was lost before the reply.
 
+use zk_proto::request::{MultiRead, ReadOp};
+
 use crate::session::support::*;
 
 #[test]
@@ -32,6 +34,20 @@ fn a_read_that_meets_five_restarts_succeeds() {
     }
     pair.answer_next(&data(b""));
     assert_eq!(pair.reported().last().map(String::as_str), Some("1: Ok"));
+}
+
+#[test]
+fn a_lost_read_of_more_than_32_nodes_asks_for_their_sizes_first() {
+    for (nodes, first) in [(32, vec![OpCode::MultiRead]), (33, vec![OpCode::Exists; 33])] {
+        let mut pair = Pair::connected();
+        let reads = MultiRead { ops: vec![ReadOp::GetData(GetData::new("/a")); nodes] };
+        pair.submit_with(&reads, 'm', resent()).unwrap();
+        pair.ask_for(OpCode::MultiRead);
+
+        pair.reconnect();
+
+        assert_eq!(pair.ops(), first, "{nodes} nodes");
+    }
 }
 
 #[test]

@@ -73,6 +73,21 @@ fn one_large_reply_does_not_lower_the_floor() {
 }
 
 #[test]
+fn large_replies_lower_the_floor_while_they_are_recent() {
+    let in_flight_after = |pause| {
+        let mut pair = Pair::connected();
+        queue_reads(&mut pair, 32);
+        round(&mut pair, MOMENT, &vec![0; 60_000]);
+        pair.idle(pause);
+        queue_reads(&mut pair, 100);
+        pair.asked().len()
+    };
+
+    assert_eq!(in_flight_after(SECOND), 32 / 2 + 32, "half of the floor, and what was answered");
+    assert_eq!(in_flight_after(3 * SECOND), 32, "the whole floor");
+}
+
+#[test]
 fn large_writes_count_by_their_size() {
     let mut pair = Pair::connected();
     let data = Bytes::from(vec![0; 100_000]);
