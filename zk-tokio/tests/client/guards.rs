@@ -125,3 +125,18 @@ async fn a_report_names_the_server_that_fell_silent_first() {
     let cause = client.last_loss().unwrap().cause;
     assert!(matches!(&cause, LossCause::ServerSilent { server, .. } if *server == first), "{cause}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_leaves_a_silent_server_early_only_if_it_knows_another() {
+    for (servers, stays) in [("a", true), ("a,b,c", false)] {
+        let cluster = Cluster::new();
+        let client = cluster.connect_with(zk_tokio::builder(servers).unwrap()).await.unwrap();
+        let held = Lock::new(&client, "/l").unwrap().acquire().await.unwrap();
+
+        cluster.pause();
+        // Just short of two thirds of the timeout, when every client leaves.
+        sleep(SECOND * 13 / 2).await;
+
+        assert_eq!(held.status() == LockStatus::Held, stays, "{servers}");
+    }
+}
