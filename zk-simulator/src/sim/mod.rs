@@ -35,6 +35,7 @@
 //! | no client relies on a session that has expired | `validity` |
 //! | a client saves its session whenever it can | `saved` |
 //! | a [holder](Holders) keeps its guard if a server is reachable in time | `guard` |
+//! | a guard is lost from its `valid_until` on, even in a paused process, and stays lost | `guard` |
 //! | every client is connected soon after the last fault | `back` |
 //! | a client leaves a silent server after two thirds of the session timeout | `silence` |
 //! | a client that ends in an orderly way closes its session | `close` |

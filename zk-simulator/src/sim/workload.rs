@@ -11,7 +11,14 @@ use zk_proto::{
     client::{Builder, Client, Error},
 };
 
-use super::{Rng, check::excuses::Scope, executor::NewJobs, net::Net, oracle::Oracle, report::Violation};
+use super::{
+    Rng,
+    check::excuses::Scope,
+    executor::NewJobs,
+    net::{Clock, Net},
+    oracle::Oracle,
+    report::Violation,
+};
 
 /// A kind of program that clients run in worlds. Each world has an [`Application`] of its own.
 pub trait Workload: Sync {
@@ -125,6 +132,12 @@ impl Common {
 #[derive(Clone)]
 pub struct Process {
     pub(crate) number: u32,
+    /// The session timeout that the world has drawn for its client.
+    pub(crate) session_timeout: Duration,
+    /// How many processes run at a time in its world.
+    pub(crate) concurrent_clients: usize,
+    /// The clock of the process, if its client can read that without the driver.
+    pub(crate) lent_clock: Option<Clock>,
     pub(crate) net: Rc<RefCell<Net>>,
     pub(crate) jobs: NewJobs,
     pub(crate) rng: Rc<RefCell<Rng>>,

@@ -5,10 +5,14 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
-use zk_proto::{Instant, client::Io};
+use zk_proto::{
+    Instant,
+    client::{Driver, Io},
+};
 
 use super::Net;
 
@@ -45,6 +49,13 @@ impl Drop for SimTimer {
 }
 
 impl SimIo {
+    /// Gives a driver the clock of its process, as the adapters do.
+    pub(crate) fn lend_clock(&self, driver: &mut Driver) {
+        let now = self.net.borrow().shared_now.clone();
+        let clock = self.clock;
+        driver.set_clock(move || clock.read(Instant::from_nanos(now.load(Ordering::Relaxed))));
+    }
+
     /// Waits until `at` by the simulation's clock, not by that of the process.
     pub(crate) async fn until(&self, at: Instant) {
         let alarm = self.timer();

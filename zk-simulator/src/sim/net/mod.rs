@@ -17,6 +17,8 @@ mod io;
 mod pipe;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -118,7 +120,10 @@ struct Timer {
 }
 
 pub(crate) struct Net {
+    /// Changed only by [`advance_to`](Self::advance_to).
     pub(crate) now: Instant,
+    /// A copy of `now` in nanoseconds for the clocks of drivers, which must be `Send` and `Sync`.
+    shared_now: Arc<AtomicU64>,
     pub(crate) event_queue: EventQueue,
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
@@ -156,6 +161,7 @@ impl Net {
     pub(crate) fn new(conditions: NetworkConditions, trace: bool, rng: Rng) -> Self {
         Self {
             now: Instant::ORIGIN,
+            shared_now: Arc::default(),
             event_queue: EventQueue::default(),
             trace: Trace::new(trace),
             coverage: Coverage::default(),
@@ -180,6 +186,12 @@ impl Net {
             timers: BTreeMap::new(),
             next: 0,
         }
+    }
+
+    /// Advances the time of the world, unless it is later already.
+    pub(crate) fn advance_to(&mut self, time: Instant) {
+        self.now = self.now.max(time);
+        self.shared_now.store(self.now.as_nanos(), Ordering::Relaxed);
     }
 
     pub(crate) fn note(&mut self, line: impl FnOnce() -> String) {

@@ -196,14 +196,11 @@ impl World {
             let next =
                 [self.net.borrow().event_queue.next_at(), self.ensemble.poll_timeout()].into_iter().flatten().min();
             let Some(next) = next.filter(|next| *next <= end) else {
-                self.net.borrow_mut().now = end;
+                self.net.borrow_mut().advance_to(end);
                 return Ok(());
             };
-            let now = {
-                let mut net = self.net.borrow_mut();
-                net.now = net.now.max(next);
-                net.now
-            };
+            self.net.borrow_mut().advance_to(next);
+            let now = self.now();
             let event = self.net.borrow_mut().event_queue.take_due(now);
             match event {
                 Some(event) => self.handle_event(event),

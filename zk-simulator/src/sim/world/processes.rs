@@ -22,6 +22,10 @@ use crate::sim::{
 /// How often tasks may be polled without time passing.
 const POLLS_AT_ONCE: u32 = 200_000;
 
+/// In one world of so many, drivers get no clock, as in adapters that do not call
+/// [`set_clock`](zk_proto::client::Driver::set_clock).
+const WITHOUT_CLOCK_ONCE_IN: u64 = 7;
+
 /// A running process.
 pub(super) struct Running {
     pub(super) clock: Clock,
@@ -82,20 +86,28 @@ impl World {
         let rate = self.rng.between(930_000, 1_070_000) as u64;
         let clock = if is_skewed { Clock::new(origin, rate) } else { Clock::new(0, Clock::EXACT) };
         let io = SimIo { net: self.net.clone(), process: number, clock };
+        let has_clock = self.seed % WITHOUT_CLOCK_ONCE_IN != WITHOUT_CLOCK_ONCE_IN - 1;
+        let process_rng = self.rng.fork();
+        let timeout = Duration::from_secs(self.rng.choose(&[5, 8, 12]));
         let process = Process {
             number,
+            session_timeout: timeout,
+            concurrent_clients: self.clients,
+            lent_clock: has_clock.then_some(clock),
             net: self.net.clone(),
             jobs: self.executor.new_jobs(),
-            rng: Rc::new(RefCell::new(self.rng.fork())),
+            rng: Rc::new(RefCell::new(process_rng)),
             common: self.common.clone(),
         };
         let servers: Vec<String> = (1..=self.ensemble.len()).map(|server| format!("zk{server}")).collect();
-        let timeout = Duration::from_secs(self.rng.choose(&[5, 8, 12]));
         let builder = Builder::new(&servers.join(",")).expect("the names are fine").session_timeout(timeout);
         // Where no event is withheld, the checks would only hide that a recipe has missed one.
         // At the default rate, a cache would not check all its nodes before the run ends.
         let builder = builder.recheck_interval(self.refusals.may_withhold().then_some(Duration::from_secs(8)));
-        let (client, driver) = self.application.configure(&process, builder).build(self.rng.seed());
+        let (client, mut driver) = self.application.configure(&process, builder).build(self.rng.seed());
+        if has_clock {
+            io.lend_clock(&mut driver);
+        }
         {
             let mut net = self.net.borrow_mut();
             net.note(|| format!("P{number} starts"));

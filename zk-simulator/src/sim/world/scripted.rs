@@ -79,8 +79,9 @@ impl Controls {
     /// Those of [`Client::connected`].
     pub async fn connect(&self) -> Result<Client, Error> {
         let process = self.next_process.replace(self.next_process.get() + 1);
-        let (client, driver) = Builder::new(SERVERS)?.build(self.rng.borrow_mut().seed());
+        let (client, mut driver) = Builder::new(SERVERS)?.build(self.rng.borrow_mut().seed());
         let io = self.io(process);
+        io.lend_clock(&mut driver);
         self.jobs.borrow_mut().push((process, Box::pin(async move { _ = drive(driver, io).await })));
         client.connected().await?;
         Ok(client)
@@ -127,6 +128,17 @@ impl Controls {
     /// Imitates a pause of the server: it reads nothing from its connections for some time.
     pub fn pause(&self, time: Duration) {
         self.for_each_connection(|net, id| net.stall(id, true, net.now + time));
+    }
+
+    /// Imitates a host that dies without closing its connections: they lose all bytes from now on.
+    /// New connections work, as if they reached another server.
+    pub fn silence(&self) {
+        self.for_each_connection(|net, id| {
+            if let Some(connection) = net.connections.get_mut(&id) {
+                connection.up.lose();
+                connection.down.lose();
+            }
+        });
     }
 
     fn for_each_connection(&self, fault: impl Fn(&mut Net, u32)) {

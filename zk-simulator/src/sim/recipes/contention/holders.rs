@@ -1,48 +1,151 @@
 //! Holders: each client holds a lock of its own for as long as it can. It may presume that lock lost
 //! only if it had no chance to reach a server in time.
+//!
+//! Some guards are also read after each event, as by another thread of the program. That goes on
+//! while the driver is paused, so only the client's clock can end such a guard in time.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
 
 use zk_proto::{
-    recipes::{Lock, Loss},
+    recipes::{Lock, LockGuard, LockStatus, Loss},
     session::State,
 };
 
-use crate::sim::Phase;
 use crate::sim::check::progress::check_presumed_loss;
 use crate::sim::futures::before;
-use crate::sim::recipes::script::{Script, Worker};
+use crate::sim::recipes::script::{Entry, Registry, Script, Worker};
+use crate::sim::{Oracle, Phase, Violation};
 
 workload! {
     /// Locks that clients hold through all faults.
     pub struct Holders;
     name: "holders",
-    script: Holders,
-    counters: ["held to the end", "lost: Presumed", "lost: SessionOver"],
+    script: Holding::default(),
+    counters: [
+        "held to the end",
+        "lost: Presumed",
+        "lost: SessionOver",
+        "kept its node while finishing",
+        "acquired behind its lost guard",
+    ],
 }
 
-impl Script for Holders {
+#[derive(Default)]
+struct Holding {
+    monitored: Registry<Monitored>,
+}
+
+/// A guard whose status is read after each event.
+struct Monitored {
+    guard: Rc<LockGuard>,
+    was_lost: Cell<bool>,
+}
+
+/// What a holder does when its lock is lost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reaction {
+    DropGuard,
+    /// Learns of the loss without giving up the node, and finishes its work.
+    FinishWork,
+    /// Acquires the lock again while it still has the lost guard.
+    AcquireAgain,
+}
+
+impl Script for Holding {
     const CHECK: &'static str = "lock";
 
     fn start(worker: Worker<Self>) {
         let holder = worker.clone();
         worker.spawn(async move { holder.repeat_and_stay(500, async || holder.hold_until_lost().await).await });
     }
+
+    fn check(&self, _: &Oracle) -> Result<(), Violation> {
+        self.monitored.all().iter().try_for_each(|entry| check_status(entry))
+    }
 }
 
-impl Worker<Holders> {
+/// Checks that a guard is lost from its `valid_until` on, and that it stays lost.
+fn check_status(entry: &Entry<Monitored>) -> Result<(), Violation> {
+    let status = entry.guard.status();
+    if matches!(status, LockStatus::Lost(_)) {
+        entry.was_lost.set(true);
+        return Ok(());
+    }
+    if entry.was_lost.get() {
+        return Err(entry.violation("guard", format!("has a guard that is {status:?} after its loss")));
+    }
+    let Some(clock) = entry.task.lent_clock else { return Ok(()) };
+    let now = clock.read(entry.task.now());
+    match entry.task.client.valid_until() {
+        Some(until) if now < until => Ok(()),
+        until => Err(entry.violation("guard", format!("is {status:?} at {now:?}, but valid until {until:?}"))),
+    }
+}
+
+impl Worker<Holding> {
     async fn hold_until_lost(&self) {
         let path = format!("/locks/{}", self.number());
         let lock = Lock::new(&self.client, &path).expect("the path is fine");
-        let Some(guard) = self.call(&[&path], lock.acquire()).await else { return };
+        let Some(guard) = self.call(&[&path], lock.acquire()).await.map(Rc::new) else { return };
         let State::Connected { timeout, .. } = self.client.state() else { return };
-        let Some(loss) = before(&self.process, Phase::Leaving, guard.lost()).await else {
+        let monitored = Monitored { guard: guard.clone(), was_lost: Cell::new(false) };
+        let _monitored = self.once_in(2).then(|| self.shared.monitored.add(self, monitored));
+        let reaction = self.choose(&[Reaction::DropGuard, Reaction::FinishWork, Reaction::AcquireAgain]);
+
+        let loss =
+            async { if reaction == Reaction::FinishWork { loss_by_status(&guard).await } else { guard.lost().await } };
+        let Some(loss) = before(&self.process, Phase::Leaving, loss).await else {
             return self.count("held to the end");
         };
         self.count_loss(loss);
+        if loss != Loss::Presumed {
+            return;
+        }
+        self.check_unreachable(&guard, timeout);
+        match reaction {
+            Reaction::DropGuard => {}
+            Reaction::FinishWork => self.finish_work(&guard, timeout).await,
+            Reaction::AcquireAgain => self.acquire_again(&lock, &guard).await,
+        }
+    }
+
+    /// Checks that a holder could not have prevented a presumed loss.
+    fn check_unreachable(&self, guard: &LockGuard, timeout: Duration) {
         // A server that throttles the holder's sync does not show that it has a quorum.
-        let is_throttled = self.net.borrow().wire.excuses().has_throttled(guard.session(), self.now() - timeout);
-        if loss == Loss::Presumed && !is_throttled {
+        if !self.net.borrow().wire.excuses().has_throttled(guard.session(), self.now() - timeout) {
             let served_for = self.net.borrow().served_for(self.number());
             self.expect(check_presumed_loss(served_for, timeout));
+        }
+    }
+
+    /// Works on for a session timeout, and checks that the client has kept the node meanwhile.
+    async fn finish_work(&self, guard: &LockGuard, timeout: Duration) {
+        if self.sleep(timeout).await && self.oracle(|oracle| oracle.is_alive(guard.session())) {
+            self.require(self.created(guard.path()).is_some(), || {
+                format!("{} is deleted during the work", guard.path())
+            });
+            self.count("kept its node while finishing");
+        }
+    }
+
+    /// Acquires the lock, which hangs unless the client deletes the node of the lost guard.
+    async fn acquire_again(&self, lock: &Lock, lost: &LockGuard) {
+        let _call = self.begin(format!("to acquire {} again", lock.path()));
+        if let Some(next) = self.call(&[lock.path()], lock.acquire()).await {
+            self.count_if(next.session() == lost.session(), "acquired behind its lost guard");
+        }
+    }
+}
+
+/// Waits for the loss of a guard, without giving up its node.
+async fn loss_by_status(guard: &LockGuard) -> Loss {
+    let mut status = guard.status();
+    loop {
+        match status {
+            LockStatus::Lost(loss) => return loss,
+            LockStatus::Held | LockStatus::InDoubt { .. } => status = guard.changed(status).await,
         }
     }
 }
