@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use zk_simulator::sim::scripted::{Capacity, Controls};
 
-use self::Condition::{Busy, Disk, Far, Near, Pause, Restart, Thin};
+use self::Condition::{Busy, Disk, Far, Near, Pause, Restart, Silent, Thin};
 
-pub(crate) const CONDITIONS: [Condition; 7] = [Near, Far, Thin, Busy, Disk, Restart, Pause];
+pub(crate) const CONDITIONS: [Condition; 8] = [Near, Far, Thin, Busy, Disk, Restart, Pause, Silent];
 
 /// Each differs from `Near` in one respect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +18,7 @@ pub(crate) enum Condition {
     Disk,
     Restart,
     Pause,
+    Silent,
 }
 
 impl Condition {
@@ -35,7 +36,7 @@ impl Condition {
             Thin => Capacity { bytes_per_second: (2e6 / scale) as usize, ..ample },
             Busy => Capacity { requests_per_second: (500.0 / scale) as usize, ..ample },
             Disk => Capacity { fsync: Duration::from_millis(600).mul_f64(scale), ..ample },
-            Near | Far | Restart | Pause => ample,
+            Near | Far | Restart | Pause | Silent => ample,
         }
     }
 
@@ -43,6 +44,7 @@ impl Condition {
         match self {
             Restart => world.restart(Duration::from_secs(1).mul_f64(scale)).await,
             Pause => world.pause(Duration::from_secs(2).mul_f64(scale)),
+            Silent => world.silence(),
             Near | Far | Thin | Busy | Disk => {}
         }
     }

@@ -45,7 +45,8 @@ pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Mea
         };
         run.finish((program.run)(&run).await)
     });
-    measured.unwrap_or_else(|violation| Measured { costs: [1, 0, 0, 0, 0, 0, 0, 0], harm: Some(violation.to_string()) })
+    measured
+        .unwrap_or_else(|violation| Measured { costs: [1, 0, 0, 0, 0, 0, 0, 0, 0], harm: Some(violation.to_string()) })
 }
 
 pub(crate) struct Run {
@@ -62,6 +63,7 @@ pub(crate) struct Run {
 #[derive(Default)]
 struct Tally {
     failed_calls: Cell<usize>,
+    missing_writes: Cell<usize>,
     longest_wait: Cell<Duration>,
     events_of_setup: Cell<usize>,
 }
@@ -93,8 +95,9 @@ impl Run {
         Ok(paths)
     }
 
-    /// Ends the setup: from now on the condition applies, and costs count. A restart or a pause
-    /// comes after `fault_millis`, which a program chooses to be in the middle of its work.
+    /// Ends the setup: from now on the condition applies, and costs count. Its fault, if it
+    /// has one, comes after `fault_millis`, which a program chooses to be in the middle of its
+    /// work.
     pub(crate) async fn begin(&self, fault_millis: usize) {
         // Lets the clients become idle. Then waits for the same point in the rhythm of the disk,
         // however long the setup has taken.
@@ -139,6 +142,20 @@ impl Run {
         self.tally.failed_calls.set(self.tally.failed_calls.get() + usize::from(!has_succeeded));
     }
 
+    /// Counts the writes that the program wanted, and that the server has not applied.
+    pub(crate) fn note_writes(&self, wanted: usize, applied: usize) {
+        self.tally.missing_writes.set(self.tally.missing_writes.get() + wanted.saturating_sub(applied));
+    }
+
+    /// Returns how often the data of a node was set.
+    pub(crate) async fn version(&self, path: &str) -> Fallible<usize> {
+        Ok(self.operator.get_data(path).await?.1.version.try_into()?)
+    }
+
+    pub(crate) async fn child_count(&self, path: &str) -> Fallible<usize> {
+        Ok(self.operator.get_data(path).await?.1.num_children.try_into()?)
+    }
+
     /// Counts the time that a future takes as a wait.
     pub(crate) async fn timed<T>(&self, future: impl IntoFuture<Output = T>) -> T {
         let began = self.now();
@@ -171,6 +188,7 @@ impl Run {
         let costs = [
             usize::from(result.is_err()),
             self.tally.failed_calls.get(),
+            self.tally.missing_writes.get(),
             self.tally.longest_wait.get().as_millis() as usize,
             traffic.requests,
             traffic.writes,

@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use crate::conditions::{CONDITIONS, Condition};
 
 /// The name of each column, and its slack: what a cell may grow by beyond a quarter.
-const COLUMNS: [(&str, usize); 8] = [
+const COLUMNS: [(&str, usize); 9] = [
     ("harm", 0),
     ("failed", 2),
+    ("missing", 2),
     ("wait_ms", 50),
     ("requests", 20),
     ("writes", 10),

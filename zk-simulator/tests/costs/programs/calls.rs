@@ -10,23 +10,25 @@ use crate::run::{Fallible, Run, ensure};
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn steady_reads(run: &Run, client: &Client) -> Fallible {
-    steady(run, || client.get_data("/node").timeout(TIMEOUT).send()).await
+    steady(run, || client.get_data("/node").timeout(TIMEOUT).send()).await.map(drop)
 }
 
 pub(super) async fn steady_writes(run: &Run, client: &Client) -> Fallible {
-    steady(run, || client.set_data("/node", b"x").timeout(TIMEOUT).send()).await
+    let calls = steady(run, || client.set_data("/node", b"x").timeout(TIMEOUT).send()).await?;
+    run.note_writes(calls, run.version("/node").await?);
+    Ok(())
 }
 
-/// Makes 300 calls a second for 15 s, whether or not the earlier ones have ended.
-async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible {
+/// Makes 300 calls a second for 15 s, whether or not the earlier ones have ended. Returns their
+/// number.
+async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<usize> {
     run.operator.create("/node", vec![0; 1_000]).await?;
     run.begin(5_005).await;
     let tick = async |number: usize| {
         run.sleep(number * 30).await;
         join_all((0..run.scaled(9)).map(|_| run.call(send()))).await
     };
-    join_all((0..500).map(tick)).await;
-    Ok(())
+    Ok(join_all((0..500).map(tick)).await.iter().map(Vec::len).sum())
 }
 
 pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
@@ -59,16 +61,16 @@ async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> F
     run.operator.multi().create("/node", b"").create("/marker", b"").await?;
     let paths = [vec!["/node"; count], vec!["/marker"]].concat();
     let write = |path| client.set_data(path, data).send();
-    let applied = async |path| run.operator.get_data(path).await.map(|(_, stat)| stat.version as usize);
     run.begin(2).await;
     let began = run.now();
 
     let results = join_all(paths.iter().copied().map(write)).await;
-    let has_hole = applied("/marker").await? > 0 && applied("/node").await? < count;
+    let has_hole = run.version("/marker").await? > 0 && run.version("/node").await? < count;
 
     let failed = paths.iter().zip(results).filter(|(_, result)| result.is_err());
     join_all(failed.map(|(path, _)| run.call(write(path)))).await;
     run.note_wait(began);
+    run.note_writes(count, run.version("/node").await?);
     ensure(!has_hole, "the marker is written, and writes before it are missing")
 }
 

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 
+use futures_util::future::try_join_all;
 use zk_proto::{
     client::Client,
     recipes::{
@@ -11,7 +12,7 @@ use zk_proto::{
     request::Op,
 };
 
-use super::locks::contend;
+use super::locks::{all_turns, contend};
 use crate::run::{Fallible, Run, ensure};
 
 pub(super) async fn counter(run: &Run) -> Fallible {
@@ -19,7 +20,9 @@ pub(super) async fn counter(run: &Run) -> Fallible {
         run.note_call(AtomicNumber::new(client, "/number")?.add(1).await?.applied().is_some());
         Ok(())
     })
-    .await
+    .await?;
+    run.note_writes(all_turns(run), AtomicNumber::new(&run.operator, "/number")?.get().await?.try_into()?);
+    Ok(())
 }
 
 /// Each turn takes one block of ids.
@@ -41,7 +44,9 @@ pub(super) async fn updates(run: &Run) -> Fallible {
         run.note_call(update(client, "/log", append).await?.applied().is_some());
         Ok(())
     })
-    .await
+    .await?;
+    run.note_writes(all_turns(run), run.operator.get_data("/log").await?.0.len());
+    Ok(())
 }
 
 /// Each client swaps the data of its node with that of its neighbour's.
@@ -57,7 +62,13 @@ pub(super) async fn transactions(run: &Run) -> Fallible {
         run.note_call(transact(client, RetryPolicy::default(), swap).await?.applied().is_some());
         Ok(())
     })
-    .await
+    .await?;
+    run.note_writes(2 * all_turns(run), sum_of_versions(run, &paths).await?);
+    Ok(())
+}
+
+async fn sum_of_versions(run: &Run, paths: &[String]) -> Fallible<usize> {
+    Ok(try_join_all(paths.iter().map(|path| run.version(path))).await?.into_iter().sum())
 }
 
 pub(super) async fn small_walk(run: &Run, client: &Client) -> Fallible {
@@ -82,14 +93,17 @@ async fn walk(run: &Run, client: &Client, children: usize, bytes: usize) -> Fall
 }
 
 pub(super) async fn bulk_writes(run: &Run, client: &Client) -> Fallible {
+    let count = run.scaled(2_000);
+    let existing = run.child_count("/").await?;
     run.begin(22).await;
     let began = run.now();
-    let creates = (0..run.scaled(2_000)).map(|number| Op::create(format!("/n{number}"), &[0; 1_000]));
+    let creates = (0..count).map(|number| Op::create(format!("/n{number}"), &[0; 1_000]));
     let mut writes = BulkWrites::new(client, creates);
     while let Some(written) = writes.next().await {
         run.note_call(written.result.is_ok());
     }
     run.note_wait(began);
+    run.note_writes(count, run.child_count("/").await? - existing);
     Ok(())
 }
 
@@ -104,5 +118,7 @@ pub(super) async fn write_batcher(run: &Run, client: &Client) -> Fallible {
         Ok(())
     };
     run.begin(22).await;
-    run.each(&paths, task).await.map(drop)
+    run.each(&paths, task).await?;
+    run.note_writes(10 * paths.len(), sum_of_versions(run, &paths).await?);
+    Ok(())
 }

@@ -1,20 +1,28 @@
-//! Locks, leases and elections.
+//! Locks and leases that contenders wait for.
 
 use std::time::{Duration, SystemTime};
 
 use zk_proto::{
     client::Client,
-    recipes::{LeaderLatch, LeaderObserver, Lock, LockStatus, MultiLock, RwLock, Semaphore, TimeLease},
+    recipes::{Lock, LockStatus, MultiLock, RwLock, Semaphore, TimeLease},
 };
 
 use crate::run::{Fallible, Run, ensure};
 
+const CONTENDERS: usize = 8;
+const TURNS: usize = 4;
+
+/// Returns the number of turns that [`contend`] runs.
+pub(super) fn all_turns(run: &Run) -> usize {
+    run.scaled(CONTENDERS) * TURNS
+}
+
 /// Eight clients take four turns each. The wait lasts until all have finished.
 pub(super) async fn contend(run: &Run, turn: impl AsyncFn(&Client, usize) -> Fallible) -> Fallible {
-    let clients = run.clients(8).await?;
+    let clients = run.clients(CONTENDERS).await?;
     run.begin(102).await;
     let take_turns = async |(number, client)| {
-        for _ in 0..4 {
+        for _ in 0..TURNS {
             turn(client, number).await?;
         }
         Ok(())
@@ -23,7 +31,7 @@ pub(super) async fn contend(run: &Run, turn: impl AsyncFn(&Client, usize) -> Fal
 }
 
 /// Works for a moment under a guard.
-async fn work(run: &Run, status: impl Fn() -> LockStatus) -> Fallible {
+pub(super) async fn work(run: &Run, status: impl Fn() -> LockStatus) -> Fallible {
     run.sleep(10).await;
     ensure(!matches!(status(), LockStatus::Lost(_)), "a guard is lost")
 }
@@ -84,7 +92,9 @@ pub(super) async fn fenced_writes(run: &Run) -> Fallible {
         run.call(guard.transaction().set_data("/token", token.as_bytes(), None)).await;
         Ok(guard.release().await?)
     })
-    .await
+    .await?;
+    run.note_writes(all_turns(run), run.version("/token").await?);
+    Ok(())
 }
 
 pub(super) async fn time_lease(run: &Run) -> Fallible {
@@ -95,33 +105,4 @@ pub(super) async fn time_lease(run: &Run) -> Fallible {
         Ok(())
     })
     .await
-}
-
-pub(super) async fn leader_latch(run: &Run) -> Fallible {
-    contend(run, async |client, _| {
-        let candidate = LeaderLatch::new(client, "/election")?.campaign();
-        candidate.gained().await?;
-        run.sleep(10).await;
-        Ok(())
-    })
-    .await
-}
-
-/// Twenty observers follow five leaders. A wait lasts until all of them know the next one.
-pub(super) async fn leader_observer(run: &Run) -> Fallible {
-    let mut observations = Vec::new();
-    for client in run.clients(20).await? {
-        observations.push(LeaderObserver::new(&client, "/election")?.observe());
-    }
-    let latch = LeaderLatch::new(&run.operator, "/election")?;
-    let mut candidates = Vec::from_iter((0..5).map(|_| latch.campaign()));
-    run.begin(102).await;
-    while !candidates.is_empty() {
-        let former = observations[0].leader();
-        candidates.retain(|candidate| candidate.leadership().term().is_none());
-        let is_news = |leader: Option<_>| leader != former && leader.is_none() == candidates.is_empty();
-        run.timed(run.until(|| observations.iter().all(|observation| is_news(observation.leader())))).await;
-        run.sleep(50).await;
-    }
-    Ok(())
 }

@@ -6,12 +6,12 @@ use futures_util::future::{try_join, try_join_all};
 use zk_proto::{
     client::Client,
     recipes::{
-        Barrier, DoubleBarrier, Group, KeptNode, Partitioner, Share,
-        discovery::{Discovery, ServiceInstance},
+        Barrier, DoubleBarrier, Group, KeptNode, KeptState, Partitioner, Share,
+        discovery::{Discovery, ServiceInstance, Strategy},
     },
 };
 
-use crate::run::{Fallible, Run, beside};
+use crate::run::{Fallible, Run, beside, ensure};
 
 const MEMBERS: usize = 20;
 
@@ -45,6 +45,43 @@ pub(super) async fn discovery(run: &Run) -> Fallible {
         Ok((registration, directory))
     })
     .await
+}
+
+/// Each of ten instances registers before its predecessor unregisters, while a consumer follows.
+pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
+    let register = |client: &Client, number: usize| {
+        Discovery::new(client, "/services")?.register(&ServiceInstance::new("db", &format!("db-{number}")))
+    };
+    let clients = run.clients(10).await?;
+    let mut current = register(&run.client().await?, clients.len())?;
+    current.registered().await?;
+    let consumer = Discovery::new(&run.client().await?, "/services")?;
+    let directory = consumer.directory("db")?;
+    let provider = directory.provider(Strategy::RoundRobin);
+    let mut view = provider.synced().await?;
+    run.begin(450).await;
+
+    let follow = async {
+        while let Ok(next) = directory.changed(&view).await {
+            view = next;
+            run.note_call(provider.pick().is_some());
+        }
+        Ok(())
+    };
+    let deploy = async {
+        for (number, client) in clients.iter().enumerate() {
+            let next = register(client, number)?;
+            let mut state = next.state();
+            while !matches!(state, KeptState::Present(_)) {
+                state = next.changed(&state).await;
+            }
+            std::mem::replace(&mut current, next).unregister().await?;
+            run.sleep(100).await;
+        }
+        ensure(consumer.services().await? == ["db"], "the service is not listed")?;
+        ensure(!directory.synced().await?.is_empty(), "the directory is empty")
+    };
+    beside(follow, run.timed(deploy)).await
 }
 
 pub(super) async fn kept_node(run: &Run) -> Fallible {

@@ -1,7 +1,8 @@
 //! Queues. Each item says when it was put, and a wait lasts until a consumer has it.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
     time::{Duration, SystemTime},
 };
 
@@ -9,9 +10,10 @@ use futures_util::future::try_join_all;
 use zk_proto::{
     Instant,
     client::{Client, Error},
-    recipes::{DelayQueue, IdQueue, Item, PriorityQueue, Put, Queue, WorkQueue},
+    recipes::{DelayQueue, IdQueue, Item, LockStatus, PriorityQueue, Put, Queue, Settled, WorkQueue},
 };
 
+use super::holders::beside_guard;
 use crate::run::{Fallible, Run, beside, ensure};
 
 const PATH: &str = "/queue";
@@ -29,6 +31,9 @@ pub(super) const SINGLE_ITEMS: Load =
     Load { workers: 60, puts: 20, items_per_put: 1, millis_between_puts: 500, millis_per_item: 100 };
 pub(super) const BATCHES: Load =
     Load { workers: 60, puts: 3, items_per_put: 30, millis_between_puts: 6_000, millis_per_item: 1_000 };
+/// The largest pool that decision 0018 promises to serve.
+pub(super) const LARGE_POOL: Load = Load { workers: 100, ..SINGLE_ITEMS };
+pub(super) const LARGE_POOL_BATCHES: Load = Load { workers: 100, puts: 2, ..BATCHES };
 pub(super) const BACKLOG: Load =
     Load { workers: 10, puts: 1, items_per_put: 150, millis_between_puts: 0, millis_per_item: 20 };
 
@@ -98,6 +103,35 @@ pub(super) async fn flood(run: &Run) -> Fallible {
     let load = Load { workers: 40, puts: 1, items_per_put: 500, millis_between_puts: 0, millis_per_item: 1_000_000 };
     let workers = run.scaled(load.workers);
     Jobs::new(run).await?.serve(load, workers).await
+}
+
+/// Four workers poll a backlog without waiting. Each job goes to the tail once, and is then done.
+pub(super) async fn requeue(run: &Run) -> Fallible {
+    const ITEMS: usize = 20;
+    let jobs = Jobs::new(run).await?;
+    for number in 0..ITEMS {
+        let put = jobs.queue.put_with_priority(number as i32 % 2, &[number as u8]).await?;
+        ensure(put == Put::Done, "a put has failed")?;
+    }
+    let seen = RefCell::new(BTreeSet::new());
+    let clients = run.clients(4).await?;
+    run.begin(102).await;
+    run.each(&clients, async |client| {
+        let queue = WorkQueue::new(client, PATH)?;
+        while !queue.is_empty().await? {
+            let Some(delivery) = queue.try_take().await? else {
+                run.sleep(100).await;
+                continue;
+            };
+            let is_new = seen.borrow_mut().insert(delivery.item().data()[0]);
+            beside_guard(run, delivery.lost(), delivery.changed(LockStatus::Held)).await?;
+            let settled = if is_new { delivery.requeue_at_tail().await? } else { delivery.ack().await? };
+            run.note_call(settled == Settled::Done);
+        }
+        Ok(())
+    })
+    .await?;
+    ensure(seen.borrow().len() == ITEMS, "an item was never delivered")
 }
 
 pub(super) async fn idle(run: &Run) -> Fallible {

@@ -1,9 +1,15 @@
 //! Caches and configuration.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use futures_util::future::{try_join, try_join5};
 use zk_proto::{
     client::{Client, Error},
-    recipes::{ConfigReleases, NodeCache, RawSettings, Settings, SharedMap, SharedValue, TreeCache, Utf8},
+    recipes::{
+        CacheEvent, ChildrenCache, ConfigReleases, NodeCache, RawSettings, Settings, SharedMap, SharedValue, TreeCache,
+        Utf8,
+    },
 };
 
 use crate::run::{Fallible, Run, ensure};
@@ -91,6 +97,56 @@ pub(super) async fn releases(run: &Run) -> Fallible {
         |release, text| release.current().value().is_some_and(|settings| settings["7"] == text),
     )
     .await
+}
+
+/// While the operator adds 20 nodes, one client waits for the last of them by each kind of cache.
+pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
+    const LAST: &str = "/tree/19";
+    run.create_tree(0, 0).await?;
+    let tree = TreeCache::new(client, "/tree")?;
+    let children = ChildrenCache::new(client, "/tree")?;
+    let node = NodeCache::new(client, LAST)?;
+    run.begin(450).await;
+
+    let by_tree = async {
+        let mut view = tree.synced().await?;
+        while view.get(LAST).is_none() {
+            view = tree.changed(&view).await?;
+        }
+        Ok(())
+    };
+    let by_children = async {
+        let mut view = children.synced().await?;
+        while view.get("19").is_none() {
+            view = children.changed(&view).await?;
+        }
+        ensure(children.settled(Duration::from_millis(200)).await?.len() == 20, "the cache lacks nodes")
+    };
+    let by_events = async {
+        let mut events = tree.events();
+        loop {
+            match events.next().await.ok_or("the events have ended")? {
+                CacheEvent::Added { path, .. } if &*path == LAST => return Ok(()),
+                _ => {}
+            }
+        }
+    };
+    let by_view = async {
+        let mut view = node.current();
+        while view.data().is_none() {
+            view = node.changed(&view).await?;
+        }
+        Ok(())
+    };
+    let by_condition = async { Ok(node.when(|view| view.data().map(drop)).await?) };
+    let add_nodes = async {
+        for number in 0..20 {
+            run.sleep(50).await;
+            run.operator.create(&format!("/tree/{number}"), vec![0; 100]).await?;
+        }
+        Ok(())
+    };
+    run.timed(try_join(add_nodes, try_join5(by_tree, by_children, by_events, by_view, by_condition))).await.map(drop)
 }
 
 /// Ten clients follow five changes. A wait lasts from a write until all of them show it.

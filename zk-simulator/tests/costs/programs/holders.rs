@@ -1,0 +1,151 @@
+//! Holders that try, set time limits, share a client, or are asked to leave.
+//!
+//! A try counts as failed only where nothing else holds the lock.
+
+use std::{cell::Cell, pin::pin, time::Duration};
+
+use futures_util::future::{Either, select, try_join};
+use zk_proto::{
+    client::Client,
+    recipes::{Lock, LockStatus, MultiLock, RwLock, Semaphore, revoke},
+};
+
+use super::locks::{contend, work};
+use crate::run::{Fallible, Run, ensure};
+
+/// Long enough for all other contenders, on a slow disk too.
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// Works for a moment, or until the guard's status has `changed`. It is harm if the guard is `lost`.
+pub(super) async fn beside_guard(run: &Run, lost: impl Future, changed: impl Future) -> Fallible {
+    match select(pin!(lost), select(pin!(changed), pin!(run.sleep(10)))).await {
+        Either::Left(_) => Err("a guard is lost".into()),
+        Either::Right(_) => Ok(()),
+    }
+}
+
+/// Ten tasks of one client take four turns each. Every other task tries first.
+pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
+    let lock = Lock::new(client, "/lock")?;
+    let is_held = Cell::new(false);
+    run.begin(102).await;
+    let take_turns = async |task: usize| {
+        for _ in 0..4 {
+            let tried = if task % 2 == 0 { lock.try_acquire().await? } else { None };
+            let guard = match tried {
+                Some(guard) => guard,
+                None => lock.acquire_timeout(LIMIT).await?.ok_or("a task has starved")?,
+            };
+            ensure(!is_held.replace(true), "two tasks hold the lock")?;
+            beside_guard(run, guard.lost(), guard.changed(LockStatus::Held)).await?;
+            is_held.set(false);
+        }
+        Ok(())
+    };
+    run.each(0..run.scaled(10), take_turns).await.map(drop)
+}
+
+/// A task tries a lock that no other task wants, right after it has dropped the last guard.
+pub(super) async fn try_after_drop(run: &Run, client: &Client) -> Fallible {
+    let lock = Lock::new(client, "/lock")?;
+    run.begin(102).await;
+    for _ in 0..20 {
+        run.note_call(run.timed(lock.try_acquire()).await?.is_some());
+    }
+    Ok(())
+}
+
+/// An administrator lists the contenders, and asks the holder to leave, until all have held.
+pub(super) async fn revocation(run: &Run) -> Fallible {
+    let clients = run.clients(5).await?;
+    let administrator = run.client().await?;
+    let lock = Lock::new(&administrator, "/lock")?;
+    let remaining = Cell::new(clients.len());
+    run.begin(102).await;
+    let hold = async |client| {
+        let guard = Lock::new(client, "/lock")?.acquire().await?;
+        guard.revoked().await;
+        work(run, || guard.status()).await?;
+        guard.release().await?;
+        remaining.set(remaining.get() - 1);
+        Ok(())
+    };
+    let ask_holders = async {
+        while remaining.get() > 0 {
+            run.sleep(50).await;
+            if lock.contenders().await?.is_empty() {
+                continue;
+            }
+            if let Some(holder) = lock.participants().await?.first() {
+                // The holder may have left since.
+                _ = revoke(&administrator, &holder.path).await;
+            }
+        }
+        Ok(())
+    };
+    try_join(run.each(&clients, hold), ask_holders).await.map(drop)
+}
+
+/// Contenders try before they wait. Every fourth client writes, and then reads.
+pub(super) async fn rw_lock_tries(run: &Run) -> Fallible {
+    contend(run, async |client, number| {
+        let lock = RwLock::new(client, "/lock")?;
+        let reader = if number % 4 == 0 {
+            let writer = match lock.try_write().await? {
+                Some(writer) => writer,
+                None => lock.write_timeout(LIMIT).await?.ok_or("a writer has starved")?,
+            };
+            writer.downgrade().await?
+        } else {
+            match lock.try_read().await? {
+                Some(reader) => reader,
+                None => lock.read_timeout(LIMIT).await?.ok_or("a reader has starved")?,
+            }
+        };
+        ensure(!lock.contenders().await?.is_empty(), "the reader is not listed")?;
+        work(run, || reader.status()).await
+    })
+    .await
+}
+
+/// Contenders try before they wait. Each shares a lock with each of its two neighbours.
+pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
+    contend(run, async |client, number| {
+        let locks = MultiLock::new(client, [number, number + 1].map(|lock| format!("/locks/{lock}")))?;
+        let guards = match locks.try_acquire().await? {
+            Some(guards) => guards,
+            None => locks.acquire_timeout(LIMIT).await?.ok_or("a contender has starved")?,
+        };
+        beside_guard(run, guards.lost(), std::future::pending::<()>()).await
+    })
+    .await
+}
+
+/// Twenty clients try at once for one of a hundred free leases.
+pub(super) async fn simultaneous_tries(run: &Run) -> Fallible {
+    let clients = run.clients(20).await?;
+    run.begin(22).await;
+    let leases =
+        run.each(&clients, async |client| Ok(Semaphore::new(client, "/semaphore", 100)?.try_acquire().await?));
+    leases.await?.iter().for_each(|lease| run.note_call(lease.is_some()));
+    Ok(())
+}
+
+/// Contenders take one or two of four leases, by each of the calls that can.
+pub(super) async fn several_leases(run: &Run) -> Fallible {
+    contend(run, async |client, number| {
+        let semaphore = Semaphore::new(client, "/semaphore", 4)?;
+        let leases = match number % 3 {
+            0 => semaphore.acquire_timeout(LIMIT).await?.map(|lease| vec![lease]),
+            1 => semaphore.acquire_many_timeout(2, LIMIT).await?,
+            _ => match semaphore.try_acquire_many(2).await? {
+                Some(leases) => Some(leases),
+                None => Some(semaphore.acquire_many(2).await?),
+            },
+        };
+        let leases = leases.ok_or("a contender has starved")?;
+        ensure(semaphore.leases().await?.len() >= leases.len(), "the leases are not listed")?;
+        beside_guard(run, leases[0].lost(), leases[0].changed(LockStatus::Held)).await
+    })
+    .await
+}

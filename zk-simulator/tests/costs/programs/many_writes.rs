@@ -1,0 +1,65 @@
+//! One client makes 800 independent calls that each create a node, and does not retry them.
+
+use futures_util::future::try_join_all;
+use zk_proto::recipes::{Change, Put, WorkQueue, update};
+
+use crate::run::{Fallible, Run};
+
+const CALLS: usize = 800;
+
+#[derive(Clone, Copy)]
+pub(super) enum Pace {
+    /// All calls begin at once.
+    Burst,
+    /// A hundred calls begin in each second, whether or not the earlier ones have ended.
+    Steady,
+}
+
+/// Makes the calls, and returns their number. `call` returns whether it has succeeded. The fault of
+/// a burst comes after `first_write_millis`, when its first writes are in flight.
+async fn make_calls(
+    run: &Run,
+    pace: Pace,
+    first_write_millis: usize,
+    call: impl AsyncFn(usize) -> Fallible<bool>,
+) -> Fallible<usize> {
+    let (interval_millis, fault_millis) = match pace {
+        Pace::Burst => (0, first_write_millis),
+        Pace::Steady => (10, 1_007),
+    };
+    run.begin(fault_millis).await;
+    let timed_call = async |number| {
+        run.sleep(number * interval_millis).await;
+        run.timed(call(number)).await.map(|has_succeeded| run.note_call(has_succeeded))
+    };
+    Ok(try_join_all((0..run.scaled(CALLS)).map(timed_call)).await?.len())
+}
+
+pub(super) async fn puts(run: &Run, pace: Pace) -> Fallible {
+    let queue = WorkQueue::new(&run.client().await?, "/queue")?;
+    // Creates the nodes of the queue.
+    _ = queue.put(b"first").await?;
+    let calls = make_calls(run, pace, 7, async |_| Ok(queue.put(b"job").await? == Put::Done)).await?;
+    run.note_writes(calls, WorkQueue::new(&run.operator, "/queue")?.len().await? - 1);
+    Ok(())
+}
+
+/// Each update reads before it writes.
+pub(super) async fn updates(run: &Run, pace: Pace) -> Fallible {
+    run.create_tree(0, 0).await?;
+    let client = run.client().await?;
+    let create =
+        async |number| Ok(update(&client, &format!("/tree/{number}"), |_| Change::set("x")).await?.applied().is_some());
+    let calls = make_calls(run, pace, 57, create).await?;
+    run.note_writes(calls, run.child_count("/tree").await?);
+    Ok(())
+}
+
+pub(super) async fn idempotent_creates(run: &Run, pace: Pace) -> Fallible {
+    run.create_tree(0, 0).await?;
+    let client = run.client().await?;
+    let create = async |number| Ok(client.create(&format!("/tree/{number}"), b"x").idempotent().await.is_ok());
+    let calls = make_calls(run, pace, 7, create).await?;
+    run.note_writes(calls, run.child_count("/tree").await?);
+    Ok(())
+}
