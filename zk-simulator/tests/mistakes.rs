@@ -100,3 +100,18 @@ fn the_simulator_finds_every_mistake() {
     assert!(!outcomes.is_empty(), "there are mistakes to try");
     assert!(missed.is_empty(), "not as expected within {SEEDS} seeds: {missed:?}");
 }
+
+/// `.ci/same-runs` relies on this: it must notice a change that no check objects to.
+#[test]
+fn a_mistake_changes_the_digest_of_a_run_that_still_passes() {
+    let locks = workload("locks").expect("there is such a workload");
+    let digest = |seed, mistake| {
+        set(mistake);
+        run(seed, &Config::default(), locks).ok().map(|report| report.digest)
+    };
+    let mistake = Some("liveness: takes only handshakes as proof that the session lives");
+
+    let passing = (0..20).filter_map(|seed| digest(seed, mistake).zip(digest(seed, None)));
+
+    assert!(passing.filter(|(with, without)| with != without).count() > 0);
+}

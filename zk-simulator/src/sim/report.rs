@@ -14,7 +14,8 @@ pub struct Report {
     pub simulated: Duration,
     /// What has happened, in counts.
     pub coverage: Coverage,
-    /// A hash of all events, which is the same for each run of one seed.
+    /// A hash of the bytes that clients have written, of the sizes and times of their writes and
+    /// reads, and of the transactions. It is the same for each run of one seed.
     pub digest: u64,
     /// The trace of all events, if one was kept.
     pub trace: Vec<String>,
@@ -95,10 +96,18 @@ impl Trace {
     }
 
     /// Mixes numbers into the digest, which tell this run from another one.
-    pub(crate) fn mix(&mut self, numbers: [u64; 4]) {
+    pub(crate) fn mix(&mut self, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
             self.digest = (self.digest ^ number).wrapping_mul(0x0000_0100_0000_01B3).rotate_left(17);
         }
+    }
+
+    /// Mixes bytes into the digest, eight at a time.
+    pub(crate) fn mix_bytes(&mut self, bytes: &[u8]) {
+        let words = bytes.chunks_exact(8);
+        let rest = words.remainder();
+        self.mix(words.map(|word| u64::from_le_bytes(word.try_into().expect("a chunk has eight bytes"))));
+        self.mix(rest.iter().copied().map(u64::from));
     }
 
     pub(crate) fn digest(&self) -> u64 {

@@ -15,6 +15,7 @@ Usage: simulate [--seeds FIRST..END | --seed N] [flags]
   --seed N            one world
   --workload NAME     what the clients do (default mixed)
   --trace             tell everything that happens
+  --digests           print the digest of each world instead of the coverage
   --clients N[..=M]   how many clients there are at a time
   --servers N[..=M]   how many servers there are
   --trouble SECONDS   how long things go wrong
@@ -33,6 +34,8 @@ pub(crate) struct Args {
     pub(crate) config: Config,
     /// Whether no flag changes the properties of the worlds.
     pub(crate) is_default: bool,
+    /// Whether to print the digest of each world instead of the coverage.
+    pub(crate) prints_digests: bool,
 }
 
 impl Args {
@@ -43,7 +46,7 @@ impl Args {
     /// With a message that names the wrong flag.
     pub(crate) fn parse(args: impl Iterator<Item = String>) -> Result<Option<Self>, String> {
         let (workload, config) = ("mixed".to_owned(), Config::default());
-        let mut parsed = Self { seeds: 0..10_000, workload, config, is_default: true };
+        let mut parsed = Self { seeds: 0..10_000, workload, config, is_default: true, prints_digests: false };
         let mut args = args;
         while let Some(flag) = args.next() {
             if flag == "--help" || flag == "-h" {
@@ -51,6 +54,10 @@ impl Args {
             }
             if flag == "--trace" {
                 parsed.config.trace = true;
+                continue;
+            }
+            if flag == "--digests" {
+                parsed.prints_digests = true;
                 continue;
             }
             let known =

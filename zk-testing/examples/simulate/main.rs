@@ -29,6 +29,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     match Args::parse(std::env::args().skip(1)) {
+        Ok(Some(args)) if args.prints_digests => print_digests(&args),
         Ok(Some(args)) => simulate(&args),
         Ok(None) => {
             println!("{HELP}");
@@ -39,6 +40,22 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         }
     }
+}
+
+/// Prints a line for each seed, in their order. `.ci/same-runs` compares these lines.
+fn print_digests(args: &Args) -> ExitCode {
+    let workload = sim::workload(&args.workload).expect("the name was looked at");
+    let mut exit_code = ExitCode::SUCCESS;
+    for seed in args.seeds.clone() {
+        match sim::run(seed, &args.config, workload) {
+            Ok(report) => println!("{} seed {seed}: {:016x}", args.workload, report.digest),
+            Err(failure) => {
+                println!("{} {failure}", args.workload);
+                exit_code = ExitCode::FAILURE;
+            }
+        }
+    }
+    exit_code
 }
 
 /// The combined results of all threads.

@@ -19,10 +19,11 @@ fn without_flags_ten_thousand_worlds_run() {
 
 #[test]
 fn each_flag_sets_its_option() {
-    let line = "--seed 7 --trace --clients 2 --servers 1..=3 --trouble 2.5 --faults 4 --without cut,lag";
+    let line = "--seed 7 --trace --digests --clients 2 --servers 1..=3 --trouble 2.5 --faults 4 --without cut,lag";
     let args = parse(line).unwrap().unwrap();
 
     assert_eq!((args.seeds, args.is_default, args.config.trace), (7..8, false, true));
+    assert!(args.prints_digests);
     assert_eq!((args.config.clients, args.config.servers), (2..=2, 1..=3));
     assert_eq!((args.config.trouble, args.config.fault_limit), (Duration::from_millis(2_500), Some(4)));
     assert!(!args.config.faults.contains(Fault::Cut) && args.config.faults.contains(Fault::Reset));
@@ -57,9 +58,18 @@ fn wrong_flags_are_reported() {
 #[test]
 fn help_names_every_flag() {
     assert!(parse("--help").unwrap().is_none());
-    for flag in
-        ["--seeds", "--seed", "--workload", "--trace", "--clients", "--servers", "--trouble", "--faults", "--without"]
-    {
+    for flag in [
+        "--seeds",
+        "--seed",
+        "--workload",
+        "--trace",
+        "--digests",
+        "--clients",
+        "--servers",
+        "--trouble",
+        "--faults",
+        "--without",
+    ] {
         assert!(HELP.contains(flag), "{flag}");
     }
 }

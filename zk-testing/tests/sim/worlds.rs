@@ -52,6 +52,47 @@ fn the_same_seed_is_the_same_world_to_the_bit() {
     }
 }
 
+/// A workload in which each client waits, and then asks whether a node exists.
+#[derive(Clone, Copy)]
+struct OneRead {
+    delay: Duration,
+    path: &'static str,
+}
+
+impl Workload for OneRead {
+    fn name(&self) -> &'static str {
+        "one-read"
+    }
+
+    fn begin(&self, _: Rng) -> Box<dyn Application> {
+        Box::new(*self)
+    }
+}
+
+impl Application for OneRead {
+    fn start(&mut self, process: Process, client: Client) {
+        let Self { delay, path } = *self;
+        process.spawn(async move {
+            client.sleep(delay).await.unwrap();
+            assert_eq!(client.exists(path).await, Ok(None));
+        });
+    }
+}
+
+#[test]
+fn the_digest_changes_with_one_byte_of_a_request_and_with_its_time() {
+    let mut config = Config::default();
+    config.faults = Faults::NONE;
+    let digest = |micros, path| {
+        let workload = OneRead { delay: Duration::from_micros(micros), path };
+        sim::run(0, &config, &workload).expect("it is well").digest
+    };
+
+    assert_eq!(digest(500_000, "/a"), digest(500_000, "/a"));
+    assert_ne!(digest(500_000, "/a"), digest(500_000, "/b"));
+    assert_ne!(digest(500_000, "/a"), digest(500_001, "/a"));
+}
+
 #[test]
 fn a_record_changes_nothing_but_is_kept() {
     let mut traced = Config::default();
@@ -162,6 +203,28 @@ fn a_holder_whose_writes_fill_the_socket_keeps_its_lock() {
     let coverage = run_all(886..887, &Config::default(), sim::workload("load").unwrap());
 
     assert!(coverage.missing([("workload", "held throughout")]).is_empty(), "{coverage}");
+}
+
+#[test]
+fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
+    let defaults = Reconfigured(sim::Load, |builder| builder.limits(Limits::default()));
+
+    for seed in [189, 729, 886] {
+        let coverage = run_all(seed..seed + 1, &Config::default(), &defaults);
+        assert!(coverage.get("workload", "held throughout") > 0, "seed {seed}: {coverage}");
+    }
+}
+
+#[test]
+fn most_runs_of_load_use_only_the_default_limits() {
+    let mut config = Config::default();
+    // Long enough for all clients to start, and too short for bursts.
+    config.trouble = Duration::from_secs(3);
+    let seeds = sized(6, 20);
+
+    let uses_defaults = |seed: &u64| run_all(*seed..seed + 1, &config, &sim::Load).get("workload", "lower limits") == 0;
+
+    assert!((0..seeds).filter(uses_defaults).count() as u64 >= seeds / 2);
 }
 
 #[test]

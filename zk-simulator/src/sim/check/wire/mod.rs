@@ -255,6 +255,7 @@ impl Wire {
         let Some(link) = links.get_mut(&id) else { return Ok(()) };
         link.up.extend_from_slice(bytes);
         notes.trace.mix([1, u64::from(id), bytes.len() as u64, notes.now.as_nanos()]);
+        notes.trace.mix_bytes(bytes);
         if matches!(link.stage, Stage::New) && link.up.len() >= 4 {
             for (word, name) in [(&b"isro"[..], "isro"), (b"srvr", "srvr")] {
                 if link.up.starts_with(word) {
