@@ -154,7 +154,8 @@ impl Discovery {
     }
 
     /// Sets what happens when another process has registered an instance of the same service and
-    /// id. Default: the client waits until that registration is gone.
+    /// id. Default: the client waits until that registration is gone, and
+    /// [warns](OnForeign::Wait) after two session timeouts.
     pub fn on_foreign(mut self, policy: OnForeign) -> Self {
         self.on_foreign = policy;
         self

@@ -107,7 +107,8 @@ impl ServiceRegistration {
         self.kept.changed(known).await
     }
 
-    /// Waits until the instance is registered as it was set last.
+    /// Waits until the instance is registered as it was set last. If another process has registered
+    /// the same id, that is [by default](Discovery::on_foreign) after it has left.
     ///
     /// **Keep the registration in a variable:** a [`Presence`] is no guard.
     /// `register(..)?.registered().await?;` unregisters a dynamic instance at the semicolon.

@@ -149,7 +149,8 @@ pub enum KeptMode {
 /// What to do about a node at the path that another session owns, or that is of another kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum OnForeign {
-    /// Wait until it is gone: [`KeptState::Blocked`].
+    /// Wait until it is gone: [`KeptState::Blocked`]. After two session timeouts, the client logs a
+    /// warning and counts one of the [`kept_node_failures`](crate::metrics::Metrics::kept_node_failures).
     #[default]
     Wait,
     /// Replace it in one transaction. Fails when the node has children.

@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use super::{
     contention::{ContenderQueue, Names},
-    lock::{LockGuard, abandon_lost_guards},
+    lock::LockGuard,
     session::in_time,
 };
 use crate::{
@@ -145,9 +145,7 @@ impl RwLock {
     /// When the client has ended, or the server returns an error such as
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth).
     pub async fn read(&self) -> Result<LockGuard, Error> {
-        let contenders = self.readers();
-        abandon_lost_guards(&contenders.client, &contenders.path);
-        Ok(LockGuard::new(contenders.wait().await?, contenders.names))
+        LockGuard::acquire(&self.readers()).await
     }
 
     /// Takes the lock as a reader if no writer holds it or waits for it. `None` otherwise.
@@ -156,12 +154,13 @@ impl RwLock {
     ///
     /// As [`read`](Self::read). It does wait for a connection.
     pub async fn try_read(&self) -> Result<Option<LockGuard>, Error> {
-        let contenders = self.readers();
-        abandon_lost_guards(&contenders.client, &contenders.path);
-        Ok(contenders.try_now().await?.map(|own| LockGuard::new(own, contenders.names)))
+        LockGuard::try_acquire(&self.readers()).await
     }
 
     /// Waits for the lock as a reader for at most `limit`. `None` when the time is up.
+    ///
+    /// The limit includes the call's own requests: one to three round trips, and the server's fsync. With a
+    /// shorter limit, the call never succeeds. Use [`try_read`](Self::try_read) to avoid waiting.
     ///
     /// # Errors
     ///
@@ -176,9 +175,7 @@ impl RwLock {
     ///
     /// As [`read`](Self::read).
     pub async fn write(&self) -> Result<WriteGuard, Error> {
-        let contenders = self.writers();
-        abandon_lost_guards(&contenders.client, &contenders.path);
-        let held = LockGuard::new(contenders.wait().await?, contenders.names);
+        let held = LockGuard::acquire(&self.writers()).await?;
         Ok(WriteGuard::new(held, self.readers()))
     }
 
@@ -188,13 +185,14 @@ impl RwLock {
     ///
     /// As [`read`](Self::read). It does wait for a connection.
     pub async fn try_write(&self) -> Result<Option<WriteGuard>, Error> {
-        let contenders = self.writers();
-        abandon_lost_guards(&contenders.client, &contenders.path);
-        let own = contenders.try_now().await?;
-        Ok(own.map(|own| WriteGuard::new(LockGuard::new(own, contenders.names), self.readers())))
+        let held = LockGuard::try_acquire(&self.writers()).await?;
+        Ok(held.map(|held| WriteGuard::new(held, self.readers())))
     }
 
     /// Waits for the lock as a writer for at most `limit`. `None` when the time is up.
+    ///
+    /// The limit includes the call's own requests: one to three round trips, and the server's fsync. With a
+    /// shorter limit, the call never succeeds. Use [`try_write`](Self::try_write) to avoid waiting.
     ///
     /// # Errors
     ///

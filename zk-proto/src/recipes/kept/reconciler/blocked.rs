@@ -1,0 +1,39 @@
+//! Reports a node that another client's node has kept out for too long.
+
+use super::{KeptState, Reconciler};
+use crate::{client::Error, code::ErrorCode, recipes::report::Report, session::State};
+
+/// After this many session timeouts, the other node's owner is alive. The node of a crashed
+/// predecessor lasts for one timeout, and up to one tick of the server.
+const BLOCKED_TIMEOUTS: u32 = 2;
+
+/// Stands for a blockage among the failures that were reported.
+const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
+
+impl Reconciler {
+    /// Runs the timer while the node is blocked and that has not been reported.
+    pub(super) fn update_blocked_timer(&mut self) {
+        let is_unreported = self
+            .status
+            .with(|status| matches!(status.state, KeptState::Blocked { .. }) && status.reported != Some(BLOCKED));
+        if !is_unreported {
+            self.blocked_timer = None;
+            return;
+        }
+        // Without a connection, the client would not learn that the other node is gone.
+        self.blocked_timer = match self.client.state() {
+            State::Connected { timeout, .. } => {
+                self.blocked_timer.take().or_else(|| Some(self.client.sleep(timeout * BLOCKED_TIMEOUTS)))
+            }
+            State::Connecting | State::Suspended { .. } | State::PresumedLost | State::Ended(_) => None,
+        };
+    }
+
+    pub(super) fn report_blocked(&mut self) {
+        self.blocked_timer = None;
+        if let KeptState::Blocked { owner } = self.status.get().state {
+            self.status.with(|status| status.reported = Some(BLOCKED));
+            Report::KeptNodeBlocked(owner).emit(&self.client, &self.plan.path);
+        }
+    }
+}
