@@ -156,7 +156,7 @@ impl<T, W: Clone> Session<T, W> {
         let Phase::Ready(ready) = &self.phase else { return };
         // A server that was not asked for its capabilities yet has no watch yet.
         let can_remove = !ready.unsupported.contains(OpCode::RemoveWatches);
-        if self.removes_watches && can_remove {
+        if can_remove && !self.is_close_requested {
             self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches { lists }, |out| {
                 out.text(&path);
                 out.put(&watcher_type);
