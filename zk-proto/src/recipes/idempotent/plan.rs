@@ -180,9 +180,15 @@ impl<'a> Plan<'a> {
 
     /// Returns what the node shows of a `delete`.
     pub(super) async fn look_for_absence(self, origin: Origin, refusal: Option<ErrorCode>) -> Result<Verdict, Error> {
-        let is_gone = refusal == Some(ErrorCode::NoNode)
-            || exists_now(&self.client.for_recipe(), origin.session, self.path).await?.is_none();
-        Ok(if is_gone { Verdict::Applied(()) } else { Verdict::NotApplied })
+        if refusal == Some(ErrorCode::NoNode) {
+            return Ok(Verdict::Applied(()));
+        }
+        Ok(match exists_now(&self.client.for_recipe(), origin.session, self.path).await? {
+            None => Verdict::Applied(()),
+            Some(stat) if stat.czxid <= origin.last_zxid => Verdict::NotApplied,
+            // Another client may have created it again after the lost attempt.
+            Some(_) => Verdict::Unknown,
+        })
     }
 
     async fn read(self, Origin { session, .. }: Origin) -> Result<Option<(Bytes, Stat)>, Error> {

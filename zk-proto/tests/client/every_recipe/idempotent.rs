@@ -77,6 +77,33 @@ fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
 }
 
 #[test]
+fn an_applied_delete_is_not_denied_because_of_a_new_node() {
+    // The new node has a child, or another version.
+    for obstacle in [Op::create("/a/child", b""), Op::set_data("/a", b"", None)] {
+        run(async |scene| {
+            scene.client.create("/a", b"").await.unwrap();
+            scene.set_filter(|position, _| (position == 1).then_some(Fault::Lose(Loss::Reply)));
+
+            let delete = scene.client.delete("/a").version(0).idempotent().into_future();
+            let (deleted, created) =
+                zip(delete, scene.other.multi().create("/a", b"").op(obstacle).into_future()).await;
+
+            assert_eq!((deleted, created.err()), (Err(Error::Lost), None));
+        });
+    }
+}
+
+#[test]
+fn a_lost_delete_of_a_known_node_with_children_is_refused() {
+    run(async |scene| {
+        scene.client.multi().create("/a", b"").create("/a/child", b"").await.unwrap();
+        scene.set_filter(|position, _| (position == 1).then_some(Fault::Lose(Loss::Reply)));
+
+        assert_eq!(scene.client.delete("/a").idempotent().await, Err(Error::Server(ErrorCode::NotEmpty)));
+    });
+}
+
+#[test]
 fn an_equal_ephemeral_node_of_another_session_is_a_conflict() {
     run(async |scene| {
         scene.other.create("/a", b"").ephemeral().await.unwrap();
