@@ -183,6 +183,58 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
 }
 
 #[test]
+fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() {
+    run(async |scene| {
+        let apps = ["/t/a", "/t/b", "/t/c"];
+        for app in apps {
+            scene.other.create(&format!("{app}/v1"), b"").parents().await.unwrap();
+            scene.other.create(&format!("{app}/current"), b"v1").await.unwrap();
+        }
+        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+        let mut view = cache.synced().await.unwrap();
+        scene.limit_replies(100);
+
+        for app in apps {
+            scene.other.create(&format!("{app}/v2"), b"").await.unwrap();
+            scene.other.set_data(&format!("{app}/current"), b"v2").await.unwrap();
+            scene.other.delete(&format!("{app}/v1")).await.unwrap();
+        }
+
+        while apps.iter().any(|app| view.get(&format!("{app}/v1")).is_some()) {
+            view = cache.changed(&view).await.unwrap();
+            for app in apps {
+                let version = String::from_utf8_lossy(&view.get(&format!("{app}/current")).unwrap().data);
+                assert!(!view.is_stale() && view.get(&format!("{app}/{version}")).is_some(), "{app} lacks {version}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
+    run(async |scene| {
+        scene.other.create("/t/old", b"").parents().await.unwrap();
+        let cache = TreeCache::new(&scene.client, "/t").unwrap();
+        cache.synced().await.unwrap();
+        let shown = || ["/t/old", "/t/new"].map(|path| cache.get(path).is_some());
+        // The cache reads the first new node, and gets no reply for the second.
+        scene.set_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::Stall));
+        scene.other.multi().create("/t/first", b"").delete("/t/old", None).create("/t/new", b"").await.unwrap();
+        scene.sleep(100).await;
+
+        let in_outage = scene.offline(async {
+            scene.sleep(5_000).await;
+            scene.stop_refusing();
+            shown()
+        });
+
+        assert_eq!(in_outage.await, [true, false]);
+        cache.synced().await.unwrap();
+        assert_eq!(shown(), [false, true]);
+    });
+}
+
+#[test]
 fn a_tree_that_one_transaction_replaces_is_read_once_and_its_list_stays_whole() {
     run(async |scene| {
         fill(&scene, 300, 1).await;

@@ -1,0 +1,243 @@
+//! What one lost connection does to many writes of recipes and of the program.
+
+use crate::{load::run_short, prelude::*, scene::Loss};
+
+const BURST: usize = 800;
+
+/// How many writes the floor of the window admits, if a recipe gives them up when they are lost.
+const AT_MOST_ONCE_FLOOR: usize = 64;
+
+type Spawned<T> = Vec<smol::Task<T>>;
+
+/// Returns an empty queue at `/q`, when the window of the first client is back at its floor.
+async fn idle_queue(scene: &Scene) -> Queue {
+    scene.other.multi().create("/q", b"").create("/t", b"").await.unwrap();
+    // The session learns which operations its server supports.
+    scene.client.create("/first", b"").await.unwrap();
+    scene.client.multi().check("/first", None).await.unwrap();
+    scene.sleep(2_000).await;
+    Queue::new(&scene.client, "/q").unwrap()
+}
+
+/// Lets the server fall silent at the next write, until the client connects again.
+fn stall_at_next_write(scene: &Scene) {
+    let mut fault = Some(Fault::Stall);
+    scene.set_filter(move |_, request| fault.take_if(|_| request.op.is_write()));
+}
+
+/// Starts puts, and returns when they are queued or in flight.
+async fn spawn_puts(scene: &Scene, queue: &Queue, puts: usize) -> Spawned<Result<Put, Error>> {
+    let spawn = |queue: Queue| scene.spawn(async move { queue.put(b"item").await });
+    let tasks = vec![queue.clone(); puts].into_iter().map(spawn).collect();
+    scene.sleep(1).await;
+    tasks
+}
+
+async fn count_done(puts: Spawned<Result<Put, Error>>) -> usize {
+    let mut done = 0;
+    for put in puts {
+        done += usize::from(put.await.unwrap() == Put::Done);
+    }
+    done
+}
+
+#[test]
+fn a_silent_server_costs_only_the_64_puts_in_flight() {
+    run_short(async |scene| {
+        let queue = idle_queue(&scene).await;
+        stall_at_next_write(&scene);
+
+        let done = count_done(spawn_puts(&scene, &queue, BURST).await).await;
+
+        assert_eq!(done, BURST - AT_MOST_ONCE_FLOOR);
+        assert_eq!(scene.children("/q").len(), done);
+    });
+}
+
+#[test]
+fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
+    for setting in [Queue::exact, Queue::put_again] {
+        run_short(async |scene| {
+            let queue = setting(idle_queue(&scene).await);
+            scene.other.create("/q-receipts", b"").await.unwrap();
+            stall_at_next_write(&scene);
+
+            let puts = spawn_puts(&scene, &queue, BURST).await;
+
+            assert_eq!(scene.client.metrics().in_flight, 512);
+            assert_eq!(count_done(puts).await, BURST);
+            assert_eq!(scene.children("/q").len(), BURST);
+        });
+    }
+}
+
+/// Creates a node by a recipe that reads it first. Returns whether that has succeeded.
+async fn create_after_read(client: Client, path: String, is_transaction: bool) -> bool {
+    if !is_transaction {
+        return matches!(update(&client, &path, |_| Change::set("new")).await, Ok(Outcome::Applied(_)));
+    }
+    let create = async |nodes: &mut Transaction| nodes.write(&path, Bytes::from("new"));
+    matches!(transact(&client, RetryPolicy::default(), create).await, Ok(Outcome::Applied(())))
+}
+
+#[test]
+fn a_lost_connection_costs_only_the_updates_and_transactions_in_flight() {
+    const CALLS: usize = 300;
+    for is_transaction in [false, true] {
+        run_short(async |scene| {
+            idle_queue(&scene).await;
+            // The replies to the reads come slowly, so that they hardly widen the window.
+            scene.limit_replies(20);
+            // One write changes the parent, so that a missing node no longer proves anything.
+            let mut faults = [None, Some(Fault::Stall)].into_iter();
+            scene.set_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });
+            let create = |number| create_after_read(scene.client.clone(), format!("/t/{number}"), is_transaction);
+            let calls = Vec::from_iter((0..CALLS).map(|number| scene.spawn(create(number))));
+
+            let mut applied = 0;
+            for call in calls {
+                applied += usize::from(call.await);
+            }
+
+            let given_up = CALLS - applied;
+            assert!((AT_MOST_ONCE_FLOOR..2 * AT_MOST_ONCE_FLOOR).contains(&given_up), "{given_up} were given up");
+            assert_eq!(scene.children("/t").len(), applied);
+        });
+    }
+}
+
+#[test]
+fn a_put_fails_behind_a_write_of_the_program_and_stays_before_it() {
+    for kind in ["plain", "fenced", "bulk", "batcher"] {
+        run(async |scene| {
+            let guard = Lock::new(&scene.client, "/lock").unwrap().acquire().await.unwrap();
+            let queue = idle_queue(&scene).await;
+            scene.settle().await;
+            stall_at_next_write(&scene);
+            let before = spawn_puts(&scene, &queue, 100).await;
+            let lost = scene.client.metrics().in_flight;
+            let client = scene.client.clone();
+            let own = scene.spawn(async move {
+                let create = Op::create("/own", b"");
+                match kind {
+                    "plain" => client.create("/own", b"").await.err(),
+                    "fenced" => guard.transaction().op(create).await.err(),
+                    "bulk" => BulkWrites::new(&client, [create]).next().await.unwrap().result.err(),
+                    _ => WriteBatcher::new(&client).write(create).await.err(),
+                }
+            });
+            scene.sleep(10).await;
+            let behind = spawn_puts(&scene, &queue, 10).await;
+
+            scene.offline(async {}).await;
+
+            assert_eq!(own.await, Some(Error::Lost), "{kind}");
+            assert_eq!((count_done(before).await, count_done(behind).await), (100 - lost, 0), "{kind}");
+            assert_eq!((scene.children("/q").len(), scene.data("/own")), (100 - lost, None), "{kind}");
+            assert!(lost < 100);
+        });
+    }
+}
+
+#[test]
+fn a_put_is_not_stored_behind_a_plain_write_that_was_lost_in_flight() {
+    run_short(async |scene| {
+        let queue = idle_queue(&scene).await;
+        stall_at_next_write(&scene);
+        let data = scene.client.create("/t/data", b"").send();
+
+        let done = count_done(spawn_puts(&scene, &queue, 100).await).await;
+
+        assert_eq!((data.await.err(), done, scene.children("/q").len()), (Some(Error::Lost), 0, 0));
+    });
+}
+
+/// Starts puts that the server applies, and cuts the connection before most of their replies.
+async fn lose_replies(scene: &Scene, puts: usize) -> Spawned<Result<Put, Error>> {
+    scene.limit_replies(1);
+    let mut tasks = Vec::new();
+    for _ in 0..puts {
+        tasks.extend(spawn_puts(scene, &Queue::new(&scene.client, "/q").unwrap(), 1).await);
+    }
+    scene.offline(async {}).await;
+    tasks
+}
+
+#[test]
+fn puts_that_were_lost_together_share_one_list() {
+    run(async |scene| {
+        idle_queue(&scene).await;
+
+        for losses in 1..=2 {
+            let done = count_done(lose_replies(&scene, 50).await).await;
+
+            assert_eq!((done, scene.children("/q").len()), (50, 50 * losses));
+            assert_eq!(scene.sent(OpCode::GetChildren2), losses);
+        }
+    });
+}
+
+#[test]
+fn a_put_that_is_not_polled_neither_delays_others_nor_lends_them_an_old_list() {
+    run(async |scene| {
+        let queue = idle_queue(&scene).await;
+        stall_at_next_write(&scene);
+        let mut stuck = Box::pin(queue.put(b"stuck"));
+        let mut same_loss = Box::pin(queue.put(b"not applied"));
+        assert!(poll_once(zip(&mut stuck, &mut same_loss)).await.is_none());
+        scene.sleep(1).await;
+        // The first put asks for the list, and is then not polled.
+        assert!(scene.offline(poll_once(&mut stuck)).await.is_none());
+
+        assert_eq!(same_loss.await, Ok(Put::Unknown));
+
+        let mut fault = Some(Fault::Lose(Loss::Reply));
+        scene.set_filter(move |_, _| fault.take());
+        assert_eq!(queue.put(b"applied").await, Ok(Put::Done));
+        assert_eq!(scene.sent(OpCode::GetChildren2), 2);
+    });
+}
+
+#[test]
+fn close_counts_the_writes_that_a_lost_connection_fails() {
+    run_short(async |scene| {
+        idle_queue(&scene).await;
+        let lost_at = scene.requests().len() + 50;
+        scene.set_filter(move |position, _| (position == lost_at).then_some(Fault::Lose(Loss::Request)));
+        (0..2_000).for_each(|number| scene.client.create(&format!("/t/{number}"), b"").send().detach());
+
+        scene.client.close().await;
+
+        assert_eq!((scene.children("/t").len(), scene.client.metrics().abandoned_writes), (50, 1_950));
+    });
+}
+
+#[test]
+fn close_counts_a_queued_write_that_times_out() {
+    run_short(async |scene| {
+        let write = scene.offline(async {
+            let write = scene.client.create("/a", b"").timeout(SECOND).send();
+            scene.client.close().await;
+            write.await
+        });
+
+        assert_eq!(write.await, Err(Error::TimedOut { sent: Sent::No }));
+        assert_eq!(scene.client.metrics().abandoned_writes, 1);
+    });
+}
+
+#[test]
+fn close_counts_neither_earlier_losses_nor_writes_that_a_recipe_retries() {
+    run_short(async |scene| {
+        let guard = Lock::new(&scene.client, "/lock").unwrap().acquire().await.unwrap();
+        let mut faults = std::iter::repeat_n(Fault::Lose(Loss::Request), 2);
+        scene.set_filter(move |_, request| if request.op.is_write() { faults.next() } else { None });
+        assert_eq!(scene.client.create("/a", b"").await, Err(Error::Lost));
+        scene.sleep(1_000).await;
+
+        drop(guard);
+        scene.client.close().await;
+
+        assert_eq!((scene.faults().len(), scene.client.metrics().abandoned_writes), (2, 0));
+    });
+}

@@ -1,0 +1,193 @@
+//! Items that a worker gives back: other workers get them, and a worker that is alone goes on.
+
+use std::cell::Cell;
+
+use crate::{load::timed, prelude::*};
+
+const LONGEST_OFFER: Duration = Duration::from_millis(750);
+
+#[derive(Clone, Copy, Debug)]
+enum GiveBack {
+    Nack,
+    Drop,
+    Requeue,
+}
+
+impl GiveBack {
+    const ALL: [Self; 3] = [Self::Nack, Self::Drop, Self::Requeue];
+
+    async fn apply(self, delivery: Delivery) {
+        match self {
+            Self::Nack => delivery.nack().await.unwrap(),
+            Self::Drop => drop(delivery),
+            Self::Requeue => assert_eq!(delivery.requeue_at_tail().await, Ok(Settled::Done)),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Tally {
+    done: Cell<usize>,
+    failures: Cell<usize>,
+    /// The worker that fails every item.
+    broken: Cell<Option<usize>>,
+}
+
+/// Lets three workers finish five items, so that the last winner leads. The worker that gets the
+/// sixth breaks. Returns how many of the next `items` were done, and how often that worker failed.
+async fn with_a_broken_worker(
+    scene: &Scene,
+    queue: impl Fn(&Client) -> WorkQueue,
+    give_back: GiveBack,
+    items: usize,
+) -> (usize, usize) {
+    const WARM_UP: usize = 5;
+    let tally = Rc::new(Tally::default());
+    let work = async |worker, queue: WorkQueue, scene: Scene, tally: Rc<Tally>, give_back: GiveBack| {
+        loop {
+            let delivery = queue.take().await.unwrap();
+            if tally.done.get() == WARM_UP && tally.broken.get().is_none() {
+                tally.broken.set(Some(worker));
+            }
+            scene.sleep(20).await;
+            if tally.broken.get() == Some(worker) {
+                tally.failures.set(tally.failures.get() + 1);
+                give_back.apply(delivery).await;
+            } else {
+                assert_eq!(delivery.ack().await, Ok(Settled::Done));
+                tally.done.set(tally.done.get() + 1);
+            }
+        }
+    };
+    let _workers = [0, 1, 2]
+        .map(|worker| scene.spawn(work(worker, queue(&scene.new_client()), scene.clone(), tally.clone(), give_back)));
+
+    let producer = queue(&scene.other);
+    for _ in 0..WARM_UP + items {
+        scene.sleep(800).await;
+        assert_eq!(producer.put(b"job").await, Ok(Put::Done));
+    }
+    scene.sleep(2_000).await;
+    (tally.done.get() - WARM_UP, tally.failures.get())
+}
+
+fn queue_of(client: &Client) -> WorkQueue {
+    WorkQueue::new(client, "/q").unwrap()
+}
+
+/// Returns a queue of `items` whose only worker has had the first item twice.
+async fn after_two_failures(scene: &Scene, items: usize) -> WorkQueue {
+    let queue = queue_of(&scene.client);
+    assert_eq!(queue.put_all(&vec![&b"job"[..]; items]).await, Ok(Put::Done));
+    for _ in 0..2 {
+        assert_eq!(time_to_fail(scene, &queue).await, Duration::ZERO);
+    }
+    queue
+}
+
+/// Takes an item and gives it back. Returns how long that has taken.
+async fn time_to_fail(scene: &Scene, queue: &WorkQueue) -> Duration {
+    timed(scene, async { queue.take().await.unwrap().nack().await.unwrap() }).await
+}
+
+#[test]
+fn a_broken_worker_gets_an_item_at_most_twice() {
+    for give_back in GiveBack::ALL {
+        run(async |scene| {
+            let (done, failures) = with_a_broken_worker(&scene, queue_of, give_back, 1).await;
+
+            assert_eq!(done, 1, "{give_back:?}");
+            assert!((1..=2).contains(&failures), "{give_back:?}: {failures} failures");
+        });
+    }
+}
+
+#[test]
+fn a_broken_worker_makes_no_dead_letters_if_three_claims_are_allowed() {
+    run(async |scene| {
+        let queue = |client: &Client| queue_of(client).divert_after(3);
+
+        let (done, _) = with_a_broken_worker(&scene, queue, GiveBack::Nack, 20).await;
+
+        assert_eq!((done, queue(&scene.other).dead_letters().len().await), (20, Ok(0)));
+    });
+}
+
+#[test]
+fn a_single_worker_waits_once_and_then_not_for_6_s() {
+    // The client keeps the list of the longer queue.
+    for items in [1, 150] {
+        run(async |scene| {
+            let queue = after_two_failures(&scene, items).await;
+
+            assert_eq!(time_to_fail(&scene, &queue).await, LONGEST_OFFER);
+            for _ in 0..6 {
+                assert_eq!(time_to_fail(&scene, &queue).await, Duration::ZERO);
+                scene.sleep(1_000).await;
+            }
+            assert_eq!(time_to_fail(&scene, &queue).await, LONGEST_OFFER);
+        });
+    }
+}
+
+#[test]
+fn a_worker_goes_on_as_soon_as_another_has_claimed_the_item() {
+    run(async |scene| {
+        let queue = after_two_failures(&scene, 2).await;
+        let began = scene.now();
+        let other_worker = async {
+            scene.sleep(100).await;
+            queue_of(&scene.other).take().await.unwrap()
+        };
+
+        let (ours, theirs) = zip(queue.take(), other_worker).await;
+
+        assert!(theirs.item().path() < ours.unwrap().item().path());
+        assert_eq!(scene.now().saturating_since(began), SECOND / 10);
+    });
+}
+
+#[test]
+fn try_take_never_waits_and_take_timeout_for_half_its_limit() {
+    run(async |scene| {
+        let queue = after_two_failures(&scene, 1).await;
+
+        let took = timed(&scene, async { drop(queue.try_take().await.unwrap().unwrap()) }).await;
+
+        assert_eq!(took, Duration::ZERO);
+    });
+    run(async |scene| {
+        let queue = after_two_failures(&scene, 1).await;
+
+        let took = timed(&scene, async { drop(queue.take_timeout(SECOND / 5).await.unwrap().unwrap()) }).await;
+
+        assert_eq!(took, SECOND / 10);
+    });
+}
+
+#[test]
+fn a_loop_of_takes_that_are_dropped_gets_to_the_end_of_the_wait() {
+    run(async |scene| {
+        let queue = after_two_failures(&scene, 1).await;
+
+        let takes = async { while scene.client.timeout(SECOND / 5, queue.take()).await.is_err() {} };
+
+        assert_eq!(timed(&scene, takes).await, LONGEST_OFFER);
+    });
+}
+
+#[test]
+fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
+    run(async |scene| {
+        let queue = queue_of(&scene.client);
+        assert_eq!(queue.put_all(&[&b"job"[..]; 3]).await, Ok(Put::Done));
+
+        let postpone = async {
+            for _ in 0..30 {
+                GiveBack::Requeue.apply(queue.take().await.unwrap()).await;
+            }
+        };
+
+        assert_eq!(timed(&scene, postpone).await, Duration::ZERO);
+    });
+}
