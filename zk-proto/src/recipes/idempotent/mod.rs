@@ -18,18 +18,26 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// A write that goes on after a lost reply, instead of failing with [`Error::Lost`]. Returned by
 /// `idempotent` of a [`Call`]; await it.
 ///
+/// **`Ok` means that the node reached the requested state, not that this call put it there.** Use
+/// it where one writer owns the node, or where the data is unique to the writer. Never use it to
+/// pick a winner or to release a lock. For a node that clients contend for, use
+/// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
+/// [`Lock`](super::Lock).
+///
 /// ```
 /// # use zk_proto::client::{Client, Error};
 /// # async fn example(client: Client) -> Result<(), Error> {
-/// client.create("/app/state", b"starting").parents().idempotent().await?;
-/// client.set_data("/app/state", b"running").idempotent().await?;
-/// client.delete("/app/state").idempotent().await?;
+/// // No other process writes this worker's node.
+/// client.create("/workers/7", b"starting").parents().idempotent().await?;
+/// client.set_data("/workers/7", b"running").idempotent().await?;
+/// client.delete("/workers/7").idempotent().await?;
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// A first attempt that is answered has the result of a plain call, and sends nothing more.
-/// After a lost reply, the client writes again. If the server refuses that, the node decides:
+/// A first attempt that is answered has the result of a plain call, and sends nothing more: a
+/// `create` of a node that an earlier run has left fails with `NodeExists`. After a lost reply, the
+/// client writes again. If the server refuses that, the node decides:
 ///
 /// | call | after a lost reply |
 /// |---|---|
@@ -40,12 +48,12 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// # What it cannot tell apart
 ///
-/// * Another client's equal write counts as this one, unless it is older than the last reply before
-///   this call. So two clients that both raise a counter from 5 to 6 can both succeed: use an
-///   [`AtomicNumber`](super::AtomicNumber) for that.
-/// * A write that another client has undone counts as not applied. The repeat then overwrites that
-///   client's data, creates the node again, or deletes the new node of that name. A `set_data`
-///   whose node is gone fails with `NoNode`.
+/// * Another writer's equal write can count as this one, even one from long before the call. So two
+///   clients that both raise a counter from 5 to 6 can both succeed, and so can two creates of one
+///   node. Tasks of one client are different writers too.
+/// * A write that another client has undone counts as not applied. The retry then overwrites that
+///   client's data, creates the node again, or deletes the new node of that name, such as the lock
+///   node of a successor. A `set_data` whose node is gone fails with `NoNode`.
 ///
 /// # Order
 ///
@@ -59,7 +67,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// Those of a plain call. After these four, the write may have been applied:
 ///
 /// * [`Error::Lost`]: other clients have changed the node since, so that it does not tell, or the
-///   server refuses the read or the repeat.
+///   server refuses the read or the repeat. That includes a `delete` whose retry fails at a node
+///   that may be a new one, because it is newer than the client's last reply before the call.
 /// * [`Error::LostRepeatedly`]: the write was lost with four connections, the last time alone. A
 ///   repeat that was only queued when its connection was lost does not count.
 /// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) covers all attempts, and the wait.
@@ -111,6 +120,12 @@ impl<T> fmt::Debug for IdempotentCall<'_, T> {
 
 impl<'a> Call<'a, SetData<'a>, Stat> {
     /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
+    ///
+    /// **`Ok` means that the node reached the requested state, not that this call put it there.**
+    /// Use it where one writer owns the node, or where the data is unique to the writer. Never use
+    /// it to pick a winner or to release a lock. For a contended node, use
+    /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
+    /// [`Lock`](super::Lock).
     pub fn idempotent(self) -> IdempotentCall<'a, Stat> {
         let SetData { path, data, version } = self.parts().1.clone();
         let plan = Plan::new(&self, path);
@@ -121,6 +136,12 @@ impl<'a> Call<'a, SetData<'a>, Stat> {
 
 impl<'a> Call<'a, Delete<'a>, ()> {
     /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
+    ///
+    /// **`Ok` means that the node reached the requested state, not that this call put it there.**
+    /// Use it where one writer owns the node, or where the data is unique to the writer. Never use
+    /// it to pick a winner or to release a lock. For a contended node, use
+    /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
+    /// [`Lock`](super::Lock).
     pub fn idempotent(self) -> IdempotentCall<'a, ()> {
         let plan = Plan::new(&self, self.parts().1.path);
         IdempotentCall::new(
@@ -133,6 +154,12 @@ impl<'a> Call<'a, Delete<'a>, ()> {
 
 impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
     /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
+    ///
+    /// **`Ok` means that the node reached the requested state, not that this call put it there.**
+    /// Use it where one writer owns the node, or where the data is unique to the writer. Never use
+    /// it to pick a winner or to release a lock. For a contended node, use
+    /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
+    /// [`Lock`](super::Lock).
     ///
     /// A sequential create fails with [`Error::Invalid`] before it is sent, because each repeat
     /// would create another node.
@@ -159,6 +186,12 @@ impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
 
 impl<'a> CreateWithParents<'a, (String, Stat)> {
     /// Goes on after a lost reply, as a create without parents does: see [`IdempotentCall`].
+    ///
+    /// **`Ok` means that the node reached the requested state, not that this call put it there.**
+    /// Use it where one writer owns the node, or where the data is unique to the writer. Never use
+    /// it to pick a winner or to release a lock. For a contended node, use
+    /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
+    /// [`Lock`](super::Lock).
     pub fn idempotent(self) -> IdempotentCall<'a, (String, Stat)> {
         let Self { call, parents_acl } = self;
         call.create_idempotently(move |call| Self { call, parents_acl }.into_future())
