@@ -32,6 +32,7 @@ mod successors;
 mod support;
 #[cfg(feature = "tracing")]
 mod tracing;
+mod tries;
 mod views;
 mod watchers;
 mod withheld;

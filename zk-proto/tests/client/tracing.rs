@@ -378,6 +378,179 @@ fn a_kept_node_that_fails_is_traced_once_and_again_when_it_recovers() {
     });
 }
 
+/// The session timeout of a [`Scene`], in milliseconds.
+const SESSION_MILLIS: u64 = 60_000;
+
+impl Listener {
+    /// Returns the events since the last call that contain `text`.
+    fn take_matching(&self, text: &str) -> Vec<String> {
+        self.take().into_iter().filter(|line| line.contains(text)).collect()
+    }
+}
+
+fn own_guard_warning(path: &str) -> String {
+    format!(
+        "WARN acquire waits behind this client's guard that is lost or was in doubt; drop the guard first path={path:?}"
+    )
+}
+
+/// Acquires twice more behind a guard that was in doubt, and expects one warning about `path`.
+fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T) {
+    listen(async |scene, listener| {
+        let _held = acquire(&scene.client).await;
+        scene.offline(scene.sleep(10)).await;
+        scene.settle().await;
+        let waits = async {
+            zip(acquire(&scene.client), acquire(&scene.client)).await;
+            panic!("the guard still holds");
+        };
+        let checks = async {
+            scene.sleep(SESSION_MILLIS - 1).await;
+            assert_eq!(listener.take_matching("acquire waits"), [""; 0]);
+            scene.sleep(2).await;
+            assert_eq!(listener.take_matching("acquire waits"), [own_guard_warning(path)]);
+            scene.sleep(5 * SESSION_MILLIS).await;
+            assert_eq!(listener.take_matching("acquire waits"), [""; 0]);
+        };
+
+        smol::future::or(Box::pin(waits), checks).await;
+    });
+}
+
+#[test]
+fn an_acquire_warns_once_after_a_session_timeout_behind_a_doubted_guard_of_its_client() {
+    assert_warns_of_own_guard("/app/a", async |client| Lock::new(client, "/a").unwrap().acquire().await.unwrap());
+    assert_warns_of_own_guard("/app/a", async |client| RwLock::new(client, "/a").unwrap().write().await.unwrap());
+    assert_warns_of_own_guard("/app/a", async |client| {
+        MultiLock::new(client, ["/a", "/b"]).unwrap().acquire().await.unwrap()
+    });
+    assert_warns_of_own_guard("/app/a/leases", async |client| {
+        Semaphore::new(client, "/a", 2).unwrap().acquire_many(2).await.unwrap()
+    });
+}
+
+#[test]
+fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
+    listen(async |scene, listener| {
+        let lock = Lock::new(&scene.client, "/a").unwrap();
+        let held = lock.acquire().await.unwrap();
+        let waiting = scene.spawn(async move { lock.acquire().await.unwrap() });
+        scene.sleep(5 * SESSION_MILLIS).await;
+        assert_eq!(listener.take_matching("acquire waits"), [""; 0], "tasks may share a lock");
+
+        let mut states = scene.client.states();
+        scene.offline(async { while states.next().await != Some(State::PresumedLost) {} }).await;
+        scene.sleep(2 * SESSION_MILLIS).await;
+
+        assert_eq!(listener.take_matching("acquire waits"), [own_guard_warning("/app/a")]);
+        drop(held);
+        assert_eq!(waiting.await.status(), LockStatus::Held);
+    });
+}
+
+#[test]
+fn an_acquire_does_not_warn_of_a_guard_whose_node_is_gone() {
+    let endings: [for<'a> fn(&'a Scene, LockGuard) -> Pin<Box<dyn Future<Output = Option<LockGuard>> + 'a>>; 3] = [
+        |scene, held| {
+            Box::pin(async move {
+                scene.offline(async { drop(held) }).await;
+                None
+            })
+        },
+        |scene, held| {
+            Box::pin(async move {
+                scene.offline(held.lost()).await;
+                Some(held)
+            })
+        },
+        |scene, held| {
+            Box::pin(async move {
+                scene.offline(scene.sleep(2 * SESSION_MILLIS)).await;
+                Some(held)
+            })
+        },
+    ];
+    for end in endings {
+        listen(async |scene, listener| {
+            let lock = Lock::new(&scene.client, "/a").unwrap();
+            let held = lock.acquire().await.unwrap();
+            let rival = Lock::new(&scene.other, "/app/a").unwrap();
+            let _rival = scene.spawn(async move { rival.acquire().await.unwrap() });
+            scene.sleep(1).await;
+            let _kept = end(&scene, held).await;
+
+            let waited = lock.acquire_timeout(Duration::from_millis(5 * SESSION_MILLIS)).await.unwrap();
+
+            assert!(waited.is_none());
+            assert_eq!(listener.take_matching("acquire waits"), [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn work_that_outlives_its_term_is_traced() {
+    for is_polled in [true, false] {
+        listen(async |scene, listener| {
+            let candidate = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
+            let path = format!("/app{}", candidate.gained().await.unwrap().path());
+            let mut leading = Box::pin(candidate.lead(|_| std::future::pending::<()>()));
+            assert!(poll_once(&mut leading).await.is_none());
+
+            scene.other.delete(&path).await.unwrap();
+            if is_polled {
+                assert_eq!((&mut leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
+            }
+            scene.settle().await;
+
+            let warning = format!("WARN `lead` cannot stop its work: it blocks, or is not polled path={path:?}");
+            assert_eq!(listener.take_matching("`lead`"), Vec::from_iter((!is_polled).then_some(warning)));
+        });
+    }
+}
+
+#[test]
+fn a_duplicate_registration_is_traced_and_counted_once_after_two_session_timeouts() {
+    listen(async |scene, listener| {
+        let instance = discovery::ServiceInstance::new("orders", "one");
+        let register = |client, path| discovery::Discovery::new(client, path).unwrap().register(&instance).unwrap();
+        let first = register(&scene.other, "/app/services");
+        first.registered().await.unwrap();
+        let second = register(&scene.client, "/services");
+        let failures = || scene.client.metrics().kept_node_failures;
+
+        scene.sleep(2 * SESSION_MILLIS - 1).await;
+        assert_eq!((listener.take_matching("kept node"), failures()), (vec![], 0));
+        scene.sleep(2).await;
+        let (path, owner) = ("/app/services/orders/one", scene.other.session().unwrap());
+        let warning = format!("WARN kept node blocked by another client's node path={path:?} owner={owner}");
+        assert_eq!((listener.take_matching("kept node"), failures()), (vec![warning], 1));
+
+        scene.expire(&scene.client);
+        scene.sleep(5 * SESSION_MILLIS).await;
+        assert_eq!((listener.take_matching("kept node"), failures()), (vec![], 1));
+        drop(first);
+        second.registered().await.unwrap();
+        assert_eq!(listener.notices(&scene).await, [format!("INFO kept node recovered path={path:?}")]);
+    });
+}
+
+#[test]
+fn a_member_that_waits_for_the_session_of_its_predecessor_is_no_failure() {
+    listen(async |scene, listener| {
+        let predecessor = scene.new_client();
+        let old = Group::new(&predecessor, "/app/g").unwrap().join("me", b"").unwrap();
+        old.joined().await.unwrap();
+        predecessor.detach().unwrap();
+
+        let member = Group::new(&scene.client, "/g").unwrap().join("me", b"").unwrap();
+        let took = crate::load::timed(&scene, async { member.joined().await.unwrap() }).await;
+        scene.sleep(5 * SESSION_MILLIS).await;
+
+        assert!(took >= Duration::from_millis(SESSION_MILLIS), "{took:?}");
+        assert_eq!((listener.take_matching("kept node"), scene.client.metrics().kept_node_failures), (vec![], 0));
+    });
+}
+
 #[test]
 fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
     listen(async |scene, listener| {

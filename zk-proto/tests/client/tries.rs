@@ -1,0 +1,100 @@
+//! Calls that take a lock or a lease only if it is free.
+
+use crate::{
+    load::{run_short, timed},
+    network::server::Loss::RequestInStall,
+    prelude::*,
+};
+
+/// Asserts that each try succeeds at once, right after the previous guard was dropped.
+fn try_in_turns<T>(try_acquire: impl AsyncFn(&Client) -> Option<T>) {
+    run_short(async |scene| {
+        for turn in 0..5 {
+            let took = timed(&scene, async { assert!(try_acquire(&scene.client).await.is_some(), "{turn}") }).await;
+            assert_eq!(took, Duration::ZERO);
+        }
+    });
+}
+
+#[test]
+fn a_try_does_not_take_a_dropped_guard_of_its_client_for_a_holder() {
+    let lock = |client: &Client| Lock::new(client, "/l").unwrap();
+    try_in_turns(async |client| lock(client).try_acquire().await.unwrap());
+    try_in_turns(async |client| lock(&client.chroot("/app").unwrap()).try_acquire().await.unwrap());
+    try_in_turns(async |client| lock(client).node_prefix("n_").unwrap().try_acquire().await.unwrap());
+    try_in_turns(async |client| RwLock::new(client, "/l").unwrap().try_write().await.unwrap());
+    try_in_turns(async |client| MultiLock::new(client, ["/l", "/m"]).unwrap().try_acquire().await.unwrap());
+    try_in_turns(async |client| Semaphore::new(client, "/s", 2).unwrap().try_acquire_many(2).await.unwrap());
+    for layout in [SemaphoreLayout::Curator, SemaphoreLayout::Kazoo] {
+        try_in_turns(async |client| {
+            Semaphore::new(client, "/s", 1).unwrap().layout(layout).try_acquire().await.unwrap()
+        });
+    }
+}
+
+#[test]
+fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
+    run_short(async |scene| {
+        let lock = Lock::new(&scene.client, "/l").unwrap().node_prefix("n_").unwrap();
+        let held = lock.acquire().await.unwrap();
+        let mut fault = Some(Fault::Lose(RequestInStall));
+        scene.set_filter(move |_, request| fault.take_if(|_| request.op == OpCode::Multi));
+        assert_eq!(held.transaction().set_data("/", b"", None).await, Err(Error::Lost));
+        scene.client.connected().await.unwrap();
+        drop(held);
+
+        let took = timed(&scene, async { assert!(lock.try_acquire().await.unwrap().is_none()) }).await;
+
+        assert_eq!(took, SECOND);
+    });
+}
+
+#[test]
+fn a_try_does_not_wait_for_a_deletion_that_the_server_refuses() {
+    run_short(async |scene| {
+        let lock = Lock::new(&scene.client, "/l").unwrap();
+        let held = lock.acquire().await.unwrap();
+        scene.refuse_all(&[OpCode::Delete], ErrorCode::NoAuth);
+        drop(held);
+
+        let took = timed(&scene, async { assert!(lock.try_acquire().await.unwrap().is_none()) }).await;
+
+        assert_eq!(took, Duration::ZERO);
+    });
+}
+
+#[test]
+fn simultaneous_tries_get_all_free_leases_and_no_more() {
+    for (max, expected) in [(100, 20), (20, 20), (5, 5), (1, 1)] {
+        run_short(async |scene| {
+            let start = |client| {
+                let semaphore = Semaphore::new(client, "/s", max).unwrap();
+                scene.spawn(async move { semaphore.try_acquire().await.unwrap() })
+            };
+            let tries: Vec<_> = [&scene.client, &scene.other].repeat(10).into_iter().map(start).collect();
+
+            let mut leases = Vec::new();
+            for attempt in tries {
+                leases.extend(attempt.await);
+            }
+
+            assert_eq!((leases.len(), scene.ephemerals().len()), (expected, expected), "of {max}");
+        });
+    }
+}
+
+#[test]
+fn a_try_does_not_overtake_a_call_that_waits_for_leases() {
+    run_short(async |scene| {
+        let semaphore = |client| Semaphore::new(client, "/s", 2).unwrap();
+        let held = semaphore(&scene.other).acquire().await.unwrap();
+        let waiter = semaphore(&scene.other);
+        let waiting = scene.spawn(async move { waiter.acquire_many(2).await.unwrap() });
+        scene.sleep(1).await;
+
+        assert!(semaphore(&scene.client).try_acquire().await.unwrap().is_none());
+
+        drop(held);
+        assert_eq!(waiting.await.len(), 2);
+    });
+}
