@@ -2,7 +2,7 @@
 
 mod plan;
 
-use core::{fmt, pin::Pin};
+use core::{fmt, future::ready, pin::Pin};
 
 use super::{CreateWithParents, lost_write::Verdict};
 use crate::{
@@ -60,7 +60,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// A repeat goes to the end of the send queue, so there is no `send`. Await the call before you
 /// begin a write that must follow it. If a stalled server may still deliver the lost write, the call
 /// [waits](crate::client::Builder::late_write_wait) for up to 12 s by default, so that it cannot
-/// undo your next one. A `set_data` with a version does not wait if it has landed.
+/// undo your next one. A `set_data` with a version does not wait if it has landed. One without a
+/// version can be applied twice, so it reads the node after the wait, and returns that `Stat`.
 ///
 /// # Errors
 ///
@@ -82,16 +83,19 @@ pub struct IdempotentCall<'a, T> {
 
 impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
     /// `send` makes the write, or a repeat. `look` says what the node shows after a failed repeat.
-    fn new<S, L>(
+    /// `refresh` updates the result of a successful repeat, after the wait for a stalled server.
+    fn new<S, L, R>(
         plan: Plan<'a>,
         send: impl Fn(Option<Repeat>) -> S + Send + Sync + 'a,
         look: impl Fn(Origin, Option<ErrorCode>) -> L + Send + Sync + 'a,
+        refresh: impl FnOnce(Origin, T) -> R + Send + 'a,
     ) -> Self
     where
         S: Future<Output = Result<T, Error>> + Send + 'a,
         L: Future<Output = Result<Verdict<T>, Error>> + Send + 'a,
+        R: Future<Output = T> + Send + 'a,
     {
-        Self { plan, outcome: Box::pin(plan.run(send, look)) }
+        Self { plan, outcome: Box::pin(plan.run(send, look, refresh)) }
     }
 
     /// As [`Call::detailed`].
@@ -129,8 +133,10 @@ impl<'a> Call<'a, SetData<'a>, Stat> {
     pub fn idempotent(self) -> IdempotentCall<'a, Stat> {
         let SetData { path, data, version } = self.parts().1.clone();
         let plan = Plan::new(&self, path);
+        let written = data.clone();
+        let refresh = move |origin, stat| plan.refresh_stat(origin, version, written, stat);
         let look = move |origin, _| plan.look_for_data(origin, version, data.clone());
-        IdempotentCall::new(plan, move |repeat| self.attempt(repeat).into_future(), look)
+        IdempotentCall::new(plan, move |repeat| self.attempt(repeat).into_future(), look, refresh)
     }
 }
 
@@ -148,6 +154,7 @@ impl<'a> Call<'a, Delete<'a>, ()> {
             plan,
             move |repeat| self.attempt(repeat).into_future(),
             move |origin, refusal| plan.look_for_absence(origin, refusal),
+            |_, ()| ready(()),
         )
     }
 }
@@ -180,7 +187,7 @@ impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
         }
         let plan = Plan::new(&self, create.path);
         let look = move |origin, refusal| plan.look_for_node(origin, refusal, create.clone());
-        IdempotentCall::new(plan, move |repeat| send(self.attempt(repeat)), look)
+        IdempotentCall::new(plan, move |repeat| send(self.attempt(repeat)), look, |_, created| ready(created))
     }
 }
 

@@ -51,13 +51,15 @@ impl<'a> Plan<'a> {
         Self { client, op: request.op(), path, limit }
     }
 
-    pub(super) async fn run<T, S, L>(
+    pub(super) async fn run<T, S, L, R>(
         self,
         send: impl Fn(Option<Repeat>) -> S,
         look: impl Fn(Origin, Option<ErrorCode>) -> L,
+        refresh: impl FnOnce(Origin, T) -> R,
     ) -> Result<T, Error>
     where
         S: Future<Output = Result<T, Error>>,
+        R: Future<Output = T>,
         L: Future<Output = Result<Verdict<T>, Error>>,
     {
         let client = self.client;
@@ -74,8 +76,13 @@ impl<'a> Plan<'a> {
             limit.await
         };
         let settle = async move {
-            let (repeated, losses) = self.repeat(origin.session, send).await?;
-            self.settle(write, repeated, losses, move |refusal| look(origin, refusal)).await
+            match self.repeat(origin.session, send).await? {
+                (Ok(applied), _) => {
+                    let has_waited = write.wait(client).await;
+                    Ok(if has_waited { refresh(origin, applied).await } else { applied })
+                }
+                (Err(error), losses) => self.settle(write, error, losses, move |refusal| look(origin, refusal)).await,
+            }
         };
         first! {
             outcome = Box::pin(settle) => outcome,
@@ -112,18 +119,14 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Returns the result of the call, once no lost attempt can land any more.
+    /// Returns the result of a call whose repeat has failed, once no lost attempt can land any more.
     async fn settle<T, L: Future<Output = Result<Verdict<T>, Error>>>(
         self,
         write: Write,
-        repeated: Result<T, Error>,
+        error: Error,
         losses: u8,
         look: impl Fn(Option<ErrorCode>) -> L,
     ) -> Result<T, Error> {
-        let Err(error) = repeated else {
-            write.wait(self.client).await;
-            return repeated;
-        };
         // The conflict may be with a lost attempt.
         let mut shown = look(error.code()).await.map_err(in_doubt)?;
         let is_applied = matches!(shown, Verdict::Applied(_));
@@ -156,6 +159,21 @@ impl<'a> Plan<'a> {
             2.. => Verdict::Unknown,
             _ => Verdict::NotApplied,
         })
+    }
+
+    /// Returns the `Stat` of a `set_data` after a stall. Without a version, the lost attempt can land
+    /// after the repeat, and the caller's next write would fail with the version of `written`.
+    pub(super) async fn refresh_stat(self, origin: Origin, version: Version, data: Payload<'_>, written: Stat) -> Stat {
+        if version != Version::Any {
+            return written;
+        }
+        match self.read(origin).await {
+            Ok(Some((found, stat))) if stat.czxid == written.czxid && found == data.as_bytes().unwrap_or_default() => {
+                stat
+            }
+            // Another client has written since, or the node cannot be read. The write has succeeded.
+            Ok(_) | Err(_) => written,
+        }
     }
 
     /// Returns what the node shows of a `create`.

@@ -32,6 +32,18 @@ fn each_write_succeeds_after_a_loss_and_no_late_copy_undoes_the_next() {
 }
 
 #[test]
+fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
+    each_stall(async |scene| {
+        scene.other.create("/a", b"").await.unwrap();
+
+        let stat = scene.client.set_data("/a", b"1").idempotent().await.unwrap();
+
+        assert_eq!(Some(stat), scene.other.exists("/a").await.unwrap());
+        assert_eq!(stat.version, if scene.has_stalled() { 2 } else { 1 });
+    });
+}
+
+#[test]
 fn a_node_that_another_client_has_created_first_stays_deleted() {
     for theirs in ["same", "other"] {
         each_stall(async |scene| {
