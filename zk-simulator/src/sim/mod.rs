@@ -141,8 +141,8 @@ pub use mixed::Mixed;
 pub use names::expected;
 pub use oracle::{Change, Deed, Life, NodeState, Oracle};
 pub use recipes::{
-    Barriers, ChildrenCaching, Deletions, Elections, Groups, Holders, KeptNodes, Load, Locks, Maps, MultiLocks,
-    NodeCaching, Numbers, Partitions, Publishing, Queues, RwLocks, Semaphores, Services, Sizes, TimeLeases,
+    Barriers, ChildrenCaching, Deletions, Elections, Groups, Holders, IdempotentWrites, KeptNodes, Load, Locks, Maps,
+    MultiLocks, NodeCaching, Numbers, Partitions, Publishing, Queues, RwLocks, Semaphores, Services, Sizes, TimeLeases,
     TreeCaching, Values, WorkQueues,
 };
 pub use report::{Coverage, Failure, Report, Violation};

@@ -33,6 +33,7 @@ mod caches;
 mod contention;
 mod deletions;
 mod elections;
+mod idempotent;
 mod kept;
 mod load;
 mod numbers;
@@ -50,6 +51,7 @@ pub use caches::{ChildrenCaching, NodeCaching, TreeCaching};
 pub use contention::{Holders, Locks, MultiLocks, RwLocks, Semaphores};
 pub use deletions::Deletions;
 pub use elections::Elections;
+pub use idempotent::IdempotentWrites;
 pub use kept::{Groups, KeptNodes, Services};
 pub use load::Load;
 pub use numbers::Numbers;
@@ -70,6 +72,7 @@ pub(super) const ALL: &[&dyn Workload] = &[
     &Elections,
     &Groups,
     &Holders,
+    &IdempotentWrites,
     &KeptNodes,
     &Load,
     &Locks,

@@ -1,0 +1,139 @@
+//! Idempotent writes: each task creates, changes and deletes a node that no other task writes.
+//!
+//! A lost reply must not fail such a call. When it succeeds, the node is in the requested state, and
+//! stays so until the task's next call: no lost attempt may land later.
+
+use zk_proto::{Zxid, client::Error, code::ErrorCode, record::Stat};
+
+use super::script::{Script, Worker};
+use crate::sim::workload::LateWrites;
+
+const ROOT: &str = "/idempotent";
+
+workload! {
+    /// Idempotent writes to nodes that have one writer each.
+    pub struct IdempotentWrites;
+    name: "idempotent",
+    script: IdempotentWrites,
+    counters: ["created", "set", "set with a version", "deleted", "succeeded across a reconnect", "failed"],
+}
+
+impl Script for IdempotentWrites {
+    const CHECK: &'static str = "idempotent";
+    const LATE_WRITES: LateWrites = LateWrites::Frequent;
+
+    fn start(worker: Worker<Self>) {
+        for task in 0..worker.between(1, 3) {
+            worker.spawn(worker.clone().write_nodes(task));
+        }
+    }
+}
+
+/// The next write to a node.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Create,
+    Set,
+    SetWithVersion(i32),
+    Delete,
+}
+
+impl Worker<IdempotentWrites> {
+    /// Writes to one node after the other. After an error, the state of a node may be unknown.
+    async fn write_nodes(self, task: usize) {
+        let mut nodes = 0;
+        let write_next = async || {
+            nodes += 1;
+            self.write_until_error(&format!("{ROOT}/{}-{task}-{nodes}", self.number())).await;
+        };
+        self.repeat_and_stay(500, write_next).await;
+    }
+
+    async fn write_until_error(&self, path: &str) {
+        let mut stat: Option<Stat> = None;
+        while self.is_active() {
+            let step = match (stat, self.below(3)) {
+                (None, _) => Step::Create,
+                (Some(_), 0) => Step::Set,
+                (Some(stat), 1) => Step::SetWithVersion(stat.version),
+                (Some(_), _) => Step::Delete,
+            };
+            let Ok(written) = self.write_and_check(path, step).await else { return self.count("failed") };
+            stat = written;
+            let returned = self.committed();
+            if !self.pause(300).await {
+                return;
+            }
+            self.check_unchanged(path, returned);
+        }
+    }
+
+    /// Makes a call, and checks its result against the committed state.
+    async fn write_and_check(&self, path: &str, step: Step) -> Result<Option<Stat>, Error> {
+        let _call = self.begin(format!("for {step:?} of {path}"));
+        let scope = self.scope(&[path]);
+        let data = format!("{:?}", self.now());
+        let before = self.committed();
+        let disconnects = self.client.metrics().links_lost;
+
+        let result = self.write(path, step, data.as_bytes()).await;
+
+        self.note(|| format!("gets {result:?} for {step:?} of {path}"));
+        match &result {
+            Ok(stat) => {
+                self.check_state(path, data.as_bytes(), *stat);
+                self.count(step.counter());
+                self.count_if(self.client.metrics().links_lost > disconnects, "succeeded across a reconnect");
+            }
+            Err(error) if error.is_certainly_not_applied() => {
+                self.check_unchanged(path, before);
+                // A first attempt has the result of a plain call, which may be throttled.
+                if !self.is_refusal_in(&scope, error) {
+                    self.check_error(&scope, error);
+                }
+            }
+            // The server has refused the repeat or the read that would tell.
+            Err(Error::Lost) if self.is_refusal_in(&scope, &Error::Server(ErrorCode::NoAuth)) => {}
+            Err(Error::Lost) if self.is_refusal_in(&scope, &Error::Server(ErrorCode::QuotaExceeded)) => {}
+            Err(error) => self.check_error(&scope, error),
+        }
+        result
+    }
+
+    async fn write(&self, path: &str, step: Step, data: &[u8]) -> Result<Option<Stat>, Error> {
+        let client = &self.client;
+        match step {
+            Step::Create => client.create(path, data).parents().idempotent().await.map(|(_, stat)| Some(stat)),
+            Step::Set => client.set_data(path, data).idempotent().await.map(Some),
+            Step::SetWithVersion(version) => client.set_data(path, data).version(version).idempotent().await.map(Some),
+            Step::Delete => client.delete(path).idempotent().await.map(|()| None),
+        }
+    }
+
+    /// Checks that the node has `data`, or is absent if the call has returned no `stat`.
+    fn check_state(&self, path: &str, data: &[u8], stat: Option<Stat>) {
+        let node = self.oracle(|oracle| oracle.node(path).cloned());
+        let is_right = match (&node, stat) {
+            (Some(node), Some(stat)) => node.data.as_deref() == Some(data) && node.czxid == stat.czxid,
+            (None, None) => true,
+            (Some(_), None) | (None, Some(_)) => false,
+        };
+        self.require(is_right, || format!("a call has returned {stat:?}, but {path} is {node:?}"));
+    }
+
+    fn check_unchanged(&self, path: &str, since: Zxid) {
+        let change = self.oracle(|oracle| oracle.changes_since(since).iter().find(|it| &*it.path == path).cloned());
+        self.require(change.is_none(), || format!("no call accounts for {change:?}"));
+    }
+}
+
+impl Step {
+    fn counter(self) -> &'static str {
+        match self {
+            Self::Create => "created",
+            Self::Set => "set",
+            Self::SetWithVersion(_) => "set with a version",
+            Self::Delete => "deleted",
+        }
+    }
+}
