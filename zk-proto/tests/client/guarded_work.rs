@@ -1,0 +1,139 @@
+//! Work that a guard runs by `run`.
+
+use std::{cell::Cell, future::pending};
+
+use crate::{load::run_short, prelude::*};
+
+type Work<'a> = Pin<Box<dyn Future<Output = u32> + 'a>>;
+
+/// The guards that have `run`.
+enum Guard {
+    Lock(LockGuard),
+    Writer(WriteGuard),
+    Locks(MultiLockGuard),
+    Lease(Lease),
+    Delivery(Delivery),
+}
+
+impl Guard {
+    async fn run(&self, work: Work<'_>) -> Result<u32, Loss> {
+        match self {
+            Self::Lock(guard) => guard.run(work).await,
+            Self::Writer(guard) => guard.run(work).await,
+            Self::Locks(guard) => guard.run(work).await,
+            Self::Lease(guard) => guard.run(work).await,
+            Self::Delivery(guard) => guard.run(work).await,
+        }
+    }
+}
+
+fn with_each_guard(script: impl AsyncFn(&Scene, Guard)) {
+    for kind in 0..5 {
+        run_short(async |scene| {
+            let client = &scene.client;
+            let guard = match kind {
+                0 => Guard::Lock(Lock::new(client, "/l").unwrap().acquire().await.unwrap()),
+                1 => Guard::Writer(RwLock::new(client, "/l").unwrap().write().await.unwrap()),
+                2 => Guard::Locks(MultiLock::new(client, ["/l", "/m"]).unwrap().acquire().await.unwrap()),
+                3 => Guard::Lease(Semaphore::new(client, "/l", 1).unwrap().acquire().await.unwrap()),
+                _ => {
+                    let queue = WorkQueue::new(client, "/q").unwrap();
+                    assert_eq!(queue.put(b"job").await, Ok(Put::Done));
+                    Guard::Delivery(queue.take().await.unwrap())
+                }
+            };
+            scene.sleep(1).await;
+            script(&scene, guard).await;
+        });
+    }
+}
+
+#[test]
+fn work_goes_on_through_a_short_outage_and_the_guard_keeps_its_node() {
+    with_each_guard(async |scene, guard| {
+        let nodes = scene.ephemerals();
+        let work = async {
+            scene.offline(scene.sleep(1_000)).await;
+            7
+        };
+
+        assert_eq!(guard.run(Box::pin(work)).await, Ok(7));
+        assert_eq!(poll_once(guard.run(Box::pin(pending()))).await, None);
+        scene.settle().await;
+
+        assert_eq!(scene.ephemerals(), nodes);
+    });
+}
+
+#[test]
+fn work_takes_no_step_after_the_deadline_of_a_blocked_client() {
+    with_each_guard(async |scene, guard| {
+        let deadline = scene.client.valid_until().unwrap();
+        let last_step = Cell::new(scene.now());
+        let work = async {
+            loop {
+                last_step.set(scene.now());
+                scene.sleep(100).await;
+            }
+        };
+        scene.set_blocked(true);
+
+        assert_eq!(guard.run(Box::pin(work)).await, Err(Loss::Presumed));
+
+        assert!(last_step.get() < deadline && deadline <= last_step.get() + SECOND / 10);
+    });
+}
+
+#[test]
+fn a_loss_gives_up_the_node_and_later_work_never_begins() {
+    with_each_guard(async |scene, guard| {
+        let session = scene.client.session();
+
+        assert_eq!(scene.offline(guard.run(Box::pin(pending()))).await, Err(Loss::Presumed));
+        scene.settle().await;
+
+        assert_eq!((scene.client.session(), scene.ephemerals()), (session, vec![]));
+        assert_eq!(guard.run(Box::pin(async { unreachable!("the guard is lost") })).await, Err(Loss::Presumed));
+    });
+}
+
+#[test]
+fn the_deletion_of_a_node_ends_the_work() {
+    with_each_guard(async |scene, guard| {
+        let work = async {
+            scene.other.delete(scene.ephemerals().last().unwrap()).await.unwrap();
+            pending().await
+        };
+
+        assert_eq!(guard.run(Box::pin(work)).await, Err(Loss::Removed));
+    });
+}
+
+#[test]
+fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
+    /// Begins an acquire in its destructor, as another thread may at that moment.
+    struct AcquireOnDrop<'a>(&'a Lock);
+
+    impl Drop for AcquireOnDrop<'_> {
+        fn drop(&mut self) {
+            smol::future::block_on(poll_once(self.0.try_acquire()));
+            // Keeps `run` from giving up the node itself.
+            std::panic::resume_unwind(Box::new(()));
+        }
+    }
+
+    run_short(async |scene| {
+        let lock = Lock::new(&scene.client, "/l").unwrap();
+        let held = lock.acquire().await.unwrap();
+        let work = async {
+            let _on_drop = AcquireOnDrop(&lock);
+            pending::<()>().await;
+        };
+
+        let ended = scene.offline(smol::future::FutureExt::catch_unwind(AssertUnwindSafe(held.run(work)))).await;
+        scene.settle().await;
+
+        assert!(ended.is_err());
+        assert_eq!(scene.ephemerals(), [held.path()]);
+    });
+}
