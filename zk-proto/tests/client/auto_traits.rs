@@ -88,14 +88,14 @@ methods! { |text|
     Watcher: changed(), next();
 
     Lock: acquire(), try_acquire(), acquire_timeout(any()), contenders(), participants();
-    LockGuard: changed(any()), lost(), revoked(), release(), transaction();
+    LockGuard: changed(any()), lost(), run(async { text.len() }), revoked(), release(), transaction();
     RwLock: read(), try_read(), read_timeout(any()), write(), try_write(), write_timeout(any()), contenders();
     WriteGuard: downgrade(), release();
     MultiLock: acquire(), try_acquire(), acquire_timeout(any());
-    MultiLockGuard: lost(), release();
+    MultiLockGuard: lost(), run(async { text.len() }), release();
     Semaphore: acquire(), acquire_many(2), try_acquire(), try_acquire_many(2), acquire_timeout(any()),
         acquire_many_timeout(2, any()), leases();
-    Lease: changed(any()), lost(), release();
+    Lease: changed(any()), lost(), run(async { text.len() }), release();
     TimeLease: try_obtain(any()), give_up();
     MultiTimeLease: try_obtain(any());
     Barrier: set(), remove(), is_set(), wait();
@@ -125,7 +125,7 @@ methods! { |text|
     IdQueue: put(&text, text.as_bytes()), remove(&text), take(), take_timeout(any()), try_take(), len(), is_empty();
     WorkQueue: put(text.as_bytes()), put_with_priority(1, text.as_bytes()), put_all(&[text.as_bytes()]), take(),
         take_timeout(any()), try_take(), len(), is_empty();
-    Delivery: changed(any()), lost(), ack(), nack(), requeue_at_tail();
+    Delivery: changed(any()), lost(), run(async { text.len() }), ack(), nack(), requeue_at_tail();
 
     NodeCache: changed(&any()), when(|view| view.data().filter(|data| **data == text).cloned());
     ChildrenCache: synced(), changed(&any()), settled(any());
@@ -170,6 +170,8 @@ fn other_tasks(client: Client, path: String, paths: Vec<String>) {
         client.multi().create(&path, &path).detailed().await;
         client.create(&path, &path).parents().await;
         client.create(&path, &path).parents().detailed().await;
+        client.create(&path, &path).protected().await;
+        client.create(&path, &path).parents().protected().detailed().await;
         let ops: Vec<_> = paths.iter().map(|path| Op::Check { path, version: any() }).collect();
         BulkWrites::new(&client, ops).next().await;
         delete_recursive(&client, &path).await;

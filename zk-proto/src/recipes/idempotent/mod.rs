@@ -169,7 +169,7 @@ impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
     /// [`Lock`](super::Lock).
     ///
     /// A sequential create fails with [`Error::Invalid`] before it is sent, because each repeat
-    /// would create another node.
+    /// would create another node. Use [`protected`](Self::protected) for that.
     pub fn idempotent(self) -> IdempotentCall<'a, (String, Stat)> {
         self.create_idempotently(Self::into_future)
     }

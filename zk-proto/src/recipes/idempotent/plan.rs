@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::super::{
     futures::first,
-    lost_write::{Verdict, Write},
+    lost_write::{MAX_LOSSES, Verdict, Write},
     session::{behind_sync, exists_now, repeat_in_session, retry_throttled},
 };
 use crate::{
@@ -18,10 +18,6 @@ use crate::{
     session::{End, Sent},
     wire::Payload,
 };
-
-/// A write that was lost so often is probably the cause, as one that is too large for the server.
-/// The session sends the last attempt alone, so that no other write is to blame.
-const MAX_LOSSES: u8 = 4;
 
 #[derive(Clone, Copy)]
 pub(super) struct Plan<'a> {

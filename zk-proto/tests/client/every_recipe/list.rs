@@ -279,6 +279,14 @@ recipes! {
     write_batcher: Recipe::Calls(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
         written(batcher.write(Op::create(format!("/a{}", count.replace(count.get() + 1)), b"")).await)
     }));
+    protected_create: Recipe::Calls(|client| calls(client.clone(), async |client| {
+        let (path, _) = client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await?;
+        // The node is the caller's, so the caller retries a refused deletion.
+        match delete_recursive(client, &path).await {
+            Ok(_) => Ok(()),
+            Err(_) => done(delete_recursive(client, &path).await),
+        }
+    }));
     trees: Recipe::Calls(|client| calls(client.clone(), async |client| {
         ensure_path(client, "/a/c", None).await?;
         delete_recursive(client, "/a").await?;

@@ -18,6 +18,7 @@ mod kinds;
 mod list;
 mod losses;
 mod operators;
+mod protected;
 mod questions;
 mod queues;
 mod restores;

@@ -31,6 +31,10 @@ use crate::{
 pub(crate) use repeat::{WriteError, write_once};
 pub(crate) use sweep::AlsoLate;
 
+/// A write that was lost so often is probably the cause, as one that is too large for the server.
+/// The session sends the last attempt alone, so that no other write is to blame.
+pub(crate) const MAX_LOSSES: u8 = 4;
+
 /// What has become of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]

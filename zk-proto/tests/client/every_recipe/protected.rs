@@ -1,0 +1,159 @@
+//! Creates with `protected`.
+
+use super::each_request::{each_fault, each_stall};
+use crate::{load::timed, prelude::*, scene::Loss};
+
+fn create_slot(client: &Client) -> ProtectedCreate<'_> {
+    client.create("/a/slot-", b"ours").ephemeral().sequential().protected().parents()
+}
+
+#[test]
+fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
+    each_fault(async |scene| {
+        // The release makes the client look for orphans after each reconnect.
+        let lock = Lock::new(&scene.client, "/a").unwrap();
+        drop(scene.call(async || lock.acquire().await).await);
+
+        let Some((path, stat)) = scene.tolerate(create_slot(&scene.client).await) else { return };
+        scene.sleep(60_000).await;
+        scene.offline(async {}).await;
+        scene.settle().await;
+
+        if scene.client.session() == Some(stat.ephemeral_owner) {
+            assert_eq!(scene.ephemerals(), [path.as_str()]);
+            assert_eq!(scene.other.get_data(&path).await, Ok(("ours".into(), stat)));
+            scene.other.delete(&path).await.unwrap();
+        } else {
+            assert!(scene.has_expired());
+        }
+    });
+}
+
+#[test]
+fn a_call_goes_on_in_the_next_session_unless_it_is_bound_to_one() {
+    for is_bound in [false, true] {
+        run(async |scene| {
+            let first = scene.client.session().unwrap();
+            scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(Loss::ReplyAndSession)));
+            let call = scene.client.create("/slot-", b"").ephemeral().sequential();
+
+            let created = if is_bound { call.in_session(first) } else { call }.protected().await;
+
+            let owner = created.map(|(_, stat)| stat.ephemeral_owner).ok();
+            assert_eq!(owner, scene.client.session().filter(|_| !is_bound));
+            assert!(owner != Some(first) && scene.ephemerals().len() == usize::from(!is_bound));
+        });
+    }
+}
+
+#[test]
+fn a_call_that_is_dropped_at_any_poll_leaves_no_node() {
+    for polls in 1..6 {
+        each_fault(async |scene| {
+            let mut call = create_slot(&scene.client).into_future();
+            let mut left = polls;
+            let cancelled = std::future::poll_fn(|cx| match call.as_mut().poll(cx) {
+                Poll::Ready(result) => Poll::Ready(scene.tolerate(result)),
+                Poll::Pending => {
+                    left -= 1;
+                    if left == 0 { Poll::Ready(None) } else { Poll::Pending }
+                }
+            });
+
+            // The sweep of faults checks that no other node is left.
+            if let Some((path, _)) = cancelled.await {
+                scene.other.delete(&path).await.unwrap();
+            }
+        });
+    }
+}
+
+#[test]
+fn the_time_limit_covers_an_outage_and_leaves_no_node() {
+    run(async |scene| {
+        scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(Loss::Reply)));
+        let call = scene.client.create("/slot-", b"").ephemeral().sequential().timeout(SECOND).protected();
+        let cut_off = async {
+            scene.sleep(1).await;
+            scene.set_cut_off(true);
+        };
+
+        let took = timed(&scene, async {
+            assert_eq!(zip(call.into_future(), cut_off).await.0, Err(Error::TimedOut { sent: Sent::Perhaps }));
+        });
+        assert_eq!((took.await, scene.ephemerals().len()), (SECOND, 1));
+        scene.connect().await;
+        scene.settle().await;
+
+        assert_eq!(scene.ephemerals(), [""; 0]);
+    });
+}
+
+#[test]
+fn a_late_create_does_not_bring_back_a_node_without_a_number() {
+    each_stall(async |scene| {
+        let (path, _) = scene.client.create("/member", b"").ephemeral().protected().await.unwrap();
+
+        // The sweep of faults checks that no node is left.
+        scene.other.delete(&path).await.unwrap();
+    });
+}
+
+#[test]
+fn an_answered_call_costs_one_request_and_names_its_node_as_curator_does() {
+    for (asked, name) in [("/slot-", "slot-0000000000"), ("/", "0000000000")] {
+        run(async |scene| {
+            scene.other.create("/app", b"").await.unwrap();
+            let client = scene.client.chroot("/app").unwrap();
+            let acl = Acl::read_only();
+
+            let (path, _) = client.create(asked, b"").ephemeral().sequential().acl(&acl).protected().await.unwrap();
+            scene.settle().await;
+
+            let (uuid, rest) = path.strip_prefix("/_c_").unwrap().split_at(36);
+            assert_eq!(Vec::from_iter(uuid.split('-').map(str::len)), [8, 4, 4, 4, 12]);
+            assert_eq!((rest, scene.requests().len()), (format!("-{name}").as_str(), 1));
+            assert_eq!(scene.acls()[&format!("/app{path}")], acl);
+        });
+    }
+}
+
+#[test]
+fn missing_nodes_are_reported_or_created_as_for_a_plain_create() {
+    run(async |scene| {
+        let client = scene.client.chroot("/app").unwrap();
+        let create = |path| client.create(path, b"").ephemeral().sequential();
+        let acl = [Acl::new(Perms::READ | Perms::CREATE, "world", "anyone")];
+        for path in ["/slot-", "/a/slot-", "slot-", "/a//slot-"] {
+            assert_eq!(create(path).protected().await.unwrap_err(), create(path).await.unwrap_err());
+        }
+
+        create("/a/slot-").parents().parents_acl(&acl).protected().await.unwrap();
+
+        assert_eq!(scene.acls()["/app/a"], acl);
+    });
+}
+
+#[test]
+fn a_node_that_would_outlive_its_session_is_refused_before_anything_is_sent() {
+    run(async |scene| {
+        let create = || scene.client.create("/a/slot-", b"");
+
+        for call in [create(), create().sequential(), create().container(), create().ttl(SECOND)] {
+            let error = call.parents().protected().detailed().await.unwrap_err().to_string();
+            assert!(error.contains("/a/slot-") && error.contains("`Queue` with `exact`"), "{error}");
+        }
+
+        assert_eq!(scene.requests().len(), 0);
+    });
+}
+
+#[test]
+fn a_create_that_costs_each_connection_fails_with_the_fourth() {
+    run(async |scene| {
+        scene.set_filter(|_, request| (request.op == OpCode::Create2).then_some(Fault::Lose(Loss::Request)));
+
+        assert_eq!(create_slot(&scene.client).await, Err(Error::LostRepeatedly { connections: 4 }));
+        assert_eq!(scene.faults().len(), 4);
+    });
+}
