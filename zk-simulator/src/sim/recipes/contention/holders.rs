@@ -90,6 +90,9 @@ impl Worker<Holding> {
         let lock = Lock::new(&self.client, &path).expect("the path is fine");
         let Some(guard) = self.call(&[&path], lock.acquire()).await.map(Rc::new) else { return };
         let State::Connected { timeout, .. } = self.client.state() else { return };
+        if self.once_in(5) {
+            return self.work_beside_tries(&lock, &guard, timeout).await;
+        }
         let monitored = Monitored { guard: guard.clone(), was_lost: Cell::new(false) };
         let _monitored = self.once_in(2).then(|| self.shared.monitored.add(self, monitored));
         let reaction = self.choose(&[Reaction::DropGuard, Reaction::FinishWork, Reaction::AcquireAgain]);
@@ -108,6 +111,16 @@ impl Worker<Holding> {
             Reaction::DropGuard => {}
             Reaction::FinishWork => self.finish_work(&guard, timeout).await,
             Reaction::AcquireAgain => self.acquire_again(&lock, &guard).await,
+        }
+    }
+
+    /// Works for a while without a look at the guard, while the client also tries to acquire the lock.
+    /// The guard has reported no loss, so no try may succeed in its session.
+    async fn work_beside_tries(&self, lock: &Lock, guard: &LockGuard, timeout: Duration) {
+        let end = self.now() + timeout * 3;
+        while self.now() < end && self.pause(1_000).await {
+            let Some(Some(second)) = self.call(&[lock.path()], lock.try_acquire()).await else { continue };
+            return self.require(second.session() != guard.session(), || format!("holds {} twice", lock.path()));
         }
     }
 
