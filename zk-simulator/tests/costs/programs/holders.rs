@@ -37,7 +37,7 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
                 None => lock.acquire_timeout(LIMIT).await?.ok_or("a task has starved")?,
             };
             ensure(!is_held.replace(true), "two tasks hold the lock")?;
-            beside_guard(run, guard.lost(), guard.changed(LockStatus::Held)).await?;
+            guard.run(beside_guard(run, guard.lost(), guard.changed(LockStatus::Held))).await??;
             is_held.set(false);
         }
         Ok(())
@@ -116,7 +116,7 @@ pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
             Some(guards) => guards,
             None => locks.acquire_timeout(LIMIT).await?.ok_or("a contender has starved")?,
         };
-        beside_guard(run, guards.lost(), std::future::pending::<()>()).await
+        guards.run(beside_guard(run, guards.lost(), std::future::pending::<()>())).await?
     })
     .await
 }
@@ -145,7 +145,8 @@ pub(super) async fn several_leases(run: &Run) -> Fallible {
         };
         let leases = leases.ok_or("a contender has starved")?;
         ensure(semaphore.leases().await?.len() >= leases.len(), "the leases are not listed")?;
-        beside_guard(run, leases[0].lost(), leases[0].changed(LockStatus::Held)).await
+        let lease = &leases[0];
+        lease.run(beside_guard(run, lease.lost(), lease.changed(LockStatus::Held))).await?
     })
     .await
 }

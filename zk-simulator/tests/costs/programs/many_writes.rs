@@ -3,7 +3,7 @@
 use futures_util::future::try_join_all;
 use zk_proto::recipes::{Change, Put, WorkQueue, update};
 
-use crate::run::{Fallible, Run};
+use crate::run::{Fallible, Run, ensure};
 
 const CALLS: usize = 800;
 
@@ -62,4 +62,14 @@ pub(super) async fn idempotent_creates(run: &Run, pace: Pace) -> Fallible {
     let calls = make_calls(run, pace, 7, create).await?;
     run.note_writes(calls, run.child_count("/tree").await?);
     Ok(())
+}
+
+pub(super) async fn protected_creates(run: &Run, pace: Pace) -> Fallible {
+    run.create_tree(0, 0).await?;
+    let client = run.client().await?;
+    let create = async |_| Ok(client.create("/tree/n-", b"x").ephemeral().sequential().protected().await.is_ok());
+    let calls = make_calls(run, pace, 7, create).await?;
+    let nodes = run.child_count("/tree").await?;
+    run.note_writes(calls, nodes);
+    ensure(nodes <= calls, "a call has created two nodes")
 }

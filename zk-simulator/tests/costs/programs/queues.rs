@@ -105,6 +105,43 @@ pub(super) async fn flood(run: &Run) -> Fallible {
     Jobs::new(run).await?.serve(load, workers).await
 }
 
+/// One of three workers fails every job. The others must do each item before it is diverted.
+pub(super) async fn failing_worker(run: &Run) -> Fallible {
+    const ITEMS: usize = 20;
+    let jobs = Jobs::new(run).await?;
+    let broken = Cell::new(None);
+    let worker = async |(number, client): (usize, Client)| -> Fallible {
+        let queue = WorkQueue::new(&client, PATH)?.divert_after(5);
+        loop {
+            let delivery = queue.take().await?;
+            // The worker that has won before is the most likely to win again.
+            if jobs.taken.get() >= 5 && broken.get().is_none() {
+                broken.set(Some(number));
+            }
+            if broken.get() == Some(number) {
+                run.sleep(20).await;
+                run.call(delivery.nack()).await;
+            } else {
+                note_taken(run, delivery.item(), &jobs.taken)?;
+                run.sleep(100).await;
+                run.note_call(delivery.ack().await.is_ok());
+            }
+        }
+    };
+    beside(try_join_all(run.clients(3).await?.into_iter().enumerate().map(worker)), async {
+        run.begin(6_052).await;
+        for _ in 0..ITEMS {
+            jobs.put(1).await?;
+            run.sleep(800).await;
+        }
+        while !jobs.queue.is_empty().await? {
+            run.sleep(200).await;
+        }
+        ensure(jobs.queue.dead_letters().is_empty().await?, "good items are dead letters")
+    })
+    .await
+}
+
 /// Four workers poll a backlog without waiting. Each job goes to the tail once, and is then done.
 pub(super) async fn requeue(run: &Run) -> Fallible {
     const ITEMS: usize = 20;
@@ -124,7 +161,7 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
                 continue;
             };
             let is_new = seen.borrow_mut().insert(delivery.item().data()[0]);
-            beside_guard(run, delivery.lost(), delivery.changed(LockStatus::Held)).await?;
+            delivery.run(beside_guard(run, delivery.lost(), delivery.changed(LockStatus::Held))).await??;
             let settled = if is_new { delivery.requeue_at_tail().await? } else { delivery.ack().await? };
             run.note_call(settled == Settled::Done);
         }
