@@ -13,9 +13,10 @@ pub(crate) async fn run(client: &Client, port: u16) -> Result<(), Error> {
 }
 
 #[test]
-fn each_order_is_shipped_once() {
+fn one_leader_ships_each_order_once() {
     use tokio::time::{Duration, sleep, timeout};
     use zk_testing::tokio::{Cluster, explore};
+    use zk_tokio::code::OpCode;
 
     explore(|cluster: Cluster| async move {
         let shop = cluster.reliable().connect().await?; // meets no faults
@@ -36,6 +37,12 @@ fn each_order_is_shipped_once() {
         };
         timeout(Duration::from_secs(120), settled).await?;
         assert_eq!(shop.get_data("/orders/shipped").await?.1.version, 2, "one write each");
+
+        // Each leader lists the orders once a second. A fault adds a few lists.
+        let lists = || cluster.requests()[&OpCode::GetChildren2];
+        let before = lists();
+        sleep(Duration::from_secs(10)).await;
+        assert!(lists() - before < 18, "there is only one leader");
         Ok::<_, Box<dyn std::error::Error>>(())
     });
 }

@@ -39,6 +39,9 @@ pub mod recipes {}
 #[doc = include_str!("membership.md")]
 pub mod membership {}
 
+#[doc = include_str!("own_recipe.md")]
+pub mod own_recipe {}
+
 #[doc = include_str!("security.md")]
 pub mod security {}
 

@@ -24,14 +24,14 @@ mod readme_2 {
 use zk_tokio::recipes::{Lock, SharedValue, Utf8};
 
 #[tokio::main]
-async fn main() -> Result<(), zk_tokio::Error> {
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = zk_tokio::connect(&crate::readmes::server()).await?;
 
     let printer = SharedValue::new(&client, "/config/printer", Utf8)?;
     println!("print on {:?}", printer.ready().await?.value());
 
     let held = Lock::new(&client, "/locks/report")?.acquire().await?;
-    println!("no other process holds the lock now");
+    held.run(async { println!("no other process holds the lock now") }).await?;
     held.release().await?;
 
     client.close().await;

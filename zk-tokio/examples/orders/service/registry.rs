@@ -4,8 +4,10 @@ use zk_tokio::recipes::discovery::{Discovery, ServiceInstance, ServiceRegistrati
 use zk_tokio::{Client, Error};
 
 pub(super) async fn register(client: &Client, port: u16) -> Result<ServiceRegistration, Error> {
-    let id = format!("localhost:{port}");
-    let instance = ServiceInstance::new("orders", &id).address("localhost").port(port);
+    let host = gethostname::gethostname().to_string_lossy().into_owned();
+    // No two running instances may have the same id, on any host.
+    let id = format!("{host}:{port}");
+    let instance = ServiceInstance::new("orders", &id).address(&host).port(port);
     let registration = Discovery::new(client, "/services")?.register(&instance)?;
     registration.registered().await?;
     Ok(registration)
