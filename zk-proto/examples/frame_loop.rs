@@ -44,8 +44,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let mut network = Network::new(servers.parse()?);
     let mut game = Game::default();
-    let create = Create2::new("/piece-", b"0").mode(CreateMode::EphemeralSequential);
-    network.session.submit(&create, Request::Create, SubmitOptions::default())?;
+    create_piece(&mut network.session)?;
     loop {
         let frame_began = SystemInstant::now();
         game.place += 1;
@@ -62,16 +61,22 @@ fn run(servers: &str) -> Result<(), Box<dyn Error>> {
 
 // The program's part.
 
+pub(crate) fn create_piece(session: &mut Session<Request, ()>) -> Result<(), Box<dyn Error>> {
+    let create = Create2::new("/piece-", b"0").mode(CreateMode::EphemeralSequential);
+    session.submit(&create, Request::Create, SubmitOptions::default())?;
+    Ok(())
+}
+
 #[derive(Default)]
-struct Game {
+pub(crate) struct Game {
     place: u32,
     /// The node's path, once it was created.
     path: String,
-    published: u32,
+    pub(crate) published: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Request {
+pub(crate) enum Request {
     Create,
     Publish,
 }
@@ -97,15 +102,15 @@ impl Game {
 
 // The loop's part.
 
-struct Network {
-    session: Session<Request, ()>,
+pub(crate) struct Network {
+    pub(crate) session: Session<Request, ()>,
     pump: Pump<TcpStream>,
     dialer: Dialer,
     began: SystemInstant,
 }
 
 impl Network {
-    fn new(servers: ConnectString) -> Self {
+    pub(crate) fn new(servers: ConnectString) -> Self {
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).expect("the system provides randomness");
         let session = Session::new(Config::from(servers), seed);
@@ -114,7 +119,7 @@ impl Network {
 
     /// Reads, writes and handles timeouts, without waiting. Returns how the session has ended, if
     /// it has.
-    fn turn(&mut self, game: &mut Game) -> Result<Option<End>, Box<dyn Error>> {
+    pub(crate) fn turn(&mut self, game: &mut Game) -> Result<Option<End>, Box<dyn Error>> {
         let now = Instant::ORIGIN + self.began.elapsed();
         for _ in 0..TURNS_A_FRAME {
             while let Some(event) = self.session.poll_event() {

@@ -60,7 +60,7 @@ pub(crate) fn run(servers: &str) -> Result<End, Box<dyn Error>> {
 // The loop's part.
 
 /// Drives a session until it has ended, and handles its events.
-fn drive<T, W: Clone>(
+pub(crate) fn drive<T, W: Clone>(
     mut session: Session<T, W>,
     mut handle: impl FnMut(Event<T, W>, &mut Session<T, W>) -> Result<(), Box<dyn Error>>,
 ) -> Result<End, Box<dyn Error>> {

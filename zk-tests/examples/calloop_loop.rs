@@ -117,8 +117,11 @@ pub(crate) struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    pub(crate) fn new(driver: Driver, waker: Waker) -> Self {
-        Self { driver, pump: Pump::new(waker), dialer: Dialer::new(), tokens: Vec::new(), began: SystemInstant::now() }
+    pub(crate) fn new(mut driver: Driver, waker: Waker) -> Self {
+        let began = SystemInstant::now();
+        // Guards then end in time, even while the loop is blocked.
+        driver.set_clock(move || Instant::ORIGIN + began.elapsed());
+        Self { driver, pump: Pump::new(waker), dialer: Dialer::new(), tokens: Vec::new(), began }
     }
 
     /// Reads, writes and does what is due. The loop may wait only if the answer says so.

@@ -73,8 +73,11 @@ impl Runtime for OnCompio {
         seed
     }
 
-    fn start(&self, driver: Driver) {
-        compio::runtime::spawn(drive(driver, CompioIo(SystemInstant::now()))).detach();
+    fn start(&self, mut driver: Driver) {
+        let began = SystemInstant::now();
+        // Guards then end in time, even while the runtime is blocked.
+        driver.set_clock(move || Instant::ORIGIN + began.elapsed());
+        compio::runtime::spawn(drive(driver, CompioIo(began))).detach();
     }
 }
 

@@ -30,10 +30,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs the client's driver and the counting tasks until all have finished.
 pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let executor = Executor::new()?;
-    let (client, driver) = Builder::new(servers)?.request_timeout(TIMEOUT).build(seed());
+    let (client, mut driver) = Builder::new(servers)?.request_timeout(TIMEOUT).build(seed());
     let (sender, outcome) = mpsc::channel();
 
-    let driving = drive(driver, ToyIo::new(&executor));
+    let io = ToyIo::new(&executor, &mut driver);
+    let driving = drive(driver, io);
     executor.spawn(async { println!("session   {}", driving.await) });
     executor.spawn({
         let executor = executor.clone();

@@ -16,7 +16,10 @@ use rustix::{
     io::Errno,
     net::{AddressFamily, SocketType, connect, socket, sockopt::socket_error},
 };
-use zk_proto::{Instant, client::Io};
+use zk_proto::{
+    Instant,
+    client::{Driver, Io},
+};
 
 use super::executor::{Executor, Timer};
 
@@ -32,8 +35,11 @@ pub(crate) struct Stream {
 }
 
 impl ToyIo {
-    pub(crate) fn new(executor: &Rc<Executor>) -> Self {
-        Self { executor: executor.clone(), origin: std::time::Instant::now() }
+    /// Also lends its clock to the driver, so that guards end in time while a task blocks.
+    pub(crate) fn new(executor: &Rc<Executor>, driver: &mut Driver) -> Self {
+        let origin = std::time::Instant::now();
+        driver.set_clock(move || Instant::ORIGIN + origin.elapsed());
+        Self { executor: executor.clone(), origin }
     }
 
     /// Tries an operation. If it would block, wakes the task when the socket is ready.

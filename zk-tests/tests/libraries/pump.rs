@@ -16,7 +16,8 @@ use std::{
 use bytes::{Buf, BytesMut};
 use zk_proto::{
     Config, ConnectString, Instant, Machine, Next, Pump, Session,
-    request::{Create2, GetData},
+    code::AddWatchMode,
+    request::{AddWatch, Create2, GetData, SetData, Version},
     session::{DisconnectReason, End, Event, State, SubmitOptions},
 };
 use zk_testing::{
@@ -48,8 +49,8 @@ fn reported(session: &mut Session<u32>) -> (u32, Vec<Vec<u8>>) {
 fn a_session_runs_over_streams_that_take_and_give_pieces_of_any_size() {
     let large = vec![b'x'; 20_000];
     for piece in [1, 7, 1000, usize::MAX] {
-        for connects_after in [0, 3] {
-            let behaviour = StreamBehaviour { piece, connects_after, ..StreamBehaviour::default() };
+        for (connects_after, needs_flush) in [(0, false), (3, false), (0, true)] {
+            let behaviour = StreamBehaviour { piece, connects_after, needs_flush, ..StreamBehaviour::default() };
             let place = Place::new();
             let mut session = session("zk1:2181");
             let mut pump = Pump::default();
@@ -73,6 +74,42 @@ fn a_session_runs_over_streams_that_take_and_give_pieces_of_any_size() {
             assert_eq!(pump.streams().count(), 0);
         }
     }
+}
+
+#[test]
+fn a_slow_loop_with_input_in_every_turn_sends_requests_and_heartbeats() {
+    const PASS: Duration = Duration::from_millis(50);
+    const PASSES: u32 = 1_000;
+    let behaviour = StreamBehaviour { blocks: false, ..StreamBehaviour::default() };
+    let place = Place::new();
+    let (mut writer, mut writers_pump) = (session("zk1"), Pump::default());
+    let (mut watcher, mut pump) = (session("zk1"), Pump::default());
+    let watch = AddWatch { path: "/", mode: AddWatchMode::Persistent };
+    watcher.submit_watched(&watch, 0, Default::default(), SubmitOptions::default()).unwrap();
+    place.run(&mut watcher, &mut pump, behaviour);
+    assert_eq!(reported(&mut watcher).0, 1);
+    watcher.submit(&GetData::new("/"), 1, SubmitOptions::default()).unwrap();
+
+    let (mut events, mut replied_in) = (0, None);
+    for pass in 0..PASSES {
+        place.pass(PASS);
+        let write = SetData { path: "/", data: b"".into(), version: Version::Any };
+        writer.submit(&write, 0, SubmitOptions::default()).unwrap();
+        place.run(&mut writer, &mut writers_pump, behaviour);
+        reported(&mut writer);
+
+        assert!(matches!(pump.turn(&mut watcher, place.now()), Next::Work), "pass {pass}");
+        while let Some(event) = watcher.poll_event() {
+            match event {
+                Event::Watch { .. } => events += 1,
+                Event::Reply { result: Ok(_), .. } => replied_in = Some(pass),
+                other => panic!("pass {pass}: {other:?}"),
+            }
+        }
+    }
+
+    assert_eq!((events, replied_in), (PASSES, Some(2)));
+    assert!(watcher.valid_until().is_some_and(|until| until > place.now()));
 }
 
 #[test]
@@ -208,11 +245,15 @@ pub(crate) struct StreamBehaviour {
     refuses: Option<ErrorKind>,
     /// The most bytes of one read or write.
     piece: usize,
+    /// Whether written bytes stay in a buffer until they are flushed, as with TLS.
+    needs_flush: bool,
+    /// Whether about every other call would block.
+    blocks: bool,
 }
 
 impl Default for StreamBehaviour {
     fn default() -> Self {
-        Self { connects_after: 0, refuses: None, piece: usize::MAX }
+        Self { connects_after: 0, refuses: None, piece: usize::MAX, needs_flush: false, blocks: true }
     }
 }
 
@@ -223,6 +264,7 @@ pub(crate) struct Stream {
     behaviour: StreamBehaviour,
     /// Decides which calls would block: about every other one, in an irregular order.
     chance: u32,
+    unflushed: BytesMut,
     heard: BytesMut,
     to_client: BytesMut,
 }
@@ -256,8 +298,15 @@ impl Place {
 
     pub(crate) fn dial(&self, behaviour: StreamBehaviour) -> Stream {
         let connection = self.server.borrow_mut().connect(([127, 0, 0, 1], 50_000).into(), self.now());
-        let (heard, to_client) = (BytesMut::new(), BytesMut::new());
-        Stream { place: self.clone(), connection, behaviour, chance: 1, heard, to_client }
+        Stream {
+            place: self.clone(),
+            connection,
+            behaviour,
+            chance: 1,
+            unflushed: BytesMut::new(),
+            heard: BytesMut::new(),
+            to_client: BytesMut::new(),
+        }
     }
 
     /// Takes turns until the machine wants to wait. Returns the last answer and the number of
@@ -292,7 +341,7 @@ impl Stream {
             return Err(refused.into());
         }
         self.chance = self.chance.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        if self.chance >> 31 == 0 { Ok(()) } else { Err(ErrorKind::WouldBlock.into()) }
+        if !self.behaviour.blocks || self.chance >> 31 == 0 { Ok(()) } else { Err(ErrorKind::WouldBlock.into()) }
     }
 }
 
@@ -317,11 +366,17 @@ impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.check()?;
         let count = bytes.len().min(self.behaviour.piece);
-        self.heard.extend_from_slice(&bytes[..count]);
+        let buffer = if self.behaviour.needs_flush { &mut self.unflushed } else { &mut self.heard };
+        buffer.extend_from_slice(&bytes[..count]);
         Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
+        while !self.unflushed.is_empty() {
+            self.check()?;
+            let count = self.unflushed.len().min(self.behaviour.piece);
+            self.heard.extend_from_slice(&self.unflushed.split_to(count));
+        }
         Ok(())
     }
 }

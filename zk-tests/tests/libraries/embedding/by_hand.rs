@@ -5,7 +5,7 @@ use std::{sync::Arc, task::Waker, thread, time::Duration};
 use calloop::EventLoop;
 use zk_proto::{
     Next,
-    client::{Builder, Client},
+    client::{Builder, Client, Driver},
     code::OpCode,
     session::End,
 };
@@ -46,17 +46,21 @@ fn heartbeats_go_out_while_replies_are_late() {
 
 /// Drives a client in calloop's loop, while the test uses it in another thread.
 fn with_client(servers: &str, test: impl FnOnce(Client) + Send + 'static) -> End {
-    let mut events: EventLoop<'static, ()> = EventLoop::try_new().unwrap();
     let builder = Builder::new(servers).unwrap().session_timeout(Duration::from_secs(1));
     let (client, driver) = builder.build([7; 32]);
-    let mut zookeeper = ZooKeeper::new(driver, Waker::from(Arc::new(LoopWaker(events.get_signal()))));
     let testing = thread::spawn(|| test(client));
+    let end = run_calloop(driver);
+    testing.join().unwrap();
+    end
+}
+
+/// Runs a driver in calloop's loop until its client has ended.
+pub(super) fn run_calloop(driver: Driver) -> End {
+    let mut events: EventLoop<'static, ()> = EventLoop::try_new().unwrap();
+    let mut zookeeper = ZooKeeper::new(driver, Waker::from(Arc::new(LoopWaker(events.get_signal()))));
     loop {
         let timeout = match zookeeper.turn(&events.handle()) {
-            Next::End(end) => {
-                testing.join().unwrap();
-                return end;
-            }
+            Next::End(end) => return end,
             Next::Wait { timeout, .. } => timeout,
             Next::Work | Next::Dial { .. } => Some(Duration::ZERO),
         };

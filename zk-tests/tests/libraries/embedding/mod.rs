@@ -11,8 +11,12 @@ mod examples {
 #[path = "../../../../zk-proto/examples"]
 #[expect(dead_code, reason = "the tests call what each `main` calls")]
 mod proto_examples {
+    pub(super) mod frame_loop;
     #[path = "mio_loop/main.rs"]
     pub(super) mod mio_loop;
+    #[path = "no_std/src/lib.rs"]
+    #[allow(unused_attributes, unreachable_pub, reason = "it is the root of a crate")]
+    pub(super) mod no_std;
     pub(super) mod one_thread;
     pub(crate) mod smol_io;
     #[path = "toy_executor/main.rs"]
@@ -21,6 +25,7 @@ mod proto_examples {
 
 mod by_hand;
 mod clocks;
+mod every_loop;
 mod in_a_mio_loop;
 mod on_an_executor;
 mod pages;
@@ -37,7 +42,7 @@ use zk_testing::TestServer;
 pub(crate) use self::proto_examples::smol_io;
 use self::{
     examples::{calloop_loop, compio_io, printing_proxy},
-    proto_examples::{mio_loop, one_thread, toy_executor},
+    proto_examples::{frame_loop, mio_loop, no_std, one_thread, toy_executor},
 };
 
 /// Returns an address that refuses connections.

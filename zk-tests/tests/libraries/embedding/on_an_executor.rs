@@ -49,11 +49,12 @@ fn clients_on_smol_and_compio_survive_a_cut_connection_and_a_silent_server() {
 fn the_toy_executor_watches_the_clock() {
     let server = Rc::new(TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap());
     let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(1));
-    let (client, driver) = builder.build([7; 32]);
+    let (client, mut driver) = builder.build([7; 32]);
     let executor = Executor::new().unwrap();
     let is_done = Rc::new(Cell::new(false));
 
-    let driving = drive(driver, ToyIo::new(&executor));
+    let io = ToyIo::new(&executor, &mut driver);
+    let driving = drive(driver, io);
     executor.spawn(async { _ = driving.await });
     executor.spawn({
         let (server, is_done) = (server.clone(), is_done.clone());

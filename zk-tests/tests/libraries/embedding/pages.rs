@@ -81,7 +81,9 @@ fn the_executor_is_as_short_as_its_page_says() {
 #[test]
 fn every_page_leads_to_the_rules_for_dialling_and_resending() {
     let index = read("docs/embedding/README.md").replace('\n', " ");
-    for rule in ["timeout", "sent again", "`Lost`", "has the same bytes", "spare capacity"] {
+    for rule in
+        ["timeout", "sent again", "`Lost`", "has the same bytes", "spare capacity", "`Driver::set_clock`", "flush"]
+    {
         assert!(index.contains(rule), "the index does not speak of {rule}");
     }
     for (page, ..) in PAGES {

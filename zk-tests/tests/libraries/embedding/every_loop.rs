@@ -1,0 +1,327 @@
+//! What each adapter and each documented loop must do: write and run timers although it always has
+//! input, and let guards end in time although it is blocked.
+
+use std::{
+    io::{self, ErrorKind, Read, Write},
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    pin::pin,
+    sync::{
+        Arc, LazyLock, Mutex,
+        atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
+        mpsc,
+    },
+    task::{Context, Wake, Waker},
+    thread,
+    time::{Duration, Instant as SystemInstant},
+};
+
+use smol::{
+    Timer,
+    future::{block_on, or},
+};
+use zk_blocking::{MioDriver, mio_waker};
+use zk_proto::{
+    Config, ConnectString, Instant, Server, Session,
+    client::{Builder, Client, Driver, Watcher, drive},
+    code::AddWatchMode,
+    recipes::{Lock, LockStatus, Loss},
+    request::{AddWatch, GetChildren},
+    session::{End, Event, SubmitOptions},
+};
+use zk_testing::TestServer;
+
+use super::{
+    by_hand::run_calloop,
+    compio_io::OnCompio,
+    frame_loop, mio_loop, no_std, one_thread,
+    smol_io::OnSmol,
+    toy_executor::{executor::Executor, io::ToyIo},
+};
+
+/// The limit for every awaited event.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The node that changes all the time.
+const BUSY: &str = "/busy";
+
+/// After so many events, a loop's input is steady.
+const WARM_UP: u32 = 5;
+
+/// Starts a client whose loop runs in another thread until the client has ended.
+type Start = fn(servers: &str, session_timeout: Duration) -> Client;
+
+const LOOPS: &[(&str, Start)] = &[
+    ("zk-tokio", |servers, timeout| {
+        static RUNTIME: LazyLock<tokio::runtime::Runtime> = LazyLock::new(|| tokio::runtime::Runtime::new().unwrap());
+        RUNTIME.block_on(zk_tokio::builder(servers).unwrap().session_timeout(timeout).connect()).unwrap()
+    }),
+    ("zk-async-std", |servers, timeout| {
+        block_on(zk_async_std::builder(servers).unwrap().session_timeout(timeout).connect()).unwrap()
+    }),
+    ("zk-blocking", |servers, timeout| {
+        block_on(zk_blocking::builder(servers).unwrap().session_timeout(timeout).connect()).unwrap()
+    }),
+    ("own_loop", |servers, timeout| in_thread(servers, timeout, |_, driver| run_mio_driver(driver))),
+    ("mio_loop", |servers, timeout| {
+        in_thread(servers, timeout, |client, driver| {
+            mio_loop::serve(client, driver, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap()).unwrap();
+        })
+    }),
+    ("calloop_loop", |servers, timeout| in_thread(servers, timeout, |_, driver| _ = run_calloop(driver))),
+    ("toy_executor", |servers, timeout| {
+        in_thread(servers, timeout, |_, mut driver| {
+            let executor = Executor::new().unwrap();
+            let io = ToyIo::new(&executor, &mut driver);
+            executor.spawn(async { _ = drive(driver, io).await });
+            executor.run().unwrap();
+        })
+    }),
+    ("smol_io", |servers, timeout| {
+        block_on(Builder::new(servers).unwrap().session_timeout(timeout).with_runtime(OnSmol).connect()).unwrap()
+    }),
+    ("compio_io", |servers, timeout| {
+        in_thread(servers, timeout, |client, driver| {
+            compio::runtime::Runtime::new().unwrap().block_on(async {
+                zk_proto::client::Runtime::start(&OnCompio, driver);
+                let mut states = client.states();
+                while states.next().await.is_some() {}
+            });
+        })
+    }),
+];
+
+fn in_thread(servers: &str, session_timeout: Duration, run: fn(Client, Driver)) -> Client {
+    let (client, driver) = Builder::new(servers).unwrap().session_timeout(session_timeout).build([7; 32]);
+    let of_loop = client.clone();
+    thread::spawn(move || run(of_loop, driver));
+    client
+}
+
+/// The loop of the documentation of [`MioDriver`].
+fn run_mio_driver(driver: Driver) {
+    let mut poll = mio::Poll::new().unwrap();
+    let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), mio::Token(0)).unwrap()));
+    let mut driver = MioDriver::new(driver, poll.registry(), 1..17, waker).unwrap();
+    let mut events = mio::Events::with_capacity(64);
+    while driver.turn().is_none() {
+        _ = poll.poll(&mut events, driver.timeout());
+        events.iter().for_each(|event| _ = driver.handle(event));
+    }
+}
+
+/// Waits for a future by a clock other than the client's.
+fn in_time<T>(name: &str, future: impl Future<Output = T>) -> T {
+    block_on(or(future, async {
+        Timer::after(TIMEOUT).await;
+        panic!("{name} hangs");
+    }))
+}
+
+/// Another client, which changes [`BUSY`].
+struct Writer(Client);
+
+impl Writer {
+    fn new(server: &TestServer) -> Self {
+        let client = zk_blocking::connect(&server.connect_string()).unwrap();
+        block_on(client.create(BUSY, b"").send()).unwrap();
+        Self(client)
+    }
+
+    /// Returns when the server has sent the event to the watchers.
+    fn write(&self) {
+        block_on(self.0.set_data(BUSY, b"").send()).unwrap();
+        block_on(self.0.exists(BUSY).send()).unwrap();
+    }
+}
+
+/// The waker of a watcher. It runs in the client's loop, and causes the next event before it
+/// returns. So the loop has input at every turn, however fast the machine is.
+struct Flood {
+    writer: Writer,
+    watcher: Mutex<Watcher>,
+    events: AtomicU32,
+    is_over: AtomicBool,
+}
+
+impl Wake for Flood {
+    fn wake(self: Arc<Self>) {
+        if self.is_over.load(SeqCst) {
+            return;
+        }
+        let waker = Waker::from(self.clone());
+        let mut watcher = self.watcher.lock().unwrap();
+        while pin!(watcher.changed()).poll(&mut Context::from_waker(&waker)).is_ready() {
+            self.events.fetch_add(1, SeqCst);
+        }
+        drop(watcher);
+        self.writer.write();
+    }
+}
+
+impl Flood {
+    async fn more_events(&self) {
+        let goal = self.events.load(SeqCst) + WARM_UP;
+        while self.events.load(SeqCst) < goal {
+            Timer::after(Duration::from_millis(1)).await;
+        }
+    }
+}
+
+#[test]
+fn the_loops_of_clients_write_and_run_timers_under_steady_input() {
+    for (name, start) in LOOPS {
+        let server = TestServer::start().unwrap();
+        let client = start(&server.connect_string(), TIMEOUT);
+        let watcher = in_time(name, client.add_watch(BUSY, AddWatchMode::Persistent).into_future()).unwrap();
+        let flood = Arc::new(Flood {
+            writer: Writer::new(&server),
+            watcher: Mutex::new(watcher),
+            events: AtomicU32::new(0),
+            is_over: AtomicBool::new(false),
+        });
+        flood.clone().wake();
+
+        in_time(name, async {
+            flood.more_events().await;
+            client.create("/written", b"").await.unwrap();
+            client.sleep(Duration::from_millis(10)).await.unwrap();
+            flood.more_events().await;
+        });
+
+        flood.is_over.store(true, SeqCst);
+        in_time(name, client.close());
+    }
+}
+
+#[test]
+fn a_guard_ends_in_time_while_its_loop_is_blocked() {
+    let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
+    let check = |name: &str, start: Start| {
+        let client = start(&server.connect_string(), Duration::from_secs(2));
+        let held = in_time(name, Lock::new(&client, &format!("/{name}")).unwrap().acquire()).unwrap();
+        let (unblock, blocked) = mpsc::channel::<()>();
+        client.spawn(|_| async move { _ = blocked.recv() });
+
+        let successor = zk_blocking::connect(&server.connect_string()).unwrap();
+        let _next = in_time(name, Lock::new(&successor, &format!("/{name}")).unwrap().acquire()).unwrap();
+
+        assert_eq!(held.status(), LockStatus::Lost(Loss::Presumed), "{name}");
+        drop(unblock);
+        in_time(name, client.close());
+    };
+    // These two would block an executor that other tests share.
+    let own_threads = LOOPS.iter().filter(|(name, _)| !matches!(*name, "zk-async-std" | "smol_io"));
+    thread::scope(|scope| {
+        for (name, start) in own_threads {
+            scope.spawn(|| check(name, *start));
+        }
+    });
+}
+
+/// Returns a session that watches [`BUSY`].
+fn watching_session<T>(server: &TestServer, tag: T) -> Session<T, ()> {
+    let config = Config::from(server.connect_string().parse::<ConnectString>().unwrap());
+    let mut session = Session::new(config, [7; 32]);
+    let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
+    assert!(session.submit_watched(&watch, tag, (), SubmitOptions::default()).is_ok());
+    session
+}
+
+/// Returns a handler that causes the next event for each event, and meanwhile makes a request. It
+/// closes the session at the reply.
+fn flooding_handler(server: &TestServer) -> impl FnMut(Event<&'static str, ()>, &mut Session<&'static str, ()>) {
+    let writer = Writer::new(server);
+    let began = SystemInstant::now();
+    let mut events = 0;
+    move |event, session| match event {
+        Event::Reply { tag: "list", result } => {
+            result.unwrap();
+            session.close();
+        }
+        Event::Reply { .. } | Event::Watch { .. } => {
+            assert!(began.elapsed() < TIMEOUT, "the request is not sent");
+            events += 1;
+            if events == WARM_UP {
+                session.submit(&GetChildren::new("/"), "list", SubmitOptions::default()).unwrap();
+            }
+            writer.write();
+        }
+        _ => {}
+    }
+}
+
+#[test]
+fn the_loop_of_one_thread_writes_under_steady_input() {
+    let server = TestServer::start().unwrap();
+    let mut handle = flooding_handler(&server);
+
+    let end = one_thread::drive(watching_session(&server, "watch"), |event, session| {
+        handle(event, session);
+        Ok(())
+    });
+
+    assert_eq!(end.unwrap(), End::Closed);
+}
+
+#[test]
+fn the_loop_without_the_standard_library_writes_under_steady_input() {
+    let server = TestServer::start().unwrap();
+    let stream = TcpStream::connect(server.address()).unwrap();
+    let mut target = OneStream { stream, began: SystemInstant::now() };
+
+    let end = no_std::drive(&mut watching_session(&server, "watch"), &mut target, flooding_handler(&server));
+
+    assert_eq!(end, End::Closed);
+}
+
+#[test]
+fn the_frame_loop_writes_under_steady_input() {
+    let server = TestServer::start().unwrap();
+    let writer = Writer::new(&server);
+    let mut network = frame_loop::Network::new(server.connect_string().parse().unwrap());
+    let mut game = frame_loop::Game::default();
+    let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
+    frame_loop::create_piece(&mut network.session).unwrap();
+    // The game takes the reply for that of a position.
+    network.session.submit_watched(&watch, frame_loop::Request::Publish, (), SubmitOptions::default()).unwrap();
+    let began = SystemInstant::now();
+
+    while game.published < 10 * WARM_UP {
+        assert!(began.elapsed() < TIMEOUT, "the positions are not sent");
+        writer.write();
+        assert_eq!(network.turn(&mut game).unwrap(), None);
+    }
+}
+
+/// A target with one connection, which is open already.
+struct OneStream {
+    stream: TcpStream,
+    began: SystemInstant,
+}
+
+impl no_std::Target for OneStream {
+    type Error = io::Error;
+
+    fn now(&self) -> Instant {
+        Instant::ORIGIN + self.began.elapsed()
+    }
+
+    fn open(&mut self, _: &Server, _: Duration) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn close(&mut self) {}
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.stream.write(bytes)
+    }
+
+    fn read(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> io::Result<usize> {
+        self.stream.set_read_timeout(timeout.map(|timeout| timeout.max(Duration::from_millis(1))))?;
+        match self.stream.read(buffer) {
+            Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),
+            outcome => outcome,
+        }
+    }
+}
