@@ -90,7 +90,8 @@ pub use view::{GroupView, Members};
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: a membership is
 ///   [`Failed`](super::KeptState::Failed) until a retry succeeds
 /// * **another member has the same id**
-///   * a membership: [`Blocked`](super::KeptState::Blocked) until that one has left
+///   * a membership: [`Blocked`](super::KeptState::Blocked) until that one has left, with a
+///     [warning](super::OnForeign::Wait) after two session timeouts
 ///   * a client that follows the members: one member with that id
 ///
 /// Other clients cannot tell a member that left from one that was lost with its session. A member
