@@ -106,6 +106,46 @@ fn leases_are_shared_in_the_order_of_arrival() {
     });
 }
 
+/// Makes twenty calls of `try_acquire` at once, and returns their leases.
+fn try_simultaneously(semaphore: &Semaphore) -> Vec<Lease> {
+    std::thread::scope(|scope| {
+        let tries: Vec<_> = (0..20).map(|_| scope.spawn(|| semaphore.try_acquire().wait().unwrap())).collect();
+        tries.into_iter().filter_map(|attempt| attempt.join().unwrap()).collect()
+    })
+}
+
+#[test]
+fn simultaneous_tries_get_the_leases_that_curator_has_left() {
+    let (context, client) = connected();
+    let semaphore = Semaphore::new(&client, "/leases", 5).unwrap();
+    let (holder, waiter) = (context.curator(), context.curator());
+    let _theirs = acquire_by_peer_at(&holder, "/leases", 5).acquired();
+
+    let mut ours = try_simultaneously(&semaphore);
+
+    assert_eq!(ours.len(), 4);
+    let mut waiting = acquire_by_peer_at(&waiter, "/leases", 5);
+    waiting.assert_waiting();
+    ours.pop().unwrap().release().wait().unwrap();
+    assert!(try_simultaneously(&semaphore).is_empty());
+    waiting.acquired().release();
+}
+
+#[test]
+fn simultaneous_tries_of_our_client_and_curator_keep_the_limit() {
+    let (context, client) = connected();
+    let peers = [context.curator(), context.curator(), context.curator()];
+    for round in 0..20 {
+        let path = format!("/leases-{round}");
+        let requests = peers.each_ref().map(|peer| peer.start_request(&format!("semaphore try {path} 3")));
+
+        let ours = try_simultaneously(&Semaphore::new(&client, &path, 3).unwrap());
+
+        let theirs = requests.map(|request| request.answer()).iter().filter(|answer| *answer == "yes").count();
+        assert!(ours.len() + theirs <= 3, "round {round}: {} and {theirs}", ours.len());
+    }
+}
+
 #[test]
 fn leases_are_free_when_a_session_ends() {
     for_each(&Library::ALL, |library, context, client| {

@@ -1,0 +1,411 @@
+//! When the node of a lost guard is deleted: a table of programs, and what an outage does to each.
+//!
+//! The only server is away for 8 s, so the holder's guard is lost and all sessions survive. The
+//! holder's job takes 60 s, and another process waits. Decision 0019 gives the rule, and
+//! explains why some programs overlap or hang.
+
+use std::{cell::Cell, future::pending, rc::Rc, time::Duration};
+
+use tokio::{
+    task::{LocalSet, spawn_local},
+    time::{Instant, sleep, timeout},
+};
+use zk_testing::tokio::Cluster;
+use zk_tokio::{
+    Client, State,
+    recipes::{
+        Delivery, Lease, Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard, RwLock, Semaphore, WorkQueue,
+        WriteGuard,
+    },
+};
+
+use self::{Call::*, Notice::*, Outcome::*, Reaction::*, Recipe::*};
+
+const SECOND: Duration = Duration::from_secs(1);
+const JOB: Duration = Duration::from_secs(60);
+const PATH: &str = "/a";
+const SECOND_PATH: &str = "/b";
+
+/// The load of an exclusive holder. A third of it is that of one of three leases.
+const CAPACITY: u32 = 300;
+
+/// The recipe, how the holder notices its loss, what it does then, what other tasks of its client
+/// call every 5 s, and the outcome.
+const PROGRAMS: &[(Recipe, Notice, Reaction, Option<Call>, Outcome)] = &[
+    // A holder that does not ask keeps its node, whatever its client does.
+    (Mutex, Never, Finish, None, Fine),
+    (Mutex, Never, Finish, Some(Try), Fine),
+    (Mutex, Never, Finish, Some(Timed), Fine),
+    (Mutex, Never, Finish, Some(Wait), Fine),
+    (Mutex, StatusBetweenSteps, Release, Some(Wait), Fine),
+    (OneOfThreeLeases, Never, Finish, Some(Wait), Fine),
+    (Reader, Never, Finish, Some(Wait), Fine),
+    // A transaction waits through the outage and succeeds, so this holder finishes its job.
+    (Mutex, TransactionFails, Acquire(Wait), None, Fine),
+    // A report alone deletes nothing.
+    (Mutex, Status, Finish, None, Fine),
+    (Mutex, Changed, Finish, None, Fine),
+    (Item, Status, Finish, None, Fine),
+    // The holder works on after it has given up its node.
+    (Mutex, Status, Finish, Some(Try), Overlap),
+    (Mutex, Status, Finish, Some(Wait), Overlap),
+    (Mutex, Changed, Finish, Some(Wait), Overlap),
+    (Mutex, Lost, Finish, None, Overlap),
+    // `lost()` gives up the node.
+    (Mutex, Lost, Release, Some(Wait), Fine),
+    (Mutex, Lost, Acquire(Wait), None, Fine),
+    (Mutex, Lost, Acquire(Try), None, Fine),
+    (Mutex, Lost, KeepGuard, None, Fine),
+    // So does an acquire after a report.
+    (Mutex, Status, Acquire(Wait), None, Fine),
+    (Mutex, Status, Acquire(Try), None, Fine),
+    (Mutex, Changed, Acquire(Wait), None, Fine),
+    (Mutex, ValidUntil, Acquire(Wait), None, Fine),
+    (Mutex, Revoked, Acquire(Wait), None, Fine),
+    (Downgraded, Status, Acquire(Wait), None, Fine),
+    // The guards of one call count as one.
+    (BothLeases, Lost, Acquire(Wait), None, Fine),
+    (BothLeases, Lost, AcquireAfterPause, None, Fine),
+    (BothLeases, Lost, AcquireWhenConnected, None, Fine),
+    (BothLeases, Status, ReleaseLeaseAndAcquire, None, Fine),
+    (Multi, Lost, Acquire(Wait), None, Fine),
+    (Multi, LostOfOneLock, Acquire(Wait), None, Fine),
+    (Multi, ValidUntil, Acquire(Wait), None, Fine),
+    (Multi, Status, Acquire(Wait), None, Fine),
+    // The holder has stopped, but keeps a guard that it has not given up.
+    (Mutex, Status, KeepGuard, None, Hang),
+    (Item, Status, Acquire(Wait), None, Hang),
+    (Mutex, ClientState, Acquire(Wait), None, Hang),
+    (Mutex, Doubt, Acquire(Wait), None, Hang),
+    (Mutex, DeadlineOfDoubt, Acquire(Wait), None, Hang),
+    (Mutex, TransactionTimesOut, Acquire(Wait), None, Hang),
+    (TwoLocks, Lost, Acquire(Wait), None, Hang),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Recipe {
+    Mutex,
+    /// Three tasks hold a lease each.
+    OneOfThreeLeases,
+    /// One call takes both leases of a semaphore.
+    BothLeases,
+    /// The other process writes.
+    Reader,
+    Downgraded,
+    Multi,
+    /// Two locks, by two calls.
+    TwoLocks,
+    /// The only item of a work queue.
+    Item,
+}
+
+/// How the holder notices its loss. Of several guards, it asks one.
+#[derive(Clone, Copy, Debug)]
+enum Notice {
+    Never,
+    Status,
+    /// It asks for the status every 30 s.
+    StatusBetweenSteps,
+    ValidUntil,
+    Changed,
+    Revoked,
+    Lost,
+    LostOfOneLock,
+    /// It stops at the first status other than held.
+    Doubt,
+    /// It sleeps until the `valid_until` of the doubt.
+    DeadlineOfDoubt,
+    ClientState,
+    TransactionFails,
+    TransactionTimesOut,
+}
+
+/// What the holder does then. All but the first stop the job. It acquires while it has the guard.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Reaction {
+    Finish,
+    Release,
+    KeepGuard,
+    Acquire(Call),
+    AcquireAfterPause,
+    AcquireWhenConnected,
+    /// It first releases the lease that has reported the loss.
+    ReleaseLeaseAndAcquire,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Call {
+    Try,
+    Timed,
+    Wait,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Outcome {
+    Fine,
+    /// Too many holders work at once.
+    Overlap,
+    /// No holder ever works again.
+    Hang,
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_program_has_the_outcome_that_the_rule_gives_it() {
+    let mut wrong = Vec::new();
+    for program @ &(recipe, notice, reaction, other_tasks, expected) in PROGRAMS {
+        let outcome = LocalSet::new().run_until(run(recipe, notice, reaction, other_tasks)).await;
+        if outcome != expected {
+            wrong.push(format!("{program:?}: {outcome:?}"));
+        }
+    }
+
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+async fn run(recipe: Recipe, notice: Notice, reaction: Reaction, other_tasks: Option<Call>) -> Outcome {
+    let cluster = Cluster::new();
+    let load = Rc::new(Cell::new(0));
+    let holder = Process { client: cluster.connect().await.unwrap(), recipe, is_rival: false, load: load.clone() };
+    let rival = Process { client: cluster.connect().await.unwrap(), is_rival: true, ..holder.clone() };
+    let session = holder.client.session();
+    if recipe == Item {
+        _ = WorkQueue::new(&holder.client, PATH).unwrap().put(b"").await.unwrap();
+    }
+    let tasks = if recipe == OneOfThreeLeases { 3 } else { 1 };
+    for _ in 0..tasks {
+        let guard = holder.acquire(Wait).await.unwrap();
+        spawn_local(holder.clone().hold(guard, notice, reaction));
+    }
+    for _ in 0..tasks {
+        spawn_local(rival.clone().compete());
+    }
+    if let Some(call) = other_tasks {
+        spawn_local(holder.clone().start_tasks(call));
+    }
+
+    let (outcome, ()) = tokio::join!(observe(&load), outage(&cluster));
+
+    assert_eq!(holder.client.session(), session);
+    assert!(holder.client.metrics().locks_lost > 0);
+    outcome
+}
+
+/// Each restart renews the sessions.
+async fn outage(cluster: &Cluster) {
+    sleep(2 * SECOND).await;
+    cluster.refuse_connections(true);
+    cluster.restart();
+    for _ in 0..8 {
+        sleep(SECOND).await;
+        cluster.restart();
+    }
+    cluster.refuse_connections(false);
+}
+
+/// Samples the load until well after the end of the job.
+async fn observe(load: &Cell<u32>) -> Outcome {
+    let began = Instant::now();
+    let mut outcome = Hang;
+    while began.elapsed() < JOB + 25 * SECOND {
+        sleep(SECOND / 4).await;
+        if load.get() > CAPACITY {
+            outcome = Overlap;
+        } else if outcome == Hang && load.get() > 0 && began.elapsed() > JOB + 5 * SECOND {
+            outcome = Fine;
+        }
+    }
+    outcome
+}
+
+#[derive(Clone)]
+struct Process {
+    client: Client,
+    recipe: Recipe,
+    is_rival: bool,
+    /// The sum over all working holders of both processes.
+    load: Rc<Cell<u32>>,
+}
+
+impl Process {
+    async fn hold(self, mut guard: Guard, notice: Notice, reaction: Reaction) {
+        let stop = async {
+            guard.wait_for(notice, &self.client).await;
+            if reaction == Finish {
+                pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stop => {}
+            () = self.work(JOB) => return,
+        }
+        match (reaction, &mut guard) {
+            (Finish | Release, _) => return,
+            (KeepGuard, _) => pending().await,
+            (Acquire(_), _) => {}
+            (AcquireAfterPause, _) => sleep(5 * SECOND).await,
+            (AcquireWhenConnected, _) => self.client.connected().await.unwrap(),
+            (ReleaseLeaseAndAcquire, Guard::Leases(leases)) => leases.remove(0).release().await.unwrap(),
+            (ReleaseLeaseAndAcquire, _) => unreachable!("the recipe has no leases"),
+        }
+        let call = if let Acquire(call) = reaction { call } else { Wait };
+        loop {
+            if let Some(_next) = self.acquire(call).await {
+                drop(guard);
+                return self.work(5 * SECOND).await;
+            }
+            sleep(5 * SECOND).await;
+        }
+    }
+
+    async fn compete(self) {
+        while let Some(_guard) = self.acquire(Wait).await {
+            self.work(5 * SECOND).await;
+        }
+    }
+
+    /// Starts a short job every 5 s, as a scheduler or a request handler does.
+    async fn start_tasks(self, call: Call) {
+        loop {
+            sleep(5 * SECOND).await;
+            let process = self.clone();
+            spawn_local(async move {
+                if let Some(_guard) = process.acquire(call).await {
+                    process.work(2 * SECOND).await;
+                }
+            });
+        }
+    }
+
+    async fn work(&self, time: Duration) {
+        struct Working<'a>(&'a Cell<u32>, u32);
+
+        impl Drop for Working<'_> {
+            fn drop(&mut self) {
+                self.0.set(self.0.get() - self.1);
+            }
+        }
+
+        let share = match self.recipe {
+            OneOfThreeLeases => CAPACITY / 3,
+            Reader if !self.is_rival => 1,
+            _ => CAPACITY,
+        };
+        self.load.set(self.load.get() + share);
+        let _working = Working(&self.load, share);
+        sleep(time).await;
+    }
+
+    async fn acquire(&self, call: Call) -> Option<Guard> {
+        let client = &self.client;
+        let lock = |path| Lock::new(client, path).unwrap();
+        let semaphore = |max: u32| Semaphore::new(client, PATH, max).unwrap();
+        let rw_lock = RwLock::new(client, PATH).unwrap();
+        Some(match self.recipe {
+            Mutex => Guard::Lock(match call {
+                Try => lock(PATH).try_acquire().await.unwrap()?,
+                Timed => lock(PATH).acquire_timeout(SECOND).await.unwrap()?,
+                Wait => lock(PATH).acquire().await.unwrap(),
+            }),
+            OneOfThreeLeases => Guard::Leases(vec![semaphore(3).acquire().await.unwrap()]),
+            BothLeases => Guard::Leases(semaphore(2).acquire_many(2).await.unwrap()),
+            Reader | Downgraded if self.is_rival => Guard::Write(rw_lock.write().await.unwrap()),
+            Reader => Guard::Lock(rw_lock.read().await.unwrap()),
+            Downgraded => Guard::Lock(rw_lock.write().await.unwrap().downgrade().await.unwrap()),
+            Multi => Guard::Multi(MultiLock::new(client, [PATH, SECOND_PATH]).unwrap().acquire().await.unwrap()),
+            TwoLocks => Guard::Two(lock(PATH).acquire().await.unwrap(), lock(SECOND_PATH).acquire().await.unwrap()),
+            Item => Guard::Item(Box::new(WorkQueue::new(client, PATH).unwrap().take().await.unwrap())),
+        })
+    }
+}
+
+enum Guard {
+    Lock(LockGuard),
+    Write(WriteGuard),
+    Leases(Vec<Lease>),
+    Multi(MultiLockGuard),
+    Two(LockGuard, LockGuard),
+    Item(Box<Delivery>),
+}
+
+impl Guard {
+    async fn wait_for(&self, notice: Notice, client: &Client) {
+        match notice {
+            Never => pending().await,
+            Status => poll_every(SECOND, || is_lost(self.status())).await,
+            StatusBetweenSteps => poll_every(30 * SECOND, || is_lost(self.status())).await,
+            Doubt => poll_every(SECOND, || self.status() != LockStatus::Held).await,
+            ValidUntil => match self {
+                Self::Multi(all) => poll_every(SECOND, || all.valid_until().is_none()).await,
+                _ => poll_every(SECOND, || self.lock().valid_until().is_none()).await,
+            },
+            Changed => {
+                let mut status = LockStatus::Held;
+                while !is_lost(status) {
+                    status = self.lock().changed(status).await;
+                }
+            }
+            Revoked => self.lock().revoked().await,
+            Lost => self.lost().await,
+            LostOfOneLock => _ = self.lock().lost().await,
+            DeadlineOfDoubt => match self.lock().changed(LockStatus::Held).await {
+                LockStatus::InDoubt { valid_until } => client.sleep_until(valid_until).await.unwrap(),
+                status => panic!("{status:?}"),
+            },
+            ClientState => {
+                let mut states = client.states();
+                while states.next().await != Some(State::PresumedLost) {}
+            }
+            TransactionFails => {
+                while self.lock().transaction().await.is_ok() {
+                    sleep(3 * SECOND).await;
+                }
+            }
+            TransactionTimesOut => {
+                while timeout(7 * SECOND, self.lock().transaction()).await.is_ok() {
+                    sleep(3 * SECOND).await;
+                }
+            }
+        }
+    }
+
+    fn status(&self) -> LockStatus {
+        match self {
+            Self::Leases(leases) => leases[0].status(),
+            Self::Item(delivery) => delivery.status(),
+            _ => self.lock().status(),
+        }
+    }
+
+    async fn lost(&self) {
+        match self {
+            Self::Leases(leases) => _ = leases[0].lost().await,
+            Self::Multi(all) => _ = all.lost().await,
+            Self::Two(first, second) => tokio::select! {
+                biased;
+                _ = first.lost() => {}
+                _ = second.lost() => {}
+            },
+            _ => _ = self.lock().lost().await,
+        }
+    }
+
+    fn lock(&self) -> &LockGuard {
+        match self {
+            Self::Lock(held) | Self::Two(held, _) => held,
+            Self::Write(held) => held,
+            Self::Multi(all) => all.get(PATH).unwrap(),
+            Self::Leases(_) | Self::Item(_) => unreachable!("the recipe has no lock"),
+        }
+    }
+}
+
+fn is_lost(status: LockStatus) -> bool {
+    matches!(status, LockStatus::Lost(_))
+}
+
+async fn poll_every(interval: Duration, is_done: impl Fn() -> bool) {
+    while !is_done() {
+        sleep(interval).await;
+    }
+}
