@@ -83,6 +83,29 @@ fn simultaneous_tries_get_all_free_leases_and_no_more() {
     }
 }
 
+/// The owner of the later node counts the earlier ones and gives up, so both calls would fail.
+#[test]
+fn a_try_for_several_leases_ignores_the_later_node_of_another_try() {
+    run_short(async |scene| {
+        ensure_path(&scene.other, "/s/leases", None).await.unwrap();
+        // Delays the list that follows the creation of the leases.
+        let mut lists = 0;
+        scene.set_filter(move |_, request| {
+            let is_list = request.op == OpCode::GetChildren2 && request.path.as_deref() == Some("/s/leases");
+            lists += u32::from(is_list);
+            (is_list && lists == 2).then_some(Fault::Refuse(ErrorCode::ThrottledOp))
+        });
+        let semaphore = Semaphore::new(&scene.client, "/s", 2).unwrap();
+        let trying = scene.spawn(async move { semaphore.try_acquire_many(2).await.unwrap() });
+        scene.sleep(1).await;
+        assert!(scene.children("/s/leases").len() == 2 && !trying.is_finished());
+
+        scene.other.create("/s/leases/other-lease-", b"").ephemeral().sequential().await.unwrap();
+
+        assert_eq!(trying.await.map(|leases| leases.len()), Some(2));
+    });
+}
+
 #[test]
 fn a_try_does_not_overtake_a_call_that_waits_for_leases() {
     run_short(async |scene| {

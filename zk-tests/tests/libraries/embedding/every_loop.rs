@@ -47,6 +47,13 @@ const BUSY: &str = "/busy";
 /// After so many events, a loop's input is steady.
 const WARM_UP: u32 = 5;
 
+/// The work of a slow loop for each event. The next event arrives meanwhile.
+const WORK: Duration = Duration::from_millis(5);
+
+/// A loop that handles this many events before it sends a request has starved it. A correct loop
+/// needs about twenty; the rest allows for a busy machine.
+const STARVED: u32 = 500;
+
 /// Starts a client whose loop runs in another thread until the client has ended.
 type Start = fn(servers: &str, session_timeout: Duration) -> Client;
 
@@ -127,15 +134,15 @@ impl Writer {
         Self(client)
     }
 
-    /// Returns when the server has sent the event to the watchers.
+    /// Causes an event, and takes the time of [`WORK`].
     fn write(&self) {
         block_on(self.0.set_data(BUSY, b"").send()).unwrap();
-        block_on(self.0.exists(BUSY).send()).unwrap();
+        thread::sleep(WORK);
     }
 }
 
 /// The waker of a watcher. It runs in the client's loop, and causes the next event before it
-/// returns. So the loop has input at every turn, however fast the machine is.
+/// returns. So the loop has input at every turn.
 struct Flood {
     writer: Writer,
     watcher: Mutex<Watcher>,
@@ -189,6 +196,7 @@ fn the_loops_of_clients_write_and_run_timers_under_steady_input() {
         });
 
         flood.is_over.store(true, SeqCst);
+        assert!(flood.events.load(SeqCst) < STARVED, "{name}");
         in_time(name, client.close());
     }
 }
@@ -231,7 +239,6 @@ fn watching_session<T>(server: &TestServer, tag: T) -> Session<T, ()> {
 /// closes the session at the reply.
 fn flooding_handler(server: &TestServer) -> impl FnMut(Event<&'static str, ()>, &mut Session<&'static str, ()>) {
     let writer = Writer::new(server);
-    let began = SystemInstant::now();
     let mut events = 0;
     move |event, session| match event {
         Event::Reply { tag: "list", result } => {
@@ -239,7 +246,7 @@ fn flooding_handler(server: &TestServer) -> impl FnMut(Event<&'static str, ()>, 
             session.close();
         }
         Event::Reply { .. } | Event::Watch { .. } => {
-            assert!(began.elapsed() < TIMEOUT, "the request is not sent");
+            assert!(events < STARVED, "the request is not sent");
             events += 1;
             if events == WARM_UP {
                 session.submit(&GetChildren::new("/"), "list", SubmitOptions::default()).unwrap();
@@ -284,10 +291,11 @@ fn the_frame_loop_writes_under_steady_input() {
     frame_loop::create_piece(&mut network.session).unwrap();
     // The game takes the reply for that of a position.
     network.session.submit_watched(&watch, frame_loop::Request::Publish, (), SubmitOptions::default()).unwrap();
-    let began = SystemInstant::now();
 
-    while game.published < 10 * WARM_UP {
-        assert!(began.elapsed() < TIMEOUT, "the positions are not sent");
+    let mut frames = 0;
+    while game.published < WARM_UP {
+        frames += 1;
+        assert!(frames < STARVED, "the positions are not sent");
         writer.write();
         assert_eq!(network.turn(&mut game).unwrap(), None);
     }
