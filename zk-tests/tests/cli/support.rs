@@ -1,11 +1,13 @@
 //! Runs the program, with the servers that it uses.
 
 use std::{
+    env,
     ffi::OsStr,
-    fmt,
+    fmt, fs,
     io::{BufRead, BufReader, Read, Write},
     net::{Ipv4Addr, SocketAddr},
     os::fd::OwnedFd,
+    path::{Path, PathBuf},
     process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, Output, Stdio},
     thread,
     time::{Duration, Instant},
@@ -39,7 +41,7 @@ impl Zk {
         &self.servers
     }
 
-    /// Returns the program without variables of this process's environment that it would read.
+    /// Returns the program, [`isolated`] from the user's configuration.
     pub(crate) fn command<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Command {
         let mut command = self.shell(crate::program());
         command.args(arguments);
@@ -74,10 +76,10 @@ impl Zk {
 
     /// Returns another program, which finds `zk` and its servers.
     pub(crate) fn shell(&self, program: &str) -> Command {
-        let folder = std::path::Path::new(crate::program()).parent().unwrap();
-        let mut command = Command::new(program);
-        command.env("PATH", format!("{}:{}", folder.display(), std::env::var("PATH").unwrap()));
-        command.env("ZK_SERVERS", &self.servers).env_remove("ZK_AUTH").env_remove("ZK_SASL").stdin(Stdio::null());
+        let programs = Path::new(crate::program()).parent().unwrap();
+        let mut command = isolated(program);
+        command.env("PATH", format!("{}:{}", programs.display(), env::var("PATH").unwrap()));
+        command.env("ZK_SERVERS", &self.servers).stdin(Stdio::null());
         command
     }
 
@@ -113,6 +115,28 @@ impl Zk {
     pub(crate) fn start_words<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Running {
         Running::of(self.command(arguments))
     }
+}
+
+/// Returns a program that sees none of the user's variables for `zk`, shells and editors, and has
+/// another home folder.
+pub(crate) fn isolated(program: &str) -> Command {
+    const PREFIXES: [&str; 2] = ["ZK_", "XDG_"];
+    const NAMES: [&str; 7] = ["BASH_ENV", "EDITOR", "ENV", "HISTFILE", "INPUTRC", "VISUAL", "ZDOTDIR"];
+    let mut command = Command::new(program);
+    for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if NAMES.contains(&&*name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
+    command.env("HOME", folder("home"));
+    command
+}
+
+/// Returns a folder of this process, and creates it if necessary.
+pub(crate) fn folder(name: &str) -> PathBuf {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}-{name}", std::process::id()));
+    fs::create_dir_all(&path).unwrap();
+    path
 }
 
 /// A port of this process that refuses connections: it is bound, and nothing listens there.
@@ -253,7 +277,7 @@ fn next_line(from: &mut impl BufRead) -> String {
 /// The line's program takes the place of the shell that `script` starts: some shells would stay
 /// between the two, and end at Ctrl-C although the program goes on.
 pub(crate) fn terminal(line: &str) -> Command {
-    let mut command = Command::new("timeout");
+    let mut command = isolated("timeout");
     command.args(["--foreground", "60", "script", "-qec", &format!("exec {line}"), "/dev/null"]);
     command.env("SHELL", "/bin/sh");
     command
@@ -305,7 +329,7 @@ pub(crate) fn wait_until(is_so: impl Fn() -> bool) {
 
 /// Writes a file with a unique name, and returns its path.
 pub(crate) fn file(name: &str, contents: &[u8]) -> String {
-    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}-{name}", std::process::id()));
-    std::fs::write(&path, contents).unwrap();
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}-{name}", std::process::id()));
+    fs::write(&path, contents).unwrap();
     path.to_str().unwrap().to_string()
 }

@@ -9,7 +9,6 @@ fn everyday_jobs_are_done_as_the_script_says() {
         let mut script = zk.shell(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/tour.sh"));
         script.env("OTHER", other.connect_string());
         script.env("FILES", concat!(env!("CARGO_MANIFEST_DIR"), "/../zk-proto/tests/data/storage/3.4.13"));
-        script.env_remove("VISUAL");
 
         let outcome = Outcome::of(script.output().unwrap());
 

@@ -8,7 +8,7 @@ use crate::prelude::*;
 /// Runs `zk edit` with an editor.
 fn edit(zk: &Zk, path: &str, editor: &str) -> Outcome {
     let mut command = zk.command(&format!("edit {path}").split(' ').collect::<Vec<_>>());
-    command.env("EDITOR", editor).env_remove("VISUAL").env("PROGRAM", crate::program());
+    command.env("EDITOR", editor).env("PROGRAM", crate::program());
     Outcome::of(command.output().unwrap())
 }
 

@@ -63,7 +63,7 @@ fn in_the_background_the_node_stays_until_the_command_is_ended() {
     // Shells, systemd and cron give such an input to commands in the background.
     for input in ["< /dev/null", "<&-", "< $0"] {
         let script = format!("'{}' create -e /a {input}", crate::program());
-        let mut command = Command::new("sh");
+        let mut command = isolated("sh");
         command.args(["-c", &format!("exec {script}"), "/etc/passwd"]).env("ZK_SERVERS", server.connect_string());
         let mut holder = Running::of(command);
         assert_eq!((holder.line(), holder.note()), ("/a".into(), "zk: /a is there until Ctrl-C".into()), "{input}");

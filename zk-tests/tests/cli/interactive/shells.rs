@@ -15,7 +15,7 @@ fn output_to_a_closed_pipe_ends_quietly() {
         let (status, said) = running.end();
         assert_eq!((status.code(), said.as_str()), (Some(0), ""), "{line}");
     }
-    let mut help = Command::new(crate::program()).arg("--help").stdout(Stdio::piped()).spawn().unwrap();
+    let mut help = isolated(crate::program()).arg("--help").stdout(Stdio::piped()).spawn().unwrap();
     drop(help.stdout.take());
     assert_eq!(help.wait().unwrap().code(), Some(0));
 }
@@ -75,7 +75,10 @@ fn commands(help: &str) -> Vec<&str> {
 
 #[test]
 fn the_tour_in_the_docs_consists_of_command_lines() {
+    /// Where a host may have the files of a real server.
+    const HOST_FOLDERS: [&str; 4] = ["/etc/", "/opt/", "/usr/", "/var/"];
     let docs = docs();
+    let root = folder("tour-root");
     let closed = ClosedPort::new();
     let nowhere = closed.address.to_string();
     let zk = Zk::on(&nowhere);
@@ -85,10 +88,14 @@ fn the_tour_in_the_docs_consists_of_command_lines() {
         // Only this server is used, which does not exist.
         let is_server = |before: &str| ["-s", "--servers", "--other"].contains(&before);
         let mut before = "";
-        let words: Vec<&str> =
-            words.map(|word| if is_server(std::mem::replace(&mut before, word)) { &*nowhere } else { word }).collect();
+        let words = words.map(|word| match std::mem::replace(&mut before, word) {
+            option if is_server(option) => nowhere.clone(),
+            _ if HOST_FOLDERS.iter().any(|folder| word.starts_with(folder)) => format!("{}{word}", root.display()),
+            _ => word.to_owned(),
+        });
         // There is no server, and the files do not exist, but each command line must be valid.
-        let outcome = zk.run_words(&[&["--timeout", "1ms"], &words[..]].concat());
+        let output = zk.command(&["--timeout", "1ms"]).args(words).current_dir(&root).output().unwrap();
+        let outcome = Outcome::of(output);
         assert!(matches!(outcome.code, Some(0 | 1 | 6 | 125)), "{line}: {outcome}");
     }
     assert!(lines.len() > 15, "the tour is found");
