@@ -62,7 +62,7 @@ impl Mv {
         let Self { source: from, target: to, .. } = &self;
         for path in [from, to] {
             path::validate(path).map_err(Failure::usage).about(path)?;
-            path.confirm_tree()?;
+            path.confirm_tree(options)?;
         }
         if relative_path(from, to).is_some() || relative_path(to, from).is_some() {
             return Err(Failure::usage(format_args!("{from} and {to} overlap: one contains the other")));

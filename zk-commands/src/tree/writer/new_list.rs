@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     failure::{About, Exit, Failure, ReadError},
+    note::note,
     runtime::Wait,
     session::Session,
     tree::{
@@ -36,6 +37,19 @@ pub(crate) struct NewList<'a> {
     access: Access,
 }
 
+/// What the user should know before a list is set.
+pub(crate) struct Risks {
+    pub(crate) messages: Vec<String>,
+    /// Whether all clients may gain access to protected nodes.
+    pub(crate) may_open_nodes: bool,
+}
+
+impl Risks {
+    pub(crate) fn warn(&self) {
+        self.messages.iter().for_each(|risk| note(format_args!("zk: warning: {risk}")));
+    }
+}
+
 /// A node of a walk.
 struct Visited {
     path: String,
@@ -53,8 +67,7 @@ impl<'a> NewList<'a> {
         Ok(Self { session, root, acl, access })
     }
 
-    /// Returns what the user should know before the list is set.
-    pub(crate) fn risks(&self, is_recursive: bool) -> Result<Vec<String>, Failure> {
+    pub(crate) fn risks(&self, is_recursive: bool) -> Result<Risks, Failure> {
         let Self { root, acl, access, .. } = self;
         let mut risks = Vec::new();
         if acl.iter().any(|entry| has_scheme(entry, "world")) {
@@ -63,6 +76,7 @@ impl<'a> NewList<'a> {
         if access.dropped(acl).is_some() {
             risks.push("the server drops the entry of the scheme world, and a node without entries is open".into());
         }
+        let may_open_nodes = !risks.is_empty();
         if !access.grants(acl, Perms::ADMIN) {
             let lack = if access.may_grant(acl, Perms::ADMIN) { "may lack" } else { "lack" };
             risks.push(format!(
@@ -70,7 +84,7 @@ impl<'a> NewList<'a> {
                  need to undo it"
             ));
         }
-        Ok(risks)
+        Ok(Risks { messages: risks, may_open_nodes })
     }
 
     fn opened_root(&self) -> Result<Option<String>, Failure> {

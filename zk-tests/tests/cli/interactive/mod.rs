@@ -2,6 +2,7 @@
 
 mod completing;
 mod own_shell;
+mod questions;
 mod scripts;
 mod shells;
 mod terminal;
