@@ -25,6 +25,7 @@ use crate::{
     platform,
     runtime::{CLOSE_TIMEOUT, Wait},
     session::{self, Session},
+    tree::read_permission::ReadPermission,
 };
 
 /// The words of a command of `zk`.
@@ -113,7 +114,10 @@ impl Line {
                 let (_, _, watcher) = session.read(client.get_children(&path).watch()).about(&path)?;
                 watches.add(&path, WatchKind::Children, watcher);
             }
-            "stat" => watches.add(&path, WatchKind::Data, session.read(client.exists(&path).watch()).about(&path)?.1),
+            "stat" => {
+                watches.add(&path, WatchKind::Data, session.read(client.exists(&path).watch()).about(&path)?.1);
+                ReadPermission::new(session, &path).check()?;
+            }
             "config" => {
                 const PATH: &str = "/zookeeper/config";
                 let (data, stat, watcher) = session.read(client.get_config().watch()).about(PATH)?;
@@ -131,6 +135,12 @@ impl Line {
                 };
                 let added = client.add_watch(&path, mode).timeout(session.request_timeout).wait();
                 watches.add(&path, kind, added.about(&path)?);
+                let mut permission = ReadPermission::new(session, &path);
+                if kind == WatchKind::Recursive {
+                    permission.check_tree(session)?;
+                } else {
+                    permission.check()?;
+                }
             }
             "removewatches" => {
                 use WatchKind::{Children, Data, Persistent, Recursive};

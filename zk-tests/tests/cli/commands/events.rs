@@ -152,3 +152,61 @@ fn a_command_that_is_interrupted_ends_the_watch() {
     let (status, _) = watching.end();
     assert!(status.code() == Some(130) || status.signal() == Some(2), "{status}");
 }
+
+#[test]
+fn after_an_expiry_the_watch_is_set_before_the_command_runs() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a");
+    // The command itself makes the change that follows its read.
+    let script = "echo $ZK_EVENT; test $ZK_EVENT != SessionExpired || zk set /a x";
+    let mut watching = zk.start_words(&["watch", "/a", "--", "sh", "-c", script]);
+    watching.note();
+
+    server.expire_sessions();
+    assert_eq!(watching.line(), "SessionExpired");
+    wait_until(|| server.get("/a").unwrap().1.version == 1 && !server.watches().is_empty());
+    zk.ok("rm /a");
+
+    assert_eq!(watching.line(), "NodeDataChanged");
+    assert_eq!(watching.line(), "NodeDeleted");
+}
+
+const UNREADABLE: &str = "lack the permission to read this node";
+
+#[test]
+fn a_watch_of_an_unreadable_node_warns() {
+    on_each_server("watch-unreadable", |zk| {
+        zk.ok("--auth digest:bob:pw create -p /t/secret --acl auth::cdrwa");
+        zk.ok("create /administered --acl world:anyone:a");
+        for (arguments, node) in
+            [("/t/secret", "/t/secret"), ("-R /t", "/t/secret"), ("/administered", "/administered")]
+        {
+            let mut watch = zk.start(&format!("watch {arguments}"));
+            watch.note();
+
+            let warning = watch.note();
+
+            assert!(warning.starts_with(&format!("zk: warning: {node}: ")) && warning.contains(UNREADABLE));
+        }
+        zk.run_with("shell", "addWatch /t").warns(&["/t/secret: ", UNREADABLE]);
+        zk.run_with("--auth digest:bob:pw shell", "addWatch /t\naddWatch -m PERSISTENT /t/secret").ok();
+    });
+}
+
+#[test]
+fn a_node_that_becomes_unreadable_later_causes_a_warning_too() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a");
+    let mut commands = [zk.start("watch /a"), zk.start("mirror /a /b --follow")];
+    commands.iter_mut().for_each(|command| _ = command.note());
+    // After this event, the first check is over.
+    zk.ok("set /a x");
+    commands[0].line();
+    zk.ok("wait /b --data x");
+
+    zk.ok("--auth digest:bob:pw acl set /a auth::cdrwa");
+
+    for command in &mut commands {
+        assert!(command.note().contains(UNREADABLE));
+    }
+}
