@@ -73,7 +73,7 @@ fn a_missing_log_is_reported_although_the_next_leader_begins_to_count_again() {
 
 #[test]
 fn a_damaged_snapshot_does_not_hide_an_older_one() {
-    let expected = offline(&["snapshot", &files("3.8.0"), "--export", "--counters"]).ok();
+    let expected = offline(&["snapshot", &files("3.8.0"), "--export", "--counters"]).ok_without_versions();
     let whole = fs::read(Path::new(&files("3.8.0")).join(SNAPSHOTS[2])).unwrap();
     for damaged in [&whole[..200], b"", b"\x1f\x8b\x08", b"something else", &[0; 100]] {
         let (with_logs, without_logs) = (without("damaged", &[]), without("damaged-alone", &LOGS));

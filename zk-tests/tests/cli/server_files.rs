@@ -162,8 +162,10 @@ fn a_folder_is_the_tree_after_its_last_transaction_or_any_other() {
     for release in [OLD, NEW] {
         let folder = files(release);
         let export = |options: &[&str]| {
-            let text = offline(&[&["snapshot", &folder, "--export", "--counters"], options].concat()).ok();
-            let nodes: Vec<Value> = serde_json::from_str(&text).unwrap();
+            let outcome = offline(&[&["snapshot", &folder, "--export", "--counters"], options].concat());
+            let is_silent = outcome.stderr.lines().all(|line| line.contains("does not restore the data version"));
+            assert!(outcome.code == Some(0) && is_silent, "{outcome}");
+            let nodes: Vec<Value> = serde_json::from_str(outcome.text()).unwrap();
             nodes.iter().map(|node| node["path"].as_str().unwrap().to_string()).collect::<Vec<_>>()
         };
 
@@ -180,7 +182,7 @@ fn a_folder_is_the_tree_after_its_last_transaction_or_any_other() {
 #[test]
 fn an_exported_snapshot_is_imported_with_its_access_control_lists() {
     let (server, zk) = in_memory();
-    let tree = offline(&["snapshot", &files(NEW), "--export", "--counters"]).ok();
+    let tree = offline(&["snapshot", &files(NEW), "--export", "--counters"]).ok_without_versions();
     assert!(offline(&["snapshot", &files(NEW), "--export"]).stderr.starts_with("zk: 2 counters are lost"));
 
     let outcome = zk.run_with("import --acl --overwrite /", tree);
@@ -188,6 +190,21 @@ fn an_exported_snapshot_is_imported_with_its_access_control_lists() {
     assert_eq!(outcome.code, Some(0), "{outcome}");
     assert_eq!(server.get("/config/m").unwrap().0.as_deref(), Some(&b"n"[..]));
     assert_eq!(zk.ok("acl get /config/größe"), "world:anyone:r\n");
+}
+
+#[test]
+fn an_exported_snapshot_names_the_quotas_that_it_lacks() {
+    if skip::without_server() {
+        return;
+    }
+    let real = Builder::new().start().unwrap();
+    Zk::on(real.connect_string()).run_with("shell", "create -p /a/b\ncreate /c\nquota /a/b --nodes 5").ok();
+    real.stop().unwrap();
+    let folder = real.data_directory().display().to_string();
+    let export = |below| offline(&["snapshot", &folder, "--export", "--counters", "--below", below]);
+
+    assert!(export("/a").stderr.contains("/a/b: an import does not restore the quota"));
+    export("/c").ok();
 }
 
 #[test]

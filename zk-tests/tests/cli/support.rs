@@ -184,6 +184,14 @@ impl Outcome {
         String::from_utf8(self.stdout).unwrap()
     }
 
+    /// As [`ok`](Self::ok), for an export that must name only its data versions as lost.
+    #[track_caller]
+    pub(crate) fn ok_without_versions(self) -> String {
+        let is_named = self.stderr.contains("does not restore the data version") && self.stderr.lines().count() == 1;
+        assert!(self.code == Some(0) && is_named, "{self}");
+        String::from_utf8(self.stdout).unwrap()
+    }
+
     /// Checks that it has succeeded, printed nothing, and reported all of these texts.
     #[track_caller]
     pub(crate) fn warns(self, said: &[&str]) {

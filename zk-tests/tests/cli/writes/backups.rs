@@ -1,4 +1,4 @@
-//! The counters of sequential nodes in an export and its import.
+//! What an export and its import keep: counters of sequential nodes, but no versions or quotas.
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         zk.run_with("shell", [drained, in_use, others].concat()).ok();
 
         let plain = zk.run("export /t");
-        zk.run_with("import /u", zk.ok("export --counters /t")).ok();
+        zk.run_with("import /u", zk.run("export --counters /t").ok_without_versions()).ok();
 
         assert!(!plain.text().contains("counter") && plain.text() == zk.run("export --no-counters /t").text());
         assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
@@ -120,4 +120,24 @@ fn an_export_names_the_options_that_its_import_needs() {
         zk.run_with(&format!("{option} {value} import {path}-copy"), exported.text()).ok();
         assert!(notes(exported).contains(option), "{path}");
     }
+}
+
+#[test]
+fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
+    on_each_server("unexported", |zk| {
+        zk.run_with("shell", "create -p /t/brokers/seqid\ncreate /t/config\ncreate /other\nquota /other --nodes 9")
+            .ok();
+        let unchanged = zk.ok("export --acl --counters /t");
+        zk.run_with("shell", "set /t/brokers/seqid ''\nset /t/config ''\nquota /t/brokers --nodes 9").ok();
+
+        for option in ["--acl", "--counters"] {
+            let said = notes(zk.run(&format!("export {option} /t")));
+
+            assert!(said.contains("/t/brokers/seqid: an import does not restore the data version"), "{said}");
+            assert!(said.contains("1 other node\nzk: /t/brokers: an import does not restore the quota"), "{said}");
+        }
+        assert_eq!(zk.run("export --acl --counters /t").text(), unchanged);
+        zk.ok("export /t");
+        assert!(!notes(zk.run("export --acl /t/brokers/seqid")).contains("quota"), "that quota is above the tree");
+    });
 }

@@ -90,7 +90,7 @@ fn trees_move_between_keeper_and_zookeeper_with_their_lists_and_counters() {
         on_keeper.run_with("multi", "set /old/log/e-0000000005 x\n".repeat(10)).ok();
 
         notes(on_keeper.run(&format!("mirror /old /new --other {}", zookeeper.connect_string())));
-        zk.run_with("import /imported", on_keeper.ok("export --acl --no-counters /old")).ok();
+        zk.run_with("import /imported", on_keeper.run("export --acl --no-counters /old").ok_without_versions()).ok();
         zk.run_with("import /released", r#"[{"path":"/","acl":[]}]"#).ok();
         on_keeper.ok("cp -r /old /copy");
 
