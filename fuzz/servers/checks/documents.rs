@@ -15,7 +15,7 @@ use zk_proto::{
         discovery::{ServiceInstance, ServiceType, UriPart, UriSpec},
     },
     record::{Acl, ClientInfo, Id, Stat},
-    tls::{Tls, TlsBuilder},
+    tls::{Tls, TlsBuilder, subject_id},
     wire::Text,
 };
 
@@ -117,6 +117,7 @@ fn reads_what_it_writes<C: ValueCodec<Value: PartialEq + Debug>>(codec: &C, data
 }
 
 fn pem(text: &[u8]) {
+    assert!(subject_id(text).map_or_else(|why| !why.is_empty(), |id| !id.is_empty()));
     #[allow(deprecated, reason = "nothing here needs post-quantum algorithms")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let new = || -> TlsBuilder { Tls::builder().provider(provider.clone()) };

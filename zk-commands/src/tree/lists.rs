@@ -35,7 +35,17 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     let has_spaces = |subject: &str| subject.replace("\\,", "").contains(", ");
     if acl.iter().any(|entry| has_scheme(entry, "x509") && entry.id.id.as_deref().is_some_and(has_spaces)) {
         warn_once(
-            "a subject keeps the spaces after its commas, so it matches no client: write it as \"zk whoami\" does",
+            "a subject keeps the spaces after its commas, so it matches no client: \"zk x509 FILE\" prints the id",
+        );
+    }
+    // The spelling of OpenSSL 3.0 shows its order, which the parser has corrected.
+    let is_order_known =
+        arguments.iter().any(|typed| typed.contains("CN = ")) && !arguments.iter().any(|typed| typed.contains("CN="));
+    let mut subjects = acl.iter().filter(|entry| has_scheme(entry, "x509")).filter_map(|entry| entry.id.id.as_deref());
+    if !is_order_known && subjects.any(looks_reversed) {
+        warn_once(
+            "a subject has CN after C, DC or O. If OpenSSL has printed it, the order is the reverse of the one that \
+             servers compare, and it matches no client: \"zk x509 FILE\" prints the id",
         );
     }
     if !acl.iter().any(zk_settings::lacks_hash) {
@@ -46,6 +56,14 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
         "an entry of the scheme digest needs USER:HASH, not a password, or it grants nothing: \
          \"zk digest USER:PASSWORD\" prints that id",
     ))
+}
+
+/// Returns whether `CN` follows `C`, `DC` or `O` in a subject. Most certificates have `CN` last, and
+/// servers write the parts from the last to the first.
+fn looks_reversed(subject: &str) -> bool {
+    // Within a value, `=` is escaped.
+    let keys = subject.split(',').filter_map(|part| part.split_once('=')).map(|(key, _)| key.trim());
+    keys.skip_while(|key| !matches!(*key, "C" | "DC" | "O")).any(|key| key == "CN")
 }
 
 /// Returns the lists that a searched text may mean: its entries, and the text as one stored entry.

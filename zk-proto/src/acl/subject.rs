@@ -5,8 +5,18 @@
 
 use alloc::{format, string::String, vec::Vec};
 
-/// The attributes that Java writes by name. It writes the others as `OID=#DER`.
-const NAMED: [&str; 9] = ["C", "CN", "DC", "L", "O", "OU", "ST", "STREET", "UID"];
+/// The attributes that Java writes by name, with their OIDs. It writes the others as `OID=#DER`.
+pub(crate) const NAMED: [(&str, &str); 9] = [
+    ("C", "2.5.4.6"),
+    ("CN", "2.5.4.3"),
+    ("DC", "0.9.2342.19200300.100.1.25"),
+    ("L", "2.5.4.7"),
+    ("O", "2.5.4.10"),
+    ("OU", "2.5.4.11"),
+    ("ST", "2.5.4.8"),
+    ("STREET", "2.5.4.9"),
+    ("UID", "0.9.2342.19200300.100.1.1"),
+];
 /// The tags of DER's string types.
 const PRINTABLE_STRING: u8 = 0x13;
 const IA5_STRING: u8 = 0x16;
@@ -43,7 +53,7 @@ fn attribute(text: &str) -> Option<String> {
     }
     let value = unescape(value)?;
     match key.as_str() {
-        key if NAMED.contains(&key) => Some(format!("{key}={}", escape(&value))),
+        key if NAMED.iter().any(|(name, _)| *name == key) => Some(format!("{key}={}", escape(&value))),
         "S" => Some(format!("ST={}", escape(&value))),
         "EMAILADDRESS" => encoded("1.2.840.113549.1.9.1", IA5_STRING, &value),
         "SERIALNUMBER" => encoded("2.5.4.5", PRINTABLE_STRING, &value),
@@ -74,8 +84,10 @@ fn unescape(value: &str) -> Option<String> {
     }
 }
 
-fn escape(value: &str) -> String {
-    let inner = value.len() - value.trim_start_matches(' ').len()..value.trim_end_matches(' ').len();
+/// Escapes a value as Java does.
+pub(crate) fn escape(value: &str) -> String {
+    const BLANKS: [char; 2] = [' ', '\r'];
+    let inner = value.len() - value.trim_start_matches(BLANKS).len()..value.trim_end_matches(BLANKS).len();
     let mut escaped = String::new();
     for (at, character) in value.char_indices() {
         if ",=+<>#;\"\\".contains(character) || !inner.contains(&at) {

@@ -13,6 +13,9 @@ pub(super) const SET: u8 = 0x31;
 /// The tag `[0]` around another value.
 pub(super) const EXPLICIT_0: u8 = 0xA0;
 
+/// Stands for an object identifier that cannot be read.
+pub(super) const UNKNOWN_ID: &str = "?";
+
 /// The values that were not read yet.
 #[derive(Clone, Copy)]
 pub(super) struct Der<'a>(pub(super) &'a [u8]);
@@ -92,7 +95,8 @@ impl<'a> Der<'a> {
     pub(super) fn identified(&mut self) -> Result<(String, Self), Malformed> {
         let mut fields = self.nested(SEQUENCE)?;
         // Private identifiers may exceed the limits of `der`. Callers know none of those.
-        let id = ObjectIdentifier::from_bytes(fields.value(OID)?).map_or_else(|_| "?".into(), |id| id.to_string());
+        let id =
+            ObjectIdentifier::from_bytes(fields.value(OID)?).map_or_else(|_| UNKNOWN_ID.into(), |id| id.to_string());
         Ok((id, fields))
     }
 }

@@ -73,6 +73,7 @@ mod revocation;
 mod secured;
 #[cfg(feature = "tls-stores")]
 mod store;
+mod subject_id;
 mod verify;
 
 use core::{
@@ -93,6 +94,8 @@ pub(crate) use secured::NOT_CONFIGURED;
 pub use secured::Secured;
 #[cfg(feature = "tls-stores")]
 pub use store::KeyStore;
+#[doc(hidden)]
+pub use subject_id::subject_id;
 
 /// A TLS configuration. Cheap to clone.
 ///

@@ -8,3 +8,4 @@ pub(crate) mod hold;
 pub(crate) mod multi;
 pub(crate) mod read;
 pub(crate) mod remove;
+pub(crate) mod x509;

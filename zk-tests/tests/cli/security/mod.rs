@@ -1,6 +1,7 @@
 //! Authentication, permissions and TLS.
 
 mod access;
+mod certificate_ids;
 mod credentials;
 mod forbidden_nodes;
 mod java_files;

@@ -1,0 +1,39 @@
+//! Prints the id of a certificate for access control lists: `x509`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+use zk_proto::tls::subject_id;
+
+use crate::{
+    failure::{About, Exit, Failure},
+    input::{Source, file::Limit},
+    options::Options,
+    output::Output,
+};
+
+/// Far more than a chain of certificates needs.
+const FILE_LIMIT: Limit = Limit(1 << 20, "for a certificate");
+
+/// Print the id of a certificate for access control lists
+///
+/// The id is the subject as servers compare it. For instance: zk acl set /app "x509:$(zk x509
+/// app.crt):cdrwa"
+#[derive(Args, Debug)]
+pub(crate) struct X509 {
+    /// The certificate, in PEM or DER; "-" is standard input. Of several, the first counts
+    #[arg(value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    file: PathBuf,
+}
+
+impl X509 {
+    pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
+        let source = Source::new(Some(self.file));
+        let contents = FILE_LIMIT.read(source.open()?).about(&source)?;
+        let id = subject_id(&contents).map_err(|why| Failure::new(Exit::Other, why).about(&source))?;
+        let mut output = Output::new(options);
+        output.result(|| json!({ "id": id }), || id.clone())?;
+        output.flush()
+    }
+}

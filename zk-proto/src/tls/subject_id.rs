@@ -1,0 +1,61 @@
+//! The id that a server gives the holder of a certificate: Java's `X500Principal::getName`.
+
+use rustls::pki_types::CertificateDer;
+
+use super::{
+    asn1::{Der, Malformed, SET, UNKNOWN_ID},
+    certificate::Certificate,
+    pem::{self, Kind},
+};
+use crate::acl::subject::{NAMED, escape};
+
+/// The types that Java writes as text: `UTF8String`, `PrintableString`, `T61String`, `IA5String` and
+/// `BMPString`. It reads all of them as UTF-8.
+const TEXT_TAGS: [u8; 5] = [0x0C, 0x13, 0x14, 0x16, 0x1E];
+
+/// Returns the id of the scheme `x509` for the first certificate of a file, in PEM or DER.
+///
+/// # Errors
+///
+/// What is wrong with the file, without its contents.
+pub fn subject_id(file: &[u8]) -> Result<String, String> {
+    let der = match Certificate::parse(file) {
+        Ok(_) => CertificateDer::from(file),
+        Err(Malformed) => pem::read::<CertificateDer<'static>>(file, Kind::Certificate)?.swap_remove(0),
+    };
+    match Certificate::parse(&der).and_then(|certificate| spell(Der(certificate.subject))) {
+        Ok(id) if id.is_empty() => Err("the certificate has no subject".into()),
+        Ok(id) => Ok(id),
+        Err(Malformed) => Err("the certificate is damaged, or its subject has an unsupported encoding".into()),
+    }
+}
+
+/// Writes the parts of a subject from the last to the first, and the attributes of one part in
+/// their order.
+fn spell(mut subject: Der<'_>) -> Result<String, Malformed> {
+    let mut parts = Vec::new();
+    while !subject.is_empty() {
+        let mut part = subject.nested(SET)?;
+        let mut attributes = Vec::new();
+        while !part.is_empty() {
+            let (oid, value) = part.identified()?;
+            attributes.push(attribute(&oid, value)?);
+        }
+        parts.push(attributes.join("+"));
+    }
+    parts.reverse();
+    Ok(parts.join(","))
+}
+
+fn attribute(oid: &str, mut value: Der<'_>) -> Result<String, Malformed> {
+    if oid == UNKNOWN_ID {
+        return Err(Malformed);
+    }
+    let name = NAMED.iter().find(|(_, known)| *known == oid).map(|(name, _)| *name);
+    let is_text = value.0.first().is_some_and(|tag| TEXT_TAGS.contains(tag));
+    if let Some(name) = name.filter(|_| is_text) {
+        return Ok(format!("{name}={}", escape(&String::from_utf8_lossy(value.any()?))));
+    }
+    let digits: Vec<_> = value.encoded()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(format!("{}=#{}", name.unwrap_or(oid), digits.concat()))
+}

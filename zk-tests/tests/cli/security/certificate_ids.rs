@@ -1,0 +1,76 @@
+//! The ids of certificates in access control lists.
+
+use crate::prelude::*;
+
+/// Subjects as `openssl req -subj` takes them, and as `X500Principal::getName` of OpenJDK 17 returns them.
+const SUBJECTS: [(&str, &str); 7] = [
+    ("/C=US/O=Lab/CN=app", "CN=app,O=Lab,C=US"),
+    ("/CN=app/O=Lab", "O=Lab,CN=app"),
+    ("/O=Lab/OU=b+OU=a/CN=app", "CN=app,OU=a+OU=b,O=Lab"),
+    ("/postalCode=12345/street=Main St/CN=app", "CN=app,STREET=Main St,2.5.4.17=#0c053132333435"),
+    ("/DC=org/UID=7/emailAddress=a@b.c", "1.2.840.113549.1.9.1=#16056140622e63,UID=7,DC=org"),
+    ("/ST=Köln/L=#1/O=Lab, Inc./CN=a=b;\"c\" ", r#"CN=a\=b\;\"c\"\ ,O=Lab\, Inc.,L=\#1,ST=Köln"#),
+    ("/O=system:nodes/CN=system:node:n1", "CN=system:node:n1,O=system:nodes"),
+];
+
+fn certificate(subject: &str, format: &str) -> Vec<u8> {
+    let mut openssl = Command::new("openssl");
+    openssl.args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout /dev/null -utf8".split(' '));
+    let output = openssl.args(["-multivalue-rdn", "-subj", subject, "-outform", format]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    output.stdout
+}
+
+fn with_certificates() -> (TestServer, Zk) {
+    let server = TestServer::builder().options(|options| options.certificates = true).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    (server, zk)
+}
+
+#[test]
+fn the_id_of_a_certificate_is_that_of_java_and_is_stored_unchanged() {
+    if skip::without_program("openssl") {
+        return;
+    }
+    let (server, zk) = with_certificates();
+    zk.ok("create /a");
+    for (subject, id) in SUBJECTS {
+        for format in ["PEM", "DER"] {
+            assert_eq!(zk.run_with("x509 -", certificate(subject, format)).ok(), format!("{id}\n"));
+        }
+        zk.run_words(&["acl", "set", "/a", &format!("x509:{id}:r"), "world:anyone:a"]).warns(&[]);
+        assert_eq!(server.node("/a").unwrap().acl[0].id.id.as_deref(), Some(id));
+    }
+}
+
+#[test]
+fn a_file_gives_the_id_of_its_first_certificate_or_says_what_it_contains() {
+    let zk = Zk::without_server();
+    let authority = Authority::new("root");
+    let store = authority.issue_by_common_name("app").key_store();
+    let chain = file("chain.pem", (store + &authority.pem()).as_bytes());
+
+    assert_eq!(zk.json(&format!("x509 {chain}")), [json!({ "id": "CN=app" })]);
+    zk.run_with("x509 -", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----").fails(1, &["a private key"]);
+    zk.run_with("x509 -", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----").fails(1, &["damaged"]);
+}
+
+#[test]
+fn a_subject_in_the_order_of_openssl_causes_a_warning() {
+    let (_server, zk) = with_certificates();
+    for (subject, is_warned) in [
+        ("C=US, O=Lab, CN=app", true),
+        ("DC=org,DC=lab,CN=app", true),
+        ("o=Lab, cn=app", true),
+        ("CN=app, O=Lab, C=US", false),
+        ("CN=app,CN=Users,DC=lab", false),
+        ("O = Lab, CN = app", false),
+        ("CN = app, O = Lab", false),
+        (r#"O="Lab,CN=x""#, false),
+    ] {
+        let outcome = zk.run_words(&["create", "-s", "/a", "--acl", &format!("x509:{subject}:r")]);
+
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        assert_eq!(outcome.stderr.contains("zk x509 FILE"), is_warned, "{subject}: {outcome}");
+    }
+}
