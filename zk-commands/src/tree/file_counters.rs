@@ -9,7 +9,7 @@ use zk_proto::path;
 
 use super::{
     counters::{COLLIDES, STEP_COST, warn_of_collisions},
-    writer::Plan,
+    writer::{Obstacle, Plan},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -136,12 +136,17 @@ impl FileCounters {
     }
 
     /// Returns the nodes whose counters stay behind, with the steps that each lacks.
-    pub(super) fn skipped(&self) -> impl Iterator<Item = (&str, u64)> {
+    pub(crate) fn skipped(&self) -> impl Iterator<Item = (&str, u64)> {
         let skipped = self.0.iter().filter(|(_, node)| node.wanted() > node.reached);
         skipped.map(|(path, node)| (path.as_str(), (node.wanted() - node.reached).into()))
     }
 
-    /// Reports what [`advance`](Self::advance) has left out, once all else is written.
+    /// Returns the steps that all counters lack.
+    pub(crate) fn missing_steps(&self) -> u64 {
+        self.skipped().map(|(_, steps)| steps).sum()
+    }
+
+    /// Reports what [`advance`](Self::advance) has left out.
     pub(crate) fn report_skipped(&self, session: &Session) {
         let is_ignored = |node: &Evidence| node.has_other_numbers || node.by_names() > node.reached.max(node.wanted());
         let mut ignored = self.0.iter().filter(|(_, node)| is_ignored(node));
@@ -163,13 +168,17 @@ impl FileCounters {
             let failure = Failure::new(Exit::CounterSkipped, message).about(path);
             session.failures.report(if node.certain > node.reached { failure.with_note(COLLIDES) } else { failure });
         }
-        if let steps @ 1.. = self.skipped().map(|(_, steps)| steps).sum::<u64>() {
-            let advice = format!(
-                "all else is restored; to finish, import again with --overwrite --max-counter-steps {steps} before \
-                 programs use the tree: {STEP_COST}"
-            );
-            session.failures.report(Failure::new(Exit::CounterSkipped, advice));
-        }
+    }
+
+    /// Says how to finish the skipped counters, once all else is written.
+    pub(crate) fn advise_second_run(&self, session: &Session, obstacle: Option<&Obstacle>) {
+        let steps @ 1.. = self.missing_steps() else { return };
+        let credentials = obstacle.map(|obstacle| format!(" and {}", obstacle.needed_credentials)).unwrap_or_default();
+        let advice = format!(
+            "all else is restored; to finish, import again with --overwrite --max-counter-steps {steps}{credentials} \
+             before programs use the tree: {STEP_COST}"
+        );
+        session.failures.report(Failure::new(Exit::CounterSkipped, advice));
     }
 
     /// Names the counters that stay below a child, for a command that advances none.

@@ -141,3 +141,44 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
         assert!(!notes(zk.run("export --acl /t/brokers/seqid")).contains("quota"), "that quota is above the tree");
     });
 }
+
+#[test]
+fn an_import_says_first_if_its_credentials_cannot_finish_and_names_those_that_can() {
+    let bob = owned_by("bob");
+    let open = "world:anyone:cdrwa";
+    for (counter_list, other_list, can_finish) in [
+        (&[&*bob, "world:anyone:r"][..], open, false),
+        (&[&bob, "world:anyone:cdr"], open, false),
+        (&[open], &bob, false),
+        (&[&bob, "world:anyone:a"], "world:anyone:r", true),
+        (&[&bob, &owned_by("eve")], open, true),
+        (&["world:anyone:cdr"], open, true),
+    ] {
+        let (server, zk) = in_memory();
+        let nodes = json!([{ "path": "/" }, { "path": "/log", "acl": counter_list, "counter": 20 }, { "path": "/other", "acl": [other_list] }]);
+        let import = |options: &str| zk.run_with(&format!("import /t {options}"), nodes.to_string());
+
+        let first = import(&format!("{EVE} --max-counter-steps 5"));
+
+        assert_eq!(first.code, Some(8), "{first}");
+        assert_eq!(server.dump("/t").len(), 3);
+        assert_eq!(first.stderr.starts_with("zk: warning: "), !can_finish, "{nodes}: {first}");
+        let advice = "--max-counter-steps 20 and the credentials of digest:bob or the super user before";
+        assert_eq!(first.stderr.contains(advice), !can_finish, "{nodes}: {first}");
+        assert_eq!(import(&format!("{EVE} --overwrite")).code == Some(0), can_finish, "{nodes}");
+        if !can_finish {
+            notes(import(&format!("{BOB} --overwrite")));
+        }
+        assert_eq!(zk.ok(&format!("{BOB} create -s /t/log/")), "/t/log/0000000020\n");
+    }
+}
+
+#[test]
+fn an_import_says_if_the_list_of_an_existing_node_keeps_it_from_finishing() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /t --acl world:anyone:rw");
+
+    let imported = zk.run_with("import /t --overwrite --max-counter-steps 5", r#"[{"path":"/","counter":20}]"#);
+
+    imported.fails(8, &["zk: warning: /t: ", "20 and credentials with the permissions \"c\" and \"d\""]);
+}

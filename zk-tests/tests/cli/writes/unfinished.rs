@@ -26,7 +26,9 @@ fn a_node_of_another_owner_does_not_end_a_change_of_lists() {
 
 #[test]
 fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
+    let backup = file("unfinished.json", br#"[{"path":"/"},{"path":"/child"}]"#);
     for (line, said) in [
+        (&*format!("import /b {backup}"), "a second run with --overwrite finishes"),
         ("--max-size 1k mv /a /b", "the move is unfinished"),
         ("cp -r /a /b", "0 nodes were written before, and up to 31 were not"),
         ("rm -r /a", "the rest of /a may be left"),
