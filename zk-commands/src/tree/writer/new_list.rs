@@ -1,5 +1,7 @@
 //! Checks one access control list, and gives it to a node or a tree. Paths are the client's.
 
+use std::cell::Cell;
+
 use zk_proto::{
     acl::Perms,
     client::{Error, ResponseFuture},
@@ -20,7 +22,7 @@ use crate::{
     runtime::Wait,
     session::Session,
     tree::{
-        lists::{effective, has_scheme},
+        lists::{effective, has_scheme, unmasked},
         progress::Progress,
         reserved::Reserved,
         walk::{Position, walk_tree, walked_nodes},
@@ -35,6 +37,8 @@ pub(crate) struct NewList<'a> {
     root: &'a str,
     acl: &'a [Acl],
     access: Access,
+    /// The number of nodes that may or may not have the list, because a reply was lost.
+    in_doubt: Cell<usize>,
 }
 
 /// What the user should know before a list is set.
@@ -53,8 +57,8 @@ impl Risks {
 /// A node of a walk.
 struct Visited {
     path: String,
-    /// Whether its old list has let the walk list its children.
-    is_listed: bool,
+    /// `None` if its old list has not let the walk list its children.
+    stat: Option<Stat>,
 }
 
 impl<'a> NewList<'a> {
@@ -64,7 +68,7 @@ impl<'a> NewList<'a> {
         session.read(session.client.get_acl(root)).about(root)?;
         let access = Access::learn(session, &session.client.root().to_server(root), [acl].into_iter())?;
         access.check_valid(acl).map_err(unchanged).about(root)?;
-        Ok(Self { session, root, acl, access })
+        Ok(Self { session, root, acl, access, in_doubt: Cell::new(0) })
     }
 
     pub(crate) fn risks(&self, is_recursive: bool) -> Result<Risks, Failure> {
@@ -101,7 +105,7 @@ impl<'a> NewList<'a> {
         let mut compare = |(node, read): (Visited, Result<(Vec<Acl>, Stat), Error>)| match read {
             Ok((old, stat)) => {
                 opened.add(&node.path, &effective(old), self.acl);
-                if !node.is_listed && stat.num_children > 0 {
+                if node.stat.is_none() && stat.num_children > 0 {
                     hidden.get_or_insert(node.path);
                 }
                 Ok(())
@@ -115,7 +119,7 @@ impl<'a> NewList<'a> {
             let (Position { path, .. }, listed) = walked?;
             progress.step();
             let request = self.read(&path);
-            window.push(Visited { path, is_listed: listed.is_ok() }, 0, request);
+            window.push(Visited { path, stat: listed.ok() }, 0, request);
             window.overflow().map(&mut compare).transpose()?;
         }
         window.try_for_each(compare)?;
@@ -139,6 +143,11 @@ impl<'a> NewList<'a> {
         Ok(())
     }
 
+    /// Returns how many of the reported nodes may have the list after all.
+    pub(crate) fn in_doubt(&self) -> usize {
+        self.in_doubt.get()
+    }
+
     /// Sets the lists of the nodes that one walk finds. Returns those whose children only the new
     /// list shows.
     fn set_visible(
@@ -150,15 +159,22 @@ impl<'a> NewList<'a> {
     ) -> Result<Vec<String>, Failure> {
         let failures = &self.session.failures;
         let mut unlisted = Vec::new();
-        let mut finish = |(Visited { path, is_listed }, outcome)| {
-            match self.repeat_if_lost(&path, None, outcome) {
+        let mut finish = |(Visited { path, stat: old }, outcome)| {
+            let outcome = match self.repeat_if_lost(&path, None, outcome) {
+                Err(Error::Lost) if self.is_connected() => self.settle_lost_write(&path, old),
+                outcome => outcome,
+            };
+            match outcome {
                 Ok(stat) => {
                     done.add_one();
-                    unlisted.extend((!is_listed && stat.num_children > 0).then_some(path));
+                    unlisted.extend((old.is_none() && stat.num_children > 0).then_some(path));
                 }
                 Err(Error::Server(ErrorCode::NoNode)) => {}
                 Err(error @ Error::Server(ErrorCode::NoAuth)) => failures.report(Failure::from(error).about(path)),
-                Err(Error::Lost) if self.is_connected() => failures.report(Failure::from(Error::Lost).about(path)),
+                Err(Error::Lost) if self.is_connected() => {
+                    self.in_doubt.set(self.in_doubt.get() + 1);
+                    failures.report(Failure::from(Error::Lost).about(path));
+                }
                 Err(error) => return Err(error).about(path),
             }
             Ok(())
@@ -169,14 +185,14 @@ impl<'a> NewList<'a> {
             let (Position { path, depth, .. }, listed) = walked?;
             let is_set = is_top_set && depth == 0;
             match listed {
-                Ok(()) if is_set => {}
+                Ok(_) if is_set => {}
                 Err(failure) if is_set || failure.code() != Exit::NoAuth as u8 || !self.can_repair(&path) => {
                     failures.report(failure);
                 }
                 listed => {
                     progress.step();
                     let request = self.send(&path, None);
-                    window.push(Visited { path, is_listed: listed.is_ok() }, 0, request);
+                    window.push(Visited { path, stat: listed.ok() }, 0, request);
                     window.overflow().map(&mut finish).transpose()?;
                 }
             }
@@ -212,12 +228,29 @@ impl<'a> NewList<'a> {
         }
     }
 
+    /// Tells the outcome of a lost write that cannot be repeated, by comparing the node with the one
+    /// that the walk has read. Returns [`Error::Lost`] if that shows nothing.
+    fn settle_lost_write(&self, path: &str, old: Option<Stat>) -> Result<Stat, Error> {
+        let old = old.ok_or(Error::Lost)?;
+        match self.read(path).wait() {
+            // Without the permission "a", the server hides the hashes of passwords.
+            Ok((shown, stat))
+                if stat.aversion == old.aversion.wrapping_add(1) && unmasked(&shown, self.acl) == self.acl =>
+            {
+                Ok(stat)
+            }
+            // The node was readable before, and the new list explains why it no longer is.
+            Err(Error::Server(ErrorCode::NoAuth)) if !self.access.grants(self.acl, Perms::READ) => Ok(old),
+            Ok(_) | Err(_) => Err(Error::Lost),
+        }
+    }
+
     fn is_connected(&self) -> bool {
         matches!(self.session.client.state(), State::Connected { .. })
     }
 
-    fn walk(&self, top: &str) -> Result<TreeWalk<()>, Failure> {
-        let walk = walk_tree(&self.session.client, self.session, top)?.paths_only();
+    fn walk(&self, top: &str) -> Result<TreeWalk<Stat>, Failure> {
+        let walk = walk_tree(&self.session.client, self.session, top)?.stats_only();
         Ok(walk.filter(Reserved::in_tree(self.session, top)?.filter()))
     }
 

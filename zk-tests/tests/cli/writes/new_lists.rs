@@ -69,8 +69,9 @@ fn a_lost_connection_does_not_end_a_change_of_lists() {
         ("-R", "world:anyone:ra", 0, 3),
         ("-R", "world:anyone:r", 0, 3),
         ("--version 0", "world:anyone:ra", 0, 1),
+        ("-R", bob.as_str(), 0, 3),
         // The command cannot see whether the lost write was applied.
-        ("-R", bob.as_str(), 6, 3),
+        ("--version 0", bob.as_str(), 6, 1),
     ] {
         let (server, zk) = in_memory();
         zk.ok("create -p /a/b/c");
@@ -81,4 +82,36 @@ fn a_lost_connection_does_not_end_a_change_of_lists() {
         assert_eq!(outcome.code, Some(code), "{outcome}");
         assert_eq!(server.dump("/a").iter().filter(|node| list_of(&server, &node.path) == [list]).count(), nodes);
     }
+}
+
+#[test]
+fn a_node_whose_reply_was_lost_does_not_count_as_skipped() {
+    let bob = owned_by("bob");
+    for (old, new, code, set, said) in [
+        ("world:anyone:cdrwa", format!("{bob},world:anyone:r"), 0, 1, ""),
+        // The node is unreadable before and afterwards.
+        ("world:anyone:a", bob.clone(), 6, 0, "0 nodes have the new list; 1 more may have it"),
+    ] {
+        let (server, zk) = in_memory();
+        zk.ok(&format!("create /a --acl {old}"));
+        server.cut_after(OpCode::SetAcl);
+
+        let outcome = zk.run(&format!("--json acl set -R /a {new}"));
+
+        assert_eq!(list_of(&server, "/a").join(","), new);
+        assert_eq!((outcome.code, &values(outcome.text())[0]["set"]), (Some(code), &json!(set)), "{outcome}");
+        assert!(outcome.stderr.contains(said) && !outcome.stderr.contains("skipped"), "{outcome}");
+    }
+}
+
+#[test]
+fn many_lists_in_flight_at_a_lost_connection_are_all_counted() {
+    let (server, zk) = in_memory();
+    let children = Vec::from_iter((0..300).map(|number| format!("create /a/{number}\n")));
+    zk.run_with("multi", format!("create /a\n{}", children.concat())).ok();
+    server.cut_after(OpCode::SetAcl);
+
+    let outcome = zk.run(&format!("--json acl set -R /a {} world:anyone:r", owned_by("bob")));
+
+    assert_eq!((outcome.code, &values(outcome.text())[0]["set"]), (Some(0), &json!(301)), "{outcome}");
 }
