@@ -35,9 +35,12 @@ Examples:
   zk find /app --name '*.conf'
   zk find / --data db1.example.com              nodes that still name this host
   zk find / --acl world:anyone:w                nodes that all clients may write
-  zk find /app --older 30d --no-children        nodes that may be forgotten
+  zk find /app/config --newer 1h -l             recent changes of data
   zk find / --min-children 10000 -l             nodes that are slow to list
-  zk find / --larger 100k -l";
+  zk find / --larger 100k -l
+
+Age does not show that a node is unused: the nodes of locks, leaders and members keep their first \
+data for as long as they are in use.";
 
 /// List the nodes in a tree that match all conditions
 #[derive(Args, Debug)]
