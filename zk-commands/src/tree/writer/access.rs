@@ -18,6 +18,7 @@ use super::{
     failure_at,
     grants::{Access, Opened},
     plan::Plan,
+    trial::wrong_version,
 };
 use crate::{
     failure::{Exit, Failure, ReadError},
@@ -233,9 +234,8 @@ impl Plan<'_> {
         let by_list: BTreeMap<Vec<_>, _> =
             unknown.map(|node| (node.old.iter().map(Acl::to_string).collect(), node)).collect();
         let Session { without_chroot: client, request_timeout, .. } = self.session;
-        // No transaction can set a list, so a wrong version makes this request fail.
         let set = |Relisted { old, wanted }: &&Relisted| {
-            client.set_acl(&wanted.path, old).version(wanted.version ^ (1 << 30)).timeout(*request_timeout).send()
+            client.set_acl(&wanted.path, old).version(wrong_version(wanted.version)).timeout(*request_timeout).send()
         };
         for (node, result) in pipelined(by_list.into_values(), set) {
             match result {

@@ -1,6 +1,6 @@
 //! Checks one access control list, and gives it to a node or a tree. Paths are the client's.
 
-use std::cell::Cell;
+use std::{cell::Cell, collections::HashMap};
 
 use zk_proto::{
     acl::Perms,
@@ -14,15 +14,17 @@ use zk_proto::{
 use super::{
     grants::{Access, Opened},
     plan::unchanged,
-    trial::ATTEMPTS,
+    trial::{ATTEMPTS, wrong_version},
 };
 use crate::{
     failure::{About, Exit, Failure, ReadError},
     note::note,
+    output::{Output, change},
     runtime::Wait,
     session::Session,
     tree::{
-        lists::{effective, has_scheme, unmasked},
+        acl_walk::{NodeAcl, for_each_acl},
+        lists::{effective, grants_anyone, has_scheme, unmasked},
         progress::Progress,
         reserved::Reserved,
         walk::{Position, walk_tree, walked_nodes},
@@ -30,6 +32,9 @@ use crate::{
     },
     unfinished::Done,
 };
+
+/// The version that matches all others.
+const ANY_VERSION: i32 = -1;
 
 /// A list that the server accepts, for the node or the tree at `root`.
 pub(crate) struct NewList<'a> {
@@ -102,30 +107,76 @@ impl<'a> NewList<'a> {
         let mut progress = Progress::of_walk("checking", self.session, self.root);
         let mut opened = Opened::default();
         let mut hidden = None;
-        let mut compare = |(node, read): (Visited, Result<(Vec<Acl>, Stat), Error>)| match read {
-            Ok((old, stat)) => {
-                opened.add(&node.path, &effective(old), self.acl);
-                if node.stat.is_none() && stat.num_children > 0 {
-                    hidden.get_or_insert(node.path);
-                }
-                Ok(())
-            }
-            // The command cannot change these nodes either.
-            Err(Error::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => Ok(()),
-            Err(error) => Err(ReadError(error)).about(node.path),
-        };
-        let mut window = Window::new();
-        for walked in walked_nodes(self.walk(self.root)?, self.root) {
-            let (Position { path, .. }, listed) = walked?;
+        for_each_acl(self.session, self.root, |path, node| {
             progress.step();
-            let request = self.read(&path);
-            window.push(Visited { path, stat: listed.ok() }, 0, request);
-            window.overflow().map(&mut compare).transpose()?;
-        }
-        window.try_for_each(compare)?;
+            // The command cannot change a list that it may not read.
+            let Some(node) = node else { return Ok(()) };
+            opened.add(path, &node.acl, self.acl);
+            if node.hides_children() {
+                hidden.get_or_insert_with(|| path.to_owned());
+            }
+            Ok(())
+        })?;
         let hidden =
             hidden.map(|path| format!("the list may open nodes that cannot be checked, as those below {path}"));
         Ok(opened.describe().into_iter().chain(hidden).reduce(|one, other| format!("{one}; {other}")))
+    }
+
+    /// Prints what [`set_root`](Self::set_root) would change, and fails as it would.
+    pub(crate) fn print_root_change(&self, output: &mut Output, version: Option<i32>) -> Result<(), Failure> {
+        let (old, stat) = self.read(self.root).wait().map_err(ReadError).about(self.root)?;
+        let old = effective(old);
+        if !self.may_replace(self.root, &old, &stat)? {
+            return Err(Error::Server(ErrorCode::NoAuth)).about(self.root);
+        }
+        if version.is_some_and(|version| version != ANY_VERSION && version != stat.aversion) {
+            return Err(Error::Server(ErrorCode::BadVersion)).about(self.root);
+        }
+        self.print_change(output, self.root, &old)
+    }
+
+    /// Prints what [`set_tree`](Self::set_tree) would change, and reports the nodes that it would skip.
+    pub(crate) fn print_tree_changes(&self, output: &mut Output) -> Result<(), Failure> {
+        // Each old list is tried once.
+        let mut tried = HashMap::new();
+        let mut would_set = |path: &str, node: &NodeAcl| {
+            let key = Vec::from_iter(node.acl.iter().map(Acl::to_string));
+            let is_allowed = match tried.get(&key) {
+                Some(is_allowed) => *is_allowed,
+                None => *tried.entry(key).or_insert(self.may_replace(path, &node.acl, &node.stat)?),
+            };
+            Ok::<_, Failure>(is_allowed && (!node.hides_children() || self.can_repair(path)))
+        };
+        for_each_acl(self.session, self.root, |path, node| match node {
+            Some(node) if would_set(path, &node)? => {
+                if node.hides_children() {
+                    note(format_args!(
+                        "zk: {path}: the nodes below would change too, but only the new list shows them"
+                    ));
+                }
+                self.print_change(output, path, &node.acl)
+            }
+            Some(_) | None => {
+                self.session.failures.report(Failure::from(Error::Server(ErrorCode::NoAuth)).about(path));
+                Ok(())
+            }
+        })
+    }
+
+    fn print_change(&self, output: &mut Output, path: &str, old: &[Acl]) -> Result<(), Failure> {
+        if old == self.acl { Ok(()) } else { change::print_acl(output, path, old, self.acl) }
+    }
+
+    /// Asks the server whether the command may replace a list. Changes nothing.
+    fn may_replace(&self, path: &str, old: &[Acl], stat: &Stat) -> Result<bool, Failure> {
+        if grants_anyone(old, Perms::ADMIN) {
+            return Ok(true);
+        }
+        match self.send(path, Some(wrong_version(stat.aversion))).wait() {
+            Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::NoNode)) => Ok(true),
+            Err(Error::Server(ErrorCode::NoAuth)) => Ok(false),
+            Err(error) => Err(ReadError(error)).about(path),
+        }
     }
 
     /// Sets the list of the root only.

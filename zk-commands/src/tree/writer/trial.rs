@@ -37,6 +37,12 @@ pub(crate) fn create(path: &str) -> Op<'static> {
     Op::Create(Create2 { acl: Some(&Acl::open()), ..Create2::new(path, b"") }).into_owned()
 }
 
+/// Returns a version that a list will not reach soon. No transaction can set a list, so this makes
+/// the trial of such a request fail.
+pub(super) fn wrong_version(version: i32) -> i32 {
+    version ^ (1 << 30)
+}
+
 /// Tries the operations of each item, which have the servers' paths, and returns the results.
 pub(crate) fn each<I>(
     session: &Session,

@@ -103,3 +103,20 @@ fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
     assert_eq!(server.node("/copy").unwrap().acl, server.node("/a").unwrap().acl);
     assert_eq!(zk.ok(&format!("find / --acl {MERGED}")), "/a\n/copy\n");
 }
+
+#[test]
+fn the_lists_of_a_tree_are_printed_and_unreadable_ones_named() {
+    on_each_server("lists-of-tree", |zk| {
+        zk.ok("create -p /t/a --acl ip:10.0.0.1:w,world:anyone:r");
+        let readable = "/t world:anyone:cdrwa\n/t/a ip:10.0.0.1:w,world:anyone:r\n";
+        assert_eq!(zk.ok("acl get -R /t"), readable);
+        assert_eq!(zk.json("acl get -R /t")[1], zk.json("acl get /t/a")[0]);
+        zk.run("acl get -R /none").fails(3, &[]);
+
+        zk.run_with("shell", "create -p /t/b/hidden\nacl set /t/b world:anyone:a\ncreate /t/c --acl world:anyone:w")
+            .ok();
+
+        let said = ["/t/b: permission missing", "below it are left out", "/t/c: permission missing"];
+        zk.run("acl get -R /t").fails_with_output(5, &format!("{readable}/t/b world:anyone:a\n"), &said);
+    });
+}

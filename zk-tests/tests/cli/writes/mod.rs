@@ -3,6 +3,7 @@
 mod backups;
 mod checking;
 mod destroying;
+mod dry_runs;
 mod exposing;
 mod migration;
 mod moving;

@@ -1,0 +1,50 @@
+//! `--dry-run` of `import` and `acl set` prints what the command would do, and changes nothing.
+
+use super::*;
+
+#[test]
+fn a_dry_import_prints_each_kind_of_change() {
+    on_each_server("dry-import", |zk| {
+        zk.run_with("shell", "create -p /t/same x\ncreate /t/changed old").ok();
+        let before = zk.run("export --acl --counters /").stdout;
+        let nodes = json!([
+            { "path": "/", "data": "" },
+            { "path": "/same", "data": "x", "acl": ["world:anyone:cdrwa"] },
+            { "path": "/changed", "data": "new", "acl": ["world:anyone:ra"] },
+            { "path": "/new", "counter": 7 },
+        ]);
+        let import = |options: &str| zk.run_with(&format!("import {options}"), nodes.to_string());
+        let changes = "~ /t/changed data\n~ /t/changed acl world:anyone:cdrwa -> world:anyone:ra\n+ /t/new\n";
+
+        assert_eq!(import("--dry-run --overwrite /t/").ok(), format!("{changes}~ /t/new counter 0 -> 7\n"));
+        import("-n /t").fails(4, &["node exists"]);
+        import("-n --overwrite --max-counter-steps 1 /t").fails_with_output(8, changes, &["/t/new: counter skipped"]);
+        assert_eq!(values(&import("-n --json /u").ok())[0], json!({ "path": "/u", "change": "created" }));
+
+        assert_eq!(zk.run("export --acl --counters /").stdout, before);
+        import("--overwrite /t").ok();
+        assert_eq!(import("-n --overwrite /t").ok(), "");
+    });
+}
+
+#[test]
+fn a_dry_change_of_lists_prints_changes_risks_and_skipped_nodes() {
+    on_each_server("dry-acl", |zk| {
+        zk.ok("create -p /t/same --acl world:anyone:ra");
+        zk.ok("create /t/fixed --acl world:anyone:r");
+        zk.ok(&format!("{BOB} create /t/own --acl auth::cdrwa"));
+        let lists = || zk.ok(&format!("{BOB} --json acl get -R /t"));
+        let before = lists();
+        let set = |line: &str| zk.run(&format!("{BOB} acl set --dry-run {line} world:anyone:ra"));
+        let root = "~ /t acl world:anyone:cdrwa -> world:anyone:ra\n";
+        let own = format!("~ /t/own acl {} -> world:anyone:ra\n", owned_by("bob"));
+
+        set("-R /t").fails_with_output(5, &format!("{root}{own}"), &["/t/fixed: permission", "is protected"]);
+        assert_eq!(set("/t --version 0").ok(), root);
+        set("/t --version 1").fails(4, &[]);
+        set("/t/fixed").fails(5, &[]);
+        set("/none").fails(3, &[]);
+
+        assert_eq!(lists(), before);
+    });
+}
