@@ -13,7 +13,7 @@ use crate::input::{
 };
 
 /// The shell's own commands.
-const SHELL_COMMANDS: [&str; 4] = ["cd", "exit", "help", "pwd"];
+const SHELL_COMMANDS: [&str; 3] = ["cd", "exit", "pwd"];
 
 /// Completes lines.
 pub(super) struct ShellCompleter {
@@ -32,7 +32,9 @@ impl Completer for ShellCompleter {
         let mut command = &known;
         let mut words = line[..start].split_whitespace().filter(|word| *word != "zk").peekable();
         let is_own = |word: &&str| SHELL_COMMANDS.contains(word) || zkcli::own_names().any(|name| name == *word);
-        let is_own = words.next_if(is_own).is_some_and(|word| word != "help");
+        let is_own = words.next_if(is_own).is_some();
+        // The words after it are those of a command.
+        words.next_if_eq(&"help");
         while let Some(next) = words.peek().and_then(|word| command.find_subcommand(word)) {
             command = next;
             words.next();

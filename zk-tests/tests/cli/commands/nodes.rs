@@ -148,3 +148,20 @@ fn without_a_path_commands_of_the_shell_look_at_where_it_is() {
     assert_eq!(shown, "b\n/a\n/a/b\n/a/b/c\n/a/b/c\n         0       3 /a\na\nzookeeper\n");
     assert_eq!(zk.ok("ls"), "a\nzookeeper\n");
 }
+
+#[test]
+fn set_with_create_creates_or_replaces_a_node() {
+    on_each_server("set-create", |zk| {
+        for (data, version) in [("first", 0), ("second", 1)] {
+            assert_eq!(zk.json(&format!("set --create /a {data}"))[0]["stat"]["version"], version);
+            assert_eq!(zk.ok("get /a"), data);
+        }
+        zk.run("set --create /none/a x").fails(3, &["the parent does not exist"]);
+        zk.run("set --create --version 0 /a x").fails(2, &[]);
+        zk.run_with("set --create /b -", "").fails(1, &["--allow-empty"]);
+
+        let mut with_default = zk.command(&["set", "--create", "/b", "x"]);
+        Outcome::of(with_default.env("ZK_DEFAULT_ACL", "world:anyone:ra").output().unwrap()).ok();
+        assert_eq!(zk.ok("acl get /b"), "world:anyone:ra\n");
+    });
+}

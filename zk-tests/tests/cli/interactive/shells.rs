@@ -61,6 +61,17 @@ fn help_is_the_documentation() {
     assert!(zk.ok("--version").starts_with("zk "));
 }
 
+#[test]
+fn the_command_help_prints_what_the_option_prints() {
+    let (_server, zk) = in_memory();
+    for command in ["", "import", "acl", "acl set", "mntr"] {
+        assert_eq!(zk.ok(&format!("help {command}")), zk.ok(&format!("{command} --help")), "{command}");
+    }
+    assert_eq!(zk.run_with("shell", "help acl set").ok(), zk.ok("acl set --help"));
+    zk.run("help frobnicate").fails(2, &["unrecognized subcommand"]);
+    zk.run("help deleteall").fails(2, &["zk rm -r"]);
+}
+
 fn docs() -> String {
     fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md")).unwrap()
 }
