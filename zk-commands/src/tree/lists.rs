@@ -58,8 +58,8 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     ))
 }
 
-/// Returns whether `CN` follows `C`, `DC` or `O` in a subject. Most certificates have `CN` last, and
-/// servers write the parts from the last to the first.
+/// Returns whether `CN` follows `C`, `DC` or `O` in a subject. Most certificates have `CN` last,
+/// and servers write the parts from the last to the first.
 fn looks_reversed(subject: &str) -> bool {
     // Within a value, `=` is escaped.
     let keys = subject.split(',').filter_map(|part| part.split_once('=')).map(|(key, _)| key.trim());

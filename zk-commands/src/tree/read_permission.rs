@@ -1,7 +1,7 @@
 //! Warns when a watch is silent because the credentials may not read its node.
 //!
-//! Servers accept a watch on any path. Since 3.8.4 and 3.9.2, they withhold the events of nodes that
-//! the client may not read (CVE-2024-23944). No event reports a new access control list.
+//! Servers accept a watch on any path. Since 3.8.4 and 3.9.2, they withhold the events of nodes
+//! that the client may not read (CVE-2024-23944). No event reports a new access control list.
 
 use std::{mem, time::Duration};
 
@@ -24,7 +24,8 @@ use crate::{
     session::Session,
 };
 
-/// How long a watch may be silent before its node is checked again. That costs less than heartbeats.
+/// How long a watch may be silent before its node is checked again. That costs less than
+/// heartbeats.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(8);
 /// How many nodes of a tree are checked. Each takes a request, and events wait meanwhile.
 const CHECKED_NODES: usize = 1000;

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::acl::subject::{NAMED, escape};
 
-/// The types that Java writes as text: `UTF8String`, `PrintableString`, `T61String`, `IA5String` and
-/// `BMPString`. It reads all of them as UTF-8.
+/// The types that Java writes as text: `UTF8String`, `PrintableString`, `T61String`, `IA5String`
+/// and `BMPString`. It reads all of them as UTF-8.
 const TEXT_TAGS: [u8; 5] = [0x0C, 0x13, 0x14, 0x16, 0x1E];
 
 /// Returns the id of the scheme `x509` for the first certificate of a file, in PEM or DER.

@@ -135,7 +135,8 @@ impl<'a> NewList<'a> {
         self.print_change(output, self.root, &old)
     }
 
-    /// Prints what [`set_tree`](Self::set_tree) would change, and reports the nodes that it would skip.
+    /// Prints what [`set_tree`](Self::set_tree) would change, and reports the nodes that it would
+    /// skip.
     pub(crate) fn print_tree_changes(&self, output: &mut Output) -> Result<(), Failure> {
         // Each old list is tried once.
         let mut tried = HashMap::new();
@@ -279,8 +280,8 @@ impl<'a> NewList<'a> {
         }
     }
 
-    /// Tells the outcome of a lost write that cannot be repeated, by comparing the node with the one
-    /// that the walk has read. Returns [`Error::Lost`] if that shows nothing.
+    /// Tells the outcome of a lost write that cannot be repeated, by comparing the node with the
+    /// one that the walk has read. Returns [`Error::Lost`] if that shows nothing.
     fn settle_lost_write(&self, path: &str, old: Option<Stat>) -> Result<Stat, Error> {
         let old = old.ok_or(Error::Lost)?;
         match self.read(path).wait() {

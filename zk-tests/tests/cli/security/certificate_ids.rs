@@ -2,7 +2,8 @@
 
 use crate::prelude::*;
 
-/// Subjects as `openssl req -subj` takes them, and as `X500Principal::getName` of OpenJDK 17 returns them.
+/// Subjects as `openssl req -subj` takes them, and as `X500Principal::getName` of OpenJDK 17
+/// returns them.
 const SUBJECTS: [(&str, &str); 7] = [
     ("/C=US/O=Lab/CN=app", "CN=app,O=Lab,C=US"),
     ("/CN=app/O=Lab", "O=Lab,CN=app"),
