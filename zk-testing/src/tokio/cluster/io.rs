@@ -33,6 +33,10 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
     driver.set_origin(shared.clock.origin().into_std());
     let (clock, runtime) = (shared.clock, Handle::current());
     let clock_of_callers = move || {
+        // Tokio's clock panics in the destructor of a thread-local, which aborts the process.
+        if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
+            return Instant::ORIGIN + clock.origin().into_std().elapsed();
+        }
         let _clock = runtime.enter();
         clock.now()
     };
