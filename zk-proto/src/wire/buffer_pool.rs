@@ -35,7 +35,7 @@ struct Large {
 
 /// The end of a buffer, which stays the same as frames are cut off its front, and the buffer's
 /// size, which `BytesMut` does not report then.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Place {
     end: usize,
     bytes: usize,
@@ -91,6 +91,14 @@ impl BufferPool {
             self.give(large, input);
         }
         Ok(())
+    }
+
+    /// Returns the size of the pool's buffer that `part` is a slice of, if there is one.
+    pub(crate) fn bytes_around(&self, part: &[u8]) -> Option<usize> {
+        let address = part.as_ptr().addr();
+        let kept = self.buffers.iter().map(|large| Place { end: end(&large.buffer), bytes: large.bytes });
+        let mut places = self.current.into_iter().chain(kept);
+        places.find(|place| address < place.end && place.end - address <= place.bytes).map(|place| place.bytes)
     }
 
     /// Releases all memory, and the current input buffer with the next frame.

@@ -5,15 +5,16 @@ use core::{borrow::Borrow, cmp::Ordering, fmt, hash, ops::Deref, str};
 
 use bytes::Bytes;
 
-/// A string that was received or will be sent: a slice of the read buffer, not a copy.
+/// A string that was received or will be sent.
 ///
 /// Java servers encode characters beyond U+FFFF as two three-byte sequences (CESU-8), and a server
 /// may send bytes that are not text at all. Both are accepted. Surrogate pairs are decoded to their
 /// character, and other invalid bytes to U+FFFD. The original bytes are kept, so encoding returns
 /// what was decoded.
 ///
-/// Equality, order and hash are those of the text. A `Text` keeps the whole read buffer alive; see
-/// [`Text::detach`].
+/// Equality, order and hash are those of the text. A `Text` from a bare [`Session`](crate::Session)
+/// is a slice of the read buffer and keeps all of it alive; see [`Text::detach`]. A `Client` returns
+/// copies.
 #[derive(Clone)]
 pub struct Text(Repr);
 

@@ -11,6 +11,7 @@ mod costly_nodes;
 mod created_nodes;
 mod drive;
 mod every_recipe;
+mod footprint;
 mod guarded_work;
 mod late_writes;
 mod load;

@@ -26,8 +26,7 @@ impl Item {
 
     /// Returns the data. If the item has several [parts](Self::parts), returns the first.
     ///
-    /// The data is a slice of the read buffer and keeps it alive. Copy small data that is kept for
-    /// long.
+    /// The parts of an item share its memory.
     pub fn data(&self) -> Bytes {
         self.parts.first().cloned().unwrap_or_default()
     }

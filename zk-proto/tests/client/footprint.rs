@@ -1,0 +1,133 @@
+//! The memory that results keep alive.
+
+use allocation_counter::measure;
+use zk_proto::{record::GetDataResponse, request::ReadResult};
+
+use crate::prelude::*;
+
+/// Returns how many bytes a value keeps alive, if nothing else shares them.
+fn pinned_bytes<T>(value: T) -> usize {
+    usize::try_from(-measure(|| drop(value)).bytes_current).unwrap()
+}
+
+/// Returns how many bytes the result of `read` keeps alive after its client has ended. The node
+/// `/a` has `data_bytes` and one child, and the reply arrives in the buffer for a reply of 1 MB.
+fn pinned_after_large_read<T>(data_bytes: usize, read: impl AsyncFnOnce(&Client) -> T) -> usize {
+    pinned_bytes(run(async |scene| {
+        scene.other.create("/large", vec![1; 1_000_000]).await.unwrap();
+        scene.other.multi().create("/a", vec![2; data_bytes]).create("/a/child", b"").await.unwrap();
+        scene.client.get_data("/large").await.unwrap();
+        read(&scene.client).await
+    }))
+}
+
+#[track_caller]
+fn assert_pins_little<T>(read: impl AsyncFnOnce(&Client) -> T) {
+    let pinned = pinned_after_large_read(100, read);
+    assert!((1..=1024).contains(&pinned), "{pinned} bytes");
+}
+
+#[test]
+fn small_results_keep_no_read_buffer_alive() {
+    assert_pins_little(async |client| client.get_data("/a").await.unwrap());
+    assert_pins_little(async |client| client.get_data("/a").send().await.unwrap());
+    assert_pins_little(async |client| client.get_data("/a").watch().await.unwrap().0);
+    assert_pins_little(async |client| client.get_children("/a").await.unwrap());
+    assert_pins_little(async |client| client.get_children("/a").watch().await.unwrap().0);
+    assert_pins_little(async |client| client.get_acl("/a").await.unwrap());
+    assert_pins_little(async |client| client.who_am_i().await.unwrap());
+    assert_pins_little(async |client| client.multi_read().get_data("/a").get_children("/a").await.unwrap());
+    assert_pins_little(async |client| client.multi().create("/b", b"").await.unwrap());
+}
+
+#[test]
+fn reads_that_share_a_request_do_not_share_memory() {
+    assert_pins_little(async |client| {
+        let client = client.with_small_nodes(4096);
+        let mut reads = Vec::from_iter((0..30).map(|_| client.get_data("/a").send()));
+        reads.swap_remove(20).await.unwrap()
+    });
+}
+
+#[test]
+fn an_event_keeps_no_read_buffer_alive() {
+    assert_pins_little(async |client| {
+        let (_, _, mut watcher) = client.get_data("/a").watch().await.unwrap();
+        client.delete("/a/child").await.unwrap();
+        client.delete("/a").await.unwrap();
+        watcher.next().await.unwrap()
+    });
+}
+
+#[test]
+fn data_keeps_at_most_four_times_its_size_alive() {
+    for data_bytes in [60_000, 70_000, 200_000, 260_000, 900_000] {
+        let pinned = pinned_after_large_read(data_bytes, async |client| client.get_data("/a").await.unwrap());
+        assert!((data_bytes..=4 * data_bytes).contains(&pinned), "{pinned} bytes for {data_bytes}");
+    }
+}
+
+#[test]
+fn one_result_of_a_multi_read_does_not_keep_the_others_alive() {
+    let pinned = pinned_after_large_read(70_000, async |client| {
+        let reads = (0..12).fold(client.multi_read(), |reads, _| reads.get_data("/a"));
+        let Some(ReadResult::Data(node)) = reads.await.unwrap().pop() else { panic!("the read failed") };
+        node
+    });
+    assert!(pinned < 71_000, "{pinned} bytes");
+}
+
+#[test]
+fn caches_keep_only_the_data_alive() {
+    for data_bytes in [100, 600_000] {
+        let of_node_cache = pinned_after_large_read(data_bytes, async |client| {
+            NodeCache::new(client, "/a").unwrap().when(|view| view.data().cloned()).await.unwrap()
+        });
+        let of_tree_cache = pinned_after_large_read(data_bytes, async |client| {
+            TreeCache::new(client, "/a").unwrap().synced().await.unwrap().get("/a").unwrap().data.clone()
+        });
+        for pinned in [of_node_cache, of_tree_cache] {
+            assert!((data_bytes..data_bytes + 100).contains(&pinned), "{pinned} bytes for {data_bytes}");
+        }
+    }
+}
+
+/// Answers the oldest request with `data_bytes` of data. Returns how often the client copies them
+/// until `then` has returned.
+fn copies(world: &mut World, data_bytes: usize, then: impl FnOnce()) -> usize {
+    let request = world.asked.pop_front().unwrap();
+    assert_eq!(request.op, OpCode::GetData);
+    let reply = GetDataResponse { data: Some(vec![1; data_bytes].into()), ..data("") };
+    world.write_reply(request.xid, ErrorCode::Ok, &reply);
+    let used = measure(|| {
+        world.deliver();
+        world.turn();
+        then();
+    });
+    usize::try_from(used.bytes_total).unwrap() / data_bytes
+}
+
+#[test]
+fn large_data_is_not_copied() {
+    for (data_bytes, expected) in [(60_000, 1), (70_000, 0)] {
+        let (mut world, client) = World::connected();
+        let mut read = world.start(client.get_data("/a"));
+
+        let copies = copies(&mut world, data_bytes, || assert_eq!(read.result().unwrap().0.len(), data_bytes));
+
+        assert_eq!(copies, expected, "{data_bytes} bytes");
+    }
+}
+
+#[test]
+fn a_cache_copies_data_once() {
+    for data_bytes in [60_000, 70_000] {
+        let (mut world, client) = World::connected();
+        let cache = NodeCache::new(&client, "/a").unwrap();
+        world.turn();
+
+        let copies = copies(&mut world, data_bytes, || assert_eq!(cache.current().data().unwrap().len(), data_bytes));
+
+        assert_eq!(copies, 1, "{data_bytes} bytes");
+    }
+}
