@@ -1,5 +1,5 @@
 //! Which types are `Send` and `Sync`. Every public future can be awaited in a spawned task, with
-//! arguments that borrow from the task.
+//! arguments that borrow from the task. All but a few are `Sync` too, which a box can hide.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -56,6 +56,9 @@ fn recipes_and_guards_are_send_and_sync() {
 /// the lifetimes of what an `async` block holds, and may then fail to prove it.
 fn spawn(_: impl Future<Output: Send> + Send + 'static) {}
 
+/// As [`spawn`], for a future that is also `Sync`.
+fn spawn_sync(_: impl Future<Output: Send> + Send + Sync + 'static) {}
+
 fn any<T>() -> T {
     unreachable!("the tasks are only compiled")
 }
@@ -69,7 +72,7 @@ macro_rules! methods {
         fn tasks() {
             $({
                 type Receiver = $type $(<$($parameter),*>)?;
-                $(spawn(async move {
+                $(spawn_sync(async move {
                     let (mut receiver, $text) = (any::<Receiver>(), String::new());
                     receiver.$method($($argument),*).await;
                 });)+
@@ -139,17 +142,18 @@ methods! { |text|
     SharedMap<Utf8>: ready(), changed(&any()), set_if_missing(&text, &text), set(&text, &text),
         compare_and_set(&any(), &text, &text), remove(&text);
     ConfigReleases<RawSettings>: publish(&any()), publish_after(&any(), &any()), switch_to(&text),
-        switch_after(&any(), &text), list(), prune();
+        switch_after(&any(), &text), list();
     FollowedRelease<Settings>: ready(), changed(&any());
     AtomicNumber: get(), add(1), update(|_| text.parse().ok()), compare_and_set(1, 2), set(1);
     IdAllocator: take();
-    TreeWalk: next();
     WriteBatcher: write(Op::Check { path: &text, version: any() });
 }
 
 /// What [`other_tasks`] covers. `transact` is the exception that `transact_owned` is for. `connect`
 /// and `dial` are as `Send` as the runtime that they are given.
-const OTHERS: [(&str, &str); 10] = [
+const OTHERS: [(&str, &str); 12] = [
+    ("ConfigReleases", "prune"),
+    ("TreeWalk", "next"),
     ("BulkWrites", "next"),
     ("", "delete_recursive"),
     ("", "ensure_path"),
@@ -163,11 +167,9 @@ const OTHERS: [(&str, &str); 10] = [
 ];
 
 #[expect(unused, reason = "the tasks are only compiled")]
-fn other_tasks(client: Client, path: String, paths: Vec<String>) {
-    spawn(async move {
-        client.get_data(&path).watch().await;
-        client.get_data(&path).send().await;
-        client.multi().create(&path, &path).detailed().await;
+fn other_tasks() {
+    spawn(async {
+        let (client, path, paths) = any::<(Client, String, Vec<String>)>();
         client.create(&path, &path).parents().await;
         client.create(&path, &path).parents().detailed().await;
         client.create(&path, &path).protected().await;
@@ -175,6 +177,14 @@ fn other_tasks(client: Client, path: String, paths: Vec<String>) {
         let ops: Vec<_> = paths.iter().map(|path| Op::Check { path, version: any() }).collect();
         BulkWrites::new(&client, ops).next().await;
         delete_recursive(&client, &path).await;
+        any::<ConfigReleases<RawSettings>>().prune().await;
+        any::<TreeWalk>().next().await;
+    });
+    spawn_sync(async {
+        let (client, path) = any::<(Client, String)>();
+        client.get_data(&path).watch().await;
+        client.get_data(&path).send().await;
+        client.multi().create(&path, &path).detailed().await;
         ensure_path(&client, &path, Some(&any::<Vec<_>>())).await;
         revoke(&client, &path).await;
         update(&client, &path, |_| Change::set(path.clone())).await;

@@ -1,4 +1,4 @@
-//! The memory that results keep alive.
+//! The memory that results keep alive, and the sizes of futures.
 
 use allocation_counter::measure;
 use zk_proto::{record::GetDataResponse, request::ReadResult};
@@ -130,4 +130,77 @@ fn a_cache_copies_data_once() {
 
         assert_eq!(copies, 1, "{data_bytes} bytes");
     }
+}
+
+#[track_caller]
+fn assert_size(future: impl Future, max_bytes: usize) {
+    assert!(size_of_val(&future) <= max_bytes, "{} bytes", size_of_val(&future));
+}
+
+/// A caller's future contains those that it awaits, so each of its tasks pays for them.
+#[test]
+fn the_futures_of_common_recipes_are_small() {
+    const MAX_BYTES: usize = 512;
+    run(async |scene| {
+        let client = &scene.client;
+        let lock = Lock::new(client, "/lock").unwrap();
+        assert_size(lock.acquire(), MAX_BYTES);
+        assert_size(lock.try_acquire(), MAX_BYTES);
+        assert_size(lock.acquire_timeout(SECOND), MAX_BYTES);
+        assert_size(lock.acquire().await.unwrap().release(), MAX_BYTES);
+
+        let rw_lock = RwLock::new(client, "/rw").unwrap();
+        assert_size(rw_lock.read_timeout(SECOND), MAX_BYTES);
+        assert_size(rw_lock.write_timeout(SECOND), MAX_BYTES);
+        assert_size(MultiLock::new(client, ["/a", "/b"]).unwrap().acquire_timeout(SECOND), MAX_BYTES);
+        let semaphore = Semaphore::new(client, "/semaphore", 2).unwrap();
+        assert_size(semaphore.acquire(), MAX_BYTES);
+        assert_size(semaphore.acquire_timeout(SECOND), MAX_BYTES);
+        assert_size(DoubleBarrier::new(client, "/barrier", 2).unwrap().enter_timeout(SECOND), MAX_BYTES);
+
+        let queue = Queue::new(client, "/queue").unwrap();
+        assert_size(queue.put(b""), MAX_BYTES);
+        assert_size(queue.take(), MAX_BYTES);
+        assert_size(queue.try_take(), MAX_BYTES);
+        let work = WorkQueue::new(client, "/work").unwrap();
+        assert_size(work.take(), MAX_BYTES);
+        assert_size(work.take_timeout(SECOND), MAX_BYTES);
+        assert_size(work.try_take(), MAX_BYTES);
+
+        assert_size(SharedValue::new(client, "/value", Utf8).unwrap().set(&String::new()), MAX_BYTES);
+        assert_size(AtomicNumber::new(client, "/number").unwrap().add(1), MAX_BYTES);
+    });
+}
+
+#[test]
+fn a_plain_call_is_not_boxed() {
+    let (mut world, client) = World::connected();
+    // Lets the client's queues grow.
+    world.call(client.get_data("/a"), &data("")).unwrap();
+
+    let used = measure(|| {
+        let mut read = client.get_data("/a").into_future();
+        assert!(Pin::new(&mut read).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    });
+
+    assert_eq!(used.count_total, 0);
+}
+
+#[test]
+fn a_boxed_call_does_nothing_before_its_first_poll() {
+    run(async |scene| {
+        let guard = Lock::new(&scene.client, "/held").unwrap().acquire().await.unwrap();
+        let lock = Lock::new(&scene.client, "/lock").unwrap();
+        let queue = Queue::new(&scene.client, "/queue").unwrap();
+        let number = AtomicNumber::new(&scene.client, "/number").unwrap();
+        scene.settle().await;
+        // The holder sends a `sync` regularly.
+        let requests = || scene.requests().iter().filter(|request| request.op != OpCode::Sync).count();
+        let requests_before = requests();
+
+        let _calls = (guard.release(), lock.acquire(), queue.put(b""), queue.take_timeout(SECOND), number.add(1));
+        scene.settle().await;
+
+        assert_eq!(requests(), requests_before);
+    });
 }

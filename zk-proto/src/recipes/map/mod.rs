@@ -284,9 +284,11 @@ impl<C: ValueCodec> SharedMap<C> {
                 None => Change::None,
             }
         };
-        match update.run(or_none(Change::Delete)).await {
+        match update.run_boxed(&or_none(Change::Delete)).await {
             // The node has entries below it.
-            Err(error) if error.code() == Some(ErrorCode::NotEmpty) => update.run(or_none(Change::set(""))).await,
+            Err(error) if error.code() == Some(ErrorCode::NotEmpty) => {
+                update.run_boxed(&or_none(Change::set(""))).await
+            }
             removed => removed,
         }
     }
@@ -296,14 +298,14 @@ impl<C: ValueCodec> SharedMap<C> {
         key: &str,
         value: &C::Value,
         effect: Effect,
-        is_wanted: impl Fn(Option<&Found>) -> bool,
+        is_wanted: impl Fn(Option<&Found>) -> bool + Sync,
     ) -> Result<Outcome<Option<Stat>>, Error> {
         let data = self.codec.try_write(value)?;
         let change = |found: Option<&Found>| {
             let found = found.filter(|found| is_entry(found));
             if is_wanted(found) { Change::Set(data.clone()) } else { Change::None }
         };
-        self.update(key)?.effect(effect).run(change).await
+        self.update(key)?.effect(effect).run_boxed(&change).await
     }
 
     fn update(&self, key: &str) -> Result<Update, Error> {

@@ -166,7 +166,8 @@ impl RwLock {
     ///
     /// As [`read`](Self::read).
     pub async fn read_timeout(&self, limit: Duration) -> Result<Option<LockGuard>, Error> {
-        in_time(&self.contenders.client, limit, self.read()).await
+        // Boxed, because `in_time` takes three times the size of its future.
+        in_time(&self.contenders.client, limit, Box::pin(self.read())).await
     }
 
     /// Waits for the lock as a writer.
@@ -198,7 +199,8 @@ impl RwLock {
     ///
     /// As [`read`](Self::read).
     pub async fn write_timeout(&self, limit: Duration) -> Result<Option<WriteGuard>, Error> {
-        in_time(&self.contenders.client, limit, self.write()).await
+        // Boxed, as in `read_timeout`.
+        in_time(&self.contenders.client, limit, Box::pin(self.write())).await
     }
 
     /// Lists the names of the nodes of the holders and the waiters by their numbers. That is first

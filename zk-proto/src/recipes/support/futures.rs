@@ -1,10 +1,19 @@
-//! Runs several futures at the same time.
+//! Runs several futures at the same time, and boxes the large ones.
 
 use std::{
     future::{Future, poll_fn},
     pin::{Pin, pin},
     task::{Context, Poll, Waker},
 };
+
+/// The future of a large body that public calls share.
+///
+/// Each crate that awaits an `async fn` compiles its body again, with all that it awaits, and
+/// contains its state. A function that is not generic and returns this type is compiled once, here.
+/// That costs an allocation for each call, and build time also for programs that do not call it.
+///
+/// The public call stays an `async fn`, so that it does nothing before its first poll.
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
 
 /// Runs two futures to their end. They are polled in this order, so requests that both start with
 /// are sent in this order, in one write.

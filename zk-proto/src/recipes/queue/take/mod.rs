@@ -20,7 +20,7 @@ use crate::{
     SessionId,
     client::{Error, WatchEnd},
     code::ErrorCode,
-    recipes::{lock::Lock, session::ErrorClass},
+    recipes::{futures::BoxFuture, lock::Lock, session::ErrorClass},
 };
 
 use grab::TakeOutcome;
@@ -92,7 +92,15 @@ enum Search {
 
 impl Store {
     /// Takes the first entry, waiting for one if necessary. Returns `None` on timeout.
-    pub(super) async fn take(&self, options: &TakeOptions, mut wait_limit: WaitLimit) -> Result<Option<Taken>, Error> {
+    pub(super) fn take<'a>(
+        &'a self,
+        options: &'a TakeOptions,
+        wait_limit: WaitLimit,
+    ) -> BoxFuture<'a, Result<Option<Taken>, Error>> {
+        Box::pin(self.take_or_wait(options, wait_limit))
+    }
+
+    async fn take_or_wait(&self, options: &TakeOptions, mut wait_limit: WaitLimit) -> Result<Option<Taken>, Error> {
         let consumer_lock = match &options.consumer_lock {
             Some(lock) => match wait_limit.wait_for(lock.acquire()).await? {
                 // Only taking makes room below a quota, and waiting needs no write. The lock just
@@ -144,25 +152,27 @@ impl Store {
     }
 
     /// Takes the first entry, if there is one.
-    pub(super) async fn try_take(&self, options: &TakeOptions) -> Result<Option<Taken>, Error> {
-        let mut wait_limit = WaitLimit::of_call(&self.client);
-        loop {
-            let search = if wait_limit.wait_for(self.keeps_list()).await?.ok_or(NOT_IN_TIME)?? {
-                self.take_kept(options, &mut wait_limit).await?
-            } else {
-                let list = in_one_session(&self.client, |session| self.names(session, &self.path));
-                let (session, Some(names)) = wait_limit.wait_for(list).await?.ok_or(NOT_IN_TIME)?? else {
-                    return Ok(None);
+    pub(super) fn try_take<'a>(&'a self, options: &'a TakeOptions) -> BoxFuture<'a, Result<Option<Taken>, Error>> {
+        Box::pin(async move {
+            let mut wait_limit = WaitLimit::of_call(&self.client);
+            loop {
+                let search = if wait_limit.wait_for(self.keeps_list()).await?.ok_or(NOT_IN_TIME)?? {
+                    self.take_kept(options, &mut wait_limit).await?
+                } else {
+                    let list = in_one_session(&self.client, |session| self.names(session, &self.path));
+                    let (session, Some(names)) = wait_limit.wait_for(list).await?.ok_or(NOT_IN_TIME)?? else {
+                        return Ok(None);
+                    };
+                    self.take_from(session, names.iter(), options, &mut wait_limit).await?
                 };
-                self.take_from(session, names.iter(), options, &mut wait_limit).await?
-            };
-            match search {
-                Search::Taken(taken) => return Ok(Some(taken)),
-                Search::Stale => {}
-                Search::Nothing { .. } => return Ok(None),
-                Search::TimedOut => return Err(NOT_IN_TIME),
+                match search {
+                    Search::Taken(taken) => return Ok(Some(taken)),
+                    Search::Stale => {}
+                    Search::Nothing { .. } => return Ok(None),
+                    Search::TimedOut => return Err(NOT_IN_TIME),
+                }
             }
-        }
+        })
     }
 
     /// Takes one of the listed entries, in the session of the list.
