@@ -448,43 +448,28 @@ fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
     });
 }
 
+/// Lets `end` pass the lock to another client, and waits behind that one.
+fn assert_no_warning_after(end: impl AsyncFnOnce(&Scene, &mut Option<LockGuard>)) {
+    listen(async |scene, listener| {
+        let lock = Lock::new(&scene.client, "/a").unwrap();
+        let mut held = Some(lock.acquire().await.unwrap());
+        let rival = Lock::new(&scene.other, "/app/a").unwrap();
+        let _rival = scene.spawn(async move { rival.acquire().await.unwrap() });
+        scene.sleep(1).await;
+        scene.offline(end(&scene, &mut held)).await;
+
+        let waited = lock.acquire_timeout(Duration::from_millis(5 * SESSION_MILLIS)).await.unwrap();
+
+        assert!(waited.is_none());
+        assert_eq!(listener.take_matching("acquire waits"), [""; 0]);
+    });
+}
+
 #[test]
 fn an_acquire_does_not_warn_of_a_guard_whose_node_is_gone() {
-    let endings: [for<'a> fn(&'a Scene, LockGuard) -> Pin<Box<dyn Future<Output = Option<LockGuard>> + 'a>>; 3] = [
-        |scene, held| {
-            Box::pin(async move {
-                scene.offline(async { drop(held) }).await;
-                None
-            })
-        },
-        |scene, held| {
-            Box::pin(async move {
-                scene.offline(held.lost()).await;
-                Some(held)
-            })
-        },
-        |scene, held| {
-            Box::pin(async move {
-                scene.offline(scene.sleep(2 * SESSION_MILLIS)).await;
-                Some(held)
-            })
-        },
-    ];
-    for end in endings {
-        listen(async |scene, listener| {
-            let lock = Lock::new(&scene.client, "/a").unwrap();
-            let held = lock.acquire().await.unwrap();
-            let rival = Lock::new(&scene.other, "/app/a").unwrap();
-            let _rival = scene.spawn(async move { rival.acquire().await.unwrap() });
-            scene.sleep(1).await;
-            let _kept = end(&scene, held).await;
-
-            let waited = lock.acquire_timeout(Duration::from_millis(5 * SESSION_MILLIS)).await.unwrap();
-
-            assert!(waited.is_none());
-            assert_eq!(listener.take_matching("acquire waits"), [""; 0]);
-        });
-    }
+    assert_no_warning_after(async |_, held| *held = None);
+    assert_no_warning_after(async |_, held| _ = held.as_ref().unwrap().lost().await);
+    assert_no_warning_after(async |scene, _| scene.sleep(2 * SESSION_MILLIS).await);
 }
 
 #[test]
