@@ -150,7 +150,8 @@ pub enum KeptMode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum OnForeign {
     /// Wait until it is gone: [`KeptState::Blocked`]. After two session timeouts, the client logs a
-    /// warning and counts one of the [`kept_node_failures`](crate::metrics::Metrics::kept_node_failures).
+    /// warning and counts one of the
+    /// [`kept_node_failures`](crate::metrics::Metrics::kept_node_failures).
     #[default]
     Wait,
     /// Replace it in one transaction. Fails when the node has children.

@@ -159,8 +159,9 @@ impl RwLock {
 
     /// Waits for the lock as a reader for at most `limit`. `None` when the time is up.
     ///
-    /// The limit includes the call's own requests: one to three round trips, and the server's fsync. With a
-    /// shorter limit, the call never succeeds. Use [`try_read`](Self::try_read) to avoid waiting.
+    /// The limit includes the call's own requests: one to three round trips, and the server's
+    /// fsync. With a shorter limit, the call never succeeds. Use [`try_read`](Self::try_read) to
+    /// avoid waiting.
     ///
     /// # Errors
     ///
@@ -192,8 +193,9 @@ impl RwLock {
 
     /// Waits for the lock as a writer for at most `limit`. `None` when the time is up.
     ///
-    /// The limit includes the call's own requests: one to three round trips, and the server's fsync. With a
-    /// shorter limit, the call never succeeds. Use [`try_write`](Self::try_write) to avoid waiting.
+    /// The limit includes the call's own requests: one to three round trips, and the server's
+    /// fsync. With a shorter limit, the call never succeeds. Use [`try_write`](Self::try_write) to
+    /// avoid waiting.
     ///
     /// # Errors
     ///
