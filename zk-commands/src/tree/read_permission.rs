@@ -27,8 +27,17 @@ use crate::{
 /// How long a watch may be silent before its node is checked again. That costs less than
 /// heartbeats.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(8);
-/// How many nodes of a tree are checked. Each takes a request, and events wait meanwhile.
+/// The most nodes below the root of a tree that is checked. Each takes a request, and events wait
+/// meanwhile.
 const CHECKED_NODES: usize = 1000;
+
+/// What ends the wait for an event.
+pub(crate) enum Next {
+    /// The watcher's next item.
+    Watched(Option<Result<WatchedEvent, WatchEnd>>),
+    /// The node has become readable, and the server may have withheld events until now.
+    Readable,
+}
 
 /// Whether the session may read a watched node.
 pub(crate) struct ReadPermission<'a> {
@@ -57,11 +66,15 @@ impl<'a> ReadPermission<'a> {
         Ok(())
     }
 
-    /// As [`check`](Self::check), and also names an unreadable node among the first ones below.
+    /// As [`check`](Self::check), and also names an unreadable node below, if the tree is small.
     pub(crate) fn check_tree(&mut self, session: &Session) -> Result<(), Failure> {
         self.check()?;
+        let count = interrupt::wait(self.client.get_all_children_number(self.path).timeout(self.request_timeout))?;
+        if !count.is_ok_and(|count| usize::try_from(count).is_ok_and(|count| count <= CHECKED_NODES)) {
+            return Ok(());
+        }
         let walk = walk_tree(&self.client, session, self.path)?.paths_only();
-        let mut below = walked_nodes(walk, self.path).take(CHECKED_NODES).map_while(Result::ok).skip(1);
+        let mut below = walked_nodes(walk, self.path).map_while(Result::ok).skip(1).take(CHECKED_NODES);
         let denied = below.find(|(_, listed)| listed.as_ref().is_err_and(|error| error.code() == Exit::NoAuth as u8));
         if let Some((position, _)) = denied {
             warn(&position.path);
@@ -70,19 +83,20 @@ impl<'a> ReadPermission<'a> {
     }
 
     /// Waits for the next event of the node's watch, and checks the node while there is none.
-    pub(crate) fn next_event(
-        &mut self,
-        watcher: &mut Watcher,
-    ) -> Result<Option<Result<WatchedEvent, WatchEnd>>, Failure> {
+    pub(crate) fn next_event(&mut self, watcher: &mut Watcher) -> Result<Next, Failure> {
         loop {
             match interrupt::wait(self.client.timeout(RECHECK_INTERVAL, watcher.next()))? {
-                Ok(event) => return Ok(event),
+                Ok(event) => return Ok(Next::Watched(event)),
                 Err(Error::TimedOut { .. }) if matches!(self.client.state(), State::Connected { .. }) => {
-                    self.check()?
+                    let was_denied = self.is_denied;
+                    self.check()?;
+                    if was_denied && !self.is_denied {
+                        return Ok(Next::Readable);
+                    }
                 }
                 Err(Error::TimedOut { .. }) => {}
                 // The client has ended, so the watcher says why.
-                Err(_) => return interrupt::wait(watcher.next()),
+                Err(_) => return interrupt::wait(watcher.next()).map(Next::Watched),
             }
         }
     }

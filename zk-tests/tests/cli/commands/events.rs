@@ -194,7 +194,7 @@ fn a_watch_of_an_unreadable_node_warns() {
 }
 
 #[test]
-fn a_node_that_becomes_unreadable_later_causes_a_warning_too() {
+fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
     let mut commands = [zk.start("watch /a"), zk.start("mirror /a /b --follow")];
@@ -209,4 +209,22 @@ fn a_node_that_becomes_unreadable_later_causes_a_warning_too() {
     for command in &mut commands {
         assert!(command.note().contains(UNREADABLE));
     }
+    zk.ok("--auth digest:bob:pw set /a withheld");
+    zk.ok("--auth digest:bob:pw acl set /a world:anyone:cdrwa");
+    assert_eq!(commands[0].line(), "Resync /a");
+    zk.ok("wait /b --data withheld");
+}
+
+#[test]
+fn a_recursive_watch_lists_no_large_tree() {
+    let (server, zk) = in_memory();
+    let creates = String::from_iter((0..1_001).map(|number| format!("create /t/{number}\n")));
+    zk.run_with("shell", format!("create /t\n{creates}")).ok();
+    let mut watch = zk.start("watch -R /t");
+    watch.note();
+
+    zk.ok("set /t/0 x");
+
+    assert_eq!(watch.line(), "NodeDataChanged /t/0");
+    assert!(server.peaks().reply_bytes < 1_000, "{:?}", server.peaks());
 }
