@@ -390,7 +390,7 @@ impl Listener {
 
 fn own_guard_warning(path: &str) -> String {
     format!(
-        "WARN acquire waits behind this client's guard that is lost or was in doubt; drop the guard first path={path:?}"
+        "WARN acquire waits behind this client's lost or once doubted guard; if its work has ended, drop it path={path:?}"
     )
 }
 

@@ -121,3 +121,27 @@ fn a_try_does_not_overtake_a_call_that_waits_for_leases() {
         assert_eq!(waiting.await.len(), 2);
     });
 }
+
+#[test]
+fn a_release_wakes_no_acquire_of_another_lock() {
+    run(async |scene| {
+        let _theirs = Lock::new(&scene.other, "/busy").unwrap().acquire().await.unwrap();
+        let polls = Rc::new(std::cell::Cell::new(0));
+        let counted = polls.clone();
+        let busy = Lock::new(&scene.client, "/busy").unwrap();
+        let mut acquire = Box::pin(async move { busy.acquire().await });
+        let _waiter = scene.spawn(std::future::poll_fn(move |cx| {
+            counted.set(counted.get() + 1);
+            acquire.as_mut().poll(cx)
+        }));
+        scene.sleep(1).await;
+        let before = polls.get();
+
+        let held = Lock::new(&scene.client, "/free").unwrap().acquire().await.unwrap();
+        scene.sleep(1).await;
+        held.release().await.unwrap();
+        scene.sleep(1).await;
+
+        assert_eq!(polls.get(), before);
+    });
+}

@@ -3,8 +3,8 @@
 use super::{KeptState, Reconciler};
 use crate::{client::Error, code::ErrorCode, recipes::report::Report, session::State};
 
-/// After this many session timeouts, the other node's owner is alive. The node of a crashed
-/// predecessor lasts for one timeout, and up to one tick of the server.
+/// After this many session timeouts, the other node's owner is probably alive. The node of a
+/// crashed predecessor lasts for its own timeout, and up to one tick of the server.
 const BLOCKED_TIMEOUTS: u32 = 2;
 
 /// Stands for a blockage among the failures that were reported.
