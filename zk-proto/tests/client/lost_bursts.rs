@@ -213,6 +213,23 @@ fn close_counts_the_writes_that_a_lost_connection_fails() {
 }
 
 #[test]
+fn close_counts_lost_puts_that_it_leaves_no_time_to_retry() {
+    for configure in [WorkQueue::exact, WorkQueue::put_again] {
+        run_short(async |scene| {
+            let queue = configure(WorkQueue::new(&scene.client, "/q").unwrap());
+            assert_eq!(queue.put(b"first").await, Ok(Put::Done));
+            scene.settle().await;
+            let mut fault = Some(Fault::Lose(Loss::Request));
+            scene.set_filter(move |_, request| fault.take_if(|_| request.op.is_write()));
+
+            let (put, ()) = zip(queue.put(b"second"), scene.client.close()).await;
+
+            assert_eq!((put, scene.client.metrics().abandoned_writes), (Ok(Put::Unknown), 1));
+        });
+    }
+}
+
+#[test]
 fn close_counts_a_queued_write_that_times_out() {
     run_short(async |scene| {
         let write = scene.offline(async {
