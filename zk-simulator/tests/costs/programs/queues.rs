@@ -286,14 +286,17 @@ async fn pass_items<Q>(
     let producer = open(&run.client().await?)?;
     beside(try_join_all(run.clients(10).await?.into_iter().map(consumer)), async {
         run.begin(302).await;
+        let mut puts = 0;
         let mut stored = 0;
         while stored < 30 {
             let is_stored = put(&producer, &new_item(run)).await? == Put::Done;
             run.note_call(is_stored);
+            puts += 1;
             stored += usize::from(is_stored);
             run.sleep(100).await;
         }
         run.until(|| taken.get() >= stored).await;
+        run.note_writes(puts, taken.get() + run.child_count(PATH).await?);
         Ok(())
     })
     .await

@@ -28,6 +28,7 @@ workload! {
         "lost: Presumed",
         "lost: SessionOver",
         "kept its node while finishing",
+        "kept its node beside tries",
         "acquired behind its lost guard",
     ],
 }
@@ -122,6 +123,8 @@ impl Worker<Holding> {
             let Some(Some(second)) = self.call(&[lock.path()], lock.try_acquire()).await else { continue };
             return self.require(second.session() != guard.session(), || format!("holds {} twice", lock.path()));
         }
+        let has_survived = guard.status() == LockStatus::Lost(Loss::Presumed) && self.created(guard.path()).is_some();
+        self.count_if(has_survived, "kept its node beside tries");
     }
 
     /// Checks that a holder could not have prevented a presumed loss.
