@@ -61,7 +61,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// begin a write that must follow it. If a stalled server may still deliver the lost write, the call
 /// [waits](crate::client::Builder::late_write_wait) for up to 12 s by default, so that it cannot
 /// undo your next one. A `set_data` with a version does not wait if it has landed. One without a
-/// version can be applied twice, so it reads the node after the wait, and returns that `Stat`.
+/// version can be applied twice, so it reads the node after the wait, and returns that `Stat` if it
+/// arrives within a second.
 ///
 /// # Errors
 ///
@@ -69,7 +70,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// * [`Error::Lost`]: other clients have changed the node since, so that it does not tell, or the
 ///   server refuses the read or the repeat. That includes a `delete` whose retry fails at a node
-///   that may be a new one, because it is newer than the client's last reply before the call.
+///   that may be a new one, because it is newer than the client's last reply before the call. For
+///   a session's first call, that is any node.
 /// * [`Error::LostRepeatedly`]: the write was lost with four connections, the last time alone. A
 ///   repeat that was only queued when its connection was lost does not count.
 /// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) covers all attempts, and the wait.
@@ -91,6 +93,7 @@ impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
         refresh: impl FnOnce(Origin, T) -> R + Send + 'a,
     ) -> Self
     where
+        T: Clone,
         S: Future<Output = Result<T, Error>> + Send + 'a,
         L: Future<Output = Result<Verdict<T>, Error>> + Send + 'a,
         R: Future<Output = T> + Send + 'a,

@@ -1,12 +1,12 @@
 //! What an idempotent call does after a lost reply: repeat, look at the node, and wait out a stall.
 
-use core::{future::pending, time::Duration};
+use core::{future::pending, pin::pin, time::Duration};
 
 use bytes::Bytes;
 
 use super::super::{
     futures::first,
-    lost_write::{MAX_LOSSES, Verdict, Write},
+    lost_write::{MAX_LOSSES, Verdict, Write, in_doubt},
     session::{behind_sync, exists_now, repeat_in_session, retry_throttled},
 };
 use crate::{
@@ -15,9 +15,13 @@ use crate::{
     code::{ErrorCode, OpCode},
     record::Stat,
     request::{Create2, Request, Version},
-    session::{End, Sent},
+    session::Sent,
     wire::Payload,
 };
+
+/// How long a call that has succeeded waits for a current result. Another fault must not delay it
+/// for long.
+const REFRESH_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
 pub(super) struct Plan<'a> {
@@ -47,7 +51,7 @@ impl<'a> Plan<'a> {
         Self { client, op: request.op(), path, limit }
     }
 
-    pub(super) async fn run<T, S, L, R>(
+    pub(super) async fn run<T: Clone, S, L, R>(
         self,
         send: impl Fn(Option<Repeat>) -> S,
         look: impl Fn(Origin, Option<ErrorCode>) -> L,
@@ -67,22 +71,29 @@ impl<'a> Plan<'a> {
         }
         // A lazy client had no session when the call began.
         let origin = Origin { session: session.or(client.session()).ok_or(Error::Lost)?, last_zxid };
-        let elapsed = async {
+        let mut elapsed = pin!(async {
             let Some(limit) = limit else { return pending().await };
             limit.await
-        };
+        });
+        // Returns the result, and whether a lost attempt may have landed after it.
         let settle = async move {
             match self.repeat(origin.session, send).await? {
-                (Ok(applied), _) => {
-                    let has_waited = write.wait(client).await;
-                    Ok(if has_waited { refresh(origin, applied).await } else { applied })
+                (Ok(applied), _) => Ok((applied, write.wait(client).await)),
+                (Err(error), losses) => {
+                    Ok((self.settle(write, error, losses, move |refusal| look(origin, refusal)).await?, false))
                 }
-                (Err(error), losses) => self.settle(write, error, losses, move |refusal| look(origin, refusal)).await,
             }
         };
-        first! {
+        let (applied, may_be_outdated) = first! {
             outcome = Box::pin(settle) => outcome,
-            elapsed = elapsed => Err(elapsed.map_or_else(in_doubt, |()| Error::TimedOut { sent: Sent::Perhaps })),
+            elapsed = &mut elapsed => Err(elapsed.map_or_else(in_doubt, |()| Error::TimedOut { sent: Sent::Perhaps })),
+        }?;
+        if !may_be_outdated {
+            return Ok(applied);
+        }
+        first! {
+            current = Box::pin(client.timeout(REFRESH_WAIT, refresh(origin, applied.clone()))) => Ok(current.unwrap_or(applied)),
+            _ = elapsed => Ok(applied),
         }
     }
 
@@ -213,16 +224,5 @@ impl<'a> Plan<'a> {
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
             read => read.map(Some),
         }
-    }
-}
-
-/// Returns the error of a later request so that it does not deny the lost write.
-fn in_doubt(error: Error) -> Error {
-    match error {
-        Error::Ended { end, .. } => Error::Ended { end, sent: Sent::Perhaps },
-        Error::SessionChanged => Error::Ended { end: End::Expired, sent: Sent::Perhaps },
-        Error::AuthFailed(_) => Error::Ended { end: End::AuthFailed, sent: Sent::Perhaps },
-        Error::TimedOut { .. } => Error::TimedOut { sent: Sent::Perhaps },
-        _ => Error::Lost,
     }
 }

@@ -1,7 +1,11 @@
 //! Plain writes with `idempotent`.
 
 use super::each_request::{each_fault, each_stall};
-use crate::{load::timed, prelude::*, scene::Loss};
+use crate::{
+    load::{run_short, timed},
+    prelude::*,
+    scene::Loss,
+};
 
 /// Checks the result of a write that changes the data of `/a/b`. Returns whether it has succeeded.
 async fn expect<T>(scene: &Scene, data: Option<&str>, write: impl IntoFuture<Output = Result<T, Error>>) -> bool {
@@ -41,6 +45,24 @@ fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
         assert_eq!(Some(stat), scene.other.exists("/a").await.unwrap());
         assert_eq!(stat.version, if scene.has_stalled() { 2 } else { 1 });
     });
+}
+
+#[test]
+fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
+    for (limit, seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
+        run_short(async |scene| {
+            scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(Loss::RequestInStall)));
+            let write = scene.client.set_data("/", b"1").timeout(limit).idempotent().into_future();
+            let outage = async {
+                scene.sleep(11_000).await;
+                scene.set_cut_off(true);
+            };
+
+            let took = timed(&scene, async { assert_eq!(zip(write, outage).await.0.unwrap().version, 1) }).await;
+
+            assert_eq!(took.as_secs(), seconds);
+        });
+    }
 }
 
 #[test]

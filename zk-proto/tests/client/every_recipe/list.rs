@@ -280,7 +280,10 @@ recipes! {
         written(batcher.write(Op::create(format!("/a{}", count.replace(count.get() + 1)), b"")).await)
     }));
     protected_create: Recipe::Calls(|client| calls(client.clone(), async |client| {
-        let (path, _) = client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await?;
+        let path = match client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await {
+            Err(Error::Lost) => return Err(Missed::Unknown.into()),
+            created => created?.0,
+        };
         // The node is the caller's, so the caller retries a refused deletion.
         match delete_recursive(client, &path).await {
             Ok(_) => Ok(()),

@@ -7,6 +7,14 @@ fn create_slot(client: &Client) -> ProtectedCreate<'_> {
     client.create("/a/slot-", b"ours").ephemeral().sequential().protected().parents()
 }
 
+/// As [`Scene::tolerate`]. A refusal of the search after a lost reply ends the call with `Lost`.
+fn tolerate<T>(scene: &Scene, result: Result<T, Error>) -> Option<T> {
+    match (result, &scene.faults()[..]) {
+        (Err(Error::Lost), [Fault::Lose(_), Fault::Refuse(code)]) if *code != ErrorCode::ThrottledOp => None,
+        (result, _) => scene.tolerate(result),
+    }
+}
+
 #[test]
 fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
     each_fault(async |scene| {
@@ -14,7 +22,7 @@ fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
         let lock = Lock::new(&scene.client, "/a").unwrap();
         drop(scene.call(async || lock.acquire().await).await);
 
-        let Some((path, stat)) = scene.tolerate(create_slot(&scene.client).await) else { return };
+        let Some((path, stat)) = tolerate(&scene, create_slot(&scene.client).await) else { return };
         scene.sleep(60_000).await;
         scene.offline(async {}).await;
         scene.settle().await;
@@ -53,7 +61,7 @@ fn a_call_that_is_dropped_at_any_poll_leaves_no_node() {
             let mut call = create_slot(&scene.client).into_future();
             let mut left = polls;
             let cancelled = std::future::poll_fn(|cx| match call.as_mut().poll(cx) {
-                Poll::Ready(result) => Poll::Ready(scene.tolerate(result)),
+                Poll::Ready(result) => Poll::Ready(tolerate(&scene, result)),
                 Poll::Pending => {
                     left -= 1;
                     if left == 0 { Poll::Ready(None) } else { Poll::Pending }
@@ -156,4 +164,45 @@ fn a_create_that_costs_each_connection_fails_with_the_fourth() {
         assert_eq!(create_slot(&scene.client).await, Err(Error::LostRepeatedly { connections: 4 }));
         assert_eq!(scene.faults().len(), 4);
     });
+}
+
+#[test]
+fn a_call_that_times_out_unsent_says_so_and_costs_no_request() {
+    run(async |scene| {
+        let call = || scene.client.create("/slot-", b"").ephemeral().sequential().timeout(SECOND).protected();
+
+        let created = scene.offline(call()).await;
+        scene.settle().await;
+
+        assert_eq!((created, scene.requests().len()), (Err(Error::TimedOut { sent: Sent::No }), 0));
+    });
+}
+
+#[test]
+fn a_failed_search_does_not_deny_the_lost_create() {
+    run(async |scene| {
+        scene.set_filter(|_, request| match request.op {
+            OpCode::Create2 => Some(Fault::Lose(Loss::Reply)),
+            OpCode::Exists => Some(Fault::Refuse(ErrorCode::NoAuth)),
+            _ => None,
+        });
+
+        let created = scene.client.create("/slot-", b"").ephemeral().sequential().protected().await;
+        scene.settle().await;
+
+        assert_eq!((created, scene.ephemerals()), (Err(Error::Lost), vec![]));
+    });
+}
+
+#[test]
+fn a_default_acl_is_chosen_by_the_path_without_the_prefix() {
+    let rule = |path: &str| (path == "/a/slot-").then(Acl::read_only);
+    run_with(
+        |builder| builder.default_acl_by_path(rule),
+        async |scene| {
+            let (path, _) = create_slot(&scene.client).await.unwrap();
+
+            assert_eq!([&scene.acls()[&path], &scene.acls()["/a"]], [&Acl::read_only(), &Acl::open()]);
+        },
+    );
 }

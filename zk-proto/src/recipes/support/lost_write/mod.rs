@@ -25,7 +25,7 @@ use super::retry::attempts::Attempt;
 use crate::{
     Instant,
     client::{Client, Error},
-    session::late_writes::WriteMark,
+    session::{End, Sent, late_writes::WriteMark},
 };
 
 pub(crate) use repeat::{WriteError, write_once};
@@ -73,6 +73,17 @@ pub(crate) async fn send<T, L: Future<Output = Verdict<T>>>(
         Ok(applied) => Ok(Verdict::Applied(applied)),
         Err(error) if error.is_certainly_not_applied() => Err(error),
         Err(_) => Ok(write.judge(client, look().await)),
+    }
+}
+
+/// Returns the error of a later request so that it does not deny the lost write.
+pub(crate) fn in_doubt(error: Error) -> Error {
+    match error {
+        Error::Ended { end, .. } => Error::Ended { end, sent: Sent::Perhaps },
+        Error::SessionChanged => Error::Ended { end: End::Expired, sent: Sent::Perhaps },
+        Error::AuthFailed(_) => Error::Ended { end: End::AuthFailed, sent: Sent::Perhaps },
+        Error::TimedOut { .. } => Error::TimedOut { sent: Sent::Perhaps },
+        _ => Error::Lost,
     }
 }
 
