@@ -125,7 +125,7 @@ impl Removable for LateNode {
                 let path = [&self.path, number].concat();
                 Number::parse(number).is_some() && !checked.contains(&path) && !is_kept(client, &path)
             };
-            let Some(path) = search_for(client, session, parent, prefix, is_suspect).await? else { return Ok(()) };
+            let Some(path) = search_for(client, session, parent, prefix, &is_suspect).await? else { return Ok(()) };
             self.remove_if_late(client, session, &path).await?;
             checked.push(path);
         }

@@ -6,11 +6,12 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// The future of a large body that public calls share.
+/// The future of a large body that several calls share.
 ///
-/// Each crate that awaits an `async fn` compiles its body again, with all that it awaits, and
-/// contains its state. A function that is not generic and returns this type is compiled once, here.
-/// That costs an allocation for each call, and build time also for programs that do not call it.
+/// Each crate that awaits an `async fn` compiles its body again, with all that it awaits, and so
+/// does each codegen unit of this crate. A function that is not generic and returns this type is
+/// compiled once, here. That costs an allocation for each call, and build time also for programs
+/// that do not call it: `bench/build-times` measures that.
 ///
 /// The public call stays an `async fn`, so that it does nothing before its first poll.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;

@@ -90,7 +90,7 @@ impl Removable for Twin {
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         let is_twin = |number: &str| self.kept.strip_prefix(&self.prefix) != Some(number);
-        match search_for(client, session, &self.parent, &self.prefix, is_twin).await? {
+        match search_for(client, session, &self.parent, &self.prefix, &is_twin).await? {
             Some(path) => Leftover::Node { path }.try_remove(client, session).await,
             None => Ok(()),
         }

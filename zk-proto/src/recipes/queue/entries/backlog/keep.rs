@@ -18,7 +18,7 @@ use crate::{
     client::{Background, Error},
     code::{AddWatchMode, ErrorCode},
     recipes::{
-        futures::{first, join},
+        futures::{BoxFuture, first, join},
         recheck::next_check,
         session::{ErrorClass, is_refusal, recover_in_session, wait_for_close},
     },
@@ -41,72 +41,74 @@ impl Store {
         in_one_session(&self.client, |session| self.keep_list(session)).await.map(|(_, is_kept)| is_kept)
     }
 
-    async fn keep_list(&self, session: SessionId) -> Result<bool, Error> {
-        if self.backlog.lock().unsupported == Some(session) {
-            return Ok(false);
-        }
-        let (watcher, names, stat) = loop {
-            // The watch first, so that no entry is missed between the two.
-            let watch = self.client.add_watch(&self.path, AddWatchMode::PersistentRecursive).in_session(session);
-            let list = self.client.get_children(&self.path).in_session(session);
-            match join(watch.into_future(), list.into_future()).await {
-                (Ok(watcher), Ok((names, stat))) => break (watcher, names, stat),
-                (_, Err(Error::Server(ErrorCode::NoNode))) => {
-                    self.backlog.note_length(0, self.long);
-                    return Ok(false);
-                }
-                // The next take asks again.
-                (Err(error), _) if is_refusal(&error) => return Ok(false),
-                (Err(error @ Error::Server(_)), _) if ErrorClass::of(&error) == ErrorClass::Definite => {
-                    self.backlog.lock().unsupported = Some(session);
-                    return Ok(false);
-                }
-                (Err(error), _) | (_, Err(error)) => recover_in_session(&self.client, error).await?,
+    fn keep_list(&self, session: SessionId) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            if self.backlog.lock().unsupported == Some(session) {
+                return Ok(false);
             }
-        };
-        let mut list = List {
-            id: 0,
-            session,
-            watcher,
-            path: self.path.clone(),
-            form: self.form,
-            reference: None,
-            entries: BTreeSet::new(),
-            by_id: BTreeSet::new(),
-            arrivals: 0,
-            reported_cversion: stat.cversion,
-            is_used: true,
-        };
-        let entries = || names.iter().filter_map(|name| self.form.entry(name));
-        list.reference = entries().next().map(|entry| entry.number());
-        for entry in entries() {
-            let place = list.place(&entry);
-            list.insert(place);
-        }
-        let is_long = list.entries.len() > self.long / 2;
-        self.backlog.note_length(list.entries.len(), self.long);
-        if !is_long {
-            return Ok(false);
-        }
-        let (former, is_supervised) = {
-            let mut state = self.backlog.lock();
-            state.lists += 1;
-            list.id = state.lists;
-            (state.list.replace(list), std::mem::replace(&mut state.is_supervised, true))
-        };
-        self.backlog.discard(former);
-        // The events that have arrived so far may be older than the list, so they do not count.
-        self.backlog.with_list(|list| list.reported_cversion = stat.cversion);
-        if !is_supervised {
-            let (backlog, path) = (Arc::downgrade(&self.backlog), self.path.clone());
-            self.client.spawn(|client| async move {
-                first! {
-                    () = forget_when_unused(&client, &backlog) => {},
-                    () = check(&client, &backlog, &path) => {},
+            let (watcher, names, stat) = loop {
+                // The watch first, so that no entry is missed between the two.
+                let watch = self.client.add_watch(&self.path, AddWatchMode::PersistentRecursive).in_session(session);
+                let list = self.client.get_children(&self.path).in_session(session);
+                match join(watch.into_future(), list.into_future()).await {
+                    (Ok(watcher), Ok((names, stat))) => break (watcher, names, stat),
+                    (_, Err(Error::Server(ErrorCode::NoNode))) => {
+                        self.backlog.note_length(0, self.long);
+                        return Ok(false);
+                    }
+                    // The next take asks again.
+                    (Err(error), _) if is_refusal(&error) => return Ok(false),
+                    (Err(error @ Error::Server(_)), _) if ErrorClass::of(&error) == ErrorClass::Definite => {
+                        self.backlog.lock().unsupported = Some(session);
+                        return Ok(false);
+                    }
+                    (Err(error), _) | (_, Err(error)) => recover_in_session(&self.client, error).await?,
                 }
-            });
-        }
-        Ok(true)
+            };
+            let mut list = List {
+                id: 0,
+                session,
+                watcher,
+                path: self.path.clone(),
+                form: self.form,
+                reference: None,
+                entries: BTreeSet::new(),
+                by_id: BTreeSet::new(),
+                arrivals: 0,
+                reported_cversion: stat.cversion,
+                is_used: true,
+            };
+            let entries = || names.iter().filter_map(|name| self.form.entry(name));
+            list.reference = entries().next().map(|entry| entry.number());
+            for entry in entries() {
+                let place = list.place(&entry);
+                list.insert(place);
+            }
+            let is_long = list.entries.len() > self.long / 2;
+            self.backlog.note_length(list.entries.len(), self.long);
+            if !is_long {
+                return Ok(false);
+            }
+            let (former, is_supervised) = {
+                let mut state = self.backlog.lock();
+                state.lists += 1;
+                list.id = state.lists;
+                (state.list.replace(list), std::mem::replace(&mut state.is_supervised, true))
+            };
+            self.backlog.discard(former);
+            // The events that have arrived so far may be older than the list, so they do not count.
+            self.backlog.with_list(|list| list.reported_cversion = stat.cversion);
+            if !is_supervised {
+                let (backlog, path) = (Arc::downgrade(&self.backlog), self.path.clone());
+                self.client.spawn(|client| async move {
+                    first! {
+                        () = forget_when_unused(&client, &backlog) => {},
+                        () = check(&client, &backlog, &path) => {},
+                    }
+                });
+            }
+            Ok(true)
+        })
     }
 
     /// Chooses the entry to take next from the kept list: a random one of the first `among` that
