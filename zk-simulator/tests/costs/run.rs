@@ -152,8 +152,9 @@ impl Run {
         Ok(self.operator.get_data(path).await?.1.version.try_into()?)
     }
 
+    /// Returns 0 for a missing node, because the server deletes an empty container.
     pub(crate) async fn child_count(&self, path: &str) -> Fallible<usize> {
-        Ok(self.operator.get_data(path).await?.1.num_children.try_into()?)
+        Ok(self.operator.exists(path).await?.map_or(0, |stat| stat.num_children).try_into()?)
     }
 
     /// Counts the time that a future takes as a wait.
