@@ -221,10 +221,12 @@ fn close_counts_lost_puts_that_it_leaves_no_time_to_retry() {
             scene.settle().await;
             let mut fault = Some(Fault::Lose(Loss::Request));
             scene.set_filter(move |_, request| fault.take_if(|_| request.op.is_write()));
+            let mut put = Box::pin(queue.put(b"second"));
+            assert_eq!(poll_once(&mut put).await, None);
 
-            let (put, ()) = zip(queue.put(b"second"), scene.client.close()).await;
+            scene.client.close().await;
 
-            assert_eq!((put, scene.client.metrics().abandoned_writes), (Ok(Put::Unknown), 1));
+            assert_eq!((put.await, scene.client.metrics().abandoned_writes), (Ok(Put::Unknown), 1));
         });
     }
 }

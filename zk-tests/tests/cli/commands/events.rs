@@ -210,7 +210,7 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
         assert!(command.note().contains(UNREADABLE));
     }
     zk.ok("--auth digest:bob:pw set /a withheld");
-    zk.ok("--auth digest:bob:pw acl set /a world:anyone:cdrwa");
+    zk.run("--auth digest:bob:pw acl set /a world:anyone:cdrwa").warns(&["/a is protected"]);
     assert_eq!(commands[0].line(), "Resync /a");
     zk.ok("wait /b --data withheld");
 }
