@@ -1,16 +1,24 @@
 import java.lang.management.ManagementFactory;
-import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicLong;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.framework.recipes.cache.ChildData;
 import org.apache.curator.framework.recipes.cache.CuratorCache;
 import org.apache.curator.framework.recipes.cache.CuratorCacheListener;
 import org.apache.curator.framework.recipes.cache.TreeCache;
 import org.apache.curator.framework.recipes.cache.TreeCacheEvent;
 import org.apache.curator.retry.RetryOneTime;
 
-/** Curator's caches of a tree. Caches tree HOST:PORT OPERATIONS */
+/**
+ * One of Curator's caches of a tree. Caches tree HOST:PORT OPERATIONS curator-cache|tree-cache
+ *
+ * <p>A process measures one cache, because closing it leaves the removal of its watches to the
+ * background.
+ */
 final class Caches {
     private static final String TREE = "/bench/tree";
+    private static final int DATA_BYTES = 100;
 
     private Caches() {}
 
@@ -18,12 +26,10 @@ final class Caches {
         CuratorFramework client = connect(args[1]);
         long cpu = cpu();
         long began = System.nanoTime();
-        treeCache(client);
+        long nodes = args[3].equals("tree-cache") ? treeCache(client) : curatorCache(client);
         tell("cache_ms", (System.nanoTime() - began) / 1e6);
-        tell("cache_cpu_us_per_node", (cpu() - cpu) / 1e3 / Integer.parseInt(args[2]));
-        began = System.nanoTime();
-        curatorCache(client);
-        tell("second_cache_ms", (System.nanoTime() - began) / 1e6);
+        tell("cache_cpu_us_per_node", (cpu() - cpu) / 1e3 / nodes);
+        tell("nodes", nodes);
         System.out.flush();
         Runtime.getRuntime().halt(0);
     }
@@ -35,26 +41,39 @@ final class Caches {
         return client;
     }
 
-    private static void treeCache(CuratorFramework client) throws Exception {
-        CountDownLatch ready = new CountDownLatch(1);
+    /** Returns how many nodes the cache has announced, with their data, when it reports ready. */
+    private static long treeCache(CuratorFramework client) throws Exception {
+        CompletableFuture<Long> ready = new CompletableFuture<>();
+        AtomicLong nodes = new AtomicLong();
         TreeCache cache = TreeCache.newBuilder(client, TREE).build();
         cache.getListenable().addListener((framework, event) -> {
-            if (event.getType() == TreeCacheEvent.Type.INITIALIZED) {
-                ready.countDown();
+            if (event.getType() == TreeCacheEvent.Type.NODE_ADDED) {
+                count(event.getData(), nodes);
+            } else if (event.getType() == TreeCacheEvent.Type.INITIALIZED) {
+                ready.complete(nodes.get());
             }
         });
         cache.start();
-        ready.await();
-        cache.close();
+        return ready.get();
     }
 
-    private static CuratorCache curatorCache(CuratorFramework client) throws Exception {
-        CountDownLatch ready = new CountDownLatch(1);
+    /** As {@link #treeCache}. */
+    private static long curatorCache(CuratorFramework client) throws Exception {
+        CompletableFuture<Long> ready = new CompletableFuture<>();
+        AtomicLong nodes = new AtomicLong();
         CuratorCache cache = CuratorCache.build(client, TREE);
-        cache.listenable().addListener(CuratorCacheListener.builder().forInitialized(ready::countDown).build());
+        cache.listenable().addListener(CuratorCacheListener.builder()
+            .forCreates(node -> count(node, nodes))
+            .forInitialized(() -> ready.complete(nodes.get()))
+            .build());
         cache.start();
-        ready.await();
-        return cache;
+        return ready.get();
+    }
+
+    private static void count(ChildData node, AtomicLong nodes) {
+        if (node.getData().length == DATA_BYTES) {
+            nodes.incrementAndGet();
+        }
     }
 
     private static long cpu() {

@@ -42,6 +42,8 @@ final class Client {
         int count = Integer.parseInt(args[2]);
         if (args[0].equals("w7")) {
             idle(args[1], count);
+        } else if (args[0].equals("burst")) {
+            new Client(connect(args[1], 10_000), count).burst();
         } else {
             new Client(connect(args[1], 30_000), count).run(args[0]);
         }
@@ -82,6 +84,15 @@ final class Client {
             case "w8":
                 rewatch();
                 break;
+            case "tree":
+                new Trees(zk, count).cache();
+                break;
+            case "bundles":
+                new Trees(zk, count).bundles();
+                break;
+            case "bulk":
+                new Trees(zk, count).bulk();
+                break;
             default:
                 Runtime.getRuntime().halt(3);
         }
@@ -99,7 +110,7 @@ final class Client {
         return (code, path, context, stat) -> finish(code, done);
     }
 
-    private static void finish(int code, Runnable done) {
+    static void finish(int code, Runnable done) {
         if (code != 0) {
             System.err.println("a request failed: " + code);
             Runtime.getRuntime().halt(1);
@@ -122,6 +133,21 @@ final class Client {
         long began = System.nanoTime();
         windowed(count, window, call);
         tellPerOperation(cpu, began, count);
+    }
+
+    /** As the module `burst` of the harness. */
+    private void burst() throws InterruptedException {
+        Call read = done -> zk.getData(nextNode(), false, data(done), null);
+        windowed(10 * count, count, read);
+        long[] times = new long[3];
+        for (int i = 0; i < times.length; i++) {
+            Thread.sleep(1000);
+            long began = System.nanoTime();
+            windowed(count, count, read);
+            times[i] = System.nanoTime() - began;
+        }
+        Arrays.sort(times);
+        tell("burst_ms", times[times.length / 2] / 1e6);
     }
 
     private void perMegabyte(Call call) throws InterruptedException {
@@ -263,7 +289,7 @@ final class Client {
         return text.length == 0 ? null : Double.valueOf(new String(text, StandardCharsets.UTF_8));
     }
 
-    private static long cpu() {
+    static long cpu() {
         return SYSTEM.getProcessCpuTime();
     }
 
@@ -285,7 +311,7 @@ final class Client {
         tell("p999_us", times[(int) (times.length * 999L / 1000)] / 1e3);
     }
 
-    private static void tell(String name, double value) {
+    static void tell(String name, double value) {
         System.out.println(name + " " + value);
     }
 }

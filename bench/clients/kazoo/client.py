@@ -104,6 +104,13 @@ def fill(client):
     return cache
 
 
+def count_nodes(cache, path):
+    """Returns how many nodes the cache has, with their data."""
+    node = cache.get_data(path)
+    below = sum(count_nodes(cache, f"{path}/{name}") for name in cache.get_children(path, ()))
+    return below + (node is not None and len(node.data) == 100)
+
+
 def main():
     workload, server, count = sys.argv[1], sys.argv[2], int(sys.argv[3])
     logging.disable(logging.CRITICAL)
@@ -133,7 +140,8 @@ def main():
             thread.start()
         for thread in threads:
             thread.join()
-        tell_per_operation(cpu, began, count // 256 * 256)
+        assert len(times) == count // 256 * 256, "a thread has failed"
+        tell_per_operation(cpu, began, len(times))
         tell_latencies(times)
     elif workload in ("w5", "w5-writes"):
         data = b"z" * BIG_BYTES
@@ -177,9 +185,10 @@ def main():
             tell("events", len(seen))
     elif workload == "tree":
         cpu, began = time.process_time(), time.perf_counter()
-        fill(client)
+        cache = fill(client)
         tell("cache_ms", (time.perf_counter() - began) * 1e3)
         tell("cache_cpu_us_per_node", (time.process_time() - cpu) * 1e6 / count)
+        tell("nodes", count_nodes(cache, "/bench/tree"))
     else:
         sys.exit(3)
 

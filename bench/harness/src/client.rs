@@ -5,8 +5,8 @@ use std::{collections::VecDeque, future::Future, time::Duration, time::Instant};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
-    BIG, BIG_DATA, BIG_WINDOW, Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW, Workload, idle,
-    next_node, watching,
+    BIG, BIG_BYTES, BIG_DATA, BIG_WINDOW, Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW,
+    Workload, burst, idle, next_node, watching,
 };
 
 /// A client with asynchronous calls. An error ends the program, because only successful calls are
@@ -70,6 +70,9 @@ pub async fn run<C: Client>(order: Order) {
     if order.workload == Workload::Idle {
         return idle::run::<C>(&order).await;
     }
+    if order.workload == Workload::Burst {
+        return burst::run(&C::connect(&order.server, burst::TIMEOUT).await, &order).await;
+    }
     let client = C::connect(&order.server, TIMEOUT).await;
     match order.workload {
         Workload::Watches => watching::watches(&client, &order).await,
@@ -89,9 +92,9 @@ async fn calls<C: Client>(client: &C, order: &Order, count: usize) -> Latencies 
     match order.workload {
         Workload::OneByOne => return one_by_one(client, count).await,
         Workload::Crowd => return crowd(client, count).await,
-        Workload::Reads | Workload::TlsReads => reads(client, next_node, count, WINDOW).await,
+        Workload::Reads | Workload::TlsReads => reads(client, next_node, SMALL_DATA.len(), count, WINDOW).await,
         Workload::Writes => writes(client, SMALL, &SMALL_DATA, count, WINDOW).await,
-        Workload::BigReads | Workload::TlsBigReads => reads(client, || BIG, count, BIG_WINDOW).await,
+        Workload::BigReads | Workload::TlsBigReads => reads(client, || BIG, BIG_BYTES, count, BIG_WINDOW).await,
         Workload::BigWrites | Workload::TlsBigWrites => writes(client, BIG, &BIG_DATA, count, BIG_WINDOW).await,
         _ => order.refuse(),
     }
@@ -102,7 +105,7 @@ async fn one_by_one<C: Client>(client: &C, count: usize) -> Latencies {
     let mut latencies = Latencies::with_capacity(count);
     for _ in 0..count {
         let began = Instant::now();
-        client.read(SMALL).await;
+        assert_eq!(client.read(SMALL).await.as_ref().len(), SMALL_DATA.len());
         latencies.note(began.elapsed());
     }
     latencies
@@ -113,7 +116,7 @@ async fn crowd<C: Client>(client: &C, count: usize) -> Latencies {
         let mut sampled = Sampled::default();
         for _ in 0..count {
             sampled.begin();
-            client.read(next_node()).await;
+            assert_eq!(client.read(next_node()).await.as_ref().len(), SMALL_DATA.len());
             sampled.end();
         }
         sampled.into_latencies()
@@ -127,12 +130,36 @@ async fn crowd<C: Client>(client: &C, count: usize) -> Latencies {
     latencies
 }
 
-async fn reads<C: Client>(client: &C, path: impl Fn() -> &'static str, count: usize, window: usize) {
-    windowed::<C, _, _>(count, window, || client.start_read(path()), drop).await;
+/// Reads nodes that have `data_bytes` each.
+pub(crate) async fn reads<C: Client>(
+    client: &C,
+    path: impl Fn() -> &'static str,
+    data_bytes: usize,
+    count: usize,
+    window: usize,
+) {
+    let check = |data: C::Data| assert_eq!(data.as_ref().len(), data_bytes);
+    windowed::<C, _, _>(count, window, || client.start_read(path()), check).await;
 }
 
 async fn writes<C: Client>(client: &C, path: &str, data: &'static [u8], count: usize, window: usize) {
     windowed::<C, _, _>(count, window, || client.start_write(path, data), drop).await;
+}
+
+/// Makes a call for each item, at most `window` of them in flight, and passes on the items with
+/// their results. For calls that are sent before they are awaited.
+pub async fn pipeline<I: Copy, F: Future>(
+    items: impl IntoIterator<Item = I>,
+    window: usize,
+    send: impl Fn(I) -> F,
+    mut take: impl FnMut(I, F::Output),
+) {
+    let mut items = items.into_iter().map(|item| (item, send(item)));
+    let mut calls: VecDeque<_> = items.by_ref().take(window).collect();
+    while let Some((item, call)) = calls.pop_front() {
+        take(item, call.await);
+        calls.extend(items.next());
+    }
 }
 
 /// Makes this many calls, at most `window` of them in flight.

@@ -4,6 +4,7 @@
 //! measures, and prints lines with a name and a number, which the runner collects.
 
 pub mod blocking;
+pub mod burst;
 mod client;
 pub mod fleet;
 mod idle;
@@ -17,7 +18,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-pub use client::{Client, run, run_on_tokio, tokio_runtime};
+pub use client::{Client, pipeline, run, run_on_tokio, tokio_runtime};
 pub use measure::{
     Latencies, Measure, Sampled, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count,
 };
@@ -35,6 +36,8 @@ pub static BIG_DATA: [u8; BIG_BYTES] = [b'z'; BIG_BYTES];
 pub const BIG_BYTES: usize = 512 * 1024;
 /// The number of requests in flight in workloads with a window.
 pub const WINDOW: usize = 1000;
+/// The number of operations in a request, for clients that leave combining them to the program.
+pub const BATCH: usize = 250;
 /// The number of tasks or threads that share a session.
 pub const TASKS: usize = 256;
 /// The number of large requests in flight.

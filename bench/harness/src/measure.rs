@@ -57,6 +57,16 @@ impl Measure {
         print_metric("event_cpu_us", self.end().0.as_secs_f64() * 1e6 / order.operations as f64);
         print_metric("events", events);
     }
+
+    /// Ends the measurement, and prints the cost of reading a tree. `count_nodes` returns how many
+    /// nodes the client has, with their data.
+    pub fn print_tree(self, count_nodes: impl FnOnce() -> usize) {
+        let (cpu, wall) = self.end();
+        let nodes = count_nodes();
+        print_metric("cache_ms", wall.as_secs_f64() * 1e3);
+        print_metric("cache_cpu_us_per_node", cpu.as_secs_f64() * 1e6 / nodes as f64);
+        print_metric("nodes", nodes);
+    }
 }
 
 /// The latencies of single operations.
@@ -77,6 +87,12 @@ impl Latencies {
     /// Adds the latencies of another task.
     pub fn merge(&mut self, other: Self) {
         self.0.extend(other.0);
+    }
+
+    /// Returns the median of one or more latencies.
+    pub fn median(mut self) -> Duration {
+        self.0.sort_unstable();
+        self.0[self.0.len() / 2]
     }
 
     /// Prints the percentiles, if there are latencies.

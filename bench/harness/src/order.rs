@@ -56,6 +56,8 @@ workloads! {
     Bulk = "bulk",
     /// Operations of recipes among few and among many entries. Real servers only.
     Growth = "growth",
+    /// Reads that are sent at once, after an idle second. Real servers only.
+    Burst = "burst",
 }
 
 impl Workload {
@@ -69,9 +71,9 @@ impl Workload {
         matches!(self, Self::TlsReads | Self::TlsBigReads | Self::TlsBigWrites)
     }
 
-    /// Returns whether it works on many nodes, which only a real server stores.
+    /// Returns whether it needs the many nodes or the pace of a real server.
     pub fn needs_real_server(self) -> bool {
-        matches!(self, Self::Tree | Self::Bundles | Self::Bulk | Self::Growth)
+        matches!(self, Self::Tree | Self::Bundles | Self::Bulk | Self::Growth | Self::Burst)
     }
 }
 

@@ -52,14 +52,17 @@ pub(crate) struct Clients {
 }
 
 use Workload::{
-    BigReads, BigWrites, Crowd, Idle, OneByOne, Reads, Rewatch, TlsBigReads, TlsBigWrites, TlsReads, Tree, Watches,
-    Writes,
+    BigReads, BigWrites, Bulk, Bundles, Burst, Crowd, Idle, OneByOne, Reads, Rewatch, TlsBigReads, TlsBigWrites,
+    TlsReads, Tree, Watches, Writes,
 };
 
 const ALL: &[Workload] = Workload::ALL;
 /// All workloads except those that need a real server.
-const BY_BASELINE: &[Workload] = ALL.split_at(ALL.len() - 4).0;
+const BY_BASELINE: &[Workload] = ALL.split_at(ALL.len() - 5).0;
 const PLAIN: &[Workload] = &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle, Rewatch];
+/// [`PLAIN`], and those on many nodes, which these clients' programs write with plain calls.
+const BY_HAND: &[Workload] =
+    &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle, Rewatch, Tree, Bundles, Bulk, Burst];
 const TLS: &[Workload] = &[TlsReads, TlsBigReads, TlsBigWrites];
 const BLOCKING: &[Workload] = &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle];
 const BY_KAZOO: &[Workload] = &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle, Rewatch, Tree];
@@ -79,9 +82,11 @@ pub(crate) fn find(options: &Options) -> Outcome<Clients> {
         (BASELINE, "floor", &[""][..], Pace::Fast, BY_BASELINE),
         ("zk-blocking", "client-zk-blocking", &[""], Pace::Fast, PLAIN),
         ("zk-tokio", "client-zk-tokio", &["ct", "mt"], Pace::Fast, ALL),
+        ("zk-tokio", "client-zk-tokio", &["small-nodes", "walk"], Pace::Fast, &[Tree]),
+        ("zk-tokio", "client-zk-tokio", &["wide-window"], Pace::Fast, &[Burst]),
         ("zk-async-std", "client-zk-async-std", &[""], Pace::Fast, PLAIN),
         ("tokio-rustls", "client-tokio-rustls", &[""], Pace::Fast, TLS),
-        ("zookeeper-client", "client-zookeeper-client", &["ct", "mt"], Pace::Middling, PLAIN),
+        ("zookeeper-client", "client-zookeeper-client", &["ct", "mt"], Pace::Middling, BY_HAND),
         ("tokio-zookeeper", "client-tokio-zookeeper", &["ct", "mt"], Pace::Middling, PLAIN),
         ("zookeeper-async", "client-zookeeper-async", &["ct", "mt"], Pace::Middling, PLAIN),
         ("zookeeper", "client-zookeeper", &[""], Pace::Middling, BLOCKING),
@@ -100,13 +105,15 @@ pub(crate) fn find(options: &Options) -> Outcome<Clients> {
             candidates.push((name, program, flavour, pace, threads, workloads));
         }
     }
-    for (name, program, pace, workloads) in [
-        ("c", c(), Pace::Middling, PLAIN),
-        ("java", java("Client", &[]), Pace::Middling, PLAIN),
-        ("curator", java("Caches", CURATOR), Pace::Middling, &[Tree]),
-        ("kazoo", kazoo(), Pace::Slow, BY_KAZOO),
+    let caches = java("Caches", CURATOR);
+    for (name, program, flavour, pace, workloads) in [
+        ("c", c(), "", Pace::Middling, PLAIN),
+        ("java", java("Client", &[]), "", Pace::Middling, BY_HAND),
+        ("curator", caches.clone(), "curator-cache", Pace::Middling, &[Tree]),
+        ("curator-tree-cache", caches, "tree-cache", Pace::Middling, &[Tree]),
+        ("kazoo", kazoo(), "", Pace::Slow, BY_KAZOO),
     ] {
-        candidates.push((name.to_owned(), program, "", pace, Threads::Many, workloads));
+        candidates.push((name.to_owned(), program, flavour, pace, Threads::Many, workloads));
     }
 
     let known: Vec<&str> = candidates.iter().map(|(name, ..)| name.as_str()).chain([Variant::Plain.client()]).collect();
@@ -177,6 +184,9 @@ pub(crate) fn java(class: &str, libraries: &[&str]) -> Result<Vec<String>, Strin
         Command::new("javac")
             .args(["-cp", &path, "-d"])
             .arg(&classes)
+            .arg("-sourcepath")
+            .arg(sources().join("java"))
+            .arg("-Xprefer:source")
             .arg(sources().join(format!("java/{class}.java"))),
     )?;
     Ok(["java", "-Xmx2g", "-cp", &path, class].map(str::to_owned).into())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bench_harness::{TREE_CHILDREN, Workload};
+use bench_harness::{TREE_CHILDREN, WINDOW, Workload};
 
 use crate::{Outcome, clients::Pace, contention::rows, fleet, options::Options};
 
@@ -86,21 +86,22 @@ const BUNDLES: Plan = Plan {
     placement: Placement::Free,
     metrics: &[
         metric("single_per_s", "single reads/s", 0),
-        metric("bundled_per_s", "with the promise", 0),
+        metric("bundled_per_s", "combined reads/s", 0),
         metric("bundled_ratio", "× single", 1),
     ],
 };
 
 const TREE: Plan = Plan {
     name: "tree",
-    title: "Tree: 100,000 nodes of 100 bytes, promised to be small, until a cache has them",
+    title: "Tree: 50,000 nodes of 100 bytes, until a cache has them",
     workload: Workload::Tree,
+    // With more than 65,535 nodes, CuratorCache 5.4 can report ready before it has all of them.
+    operations: 50_000,
+    slow_operations: 50_000,
     metrics: &[
         metric("cache_ms", "ms until the cache is ready", 0),
-        metric("default_cache_ms", "ms without the promise", 0),
-        metric("second_cache_ms", "ms, the newer cache", 0),
         metric("cache_cpu_us_per_node", "CPU µs/node", 2),
-        metric("walk_ms", "ms to walk it", 0),
+        metric("nodes", "nodes", 0),
     ],
     ..BUNDLES
 };
@@ -181,6 +182,15 @@ pub(crate) const PLANS: &[Plan] = &[
         workload: Workload::TlsBigWrites,
         operations: 3000,
         ..LARGE_READS
+    },
+    Plan {
+        name: "burst-50ms",
+        title: "Burst: 1000 reads at once after an idle second, with a round trip of 50 ms",
+        workload: Workload::Burst,
+        operations: WINDOW,
+        slow_operations: WINDOW,
+        placement: Placement::Free,
+        metrics: &[metric("burst_ms", "ms", 0)],
     },
     BUNDLES,
     Plan { name: "bundles-1ms", title: "Bundles, with a round trip of 1 ms", ..BUNDLES },

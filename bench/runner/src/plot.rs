@@ -11,7 +11,7 @@ use crate::{
 };
 
 const WIDTH: f64 = 760.0;
-const LABELS: f64 = 150.0;
+const LABELS: f64 = 160.0;
 const NUMBERS: f64 = 70.0;
 const BAR: f64 = 16.0;
 const STEP: f64 = 22.0;

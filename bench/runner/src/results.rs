@@ -50,10 +50,12 @@ impl Results {
         Some(Spread { median: f64::midpoint(low, high), least, most })
     }
 
-    /// Returns the lowest median of a metric among the clients of other projects.
+    /// Returns the best median of a metric among the clients of other projects: the highest rate, or
+    /// the lowest cost.
     pub(crate) fn best_peer(&self, workload: &str, metric: &str) -> Option<f64> {
         let peers = self.clients(workload).filter(|client| !is_ours(client) && *client != BASELINE);
-        peers.filter_map(|client| Some(self.spread(workload, client, metric)?.median)).reduce(f64::min)
+        let better = if metric.ends_with("_per_s") { f64::max } else { f64::min };
+        peers.filter_map(|client| Some(self.spread(workload, client, metric)?.median)).reduce(better)
     }
 
     pub(crate) fn read(path: &Path) -> Outcome<Self> {

@@ -5,7 +5,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use bench_harness::Workload;
+use bench_harness::{Workload, tree_paths};
 
 use crate::{
     Outcome,
@@ -35,6 +35,7 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
             let client = clients[index];
             let fresh = if real.is_some() { None } else { Some(Server::start(plan)?) };
             let server = fresh.as_ref().or(real.as_ref()).ok_or("there is a server")?;
+            server.wait_until_idle()?;
             eprintln!("{} {} {}/{}", plan.name, client.name, round + 1, options.rounds);
             for (name, value) in run(plan, client, server, options)? {
                 results[index].1.entry(name).or_default().push(value);
@@ -44,16 +45,17 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
     Ok(results)
 }
 
-/// Runs a client, and reads the numbers that it prints. A client that fails has none.
+/// Runs a client, and reads the numbers that it prints. A client that fails, or whose result is
+/// incomplete, has none.
 fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Outcome<Vec<(String, f64)>> {
     let cores = match (plan.placement, client.threads) {
         (Placement::Together, _) | (Placement::Apart, Threads::One) => "0",
         (Placement::Apart, Threads::Many) | (Placement::Free, _) => "0,1",
     };
-    let operations = plan.operations(client.pace, options).to_string();
+    let operations = plan.operations(client.pace, options);
     let mut command = Command::new("timeout");
     command.args([LIMIT_S, "taskset", "-c", cores]).args(&client.program);
-    command.args([plan.workload.name(), &server.address(plan.workload), &operations]);
+    command.args([plan.workload.name(), &server.address(plan.workload), &operations.to_string()]);
     command.args((!client.flavour.is_empty()).then_some(client.flavour));
     let output = command.env("BENCH_CERTIFICATE", certificate()?.0).stdin(Stdio::null()).output()?;
     if !output.status.success() {
@@ -63,5 +65,50 @@ fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Outc
     }
     let reported = String::from_utf8(output.stdout)?;
     let pairs = reported.lines().filter_map(|line| line.split_once(' '));
-    Ok(pairs.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect())
+    let figures: Vec<_> = pairs.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect();
+    if let Err(why) = check_result(plan.workload, operations, &figures) {
+        eprintln!("  {why}");
+        return Ok(Vec::new());
+    }
+    Ok(figures)
+}
+
+/// Checks that a client has got all nodes or events. In the other workloads, a client ends at its
+/// first failed call.
+fn check_result(workload: Workload, operations: usize, figures: &[(String, f64)]) -> Result<(), String> {
+    let figure = |wanted| figures.iter().find(|(name, _)| name == wanted).map(|(_, value)| *value);
+    let (name, expected) = match workload {
+        Workload::Tree => ("nodes", tree_paths(operations).count()),
+        Workload::Watches => ("events", operations),
+        // A client that does not set its watches again reports no time, and its table shows that.
+        Workload::Rewatch if figure("rewatch_ms").is_some_and(f64::is_finite) => ("events", operations),
+        _ => return Ok(()),
+    };
+    let found = figure(name).unwrap_or(0.0);
+    if found == expected as f64 { Ok(()) } else { Err(format!("it has {found} of {expected} {name}")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(workload: Workload, figures: &[(&str, f64)]) -> Result<(), String> {
+        let figures: Vec<_> = figures.iter().map(|&(name, value)| (name.to_owned(), value)).collect();
+        check_result(workload, 100_000, &figures)
+    }
+
+    #[test]
+    fn a_cache_that_is_ready_without_all_nodes_has_no_figures() {
+        assert_eq!(check(Workload::Tree, &[("nodes", 99_991.0)]), Ok(()));
+        assert_eq!(check(Workload::Tree, &[("nodes", 66_525.0)]), Err("it has 66525 of 99991 nodes".into()));
+        assert!(check(Workload::Tree, &[("cache_ms", 1.0)]).is_err());
+    }
+
+    #[test]
+    fn a_time_counts_only_with_all_events() {
+        assert_eq!(check(Workload::Watches, &[("events", 100_000.0)]), Ok(()));
+        assert!(check(Workload::Watches, &[("events", 99_999.0)]).is_err());
+        assert!(check(Workload::Rewatch, &[("rewatch_ms", 12.0), ("events", 0.0)]).is_err());
+        assert_eq!(check(Workload::Rewatch, &[("rewatch_ms", f64::NAN), ("events", 0.0)]), Ok(()));
+    }
 }

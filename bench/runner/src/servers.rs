@@ -5,11 +5,12 @@ use std::{
     io::{BufRead, BufReader},
     path::PathBuf,
     process::{Child, Command, Stdio},
-    time::Duration,
+    thread,
+    time::{Duration, Instant},
 };
 
-use bench_harness::{BIG, BIG_BYTES, NODES, SMALL, SMALL_DATA, Workload, tree_paths};
-use zk_blocking::{Wait, request::Op};
+use bench_harness::{BIG, BIG_BYTES, NODES, SMALL, SMALL_DATA, TREE, Workload, tree_paths};
+use zk_blocking::{Client, Wait, recipes::TreeWalk, request::Op};
 use zk_testing::ensemble;
 
 use crate::{
@@ -51,9 +52,30 @@ impl Server {
         client.create(BIG, &vec![b'y'; BIG_BYTES][..]).wait()?;
         let paths = NODES.iter().cloned().chain(tree_paths(tree));
         write(&client, paths.map(|path| Op::create(path, &SMALL_DATA)))?;
+        // Warms up the server, which compiles its code while it runs.
+        walk(&client)?;
+        walk(&client.with_small_nodes(4096))?;
         client.close().wait();
         let proxy = delay.map(|delay| proxy::start(server.address(), delay, Default::default())).transpose()?;
         Ok(Self::Real(Box::new(server), proxy))
+    }
+
+    /// Waits until a real server has dropped the connections, requests and watches of earlier
+    /// clients, so that the next one does not pay for them.
+    pub(crate) fn wait_until_idle(&self) -> Outcome<()> {
+        const LIMIT: Duration = Duration::from_secs(60);
+        // The question itself takes a connection.
+        const IDLE: [&str; 3] = ["zk_num_alive_connections\t1", "zk_outstanding_requests\t0", "zk_watch_count\t0"];
+        let Self::Real(server, _) = self else { return Ok(()) };
+        let began = Instant::now();
+        while began.elapsed() < LIMIT {
+            let report = server.four_letter("mntr")?;
+            if IDLE.iter().all(|wanted| report.lines().any(|line| line == *wanted)) {
+                return Ok(());
+            }
+            thread::sleep(Duration::from_millis(20));
+        }
+        Err(format!("the server still works for an earlier client after {LIMIT:?}").into())
     }
 
     pub(crate) fn address(&self, workload: Workload) -> String {
@@ -73,6 +95,15 @@ impl Drop for Server {
             _ = process.wait();
         }
     }
+}
+
+/// Reads the whole tree.
+fn walk(client: &Client) -> Outcome<()> {
+    let mut walk = TreeWalk::new(client, TREE)?;
+    while let Some(walked) = walk.next().wait() {
+        walked?;
+    }
+    Ok(())
 }
 
 /// Starts a real ZooKeeper without nodes.

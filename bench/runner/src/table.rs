@@ -80,6 +80,18 @@ mod tests {
     }
 
     #[test]
+    fn the_best_rate_is_the_highest() {
+        let samples =
+            |client: &str, rate| (client.to_owned(), Samples::from([("single_per_s".to_owned(), vec![rate])]));
+        let mut results = Results::default();
+
+        results.take("bundles", vec![samples("zk-tokio-ct", 20.0), samples("c", 10.0), samples("java", 40.0)]);
+
+        let text = render(&results);
+        assert!(text.contains("| zk-tokio-ct | 20 (20–20) | 0.50 |\n"), "{text}");
+    }
+
+    #[test]
     fn a_workload_without_new_figures_keeps_its_table() {
         let mut results = Results::default();
         results.take("reads", run(&[(BASELINE, 1.0), ("zk-tokio-ct", 2.0)]));

@@ -94,6 +94,11 @@ pub async fn run<R: Runtime>(order: Order) {
     }
 }
 
+/// Runs the workload [`Workload::Burst`] on a client with options of its own.
+pub async fn burst<R: Runtime>(client: Client, order: &Order) {
+    bench_harness::burst::run(&Ours::<R> { client, runtime: PhantomData }, order).await;
+}
+
 /// A request with a result of which only a part is needed.
 struct Map<F, T, U>(F, fn(T) -> U)
 where

@@ -1,8 +1,8 @@
 //! Many nodes: reads that share requests, filling caches, and bulk writes.
 
-use std::{collections::VecDeque, time::Instant};
+use std::time::Instant;
 
-use bench_harness::{Measure, Order, SMALL_DATA, TREE, WINDOW, print_metric, tree_paths};
+use bench_harness::{Measure, Order, SMALL_DATA, TREE, WINDOW, pipeline, print_metric, tree_paths};
 use zk_proto::{
     client::{Client, ResponseFuture},
     recipes::{BulkWrites, TreeCache, TreeWalk},
@@ -17,52 +17,42 @@ pub(crate) async fn bundles(client: &Client, order: &Order) {
     let paths: Vec<String> = tree_paths(order.operations).collect();
     let (some, small) = (&paths[..paths.len() / 2], client.with_small_nodes(PROMISE));
     // Warms up the server, which compiles its code while it runs.
-    each(&paths, |path| small.get_data(path).send()).await;
+    read_each(&small, &paths).await;
 
-    let single = some.len() as f64 / each(some, |path| client.get_data(path).send()).await;
-    let bundled = paths.len() as f64 / each(&paths, |path| small.get_data(path).send()).await;
+    let single = read_each(client, some).await;
+    let bundled = read_each(&small, &paths).await;
     print_metric("single_per_s", single);
     print_metric("bundled_per_s", bundled);
     print_metric("bundled_ratio", bundled / single);
 }
 
-/// Measures reading a whole tree: by a cache and a walk with the promise of small nodes, and by a
-/// cache without it.
+/// Measures reading a whole tree: by a cache, or by the flavour `small-nodes` with the promise, or
+/// by the flavour `walk` with the promise and without a cache.
 pub(crate) async fn cache(client: &Client, order: &Order) {
-    let (nodes, small) = (tree_paths(order.operations).count(), client.with_small_nodes(PROMISE));
-    // Warms up the server, which compiles its code while it runs.
-    walk(&small, nodes).await;
+    let small = client.with_small_nodes(PROMISE);
+    match order.flavour.as_str() {
+        "walk" => walk(&small).await,
+        "small-nodes" => fill(&small).await,
+        _ => fill(client).await,
+    }
+}
 
+async fn fill(client: &Client) {
     let measure = Measure::begin();
-    let cache = fill(&small, nodes).await;
-    let (cpu, wall) = measure.end();
-    print_metric("cache_ms", wall.as_secs_f64() * 1e3);
-    print_metric("cache_cpu_us_per_node", cpu.as_secs_f64() * 1e6 / nodes as f64);
-    drop(cache);
-
-    let began = Instant::now();
-    walk(&small, nodes).await;
-    print_metric("walk_ms", began.elapsed().as_secs_f64() * 1e3);
-
-    let began = Instant::now();
-    let _cache = fill(client, nodes).await;
-    print_metric("default_cache_ms", began.elapsed().as_secs_f64() * 1e3);
-}
-
-async fn fill(client: &Client, nodes: usize) -> TreeCache {
     let cache = TreeCache::new(client, TREE).expect("a good path");
-    assert_eq!(cache.synced().await.expect("the server is there").len(), nodes);
-    cache
+    let view = cache.synced().await.expect("the server is there");
+    measure.print_tree(|| view.iter().filter(|(_, node)| node.data == SMALL_DATA[..]).count());
 }
 
-async fn walk(client: &Client, nodes: usize) {
+async fn walk(client: &Client) {
+    let measure = Measure::begin();
     let mut walk = TreeWalk::new(client, TREE).expect("a good path");
     let mut count = 0;
     while let Some(walked) = walk.next().await {
-        walked.expect("the server is there").node.expect("anybody may read it");
-        count += 1;
+        let node = walked.expect("the server is there").node.expect("anybody may read it");
+        count += usize::from(node.data.is_some_and(|data| data == SMALL_DATA[..]));
     }
-    assert_eq!(count, nodes);
+    measure.print_tree(|| count);
 }
 
 /// Measures creating and deleting nodes, in bulk and one by one.
@@ -92,18 +82,24 @@ pub(crate) async fn write(client: &Client, ops: Vec<Op<'static>>) {
     }
 }
 
-/// Sends a request for each path, [`WINDOW`] of them in flight. Returns the seconds that it took.
-async fn each<T>(paths: &[String], send: impl Fn(&str) -> ResponseFuture<T>) -> f64 {
+/// Reads each path, [`WINDOW`] of them in flight. Returns the reads a second.
+async fn read_each(client: &Client, paths: &[String]) -> f64 {
     let began = Instant::now();
-    let mut pending: VecDeque<ResponseFuture<T>> = VecDeque::with_capacity(WINDOW);
-    for path in paths {
-        if pending.len() == WINDOW {
-            pending.pop_front().expect("some are in flight").await.expect("it succeeds");
-        }
-        pending.push_back(send(path));
-    }
-    for response in pending {
-        response.await.expect("it succeeds");
-    }
+    pipeline(
+        paths,
+        WINDOW,
+        |path| client.get_data(path).send(),
+        |_, read| {
+            assert_eq!(read.expect("it is there").0, SMALL_DATA[..]);
+        },
+    )
+    .await;
+    paths.len() as f64 / began.elapsed().as_secs_f64()
+}
+
+/// Sends a write for each path, [`WINDOW`] of them in flight. Returns the seconds that it took.
+async fn each<T>(paths: &[String], send: impl Fn(&str) -> ResponseFuture<T> + Sync) -> f64 {
+    let began = Instant::now();
+    pipeline(paths, WINDOW, |path| send(path), |_, written| _ = written.expect("it succeeds")).await;
     began.elapsed().as_secs_f64()
 }

@@ -1,11 +1,11 @@
 //! This project's client on tokio: flavour `ct`, a current-thread runtime, or `mt`, a multi-thread
-//! one with two workers.
+//! one with two workers. Any other flavour is a variant of one workload, on the current thread.
 
 use std::{env, future::Future, time::Duration};
 
-use bench_harness::{Order, Workload};
+use bench_harness::{Order, Workload, burst};
 use zk_client::Runtime;
-use zk_tokio::{Client, tls::Tls};
+use zk_tokio::{Client, Limits, tls::Tls};
 
 struct Tokio;
 
@@ -34,6 +34,15 @@ impl Runtime for Tokio {
     }
 }
 
+/// Measures bursts that fit into the minimum window.
+async fn burst_in_wide_window(order: &Order) {
+    let mut limits = Limits::default();
+    limits.min_in_flight_requests = order.operations;
+    let builder = zk_tokio::builder(&order.server).expect("a good address").session_timeout(burst::TIMEOUT);
+    let client = builder.limits(limits).connect().await.expect("a server is there");
+    zk_client::burst::<Tokio>(client, order).await;
+}
+
 fn main() {
     let mut order = Order::from_args();
     if order.workload.is_tls() {
@@ -41,6 +50,9 @@ fn main() {
         order.server = format!("tls://localhost:{port}");
     }
     let runtime = bench_harness::tokio_runtime(&order);
+    if order.flavour == "wide-window" {
+        return runtime.block_on(burst_in_wide_window(&order));
+    }
     if order.workload == Workload::Growth {
         return runtime.block_on(zk_client::growth::run::<Tokio>(order));
     }

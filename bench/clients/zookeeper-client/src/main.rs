@@ -1,8 +1,11 @@
 //! The crate `zookeeper-client`, on tokio: flavour `ct` or `mt`.
 
+mod trees;
+
 use std::{future::Future, time::Duration};
 
-use zookeeper_client::{Client, OneshotWatcher};
+use bench_harness::{Client as _, Order, Workload};
+use zookeeper_client::{Client, EventType, OneshotWatcher};
 
 #[derive(Clone)]
 struct Peer(Client);
@@ -37,14 +40,22 @@ impl bench_harness::Client for Peer {
     }
 
     async fn all_fired(watchers: Vec<OneshotWatcher>) -> usize {
-        let count = watchers.len();
+        let mut events = 0;
         for watcher in watchers {
-            watcher.changed().await;
+            events += usize::from(watcher.changed().await.event_type != EventType::Session);
         }
-        count
+        events
     }
 }
 
 fn main() {
-    bench_harness::run_on_tokio::<Peer>();
+    let order = Order::from_args();
+    let runtime = bench_harness::tokio_runtime(&order);
+    let connect = || runtime.block_on(Peer::connect(&order.server, Duration::from_secs(30))).0;
+    match order.workload {
+        Workload::Tree => runtime.block_on(trees::cache(&connect())),
+        Workload::Bundles => runtime.block_on(trees::bundles(&connect(), &order)),
+        Workload::Bulk => runtime.block_on(trees::bulk(&connect(), &order)),
+        _ => bench_harness::run_on_tokio::<Peer>(),
+    }
 }
