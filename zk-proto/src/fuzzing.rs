@@ -299,7 +299,8 @@ pub struct Exchange {
 
 impl<'a> Arbitrary<'a> for Conversation {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
-        let (connect_request, connect_response) = (u.arbitrary()?, u.arbitrary()?);
+        let connect_request = u.arbitrary()?;
+        let connect_response = u.arbitrary()?;
         let mut exchanges = Vec::new();
         while !u.is_empty() && exchanges.len() < 1000 {
             let request = AnyRequest::arbitrary(u)?;
@@ -404,7 +405,8 @@ mod tests {
             assert_eq!(next(&mut client).get(), Ok(conversation.connect_request));
             assert_eq!(next(&mut server).get(), Ok(conversation.connect_response));
             for exchange in &conversation.exchanges {
-                let (op, mut request) = (exchange.header.op, next(&mut client));
+                let op = exchange.header.op;
+                let mut request = next(&mut client);
                 assert_eq!(request.get().as_ref(), Ok(&exchange.header));
                 assert_eq!(decode(&mut request, op.request_record()), 0, "{exchange:?}");
                 for event in &exchange.events {

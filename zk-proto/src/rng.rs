@@ -122,7 +122,8 @@ mod tests {
         for bit in 0..256 {
             let mut seed = [0; 32];
             seed[bit / 8] |= 1 << (bit % 8);
-            let (mut plain, mut flipped) = (Rng::new([0; 32]), Rng::new(seed));
+            let mut plain = Rng::new([0; 32]);
+            let mut flipped = Rng::new(seed);
 
             let differing: u32 = (0..64).map(|_| (plain.next_u64() ^ flipped.next_u64()).count_ones()).sum();
 

@@ -94,7 +94,8 @@ mod tests {
         let by_session = paths_by_session("0x10\n\t/a\n\t/b c\n0x11\n\t/a\n\n".lines());
         let by_path = sessions_by_path("/a\n\t0x10\n\t0x11\n/b c\n\t0x10\n\n");
 
-        let (one, other) = (SessionId(16), SessionId(17));
+        let one = SessionId(16);
+        let other = SessionId(17);
         assert_eq!(by_session, Some(vec![(one, vec!["/a".into(), "/b c".into()]), (other, vec!["/a".into()])]));
         assert_eq!(by_path, Some(vec![("/a".into(), vec![one, other]), ("/b c".into(), vec![one])]));
         assert_eq!(paths_by_session("\n".lines()), Some(Vec::new()));

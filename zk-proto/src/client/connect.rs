@@ -41,12 +41,12 @@ pub struct Builder<R = ()> {
     runtime: R,
     /// How to start the driver, if it gets a thread of its own.
     pub(crate) start: Option<fn(&R, Driver)>,
-    plan: Plan,
+    options: ClientOptions,
 }
 
 /// The chosen options.
 #[derive(Clone, Debug)]
-struct Plan {
+struct ClientOptions {
     /// Shared by all clients that are made from clones of a builder.
     config: Arc<Config>,
     connect_timeout: Duration,
@@ -60,7 +60,7 @@ struct Plan {
 }
 
 #[cfg(feature = "tls")]
-impl Plan {
+impl ClientOptions {
     /// Returns the failure if no server can be dialled, because all of them require TLS and the
     /// client has no TLS configuration.
     fn cannot_connect(&self) -> Option<ConnectFailure> {
@@ -87,7 +87,7 @@ impl Builder {
 
     /// Starts with a configuration.
     pub fn from_config(config: Config) -> Self {
-        let plan = Plan {
+        let options = ClientOptions {
             config: Arc::new(config),
             connect_timeout: Duration::from_secs(30),
             fails_fast: false,
@@ -98,13 +98,13 @@ impl Builder {
             #[cfg(feature = "tls")]
             tls: None,
         };
-        Self { runtime: (), start: None, plan }
+        Self { runtime: (), start: None, options }
     }
 }
 
 impl<R> Builder<R> {
     fn config(&mut self) -> &mut Config {
-        Arc::make_mut(&mut self.plan.config)
+        Arc::make_mut(&mut self.options.config)
     }
 
     /// Sets the session timeout to ask the server for. Default 10 s. See
@@ -117,7 +117,7 @@ impl<R> Builder<R> {
     /// Sets how long [`connect`](Self::connect) may take. Default 30 s. One silent server can use
     /// up a quarter of the session timeout, so raise this with a long session timeout.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.plan.connect_timeout = timeout;
+        self.options.connect_timeout = timeout;
         self
     }
 
@@ -127,7 +127,7 @@ impl<R> Builder<R> {
     /// A server that does not answer takes one [`link_timeout`](Self::link_timeout). The option has
     /// no effect on [`connect_lazy`](Self::connect_lazy), or on a client that has connected.
     pub fn fail_fast(mut self) -> Self {
-        self.plan.fails_fast = true;
+        self.options.fails_fast = true;
         self
     }
 
@@ -149,7 +149,7 @@ impl<R> Builder<R> {
     ///
     /// Credentials cannot be withdrawn, so [`add_auth`](Client::add_auth) has no limit either.
     pub fn request_timeout(mut self, limit: Duration) -> Self {
-        self.plan.request_timeout = Some(limit);
+        self.options.request_timeout = Some(limit);
         self
     }
 
@@ -250,7 +250,7 @@ impl<R> Builder<R> {
     /// option, the client uses no TLS, and cannot connect to servers marked `tls://`.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: impl Into<Tls>) -> Self {
-        self.plan.tls = Some(tls.into());
+        self.options.tls = Some(tls.into());
         self
     }
 
@@ -266,7 +266,7 @@ impl<R> Builder<R> {
 
     /// Sets what the client does when its session has expired. Default: start a new one.
     pub fn on_expiry(mut self, on_expiry: OnExpiry) -> Self {
-        self.plan.on_expiry = on_expiry;
+        self.options.on_expiry = on_expiry;
         self
     }
 
@@ -321,7 +321,7 @@ impl<R> Builder<R> {
     /// [`Resync`](crate::session::WatchedEventKind::Resync) replaces them. Default 1,024. Caches
     /// take their events at once, and have no limit.
     pub fn watcher_queue(mut self, events: usize) -> Self {
-        self.plan.watcher_queue = events;
+        self.options.watcher_queue = events;
         self
     }
 
@@ -347,7 +347,7 @@ impl<R> Builder<R> {
     /// Sets the seed of every random decision, for tests that must be repeatable. Default: the
     /// runtime's.
     pub fn random_seed(mut self, seed: [u8; 32]) -> Self {
-        self.plan.seed = Some(seed);
+        self.options.seed = Some(seed);
         self
     }
 
@@ -356,24 +356,28 @@ impl<R> Builder<R> {
     /// [provide the thread](Runtime::start_in_own_thread), as all of the adapters' do.
     pub fn with_runtime<S: Runtime>(self, runtime: S) -> Builder<S> {
         let start: fn(&S, Driver) = S::start_in_own_thread;
-        Builder { runtime, start: self.start.map(|_| start), plan: self.plan }
+        Builder { runtime, start: self.start.map(|_| start), options: self.options }
     }
 
     /// Makes a client and its driver. Run the driver with [`drive`](super::drive) or in your own
     /// loop. `seed` is used unless [`random_seed`](Self::random_seed) has set one.
     pub fn build(self, seed: [u8; 32]) -> (Client, Driver) {
-        let plan = self.plan;
-        let root = plan.config.root.clone();
-        let session = Session::with_shared(plan.config, plan.seed.unwrap_or(seed));
-        let (on_expiry, watcher_queue) = (plan.on_expiry, plan.watcher_queue);
+        let options = self.options;
+        let root = options.config.root.clone();
+        let session = Session::with_shared(options.config, options.seed.unwrap_or(seed));
+        let on_expiry = options.on_expiry;
+        let watcher_queue = options.watcher_queue;
         let shared =
             Arc::new_cyclic(|shared| Shared::new(ClientState::new(shared.clone(), session, on_expiry, watcher_queue)));
-        let session_ref =
-            Arc::new(SessionRef { shared: shared.clone(), by: RefKind::User, request_timeout: plan.request_timeout });
+        let session_ref = Arc::new(SessionRef {
+            shared: shared.clone(),
+            by: RefKind::User,
+            request_timeout: options.request_timeout,
+        });
         #[cfg(feature = "tls")]
-        shared.with(|state, _| state.tls = plan.tls.clone().map(Box::new));
+        shared.with(|state, _| state.tls = options.tls.clone().map(Box::new));
         #[cfg(feature = "tls")]
-        let driver = Driver::new(shared, plan.tls);
+        let driver = Driver::new(shared, options.tls);
         #[cfg(not(feature = "tls"))]
         let driver = Driver::new(shared);
         (Client::new(session_ref, root), driver)
@@ -399,10 +403,11 @@ impl<R: Runtime> Builder<R> {
     /// runtime.
     pub async fn connect(self) -> Result<Client, Error> {
         #[cfg(feature = "tls")]
-        if let Some(failure) = self.plan.cannot_connect() {
+        if let Some(failure) = self.options.cannot_connect() {
             return Err(failure.into());
         }
-        let (limit, fails_fast) = (self.plan.connect_timeout, self.plan.fails_fast);
+        let limit = self.options.connect_timeout;
+        let fails_fast = self.options.fails_fast;
         let client = self.connect_lazy();
         let served = async {
             let mut confirmed = pin!(client.confirmed());
@@ -438,8 +443,8 @@ impl<R: Runtime> Builder<R> {
     ///
     /// When it is called where the [`Runtime`] cannot start a driver: for tokio, outside a runtime.
     pub fn connect_lazy(self) -> Client {
-        let Self { runtime, start, plan } = self;
-        let (client, driver) = Builder { runtime: (), start: None, plan }.build(runtime.seed());
+        let Self { runtime, start, options } = self;
+        let (client, driver) = Builder { runtime: (), start: None, options }.build(runtime.seed());
         start.unwrap_or(R::start)(&runtime, driver);
         client
     }

@@ -74,7 +74,9 @@ impl fmt::Debug for Sleep {
 
 /// Runs `future` until `sleep` completes.
 pub(super) async fn limited<F: Future>(sleep: Sleep, future: F) -> Result<F::Output, Error> {
-    let (mut sleep, mut future) = (sleep, pin!(future));
+    let mut future = pin!(future);
+    // Declared last, so that the timer is cancelled before the future is dropped.
+    let mut sleep = sleep;
     poll_fn(|cx| {
         if let Poll::Ready(output) = future.as_mut().poll(cx) {
             return Poll::Ready(Ok(output));

@@ -70,16 +70,16 @@ impl ClientState {
         let confirmed = self.session.last_confirmed();
         if deadline.is_some_and(|deadline| deadline <= now) && confirmed > self.lapses.lapsed && self.is_open() {
             self.lapses.lapsed = confirmed;
-            self.lapses.cause = Some(self.session.lapse(now));
+            self.lapses.cause = Some(self.session.lapse_cause(now));
             // The driver needs no wake: its timer is set for this deadline at the latest.
-            self.timers.lapse(self.now());
+            self.timers.fire_lapse_timers(self.now());
             self.count_holders();
         }
     }
 }
 
 impl Client {
-    pub(crate) fn validity(&self) -> Validity {
+    pub(crate) fn check_validity(&self) -> Validity {
         let mut state = self.session_ref.shared.lock();
         if let Some(now) = state.lapses.clock.as_ref().map(|clock| clock()) {
             state.check_lapse(now);
@@ -100,7 +100,7 @@ impl Client {
     }
 
     /// Waits until the session [lapses](crate::Session::lapses_at), or there is none.
-    pub(crate) fn lapse(&self) -> Sleep {
+    pub(crate) fn sleep_until_lapse(&self) -> Sleep {
         Sleep::new(&self.session_ref.shared, When::Lapse)
     }
 
@@ -118,7 +118,7 @@ impl Client {
         let mut state = self.session_ref.shared.lock();
         let lapsed = state.lapses.lapsed.filter(|lapsed| *lapsed >= confirmed);
         if lapsed.is_none() {
-            state.lapses.cause = Some(state.session.lapse(state.now()));
+            state.lapses.cause = Some(state.session.lapse_cause(state.now()));
         }
         lapsed.or(state.session.last_confirmed()).map_or(state.now(), |confirmed| confirmed + state.session.timeout())
     }

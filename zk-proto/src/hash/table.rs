@@ -121,7 +121,8 @@ mod tests {
     fn what_was_added_is_found_until_it_is_removed() {
         for seed in 0..50 {
             let mut rng = Rng::new([seed; 32]);
-            let (mut table, mut model) = (Table::new(), BTreeMap::new());
+            let mut table = Table::new();
+            let mut model = BTreeMap::new();
             for step in 0..2_000 {
                 let number = rng.below(200) as u32;
                 // At the end of the table and across it, with the same hash for several numbers.
@@ -154,7 +155,8 @@ mod tests {
 
     #[test]
     fn a_search_begins_near_its_number() {
-        let (mut table, mut rng) = (Table::new(), Rng::new([1; 32]));
+        let mut table = Table::new();
+        let mut rng = Rng::new([1; 32]);
         (0..1_000).for_each(|number| table.add(rng.below(1 << 32) as u32, number));
 
         let taken = table.places.iter().enumerate().filter(|(_, place)| place.number != NONE);

@@ -100,8 +100,10 @@ mod tests {
         ];
 
         for (failures, servers, least, longest) in table {
-            let (least, longest) = (Duration::from_millis(least), Duration::from_millis(longest));
-            let (mut shortest_seen, mut longest_seen) = (Duration::MAX, Duration::ZERO);
+            let least = Duration::from_millis(least);
+            let longest = Duration::from_millis(longest);
+            let mut shortest_seen = Duration::MAX;
+            let mut longest_seen = Duration::ZERO;
             for seed in 0..=255 {
                 let delay = backoff.delay(failures, servers, &mut Rng::new([seed; 32]));
                 assert!((least..=longest).contains(&delay), "{failures} of {servers}, seed {seed}: {delay:?}");

@@ -37,7 +37,9 @@ impl Lists {
     /// Decides whether a client moves. `home` is the index of its server in the new list, if that
     /// contains it.
     pub(super) fn decide(self, home: Option<usize>, rng: &mut Rng) -> Decision {
-        let (n, m, k) = (self.old as f64, self.new as f64, self.kept as f64);
+        let n = self.old as f64;
+        let m = self.new as f64;
+        let k = self.kept as f64;
         match (home, self.new > self.old) {
             (Some(index), true) if rng.unit() < n / m => Decision::Stay(index),
             (Some(_), true) | (None, true) => Decision::Move { odds_of_added: 1.0 },
@@ -79,9 +81,9 @@ mod tests {
     use alloc::format;
     use alloc::string::ToString;
 
-    use super::super::tests::{hosts, rng};
-    use super::super::{Rotation, Servers};
     use super::*;
+    use crate::hosts::tests::{hosts, rng};
+    use crate::hosts::{Rotation, Servers};
 
     #[test]
     fn the_odds_are_those_of_the_table() {

@@ -180,7 +180,8 @@ impl Rotation {
 
         let new = Self::new(servers, rng).preferring(self.preference.clone());
         let old = core::mem::replace(self, new);
-        let (mut kept, mut added) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut added = Vec::new();
         for (index, stop) in self.stops.iter_mut().enumerate() {
             match old.find(&stop.server) {
                 Some(known) => {
@@ -277,8 +278,8 @@ impl Stop {
 mod tests {
     use alloc::string::{String, ToString};
 
-    use super::super::tests::{hosts, rng};
     use super::*;
+    use crate::hosts::tests::{hosts, rng};
 
     #[test]
     fn a_preferred_server_is_dialled_next_at_the_address_that_was_probed() {

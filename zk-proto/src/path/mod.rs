@@ -49,7 +49,8 @@ pub fn name(path: &str) -> &str {
 /// assert_eq!(path::join("/app", "jobs"), "/app/jobs");
 /// ```
 pub fn join(parent: &str, name: &str) -> String {
-    let (parent, name) = (parent.trim_end_matches('/'), name.trim_start_matches('/'));
+    let parent = parent.trim_end_matches('/');
+    let name = name.trim_start_matches('/');
     match (parent, name) {
         ("", "") => "/".into(),
         (parent, "") => parent.into(),

@@ -230,7 +230,8 @@ fn are_plain(nine: &[u8; 9]) -> bool {
     const SLASH: u64 = b'/' as u64 * EACH;
     let [before @ .., _] = nine;
     let [_, bytes @ ..] = nine;
-    let (before, bytes) = (u64::from_ne_bytes(*before), u64::from_ne_bytes(*bytes));
+    let before = u64::from_ne_bytes(*before);
+    let bytes = u64::from_ne_bytes(*bytes);
 
     // Each of these sets the high bit of a byte that is bad. A carry only leaves a byte that is
     // bad itself.

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use super::{
-    lost_write::Write,
-    parents::{ensure_ancestors, with_parents},
-    pause::Backoff,
-    recheck::CheckedWatcher,
-    session::{behind_sync, latest, over, recover, repeat},
-};
 use crate::{
     client::{Client, Error},
     code::{CreateMode, ErrorCode},
     path,
+    recipes::support::{
+        lost_write::Write,
+        parents::{ensure_ancestors, with_parents},
+        recheck::CheckedWatcher,
+        retry::pause::Backoff,
+        session::{behind_sync, latest, over, recover, retry_in_any_session},
+    },
     record::{Acl, Stat},
     session::State,
 };
@@ -106,13 +106,14 @@ impl Barrier {
     ///
     /// When the client has ended, or the server returns an error.
     pub async fn set(&self) -> Result<(), Error> {
-        let (client, acl) = (&self.client, self.acl.as_deref());
+        let client = &self.client;
+        let acl = self.acl.as_deref();
         let ensure = || ensure_ancestors(client, &self.path, acl);
         let create = || client.create(&self.path, b"").mode(self.mode).optional_acl(acl);
         let write = Write::begin(client);
         let mut answer = None;
         let set = async {
-            answer = Some(repeat(client, || with_parents(ensure, create)).await);
+            answer = Some(retry_in_any_session(client, || with_parents(ensure, create)).await);
             // Whatever the answer, a lost create must not land after the removal that follows.
             write.wait(client).await;
             Ok(())
@@ -161,8 +162,9 @@ impl Barrier {
     ///
     /// As [`wait`](Self::wait).
     pub async fn is_set(&self) -> Result<bool, Error> {
-        let (client, path) = (&self.client, &*self.path);
-        let read = repeat(client, || latest(client.sync(path), client.exists(path).resend()));
+        let client = &self.client;
+        let path = &*self.path;
+        let read = retry_in_any_session(client, || latest(client.sync(path), client.exists(path).resend()));
         Ok(client.limit_call(read).await?.is_some())
     }
 
@@ -207,7 +209,8 @@ impl Barrier {
 
     /// Reads the barrier's node behind a sync.
     async fn find(&self) -> Result<Option<Stat>, Error> {
-        let (client, path) = (&self.client, &*self.path);
-        repeat(client, || behind_sync(client.sync(path), client.exists(path).resend())).await
+        let client = &self.client;
+        let path = &*self.path;
+        retry_in_any_session(client, || behind_sync(client.sync(path), client.exists(path).resend())).await
     }
 }

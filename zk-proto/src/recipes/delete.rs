@@ -2,14 +2,11 @@
 
 use core::future::ready;
 
-use super::{
-    bulk::BulkWrites,
-    session::{latest, recover, repeat},
-    walk::TreeWalk,
-};
+use super::{bulk::BulkWrites, walk::TreeWalk};
 use crate::{
     client::{Client, Error},
     code::ErrorCode,
+    recipes::support::session::{latest, recover, retry_in_any_session},
     request::Op,
 };
 
@@ -59,7 +56,7 @@ pub async fn delete_recursive(client: &Client, path: &str) -> Result<usize, Erro
 
 /// Syncs, unless the server is read-only.
 async fn catch_up(client: &Client, path: &str) -> Result<(), Error> {
-    client.limit_call(repeat(client, || latest(client.sync(path), ready(Ok(()))))).await
+    client.limit_call(retry_in_any_session(client, || latest(client.sync(path), ready(Ok(()))))).await
 }
 
 /// Lists a node and all nodes below it. Each node follows its children. Returns an empty list if

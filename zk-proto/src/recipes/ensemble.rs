@@ -8,11 +8,11 @@ use core::net::IpAddr;
 use std::collections::BTreeSet;
 
 use super::cache::NodeCache;
-use super::futures::first;
 use crate::{
     Security, Server, Servers,
     client::{Client, Error},
     path::CONFIG_NODE,
+    recipes::support::futures::first,
     session::State,
 };
 
@@ -315,7 +315,8 @@ mod tests {
 
     #[test]
     fn a_version_that_another_has_replaced_changes_nothing() {
-        let (old, new) = ("server.1=a:1:2;2181\nversion=1", "server.2=b:1:2;2181\nversion=2");
+        let old = "server.1=a:1:2;2181\nversion=1";
+        let new = "server.2=b:1:2;2181\nversion=2";
 
         assert_eq!(followed("a", [old, new, old, new]), ["a:2181", "b:2181", "", "b:2181"]);
     }
@@ -355,7 +356,8 @@ mod tests {
 
     #[test]
     fn a_client_with_tls_takes_no_plain_port_for_a_name_without_a_scheme() {
-        let (old, new) = ("server.1=zk1:2888:3888;2181", "server.1=zk1:2888:3888;2181;2281");
+        let old = "server.1=zk1:2888:3888;2181";
+        let new = "server.1=zk1:2888:3888;2181;2281";
         for (given, config, expected) in [
             ("balancer:443", old, None),
             ("balancer:443", new, Some("balancer:443,zk1:2281")),

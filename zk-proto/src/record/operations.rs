@@ -104,7 +104,8 @@ mod tests {
     fn every_record_belongs_to_an_operation_or_to_none() {
         let named = named();
         for record in RECORDS {
-            let (operation, none) = (named.contains(&record.name), NO_OPERATION.contains(&record.name));
+            let operation = named.contains(&record.name);
+            let none = NO_OPERATION.contains(&record.name);
             assert!(operation != none, "{} has {operation} and {none}", record.name);
         }
     }

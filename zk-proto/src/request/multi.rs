@@ -320,7 +320,8 @@ impl Request for Multi<'_> {
     }
 
     fn decode(body: &mut Decoder) -> Result<Self::Reply, DecodeError> {
-        let (mut results, mut codes) = (Vec::new(), Vec::new());
+        let mut results = Vec::new();
+        let mut codes = Vec::new();
         loop {
             let header: MultiHeader = body.get()?;
             if header.done {

@@ -10,10 +10,10 @@ use crate::{
 
 /// The xids that the protocol reserves.
 pub(super) mod xid {
-    pub(in super::super) const NOTIFICATION: i32 = -1;
-    pub(in super::super) const PING: i32 = -2;
-    pub(in super::super) const AUTH: i32 = -4;
-    pub(in super::super) const SET_WATCHES: i32 = -8;
+    pub(crate) const NOTIFICATION: i32 = -1;
+    pub(crate) const PING: i32 = -2;
+    pub(crate) const AUTH: i32 = -4;
+    pub(crate) const SET_WATCHES: i32 = -8;
 }
 
 /// The last xid before they start at 1 again. ClickHouse Keeper takes the greatest number for the

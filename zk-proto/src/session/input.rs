@@ -29,7 +29,8 @@ use crate::{
 impl<T, W: Clone> Session<T, W> {
     /// Takes whole frames off the front of `input`, as long as there is room for their events.
     pub(super) fn take_frames(&mut self, input: &mut BytesMut) {
-        let (now, silence) = (self.now, self.liveness.silence_nanos());
+        let now = self.now;
+        let silence = self.liveness.silence_nanos();
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             // While there was no room, the session read nothing.
             if input.len() > ready.unparsed_len || ready.backpressured {
@@ -156,7 +157,9 @@ impl<T, W: Clone> Session<T, W> {
             return Err(too_long());
         }
 
-        let (reads, op, promise) = (usize::from(oldest.bundled), oldest.op, oldest.promise);
+        let reads = usize::from(oldest.bundled);
+        let op = oldest.op;
+        let promise = oldest.promise;
         // The reads of a bundle are sent again one by one if nothing is in flight behind them.
         let goes_again = reads > 1 && ready.in_flight.len() == reads;
         // Report an error as it is: what follows it has no meaning.

@@ -54,11 +54,11 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns why the session is not confirmed at `now`, which the driver may not have reached.
     #[cfg(feature = "recipes")]
-    pub(crate) fn lapse(&self, now: Instant) -> super::Lapse {
+    pub(crate) fn lapse_cause(&self, now: Instant) -> super::Lapse {
         let confirmed = self.last_confirmed().unwrap_or(now);
         let late = self.history.late_since(confirmed) + self.delay(now);
         let is_stalled = super::loss::is_program_stalled(late, now.saturating_since(confirmed), self.timeout());
-        if is_stalled { super::Lapse::Late } else { self.liveness.lapse() }
+        if is_stalled { super::Lapse::Late } else { self.liveness.why_unconfirmed() }
     }
 
     /// Returns whether a reply has shown the create of an ephemeral node, at a path of the server.

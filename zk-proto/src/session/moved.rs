@@ -12,7 +12,8 @@ const FAILURE_BYTES: usize = 13;
 
 /// Returns why to drop the link, if the reply to a multi says that the session has moved.
 pub(super) fn in_multi(body: &[u8]) -> Option<DisconnectReason> {
-    let (failed, moved) = (OpCode::Error.code().to_be_bytes(), ErrorCode::SessionMoved.code().to_be_bytes());
+    let failed = OpCode::Error.code().to_be_bytes();
+    let moved = ErrorCode::SessionMoved.code().to_be_bytes();
     let mut failures = body.chunks_exact(FAILURE_BYTES).take_while(|result| result.starts_with(&failed));
     let cause = || DisconnectReason::Transport("the leader takes another server for the session's owner".into());
     failures.any(|result| result.ends_with(&moved)).then(cause)

@@ -345,7 +345,8 @@ fn int_at(input: &[u8], at: usize) -> Option<i32> {
 /// as hexadecimal text.
 fn digest(rest: &[u8]) -> Option<(ZxidDigest, usize)> {
     let mut input = Decoder::new(Bytes::copy_from_slice(rest));
-    let (zxid, version) = (input.get().ok()?, input.int().ok()?);
+    let zxid = input.get().ok()?;
+    let version = input.int().ok()?;
     let digest = if version < 2 {
         let text = input.text().ok()?.unwrap_or_default();
         if text.is_empty() { 0 } else { i64::from_str_radix(&text, 16).ok()? }

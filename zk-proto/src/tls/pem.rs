@@ -222,9 +222,11 @@ fn split(mut text: &[u8]) -> Result<Vec<Object<'_>>, String> {
         let rest = &text[begin + BEGIN.len()..];
         let cut_short = || format!("object number {} has no end: the text is truncated", objects.len() + 1);
         let label_end = find(rest, DASHES).ok_or_else(cut_short)?;
-        let (label, rest) = (&rest[..label_end], &rest[label_end + DASHES.len()..]);
+        let label = &rest[..label_end];
+        let rest = &rest[label_end + DASHES.len()..];
         let body_end = find(rest, END).ok_or_else(cut_short)?;
-        let (body, rest) = (&rest[..body_end], &rest[body_end + END.len()..]);
+        let body = &rest[..body_end];
+        let rest = &rest[body_end + END.len()..];
         // The label must be repeated.
         let end = find(rest, DASHES).filter(|end| squeeze(&rest[..*end]) == squeeze(label)).ok_or_else(cut_short)?;
 

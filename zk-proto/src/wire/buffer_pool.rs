@@ -160,7 +160,8 @@ mod tests {
         // In Miri, `resize` would take minutes.
         let mut stream = alloc::vec![7; 4 + FRAME_BYTES];
         stream[..4].copy_from_slice(&u32::try_from(FRAME_BYTES).unwrap().to_be_bytes());
-        let (mut rest, mut moved_bytes) = (&stream[..], 0);
+        let mut rest = &stream[..];
+        let mut moved_bytes = 0;
         loop {
             let place = input.as_ptr();
             buffer_pool.reserve_frame(input, LIMIT_BYTES).unwrap();
@@ -179,7 +180,8 @@ mod tests {
 
     #[test]
     fn memory_is_used_again_when_the_frame_in_it_is_dropped() {
-        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
+        let mut buffer_pool = BufferPool::default();
+        let mut input = BytesMut::new();
         let [first, second, third, fourth] = [(); 4].map(|()| receive(&mut buffer_pool, &mut input).0.as_ptr());
 
         // One frame is still in use while the next one arrives.
@@ -188,7 +190,8 @@ mod tests {
 
     #[test]
     fn memory_that_was_used_last_is_used_first() {
-        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
+        let mut buffer_pool = BufferPool::default();
+        let mut input = BytesMut::new();
         let held: Vec<Bytes> = (0..5).map(|_| receive(&mut buffer_pool, &mut input).0).collect();
         let last = held[4].as_ptr();
         drop(held);
@@ -203,11 +206,14 @@ mod tests {
     #[test]
     #[cfg_attr(miri, ignore = "eleven megabytes take it minutes")]
     fn memory_is_used_again_when_frames_are_of_several_sizes() {
-        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
+        let mut buffer_pool = BufferPool::default();
+        let mut input = BytesMut::new();
         let sizes = [300_000, 290_000, 250_000, 299_000].into_iter().cycle().take(40);
         let stream: Vec<u8> =
             sizes.flat_map(|size: u32| size.to_be_bytes().into_iter().chain((0..size).map(|_| 7))).collect();
-        let (mut rest, mut places, mut held) = (&stream[..], Vec::new(), None);
+        let mut rest = &stream[..];
+        let mut places = Vec::new();
+        let mut held = None;
         while places.len() < 40 {
             let room = input.capacity() - input.len();
             let (piece, after) = rest.split_at(rest.len().min(room.max(64)));
@@ -230,7 +236,8 @@ mod tests {
 
     #[test]
     fn the_memory_of_a_much_larger_frame_is_not_used_again() {
-        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
+        let mut buffer_pool = BufferPool::default();
+        let mut input = BytesMut::new();
         input.extend_from_slice(&u32::try_from(3 * FRAME_BYTES).unwrap().to_be_bytes());
         input.extend_from_slice(&alloc::vec![7; 3 * FRAME_BYTES]);
         assert!(buffer_pool.split_frame(&mut input, LIMIT_BYTES).unwrap().is_some());
@@ -245,7 +252,8 @@ mod tests {
 
     #[test]
     fn frames_of_one_size_are_read_into_their_final_place() {
-        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
+        let mut buffer_pool = BufferPool::default();
+        let mut input = BytesMut::new();
         let mut held = None;
         let moved: Vec<usize> = (0..10)
             .map(|_| {
@@ -261,7 +269,8 @@ mod tests {
 
     #[test]
     fn a_buffer_that_its_owner_has_replaced_is_not_kept() {
-        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
+        let mut buffer_pool = BufferPool::default();
+        let mut input = BytesMut::new();
         for _ in 0..10 {
             drop(receive(&mut buffer_pool, &mut input));
             input = BytesMut::with_capacity(100);
@@ -272,7 +281,8 @@ mod tests {
 
     #[test]
     fn input_is_not_read_to_large_memory_for_ever() {
-        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
+        let mut buffer_pool = BufferPool::default();
+        let mut input = BytesMut::new();
         receive(&mut buffer_pool, &mut input);
         assert!(input.capacity() > FRAME_BYTES);
         let mut receive_small = |buffer_pool: &mut BufferPool| {
@@ -290,7 +300,8 @@ mod tests {
     #[test]
     #[cfg_attr(miri, ignore = "thirty megabytes take it a quarter of an hour")]
     fn what_is_kept_is_bounded_and_goes_on_demand() {
-        let (mut buffer_pool, mut input) = (BufferPool::default(), BytesMut::new());
+        let mut buffer_pool = BufferPool::default();
+        let mut input = BytesMut::new();
         let frames: Vec<Bytes> = (0..100).map(|_| receive(&mut buffer_pool, &mut input).0).collect();
         assert_eq!(frames.len(), 100);
         assert!(buffer_pool.buffers.len() <= KEPT_BYTES / FRAME_BYTES);

@@ -61,7 +61,8 @@ mod on {
             if self.0.is_some() {
                 return;
             }
-            let (span, caller) = (span(request.op()), client.caller);
+            let span = span(request.op());
+            let caller = client.caller;
             let subject = wants_subject(caller).then(|| Subject::new(request, &client.root));
             if !span.is_disabled() || subject.is_some() {
                 self.0 = Some(Box::new(Traced { span, subject, caller }));

@@ -256,7 +256,8 @@ mod tests {
     #[test]
     fn the_next_dial_uses_a_late_answer_for_a_minute() {
         for (seconds, expected) in [(59, 1), (60, 2)] {
-            let (mut names, server) = (Names::new(), Server::new("h", 1));
+            let mut names = Names::new();
+            let server = Server::new("h", 1);
             names.look_up(&server, at(0), || answer(1));
             poll(&mut names, at(0));
 
@@ -270,7 +271,8 @@ mod tests {
 
     #[test]
     fn known_addresses_are_used_while_a_lookup_hangs() {
-        let (mut names, server) = (Names::<Lookup>::new(), Server::new("h", 1));
+        let mut names = Names::<Lookup>::new();
+        let server = Server::new("h", 1);
         let never = || -> Lookup { Box::pin(core::future::pending()) };
         names.look_up(&server, at(0), || Box::pin(answer(1)));
         poll(&mut names, at(0));
@@ -291,7 +293,8 @@ mod tests {
 
     #[test]
     fn known_addresses_are_used_when_a_lookup_fails_and_the_error_is_kept() {
-        let (mut names, server) = (Names::<Lookup>::new(), Server::new("h", 1));
+        let mut names = Names::<Lookup>::new();
+        let server = Server::new("h", 1);
         let fail = || -> Lookup { Box::pin(core::future::ready(Err(io::Error::other("try again")))) };
         names.look_up(&server, at(0), fail);
         poll(&mut names, at(0));
@@ -310,7 +313,8 @@ mod tests {
     fn the_addresses_of_a_withdrawn_name_are_forgotten() {
         let unknown = io::Error::other("failed to lookup address information: Name or service not known");
         for withdrawn in [Err(unknown), Ok(Vec::new())] {
-            let (mut names, server) = (Names::new(), Server::new("h", 1));
+            let mut names = Names::new();
+            let server = Server::new("h", 1);
             names.look_up(&server, at(0), || answer(1));
             poll(&mut names, at(0));
             assert_eq!(taken(&mut names, &server, at(0)), Ok(vec![address(1)]));
@@ -324,7 +328,8 @@ mod tests {
 
     #[test]
     fn two_dials_of_one_server_share_an_answer() {
-        let (mut names, server) = (Names::new(), Server::new("h", 1));
+        let mut names = Names::new();
+        let server = Server::new("h", 1);
         names.look_up(&server, at(0), || answer(1));
         names.look_up(&server, at(0), || panic!("it is under way"));
         poll(&mut names, at(0));
@@ -369,7 +374,8 @@ mod tests {
     #[test]
     fn the_next_dial_begins_with_the_address_that_has_waited_longest() {
         let next_order = |millis| {
-            let (mut silent, now) = (SilentAddresses::default(), at(1) + Duration::from_millis(millis));
+            let mut silent = SilentAddresses::default();
+            let now = at(1) + Duration::from_millis(millis);
             silent.note_dial(&DialOrder { addresses: vec![address(1), address(2)], since: at(1) }, now);
             let mut addresses = [2, 1].map(address);
             silent.sort(&mut addresses, now);

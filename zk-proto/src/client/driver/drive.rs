@@ -38,7 +38,8 @@ const CLOCKS_APART: Duration = Duration::from_millis(100);
 )]
 pub fn drive<M: Machine, I: Io>(mut machine: M, io: I) -> impl Future<Output = End> {
     async move {
-        let (machine, io) = (&mut machine, &io);
+        let machine = &mut machine;
+        let io = &io;
         let dialer = DialerFns {
             look_up: move |server: Server| Box::pin(async move { look_up(io, &server).await }),
             look_up_service: move |service: Server| Box::pin(async move { look_up_service(io, &service).await }),

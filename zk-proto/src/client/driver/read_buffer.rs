@@ -110,7 +110,8 @@ mod tests {
 
     #[test]
     fn the_buffer_grows_under_load_and_shrinks_when_little_comes() {
-        let (mut sizer, mut input) = (ReadBufferSizer::default(), BytesMut::new());
+        let mut sizer = ReadBufferSizer::default();
+        let mut input = BytesMut::new();
         assert!(read(&mut sizer, &mut input, 1 << 20) < 10);
         assert_eq!(sizer.room, ReadBufferSizer::MOST);
 
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_connection_with_only_heartbeats_keeps_next_to_no_buffer() {
-        let (mut sizer, mut input) = (ReadBufferSizer::default(), BytesMut::new());
+        let mut sizer = ReadBufferSizer::default();
+        let mut input = BytesMut::new();
         read(&mut sizer, &mut input, 41);
         for _ in 0..2 {
             sizer.shrink_if_quiet(&mut input);
@@ -152,7 +154,8 @@ mod tests {
 
     #[test]
     fn memory_for_large_frames_is_kept_until_little_comes() {
-        let (mut sizer, mut input) = (ReadBufferSizer::default(), BytesMut::new());
+        let mut sizer = ReadBufferSizer::default();
+        let mut input = BytesMut::new();
         read(&mut sizer, &mut input, 5000);
         // A network slower than this process brings fewer bytes than that at a time.
         input = BytesMut::with_capacity(2_000_000);

@@ -242,7 +242,8 @@ fn background_tasks_finish_before_the_session_closes() {
         run(builder(), ServerOptions::default(), move |client| {
             let start = Arc::new(Signal::default());
             for path in ["/a", "/b"] {
-                let (doing, start) = (doing.clone(), start.clone());
+                let doing = doing.clone();
+                let start = start.clone();
                 client.spawn(move |client| async move {
                     if path == "/b" {
                         start.wait().await;

@@ -343,7 +343,7 @@ impl ClientState {
         #[cfg(feature = "recipes")]
         self.check_holders();
         if self.awaited_lapse().is_some_and(|at| at <= self.now) {
-            self.timers.lapse(self.now);
+            self.timers.fire_lapse_timers(self.now);
             self.count_holders();
         }
         self.timers.handle(self.now, wakes);

@@ -121,7 +121,8 @@ impl ClientState {
                 None,
             ),
             Submission::Watched { submit, events } => {
-                let (events, watch_tag) = (events(request), WatchTag(watchers.next_key()));
+                let events = events(request);
+                let watch_tag = WatchTag(watchers.next_key());
                 let ids = submit(session, request, tag, watch_tag, options).map_err(|refused| refused.reason)?;
                 (ids.0, Some(watchers.insert(events, ids.1)))
             }

@@ -95,7 +95,7 @@ impl Timers {
     }
 
     /// Makes the timers due that wait for the session to lapse.
-    pub(crate) fn lapse(&mut self, now: Instant) {
+    pub(crate) fn fire_lapse_timers(&mut self, now: Instant) {
         let Some(table) = &mut self.0 else { return };
         table.running.extend(core::mem::take(&mut table.lapsing).into_iter().map(|key| (now, key)));
     }
@@ -169,7 +169,8 @@ impl Timers {
             if let Some(timer) = table.slots.get_mut(key) {
                 timer.when = When::Fired;
                 wakes.wake(timer.waker.take());
-                let (turn, share) = (timer.turn.take(), timer.share.take());
+                let turn = timer.turn.take();
+                let share = timer.share.take();
                 table.end_turn(turn, share);
             }
         }

@@ -2,10 +2,8 @@
 
 use core::net::Ipv6Addr;
 
-use super::{
-    super::{Security, Server},
-    error::ConnectStringErrorReason,
-};
+use super::error::ConnectStringErrorReason;
+use crate::hosts::{Security, Server};
 
 /// Checks the rules for servers that parsing and [`Servers::new`](crate::Servers::new) share.
 pub(in crate::hosts) fn check(server: &Server) -> Result<(), ConnectStringErrorReason> {

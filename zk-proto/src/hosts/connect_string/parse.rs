@@ -3,11 +3,13 @@
 use alloc::vec::Vec;
 
 use super::{
-    super::{Security, Server, Servers},
     ConnectString, ConnectStringError, ConnectStringErrorReason, SERVICE_SCHEME,
     names::{check, misplaced},
 };
-use crate::path::{Chroot, Excerpt};
+use crate::{
+    hosts::{Security, Server, Servers},
+    path::{Chroot, Excerpt},
+};
 
 pub(super) fn parse(text: &str) -> Result<ConnectString, ConnectStringError> {
     let (servers, chroot) = split(text)?;

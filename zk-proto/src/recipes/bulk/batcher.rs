@@ -11,7 +11,7 @@ use super::{
 use crate::{
     Chroot,
     client::{Client, Error},
-    recipes::{futures::first, session::over},
+    recipes::support::{futures::first, session::over},
     request::{Op, OpResult},
     session::{End, Sent},
 };

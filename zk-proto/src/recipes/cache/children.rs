@@ -14,7 +14,7 @@ use crate::{
     Zxid,
     client::{Client, Error},
     path,
-    recipes::cleanup::child,
+    recipes::support::cleanup::child,
 };
 
 /// A local copy of a node's children, kept up to date: their names, data and `Stat`s.

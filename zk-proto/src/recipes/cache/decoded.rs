@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{super::PersistentMap, CachedNode, ChildrenCache, ChildrenView};
+use super::{CachedNode, ChildrenCache, ChildrenView};
+use crate::recipes::support::persistent_map::PersistentMap;
 
 /// Values by the names of their nodes, in that order. A copy shares what has not changed since.
 pub(crate) type Values<T> = PersistentMap<T>;

@@ -13,7 +13,7 @@ use super::mirror::{
 use crate::{
     Instant,
     client::{Client, Error},
-    recipes::pause::{Backoff, jittered},
+    recipes::support::retry::pause::{Backoff, jittered},
 };
 
 /// The reads that have cost connections, by their paths.

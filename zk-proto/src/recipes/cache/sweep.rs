@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::shared::Shared;
 use crate::{
     client::{Background, Error},
-    recipes::recheck::{check_in_turn, pause},
+    recipes::support::recheck::{check_in_turn, pause},
     record::Stat,
 };
 
@@ -19,7 +19,8 @@ pub(super) type Sweep = Pin<Box<dyn Future<Output = Checked> + Send>>;
 /// Checks the node that follows `last`. At the end of the cache, or without `last`, pauses and
 /// begins with the root. Waits for ever if checks are turned off, or the client has ended.
 pub(super) fn sweep(client: &Background, shared: &Shared, last: Option<Arc<str>>) -> Sweep {
-    let (client, shared) = (client.clone(), shared.clone());
+    let client = client.clone();
+    let shared = shared.clone();
     Box::pin(async move {
         let path = match last.and_then(|last| shared.with(|known| known.mirror.path_after(&last))) {
             Some(path) => path,

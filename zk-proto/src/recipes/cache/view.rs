@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{super::PersistentMap, mirror::nodes::CachedNode};
-use crate::{Zxid, client::Error};
+use super::mirror::nodes::CachedNode;
+use crate::{Zxid, client::Error, recipes::support::persistent_map::PersistentMap};
 
 /// The nodes of a cache at one moment.
 #[derive(Clone, Debug)]

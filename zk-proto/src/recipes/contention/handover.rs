@@ -36,20 +36,18 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{
-    super::{
+use super::ContenderQueue;
+use crate::{
+    Instant, SessionId,
+    client::{Client, Error, States, Watcher},
+    code::ErrorCode,
+    recipes::support::{
         cleanup::child,
         futures::{join, now_or_never},
         protected::OwnNode,
         recheck::CheckedWatcher,
         session::{ErrorClass, recover_in_session},
     },
-    ContenderQueue,
-};
-use crate::{
-    Instant, SessionId,
-    client::{Client, Error, States, Watcher},
-    code::ErrorCode,
     record::Stat,
     session::{State, WatchedEventKind},
 };

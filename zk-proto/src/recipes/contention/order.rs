@@ -225,7 +225,8 @@ mod tests {
         let ahead_of = |own| ahead(own, contenders(&names));
         assert_eq!(ahead_of("a#0000000003"), None);
         assert_eq!(ahead_of("b#0000000005"), Some(Ahead::Only("a#0000000003")));
-        let (predecessor, second) = ("b#0000000005", "a#0000000003");
+        let predecessor = "b#0000000005";
+        let second = "a#0000000003";
         assert_eq!(ahead_of("c#0000000007"), Some(Ahead::Several { predecessor, second }));
         assert_eq!(ahead_of("d#2147483647"), None);
         let twins = ["a#0000000003", "b#0000000003", "c#0000000004"];

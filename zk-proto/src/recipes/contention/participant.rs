@@ -4,10 +4,11 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use super::{super::cleanup::child, ContenderQueue};
+use super::ContenderQueue;
 use crate::{
     client::{Error, ResponseFuture},
     code::ErrorCode,
+    recipes::support::cleanup::child,
     record::Stat,
 };
 
@@ -15,7 +16,7 @@ use crate::{
 /// a token lower than one that they have seen.
 ///
 /// It is the transaction that created the holder's node, so it keeps growing when the lock's path
-/// is deleted and created again. Concurrent [readers](super::super::RwLock::read) have different
+/// is deleted and created again. Concurrent [readers](crate::recipes::RwLock::read) have different
 /// tokens: refuse a reader only if its token is lower than that of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(pub u64);
@@ -31,7 +32,7 @@ impl fmt::Display for FencingToken {
 #[non_exhaustive]
 pub struct Participant {
     /// The data of its node: usually an id, or what the leader has
-    /// [proclaimed](super::super::Candidate::proclaim).
+    /// [proclaimed](crate::recipes::Candidate::proclaim).
     pub data: Bytes,
     /// The path of its node.
     pub path: String,

@@ -6,17 +6,14 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::{
-    super::{
-        Revision,
-        cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
-    },
-    InstanceError, ServiceInstance,
-    down::Identity,
-};
+use super::{InstanceError, ServiceInstance, down::Identity};
 use crate::{
     Zxid,
     client::{Client, Error},
+    recipes::{
+        cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
+        support::revision::Revision,
+    },
 };
 
 /// A local copy of a service's instances, kept up to date until the last clone is dropped. Cheap to

@@ -16,10 +16,11 @@ mod uri;
 
 use std::sync::Arc;
 
-use super::{ChildrenCache, OnChange, OnForeign, cleanup::child};
+use super::{ChildrenCache, OnChange, OnForeign};
 use crate::{
     client::{Client, Error},
     path,
+    recipes::support::cleanup::child,
     record::Acl,
 };
 

@@ -4,14 +4,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::{
-    super::{
-        cleanup::child,
+use super::{Discovery, Format, ServiceInstance, ServiceType};
+use crate::{
+    client::Error,
+    path,
+    recipes::{
         kept::{Kept, KeptMode, KeptNode, KeptState, Presence},
+        support::cleanup::child,
     },
-    Discovery, Format, ServiceInstance, ServiceType,
 };
-use crate::{client::Error, path};
 
 /// Keeps an instance registered until it is [unregistered](Self::unregister) or this is dropped.
 /// Dropping it unregisters the instance in the background, unless its type is [static or
@@ -50,13 +51,13 @@ impl ServiceRegistration {
             ServiceType::Static | ServiceType::Permanent => KeptMode::Persistent,
         };
         let data = Bytes::from(instance.encode(discovery.format));
-        let plan = KeptNode::new(&discovery.client, &path)?.in_container().mode(mode).data(&data);
-        let mut plan = plan.on_foreign(discovery.on_foreign).on_change(discovery.on_change);
+        let spec = KeptNode::new(&discovery.client, &path)?.in_container().mode(mode).data(&data);
+        let mut spec = spec.on_foreign(discovery.on_foreign).on_change(discovery.on_change);
         if let Some(acl) = &discovery.acl {
-            plan = plan.acl(acl);
+            spec = spec.acl(acl);
         }
         let wanted = DesiredInstance { instance: instance.clone(), data };
-        Ok(Self { wanted: Mutex::new(wanted), format: discovery.format, kept: plan.keep() })
+        Ok(Self { wanted: Mutex::new(wanted), format: discovery.format, kept: spec.keep() })
     }
 
     /// Returns the instance that should be registered: as it was set last, or as another client has

@@ -60,7 +60,9 @@ impl FromStr for UriSpec {
 
     fn from_str(text: &str) -> Result<Self, UriSpecError> {
         let mut parts = Vec::new();
-        let (mut rest, mut at, mut is_variable) = (text, 0, false);
+        let mut rest = text;
+        let mut at = 0;
+        let mut is_variable = false;
         while let Some(brace) = rest.find(['{', '}']) {
             add(&mut parts, &rest[..brace], is_variable);
             is_variable = match (rest.as_bytes()[brace], is_variable) {

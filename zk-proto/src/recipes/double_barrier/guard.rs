@@ -1,17 +1,22 @@
 //! The guard of a member inside a double barrier, and how it leaves.
 
 use super::{
-    super::{
+    DoubleBarrier, is_race,
+    state::{NextStep, members, next_step},
+};
+use crate::{
+    SessionId, Zxid,
+    client::Error,
+    code::ErrorCode,
+    recipes::support::{
         cleanup::child,
         futures::{first, join},
         protected::OwnNode,
         recheck::CheckedWatcher,
         session::{ErrorClass, recover},
     },
-    DoubleBarrier, is_race,
-    state::{NextStep, members, next_step},
+    request::Children,
 };
-use crate::{SessionId, Zxid, client::Error, code::ErrorCode, request::Children};
 
 /// A member inside a [`DoubleBarrier`], until it [leaves](Self::leave) or the guard is dropped.
 ///
@@ -51,7 +56,8 @@ impl DoubleBarrierGuard {
     ///
     /// When the client has ended, or the server returns an error.
     pub async fn leave(mut self) -> Result<(), Error> {
-        let (client, path) = (self.barrier.client.clone(), self.barrier.path.clone());
+        let client = self.barrier.client.clone();
+        let path = self.barrier.path.clone();
         // A late create fails while the node exists. Afterwards, it would count in the next round.
         if let Some(create) = self.own.as_ref().and_then(OwnNode::late_create) {
             create.wait(&client).await;

@@ -4,18 +4,17 @@
 //! node holds the number and the token of its term: `7 4294967301`. The token shows whether the
 //! number was already increased for this term, so a lost reply does not increase it twice.
 
-use super::{
-    super::{
-        lock::FencingToken,
-        parents::ensure_ancestors,
-        session::{behind_sync, recover_in_session},
-    },
-    Candidate,
-    status::Term,
-};
+use super::{Candidate, status::Term};
 use crate::{
     client::Error,
     code::ErrorCode,
+    recipes::{
+        lock::FencingToken,
+        support::{
+            parents::ensure_ancestors,
+            session::{behind_sync, recover_in_session},
+        },
+    },
     request::{Create2, MultiFailure},
 };
 

@@ -1,9 +1,9 @@
 //! The names of participants, which clients in other languages recognize.
 
-use super::super::{
+use crate::recipes::{
     contention::{Contender, Names, Number, every_contender},
-    guid::Guid,
     lock::LockLayout,
+    support::guid::Guid,
 };
 
 /// The names of the nodes below an election.

@@ -1,20 +1,20 @@
 //! Shows the current leader to processes that are not candidates.
 
-use super::{
-    super::{
-        cleanup::child,
-        contention::{ContenderQueue, Names, Participant, head, sequential},
-        futures::first,
-        observable::{Publisher, Status, Subscription, publish},
-        pause::{Backoff, after_throttling},
-        recheck::CheckedWatcher,
-        session::{ErrorClass, reconnected, session, wait_for_close},
-    },
-    ElectionLayout,
-};
+use super::ElectionLayout;
 use crate::{
     client::{Background, Client, Error},
     code::ErrorCode,
+    recipes::{
+        contention::{ContenderQueue, Names, Participant, head, sequential},
+        support::{
+            cleanup::child,
+            futures::first,
+            observable::{Publisher, Status, Subscription, publish},
+            recheck::CheckedWatcher,
+            retry::pause::{Backoff, after_throttling},
+            session::{ErrorClass, reconnected, session, wait_for_close},
+        },
+    },
     request::Children,
 };
 

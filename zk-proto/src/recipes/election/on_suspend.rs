@@ -1,9 +1,7 @@
 //! Decides by the status of its node whether a candidate leads.
 
-use super::{
-    super::lock::{LockStatus, Loss},
-    status::LeadershipLoss,
-};
+use super::status::LeadershipLoss;
+use crate::recipes::lock::{LockStatus, Loss};
 
 /// When a leader counts its leadership as lost while it has no connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

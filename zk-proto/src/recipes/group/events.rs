@@ -6,10 +6,10 @@ use std::{
 };
 
 use super::{
-    super::cache::Values,
     member::Member,
     view::{GroupView, Members},
 };
+use crate::recipes::cache::Values;
 
 /// A change in a group.
 ///

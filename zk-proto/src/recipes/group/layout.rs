@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::super::guid::NameFormat;
+use crate::recipes::support::guid::NameFormat;
 
 /// The names and data of members' nodes.
 ///

@@ -88,7 +88,8 @@ mod tests {
     }
 
     fn member(id: &str, name: &str) -> Arc<Member> {
-        let (id, name) = (id.to_owned(), name.into());
+        let id = id.to_owned();
+        let name = name.into();
         Arc::new(Member { id, payload: Bytes::new(), name, joined: None, updated: None })
     }
 

@@ -1,13 +1,13 @@
 //! The handle of a member of a group.
 
-use super::{
-    super::{
-        guid::LateName,
+use super::GroupLayout;
+use crate::{
+    client::Error,
+    recipes::{
         kept::{Kept, KeptState, Observer, Presence},
+        support::guid::LateName,
     },
-    GroupLayout,
 };
-use crate::client::Error;
 
 /// A membership, until the member [leaves](Self::leave) or the handle is dropped. A dropped
 /// membership ends in the background.
@@ -67,7 +67,7 @@ impl Membership {
         self.kept.established().await
     }
 
-    pub(in super::super) fn observer(&self) -> Observer {
+    pub(in crate::recipes) fn observer(&self) -> Observer {
         self.kept.observer()
     }
 

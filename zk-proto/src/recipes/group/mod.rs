@@ -14,14 +14,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{
     ChildrenCache,
-    cleanup::child,
-    guid::LateName,
     kept::{Kept, KeptNode, Observer},
 };
 use crate::{
     client::{Client, Error},
     code::ErrorCode,
     path,
+    recipes::support::{cleanup::child, guid::LateName},
     record::Acl,
 };
 
@@ -190,11 +189,11 @@ impl Group {
         let name = LateName::new(&self.client, id, self.layout.name_format());
         path::validate_name(name.as_str())?;
         let path = child(&self.path, name.as_str());
-        let mut plan = KeptNode::new(&self.client, &path)?.in_container().data(self.layout.data(id, payload.as_ref()));
+        let mut spec = KeptNode::new(&self.client, &path)?.in_container().data(self.layout.data(id, payload.as_ref()));
         if let Some(acl) = &self.acl {
-            plan = plan.acl(acl);
+            spec = spec.acl(acl);
         }
-        let kept = self.own.add(id, &name, plan).ok_or(Error::Server(ErrorCode::NodeExists))?;
+        let kept = self.own.add(id, &name, spec).ok_or(Error::Server(ErrorCode::NodeExists))?;
         Ok(Membership::new(id, name, self.layout, kept))
     }
 

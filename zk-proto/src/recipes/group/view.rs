@@ -3,14 +3,17 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{
-    super::{
-        cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
-        kept::KeptState,
-    },
     GroupLayout, OwnMembers,
     member::{Member, MembersById},
 };
-use crate::{Zxid, client::Error};
+use crate::{
+    Zxid,
+    client::Error,
+    recipes::{
+        cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
+        kept::KeptState,
+    },
+};
 
 /// Follows the members of a group, in the background, until it is dropped. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -85,7 +88,8 @@ impl Members {
 
     fn read(&self, children: ChildrenView) -> GroupView {
         let member = |name: &str, node: &CachedNode, known: Option<&Arc<Member>>| {
-            let (joined, updated) = (Some(node.stat.czxid), Some(node.stat.mzxid));
+            let joined = Some(node.stat.czxid);
+            let updated = Some(node.stat.mzxid);
             let (id, payload) = self.layout.read(name, &node.data)?;
             let member = Member { id, payload, name: name.into(), joined, updated };
             Some(known.filter(|known| ***known == member).cloned().unwrap_or_else(|| Arc::new(member)))

@@ -4,10 +4,11 @@ mod plan;
 
 use core::{fmt, future::ready, pin::Pin};
 
-use super::{CreateWithParents, lost_write::Verdict};
+use super::CreateWithParents;
 use crate::{
     client::{Call, CallError, Error, Subject},
     code::ErrorCode,
+    recipes::support::lost_write::Verdict,
     record::Stat,
     request::{Create2, Delete, InvalidRequest, Request, SetData},
 };

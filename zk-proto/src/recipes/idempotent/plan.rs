@@ -4,15 +4,15 @@ use core::{future::pending, pin::pin, time::Duration};
 
 use bytes::Bytes;
 
-use super::super::{
-    futures::first,
-    lost_write::{MAX_LOSSES, Verdict, Write, in_doubt},
-    session::{behind_sync, exists_now, repeat_in_session, retry_throttled},
-};
 use crate::{
     SessionId, Zxid,
     client::{Call, Client, Error},
     code::{ErrorCode, OpCode},
+    recipes::support::{
+        futures::first,
+        lost_write::{MAX_LOSSES, Verdict, Write, in_doubt},
+        session::{behind_sync, exists_now, retry_in_session, retry_throttled},
+    },
     record::Stat,
     request::{Create2, Request, Version},
     session::Sent,
@@ -63,7 +63,9 @@ impl<'a> Plan<'a> {
         L: Future<Output = Result<Verdict<T>, Error>>,
     {
         let client = self.client;
-        let (write, session, last_zxid) = (Write::begin(client), client.session(), client.last_zxid());
+        let write = Write::begin(client);
+        let session = client.session();
+        let last_zxid = client.last_zxid();
         let limit = self.limit.map(|limit| client.sleep(limit));
         match send(None).await {
             Err(Error::Lost) => {}
@@ -118,7 +120,7 @@ impl<'a> Plan<'a> {
                         return Ok((Err(error), losses));
                     }
                     // A balancer or a failing server may end every connection, whatever is sent.
-                    repeat_in_session(client, || client.sync(self.path).in_session(session)).await.map_err(in_doubt)?;
+                    retry_in_session(client, || client.sync(self.path).in_session(session)).await.map_err(in_doubt)?;
                 }
                 Err(error) if error.code().is_none() => return Err(in_doubt(error)),
                 answer => return Ok((answer, losses)),
@@ -220,7 +222,7 @@ impl<'a> Plan<'a> {
         let client = &self.client.for_recipe();
         let read =
             || behind_sync(client.sync(self.path).in_session(session), client.get_data(self.path).in_session(session));
-        match repeat_in_session(client, read).await {
+        match retry_in_session(client, read).await {
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
             read => read.map(Some),
         }

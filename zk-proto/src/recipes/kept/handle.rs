@@ -5,14 +5,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    super::observable::{Observable, Subscription, publish},
-    Plan,
+    KeptSpec,
     reconciler::{self, is_lasting},
     status::{EndReason, KeptState, Presence, SharedStatus},
 };
 use crate::{
     client::{Client, Error},
-    recipes::demand::delay_error,
+    recipes::support::{
+        observable::{Observable, Subscription, publish},
+        retry::demand::delay_error,
+    },
     session::{End, Sent},
 };
 
@@ -25,42 +27,43 @@ use crate::{
 #[must_use = "dropping it removes the node"]
 pub struct Kept {
     status: Subscription<SharedStatus>,
-    plan: Arc<Plan>,
+    spec: Arc<KeptSpec>,
     /// Dropped last, because it may be what keeps the session open.
     client: Client,
 }
 
 /// Shows the state of a kept node, without keeping it.
 #[derive(Clone, Debug)]
-pub(in super::super) struct Observer(Observable<SharedStatus>);
+pub(in crate::recipes) struct Observer(Observable<SharedStatus>);
 
 impl Observer {
-    pub(in super::super) fn state(&self) -> KeptState {
+    pub(in crate::recipes) fn state(&self) -> KeptState {
         self.0.get().state
     }
 
     /// Waits until the state differs from `known`.
-    pub(in super::super) async fn changed(&self, known: &KeptState) {
+    pub(in crate::recipes) async fn changed(&self, known: &KeptState) {
         self.0.find(|status| (status.state != *known).then_some(())).await;
     }
 
     /// Returns the data that the node should have.
-    pub(in super::super) fn data(&self) -> Bytes {
+    pub(in crate::recipes) fn data(&self) -> Bytes {
         self.0.get().data
     }
 
     /// Returns whether the node is no longer kept, or is about to be given up.
-    pub(in super::super) fn is_ending(&self) -> bool {
+    pub(in crate::recipes) fn is_ending(&self) -> bool {
         let status = self.0.get();
         status.ending.is_some() || status.state == KeptState::Ended
     }
 }
 
 impl Kept {
-    pub(super) fn new(client: Client, plan: Plan, data: Bytes) -> Self {
-        let ((publisher, status), plan) = (publish(&client, SharedStatus::new(data)), Arc::new(plan));
-        client.for_recipe().spawn(|client| reconciler::keep(client, plan.clone(), publisher));
-        Self { status, plan, client }
+    pub(super) fn new(client: Client, spec: KeptSpec, data: Bytes) -> Self {
+        let (publisher, status) = publish(&client, SharedStatus::new(data));
+        let spec = Arc::new(spec);
+        client.for_recipe().spawn(|client| reconciler::keep(client, spec.clone(), publisher));
+        Self { status, spec, client }
     }
 
     /// Returns the current state.
@@ -68,7 +71,7 @@ impl Kept {
         self.status.get().state
     }
 
-    pub(in super::super) fn observer(&self) -> Observer {
+    pub(in crate::recipes) fn observer(&self) -> Observer {
         Observer(self.status.clone())
     }
 
@@ -175,7 +178,7 @@ impl Kept {
 
 impl Drop for Kept {
     fn drop(&mut self) {
-        self.end(if self.plan.mode.is_ephemeral() { EndReason::Remove } else { EndReason::Leave });
+        self.end(if self.spec.mode.is_ephemeral() { EndReason::Remove } else { EndReason::Leave });
     }
 }
 

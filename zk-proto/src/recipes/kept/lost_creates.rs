@@ -1,4 +1,4 @@
-//! Removes the ephemeral node of a [late](crate::recipes::lost_write) create: the twin of a sequential
+//! Removes the ephemeral node of a [late](crate::recipes::support::lost_write) create: the twin of a sequential
 //! node, or a node that the client no longer keeps. It must have the data of that create. A node
 //! stays if the client keeps it, or has seen its create succeed.
 
@@ -6,21 +6,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::{
-    super::{
-        cleanup::{Leftover, Removable},
-        contention::Number,
-        lost_write::Write,
-        registry::Registry,
-        search::search_for,
-    },
-    steps::StepContext,
-};
+use super::steps::StepContext;
 use crate::{
     SessionId,
     client::{Client, Error},
     code::ErrorCode,
     path,
+    recipes::{
+        contention::Number,
+        support::{
+            cleanup::{Leftover, Removable},
+            lost_write::Write,
+            registry::Registry,
+            search::search_for,
+        },
+    },
 };
 
 /// So many creates without a reply are remembered. Each has cost a connection.
@@ -60,9 +60,9 @@ impl StepContext {
         create: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let write = Write::begin(&self.client);
-        self.plan.lost_creates.lock().push((write, data.clone()));
+        self.spec.lost_creates.lock().push((write, data.clone()));
         let created = create.await;
-        let mut lost = self.plan.lost_creates.lock();
+        let mut lost = self.spec.lost_creates.lock();
         if created.as_ref().err().is_none_or(Error::is_certainly_not_applied) {
             lost.pop();
         }
@@ -75,8 +75,8 @@ impl StepContext {
     pub(super) fn remove_late_nodes(&self, naming: Naming) {
         let lost = match naming {
             // Once that node and its parent are gone, a late create can get the same number.
-            Naming::Numbered { kept: Some(_) } => self.plan.lost_creates.lock().clone(),
-            Naming::Numbered { kept: None } | Naming::Fixed => std::mem::take(&mut *self.plan.lost_creates.lock()),
+            Naming::Numbered { kept: Some(_) } => self.spec.lost_creates.lock().clone(),
+            Naming::Numbered { kept: None } | Naming::Fixed => std::mem::take(&mut *self.spec.lost_creates.lock()),
         };
         for (write, data) in lost {
             write.sweep(
@@ -118,7 +118,8 @@ impl Removable for LateNode {
         let Naming::Numbered { kept } = &self.naming else {
             return self.remove_if_late(client, session, &self.path).await;
         };
-        let (parent, prefix) = (path::parent(&self.path).unwrap_or("/"), path::name(&self.path));
+        let parent = path::parent(&self.path).unwrap_or("/");
+        let prefix = path::name(&self.path);
         let mut checked = Vec::from_iter(kept.clone());
         loop {
             let is_suspect = |number: &str| {

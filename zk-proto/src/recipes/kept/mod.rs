@@ -18,12 +18,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{cleanup::child, guid::LateName};
 use crate::{
     SessionId,
     client::{Client, Error},
     code::CreateMode,
     path,
+    recipes::support::{cleanup::child, guid::LateName},
     record::Acl,
 };
 
@@ -106,13 +106,13 @@ const TOUCH: &str = "touch";
 #[must_use = "nothing is kept before `keep`"]
 pub struct KeptNode {
     client: Client,
-    plan: Plan,
+    spec: KeptSpec,
     data: Bytes,
 }
 
 /// What to keep, and how. The data is not part of it, because it may change.
 #[derive(Clone, Debug)]
-struct Plan {
+struct KeptSpec {
     /// The path, or the first part of it for a sequential node.
     path: String,
     /// Whether the name begins with a unique id.
@@ -188,7 +188,7 @@ impl KeptNode {
     /// [`Error::Invalid`] when `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         path::validate(path)?;
-        let plan = Plan {
+        let spec = KeptSpec {
             path: path.to_string(),
             is_protected: false,
             name: None,
@@ -201,12 +201,12 @@ impl KeptNode {
             former: Vec::new(),
             lost_creates: Default::default(),
         };
-        Ok(Self { client: client.clone(), plan, data: Bytes::new() })
+        Ok(Self { client: client.clone(), spec, data: Bytes::new() })
     }
 
     /// Sets the kind of node. Default: ephemeral.
     pub fn mode(mut self, mode: KeptMode) -> Self {
-        self.plan.mode = mode;
+        self.spec.mode = mode;
         self
     }
 
@@ -225,7 +225,7 @@ impl KeptNode {
     /// Puts a UUID before the name. Use this for sequential nodes when one session creates several
     /// with the same name: the client can then tell them apart.
     pub fn protected(mut self) -> Self {
-        self.plan.is_protected = true;
+        self.spec.is_protected = true;
         self
     }
 
@@ -243,26 +243,26 @@ impl KeptNode {
     /// Sets the access control list of the node, and of those above it that this client creates.
     /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
-        self.plan.acl = Some(acl.into());
+        self.spec.acl = Some(acl.into());
         self
     }
 
     /// Sets what to do about another client's node at the path. Default: wait until it is gone. A
     /// sequential node takes another number instead.
     pub fn on_foreign(mut self, policy: OnForeign) -> Self {
-        self.plan.on_foreign = policy;
+        self.spec.on_foreign = policy;
         self
     }
 
     /// Sets what to do when another client writes to the node. Default: overwrite the data.
     pub fn on_change(mut self, policy: OnChange) -> Self {
-        self.plan.on_change = policy;
+        self.spec.on_change = policy;
         self
     }
 
     /// [Fails](KeptState::Failed) when the parent is missing (CURATOR-590), instead of creating it.
     pub fn require_parent(mut self) -> Self {
-        self.plan.parents = Parents::Expected;
+        self.spec.parents = Parents::Expected;
         self
     }
 
@@ -270,36 +270,36 @@ impl KeptNode {
     /// For a process that knows that this session will not come back, but has no
     /// [ticket](crate::client::Builder::resume) to resume it.
     pub fn replaces_session(mut self, session: SessionId) -> Self {
-        self.plan.former.push(session);
+        self.spec.former.push(session);
         self
     }
 
     /// Creates a missing parent as a container, for a recipe whose own node that is.
     pub(super) fn in_container(mut self) -> Self {
-        self.plan.parent_mode = CreateMode::Container;
+        self.spec.parent_mode = CreateMode::Container;
         self
     }
 
     /// Lets the name in the path be a provisional one of `name`.
     pub(super) fn named(mut self, name: &LateName) -> Self {
-        self.plan.name = Some(name.clone());
+        self.spec.name = Some(name.clone());
         self
     }
 
     /// Begins to keep the node, in the background. This needs no connection yet.
     pub fn keep(self) -> Kept {
-        let Self { client, mut plan, data } = self;
-        if plan.is_protected {
+        let Self { client, mut spec, data } = self;
+        if spec.is_protected {
             let name =
-                LateName::new(&client, path::name(&plan.path), |name, guid| format!("_c_{}-{name}", guid.dashed()));
-            plan.rename(name.as_str());
-            plan.name = Some(name);
+                LateName::new(&client, path::name(&spec.path), |name, guid| format!("_c_{}-{name}", guid.dashed()));
+            spec.rename(name.as_str());
+            spec.name = Some(name);
         }
-        Kept::new(client, plan, data)
+        Kept::new(client, spec, data)
     }
 }
 
-impl Plan {
+impl KeptSpec {
     fn rename(&mut self, name: &str) {
         self.path = child(path::parent(&self.path).unwrap_or("/"), name);
     }

@@ -1,13 +1,6 @@
 //! Deletes a kept node, even if requests for it are still in doubt.
 
 use super::{
-    super::{
-        Found,
-        cleanup::{self, Removable, child},
-        lost_write::Write,
-        orphans::note_place,
-        session::{exists_behind_sync, repeat, session},
-    },
     KeptMode, TOUCH,
     lost_creates::Naming,
     steps::{StepContext, version},
@@ -16,6 +9,15 @@ use crate::{
     SessionId, Zxid,
     client::{Client, Error, Place},
     code::ErrorCode,
+    recipes::{
+        Found,
+        support::{
+            cleanup::{self, Removable, child},
+            lost_write::Write,
+            orphans::note_place,
+            session::{exists_behind_sync, retry_in_any_session, session},
+        },
+    },
     request::Version,
 };
 
@@ -71,19 +73,20 @@ impl StepContext {
     /// ephemeral node then. A persistent one stays, because any client may rely on it later.
     pub(super) async fn remove(self, is_numbered: bool) -> Result<(), Error> {
         let client = self.client.clone();
-        if self.plan.mode.is_ephemeral() {
-            let (session, until) = (self.session, client.last_zxid());
+        if self.spec.mode.is_ephemeral() {
+            let session = self.session;
+            let until = client.last_zxid();
             let unkept = Unkept { context: self, is_numbered, until, write: Write::begin(&client) };
             return cleanup::remove(&client, session, unkept).await;
         }
-        let write = self.plan.lost_creates.oldest().unwrap_or_else(|| Write::begin(&client));
+        let write = self.spec.lost_creates.oldest().unwrap_or_else(|| Write::begin(&client));
         let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(write).await };
-        repeat(&client, remove).await?;
+        retry_in_any_session(&client, remove).await?;
         // If the node was missing, nothing has kept a lost create from landing.
-        if self.plan.lost_creates.oldest().is_some() && write.wait(&client).await {
-            let found = repeat(&client, || Found::read(&client, &self.path, true)).await?;
-            if found.is_some_and(|found| self.plan.lost_creates.has_data(&found.data)) {
-                repeat(&client, remove).await?;
+        if self.spec.lost_creates.oldest().is_some() && write.wait(&client).await {
+            let found = retry_in_any_session(&client, || Found::read(&client, &self.path, true)).await?;
+            if found.is_some_and(|found| self.spec.lost_creates.has_data(&found.data)) {
+                retry_in_any_session(&client, remove).await?;
             }
         }
         Ok(())
@@ -92,14 +95,14 @@ impl StepContext {
     /// Keeps the node while `write` can land late. That write would create the node
     /// again, or delete the next one.
     async fn try_to_remove(&self, write: Write) -> Result<(), Error> {
-        let owner = if self.plan.mode.is_ephemeral() { self.session } else { SessionId(0) };
+        let owner = if self.spec.mode.is_ephemeral() { self.session } else { SessionId(0) };
         let find = || async {
             let stat = exists_behind_sync(&self.client, self.session, &self.path).await?;
             Ok(stat.filter(|stat| stat.ephemeral_owner == owner))
         };
         loop {
             let Some(stat) = write.wait_to_delete(&self.client, find).await? else { return Ok(()) };
-            if let KeptMode::Ttl(_) = self.plan.mode {
+            if let KeptMode::Ttl(_) = self.spec.mode {
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;
             }
             match self.delete(&self.path, version(&stat)).await {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{SessionId, Zxid, client::Error, recipes::observable::Status};
+use crate::{SessionId, Zxid, client::Error, recipes::support::observable::Status};
 
 /// What the caller wants, and what the task reports. One lock guards both, so that they change
 /// together.

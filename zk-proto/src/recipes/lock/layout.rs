@@ -1,8 +1,8 @@
 //! The names of contenders for a lock, which clients in other languages recognize.
 
-use super::super::{
+use crate::recipes::{
     contention::{Contender, Names, Number, every_contender},
-    guid::Guid,
+    support::guid::Guid,
 };
 
 /// The names of the nodes below a lock.

@@ -9,12 +9,10 @@ use std::{
     task::{Poll, Wake},
 };
 
-use super::{
-    super::{registry::Registry, report::Report, support::wakers::Wakers},
-    status::{LockStatus, Loss, StatusReader},
-};
+use super::status::{LockStatus, Loss, StatusReader};
 use crate::{
     client::{Client, Error},
+    recipes::support::{registry::Registry, report::Report, wakers::Wakers},
     session::State,
 };
 
@@ -50,7 +48,7 @@ async fn watch(client: &Client, parent: &str) -> Result<(), Error> {
         };
         drop(states);
         client.sleep(timeout).await?;
-        if client.validity().connection.is_some() && is_keeping_node(client, &guard) {
+        if client.check_validity().connection.is_some() && is_keeping_node(client, &guard) {
             if !guard.0.with(|published| std::mem::replace(&mut published.has_warned, true)) {
                 Report::BlockedByOwnGuard.emit(client, parent);
             }

@@ -9,19 +9,20 @@ mod view;
 use std::sync::Arc;
 
 use super::{
-    Revision,
     cache::TreeCache,
-    cleanup::child,
-    demand::Demand,
-    observable::{Subscription, publish},
-    retry::RetryPolicy,
-    session::over,
     update::{Change, Effect, Found, Outcome, Update},
     value::ValueCodec,
 };
 use crate::{
     client::{Client, Error},
     code::ErrorCode,
+    recipes::support::{
+        cleanup::child,
+        observable::{Subscription, publish},
+        retry::{RetryPolicy, demand::Demand},
+        revision::Revision,
+        session::over,
+    },
     record::{Acl, Stat},
 };
 

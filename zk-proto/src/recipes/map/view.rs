@@ -2,17 +2,20 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::super::{
-    PersistentMap, Revision,
-    cache::{CacheView, CachedNode, TreeCache},
-    futures::first,
-    observable::{Publisher, Status},
-    report::Report,
-    value::{CodecError, ValueCodec},
-};
 use crate::{
     Zxid,
     client::{Background, Error},
+    recipes::{
+        cache::{CacheView, CachedNode, TreeCache},
+        support::{
+            futures::first,
+            observable::{Publisher, Status},
+            persistent_map::PersistentMap,
+            report::Report,
+            revision::Revision,
+        },
+        value::{CodecError, ValueCodec},
+    },
 };
 
 /// The entries of a [`SharedMap`](super::SharedMap) at one moment. Cheap to clone.
@@ -53,7 +56,8 @@ impl<T> SharedMapView<T> {
     /// Returns the last view, for when no newer one can follow.
     pub(super) fn when_over(&self) -> Self {
         let MapState { entries, changes, errors, .. } = &*self.0;
-        let (entries, errors) = (entries.clone(), errors.clone());
+        let entries = entries.clone();
+        let errors = errors.clone();
         Self(Arc::new(MapState { entries, changes: *changes, errors, is_stale: true }))
     }
 
@@ -147,7 +151,8 @@ impl<T> SharedMapView<T> {
 
 impl<T> SharedMapView<T> {
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
-        let (one, other) = (&*self.0, &*other.0);
+        let one = &*self.0;
+        let other = &*other.0;
         one.changes == other.changes && one.is_stale == other.is_stale && one.errors == other.errors
     }
 }

@@ -20,15 +20,17 @@ use std::{
     task::{Poll, Waker},
 };
 
-use super::{
-    super::{
-        futures::first,
-        observable::{Publisher, Status, promise},
+use super::{AtomicNumber, Counted, NumberError};
+use crate::{
+    client::Error,
+    recipes::{
+        support::{
+            futures::first,
+            observable::{Publisher, Status, promise},
+        },
         update::{Change, Found, Outcome, Reason},
     },
-    AtomicNumber, Counted, NumberError,
 };
-use crate::client::Error;
 
 /// The result of an addition. `None` if nothing was written, and the caller has to add alone.
 type Verdict = Option<Result<Outcome<Counted>, NumberError>>;

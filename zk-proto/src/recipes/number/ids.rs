@@ -2,7 +2,8 @@
 
 use std::{num::NonZeroU32, ops::Range};
 
-use super::{super::update::Outcome, AtomicNumber, NumberError};
+use super::{AtomicNumber, NumberError};
+use crate::recipes::update::Outcome;
 
 /// Unique numbers, without a write for each: it takes blocks from an [`AtomicNumber`] and returns
 /// them from memory, as Curator's `CachedAtomicLong` does.
@@ -14,7 +15,8 @@ use super::{super::update::Outcome, AtomicNumber, NumberError};
 /// # async fn example(client: Client) -> Result<(), NumberError> {
 /// let numbers = AtomicNumber::new(&client, "/orders/next")?;
 /// let mut ids = IdAllocator::new(numbers, NonZeroU32::new(100).unwrap());
-/// let (first, second) = (ids.take().await?, ids.take().await?);
+/// let first = ids.take().await?;
+/// let second = ids.take().await?;
 /// assert!(first < second);
 /// # Ok(())
 /// # }

@@ -75,7 +75,8 @@ mod tests {
     /// Returns how many partitions change their owner when the last member joins or leaves, and how
     /// many have to.
     fn moved(partitions: &[Arc<str>], members: &[Arc<str>]) -> (usize, usize) {
-        let (with, without) = (divide(partitions, members), divide(partitions, &members[..members.len() - 1]));
+        let with = divide(partitions, members);
+        let without = divide(partitions, &members[..members.len() - 1]);
         let moved = with.iter().zip(&without).filter(|(one, other)| one != other).count();
         (moved, with.iter().filter(|owner| **owner == members.len() - 1).count())
     }
@@ -87,7 +88,8 @@ mod tests {
                 let owners = divide(&names("p", count), &names("m", members));
                 assert_eq!(owners.len(), count, "{count} among {members}");
                 let sizes = sizes(&owners, members);
-                let (least, most) = (sizes.iter().min().unwrap(), sizes.iter().max().unwrap());
+                let least = sizes.iter().min().unwrap();
+                let most = sizes.iter().max().unwrap();
                 assert!(most - least <= 1, "{count} among {members}: {sizes:?}");
             }
         }
@@ -108,7 +110,8 @@ mod tests {
 
     #[test]
     fn a_member_that_joins_or_leaves_moves_few_partitions() {
-        let (mut all, mut least) = (0, 0);
+        let mut all = 0;
+        let mut least = 0;
         for count in [8, 16, 32, 64, 100, 256] {
             for members in 2..12 {
                 let (moved, needed) = moved(&names("partition", count), &names("member", members));

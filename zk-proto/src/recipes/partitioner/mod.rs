@@ -15,10 +15,11 @@ mod tasks;
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::{Group, Lock, cleanup::child};
+use super::{Group, Lock};
 use crate::{
     client::{Client, Error},
     path,
+    recipes::support::cleanup::child,
     record::Acl,
 };
 
@@ -191,7 +192,10 @@ impl Partitioner {
         self.client.spawn(|client| tasks::update_share(client, updater, publisher));
         for name in self.partitions.iter() {
             let path = child(&child(&self.path, "locks"), name);
-            let (data, acl, name, status) = (id.to_string(), self.acl.clone(), name.clone(), status.clone());
+            let data = id.to_string();
+            let acl = self.acl.clone();
+            let name = name.clone();
+            let status = status.clone();
             self.client.spawn(move |client| async move {
                 // The lock uses the background task's client, which does not keep the session open.
                 let Ok(lock) = Lock::new(&client, &path) else { return };

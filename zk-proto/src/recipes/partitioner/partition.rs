@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::{
-    super::{
-        futures::first,
+use super::status::{Acquired, EndReason, SharedStatus};
+use crate::{
+    client::{Client, Error},
+    recipes::{
         lock::{LockGuard, LockStatus, Loss},
+        support::futures::first,
     },
-    status::{Acquired, EndReason, SharedStatus},
 };
-use crate::client::{Client, Error};
 
 /// A partition that this member has, until it [releases](Self::release) or drops it. A dropped
 /// partition is released in the background.
@@ -63,7 +63,7 @@ impl Partition {
     /// partition keeps its node until it is released, if the session has survived.
     pub async fn ended(&self) -> PartitionEnd {
         first! {
-            loss = self.acquired.held.loss() => PartitionEnd::Lost(loss),
+            loss = self.acquired.held.lost_keeping_node() => PartitionEnd::Lost(loss),
             reason = self.status.unwanted(&self.name) => match reason {
                 None => PartitionEnd::Reassigned,
                 Some(EndReason::Left | EndReason::Over) => PartitionEnd::Left,
@@ -83,7 +83,7 @@ impl Partition {
         let released = match held.status() {
             LockStatus::Held | LockStatus::InDoubt { .. } => first! {
                 released = client.limit_call(held.release()) => released,
-                _ = client.lapse() => Ok(()),
+                _ = client.sleep_until_lapse() => Ok(()),
             },
             LockStatus::Lost(_) => {
                 drop(held);

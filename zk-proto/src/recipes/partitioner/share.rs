@@ -1,11 +1,13 @@
 //! The handle of a member: its share of the partitions.
 
 use super::{
-    super::{Membership, session::over},
     Partition,
     status::{EndReason, ShareState, SharedStatus},
 };
-use crate::client::{Client, Error};
+use crate::{
+    client::{Client, Error},
+    recipes::{Membership, support::session::over},
+};
 
 /// A member's share, until the member [leaves](Self::leave) or the share is dropped. A dropped
 /// share is left in the background.

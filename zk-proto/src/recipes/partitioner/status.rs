@@ -5,11 +5,13 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::super::{
-    lock::{LockGuard, LockStatus},
-    observable::{Observable, Publisher, Status, publish},
+use crate::{
+    client::{Client, Error},
+    recipes::{
+        lock::{LockGuard, LockStatus},
+        support::observable::{Observable, Publisher, Status, publish},
+    },
 };
-use crate::client::{Client, Error};
 
 /// Partitions with their names.
 type Ready = VecDeque<(Arc<str>, Acquired)>;

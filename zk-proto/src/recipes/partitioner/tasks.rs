@@ -5,20 +5,24 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use super::{
-    super::{
-        ChildrenCache, Lock,
-        cache::ChildrenView,
-        futures::first,
-        kept::{KeptState, Observer},
-        observable::{Publisher, promise},
-        pause::Backoff,
-        session::wait_for_close,
-    },
     ShareState,
     division::divide,
     status::{Acquired, Published, SharedStatus},
 };
-use crate::client::{Background, Client, Error};
+use crate::{
+    client::{Background, Client, Error},
+    recipes::{
+        ChildrenCache, Lock,
+        cache::ChildrenView,
+        kept::{KeptState, Observer},
+        support::{
+            futures::first,
+            observable::{Publisher, promise},
+            retry::pause::Backoff,
+            session::wait_for_close,
+        },
+    },
+};
 
 /// What the task needs to follow the members and compute this member's share.
 pub(super) struct ShareUpdater {

@@ -14,10 +14,10 @@ use super::entries::{
 use crate::{
     client::{Error, Watcher},
     code::AddWatchMode,
-    recipes::{
+    recipes::support::{
         futures::{first, now_or_never},
         recheck::next_answered_check,
-        session::repeat_in_session,
+        session::retry_in_session,
     },
     record::Stat,
 };
@@ -62,9 +62,7 @@ impl Store {
     async fn watch_children(&self) -> Result<Option<Watcher>, Error> {
         let client = &self.client;
         let watch = |session| {
-            repeat_in_session(client, move || {
-                client.add_watch(&self.path, AddWatchMode::Persistent).in_session(session)
-            })
+            retry_in_session(client, move || client.add_watch(&self.path, AddWatchMode::Persistent).in_session(session))
         };
         match in_one_session(client, watch).await {
             Ok((_, watcher)) => Ok(Some(watcher)),

@@ -8,17 +8,6 @@
 use bytes::Bytes;
 
 use super::{
-    super::{
-        attempts::{Attempt, RetryLoop},
-        cleanup::{Leftover, Removable, clean_up},
-        delete::delete_recursive,
-        lost_write::write_once,
-        parents::{ensure_container, with_parents},
-        protected::OwnNode,
-        session::{ErrorClass, exists_now, is_refusal, session},
-        support::write_budget::WriteBudget,
-        update::evidence::PriorState,
-    },
     layout::{Part, ReleaseState},
     store::{Proof, Store, Switch},
 };
@@ -26,6 +15,19 @@ use crate::{
     SessionId,
     client::{Client, Error},
     code::{CreateMode, ErrorCode},
+    recipes::{
+        delete::delete_recursive,
+        support::{
+            cleanup::{Leftover, Removable, clean_up},
+            lost_write::write_once,
+            parents::{ensure_container, with_parents},
+            protected::OwnNode,
+            retry::attempts::{RetryLoop, WriteAttempt},
+            session::{ErrorClass, exists_now, is_refusal, session},
+            write_budget::WriteBudget,
+        },
+        update::evidence::PriorState,
+    },
     request::{Delete, Op, SetData, Version},
 };
 
@@ -61,14 +63,16 @@ impl<'a> Draft<'a> {
         retries: &RetryLoop<'_>,
         name: &str,
         batches: &[Vec<Part<'_>>],
-    ) -> Result<Result<Self, Attempt>, Error> {
-        let Some(session) = retries.in_time(session(&store.client)).await? else { return Ok(Err(Attempt::TimedOut)) };
+    ) -> Result<Result<Self, WriteAttempt>, Error> {
+        let Some(session) = retries.in_time(session(&store.client)).await? else {
+            return Ok(Err(WriteAttempt::TimedOut));
+        };
         let path = store.paths.marker(name);
         let marker = OwnNode::expected(&store.client, session, path.clone(), Leftover::Node { path });
         let draft = Draft { store, name: name.into(), release: store.paths.release(name), marker };
         match retries.in_time(draft.write(batches)).await {
             Ok(Some(())) => Ok(Ok(draft)),
-            Ok(None) => Ok(Err(Attempt::TimedOut)),
+            Ok(None) => Ok(Err(WriteAttempt::TimedOut)),
             Err(error) => draft.failed(retries, error).await.map(Err),
         }
     }
@@ -80,15 +84,15 @@ impl<'a> Draft<'a> {
         retries: &RetryLoop<'_>,
         before: PriorState,
         published: Bytes,
-    ) -> Result<(Attempt, Option<Self>), Error> {
+    ) -> Result<(WriteAttempt, Option<Self>), Error> {
         let set = SetData { path: &self.release, data: published.into(), version: Version::Exactly(0) };
         let ops = [Op::SetData(set), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
         let switch = Switch { before, name: &self.name, proof: Proof::Published, session: Some(self.marker.session()) };
         let switched = self.store.switch(retries, &switch, &ops).await;
         let attempt = switched.inspect_err(|error| self.discard_if_refused(error))?;
         match attempt {
-            Attempt::Conflict => return Ok((attempt, Some(self))),
-            Attempt::Applied(()) => self.marker.forget(),
+            WriteAttempt::Conflict => return Ok((attempt, Some(self))),
+            WriteAttempt::Applied(()) => self.marker.forget(),
             _ => {}
         }
         Ok((attempt, None))
@@ -100,13 +104,13 @@ impl<'a> Draft<'a> {
         }
     }
 
-    async fn failed(&self, retries: &RetryLoop<'_>, error: Error) -> Result<Attempt, Error> {
+    async fn failed(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
         self.discard_if_refused(&error);
         match (&error, ErrorClass::of(&error)) {
             (_, ErrorClass::SessionOver) => retries.next_session().await,
             // Another client has deleted the release.
             (Error::Multi(failure), _) if matches!(failure.error, ErrorCode::NoNode | ErrorCode::BadVersion) => {
-                Ok(Attempt::Conflict)
+                Ok(WriteAttempt::Conflict)
             }
             (Error::Multi(failure), _) => Err(Error::Server(failure.error)),
             (_, _) => Err(error),
@@ -136,7 +140,8 @@ impl<'a> Draft<'a> {
     /// Runs a transaction exactly once, however often the connection breaks. `proof` is a node
     /// that it creates, and shows whether it was applied.
     async fn run_once(&self, ops: Vec<Op<'_>>, proof: &str) -> Result<(), Error> {
-        let (client, session) = (&self.store.client, self.marker.session());
+        let client = &self.store.client;
+        let session = self.marker.session();
         let write = || async {
             let multi = ops.iter().cloned().fold(client.multi(), |multi, op| multi.op(op));
             multi.in_session(session).await.map(|_| Some(()))

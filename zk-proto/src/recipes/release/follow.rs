@@ -3,16 +3,6 @@
 use std::{pin::pin, sync::Arc};
 
 use super::{
-    super::{
-        Revision,
-        cache::{NodeCache, NodeView},
-        futures::first,
-        observable::Publisher,
-        pause::Backoff,
-        report::Report,
-        session::repeat,
-        value::{CodecError, Published},
-    },
     codec::{ReleaseCodec, Settings},
     layout::{self, Paths},
     read,
@@ -21,6 +11,14 @@ use super::{
 use crate::{
     client::{Background, Error, Sleep},
     code::ErrorCode,
+    recipes::{
+        cache::{NodeCache, NodeView},
+        support::{
+            futures::first, observable::Publisher, report::Report, retry::pause::Backoff, revision::Revision,
+            session::retry_in_any_session,
+        },
+        value::{CodecError, Published},
+    },
 };
 
 /// The background task. It owns the cache, which keeps the session open, so the task ends when the
@@ -136,7 +134,7 @@ impl<C: ReleaseCodec> Follower<C> {
             Ok(name) => name,
             Err(why) => return Ok(Followed::Broken(why)),
         };
-        match repeat(&self.client, || self.read_once(view, name)).await {
+        match retry_in_any_session(&self.client, || self.read_once(view, name)).await {
             Err(Error::Server(code)) => Ok(Followed::Refused(code)),
             Err(error @ Error::ReplyTooLarge { .. }) => Ok(Followed::Broken(CodecError::new(error))),
             followed => followed,

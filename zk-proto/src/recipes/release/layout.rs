@@ -19,9 +19,10 @@ use std::fmt::Write;
 
 use bytes::Bytes;
 
-use super::{
-    super::{cleanup::child, guid::Guid, value::CodecError},
-    codec::Settings,
+use super::codec::Settings;
+use crate::recipes::{
+    support::{cleanup::child, guid::Guid},
+    value::CodecError,
 };
 
 /// The paths of the nodes.
@@ -195,7 +196,9 @@ pub(super) fn batches<'a>(
     limit: usize,
     size: impl Fn(&Part<'_>) -> usize,
 ) -> Vec<Vec<Part<'a>>> {
-    let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for (key, data) in settings {
         let part = (child(release, &node_name(key)), data);
         let cost = size(&part);

@@ -18,17 +18,17 @@ mod view;
 use std::sync::Arc;
 
 use super::{
-    attempts::RetryLoop,
     cache::NodeCache,
-    demand::Demand,
-    observable::{self, Subscription},
-    retry::RetryPolicy,
     update::{Outcome, Reason},
     value::Published,
 };
 use crate::{
     client::{Client, Error},
     path,
+    recipes::support::{
+        observable::{self, Subscription},
+        retry::{RetryPolicy, attempts::RetryLoop, demand::Demand},
+    },
     record::Acl,
     session::Sent,
 };
@@ -254,7 +254,7 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
     /// deadline of the [policy](Self::retry).
     pub async fn list(&self) -> Result<Vec<String>, Error> {
         let retries = RetryLoop::begin(&self.store.client, self.store.retry).await?;
-        let published = retries.repeat(|| self.store.published()).await?;
+        let published = retries.retry_step(|| self.store.published()).await?;
         let published = published.ok_or(Error::TimedOut { sent: Sent::Perhaps })?;
         Ok(published.into_iter().map(|(_, name, _)| name).collect())
     }
@@ -281,7 +281,8 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
         let Store { client, paths, .. } = &self.store;
         let cache = NodeCache::new(client, &paths.current)?;
         let (publisher, published) = observable::publish(client, Published::default());
-        let (paths, codec) = (paths.clone(), self.codec.clone());
+        let paths = paths.clone();
+        let codec = self.codec.clone();
         let demand = cache.demand().clone();
         client.spawn(|client| Follower { client, cache, paths, codec, publisher }.run());
         Ok(FollowedRelease(Arc::new(Handle { published, demand, client: client.for_recipe() })))

@@ -5,21 +5,22 @@
 //! deleted one by one.
 
 use super::{
-    super::{
-        attempts::RetryLoop,
-        delete::delete_recursive,
-        futures::first,
-        parents::ensure_container,
-        pause::Backoff,
-        session::{behind_sync, is_refusal, recover, wait_for_close},
-        update::Found,
-    },
     layout::{self, ReleaseState},
     store::Store,
 };
 use crate::{
     client::Error,
     code::{CreateMode, ErrorCode},
+    recipes::{
+        delete::delete_recursive,
+        support::{
+            futures::first,
+            parents::ensure_container,
+            retry::{attempts::RetryLoop, pause::Backoff},
+            session::{behind_sync, is_refusal, recover, wait_for_close},
+        },
+        update::Found,
+    },
     request::{Delete, Op, SetData, Version},
     session::Sent,
 };
@@ -97,7 +98,8 @@ impl Store {
         current: &Found,
         is_draft: bool,
     ) -> Result<bool, Error> {
-        let (release, marker) = (self.paths.release(name), self.paths.marker(name));
+        let release = self.paths.release(name);
+        let marker = self.paths.marker(name);
         let exactly = |found: &Found| Version::Exactly(found.stat.version);
         let leaving = SetData { path: &release, data: ReleaseState::Leaving.write().into(), version: exactly(found) };
         let mut ops = vec![Op::Check { path: &self.paths.current, version: exactly(current) }, Op::SetData(leaving)];

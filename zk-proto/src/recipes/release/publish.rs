@@ -3,18 +3,23 @@
 use bytes::Bytes;
 
 use super::{
-    super::{
-        attempts::{Attempt, RetryLoop},
-        guid::Guid,
-        support::write_budget::WriteBudget,
-        update::{Outcome, evidence::PriorState},
-    },
     Settings,
     draft::Draft,
     layout::{self, Manifest, Part, ReleaseState},
     store::{Expected, Proof, Store, Switch, timed_out},
 };
-use crate::{client::Error, code::CreateMode};
+use crate::{
+    client::Error,
+    code::CreateMode,
+    recipes::{
+        support::{
+            guid::Guid,
+            retry::attempts::{RetryLoop, WriteAttempt},
+            write_budget::WriteBudget,
+        },
+        update::{Outcome, evidence::PriorState},
+    },
+};
 
 impl Store {
     /// Publishes settings as a new release, and returns its name.
@@ -43,7 +48,7 @@ impl Store {
             };
             let batches = self.batches(&name, settings);
             let attempt = match (before, &batches[..]) {
-                (None, _) => Attempt::Conflict,
+                (None, _) => WriteAttempt::Conflict,
                 (Some(before), [] | [_]) => self.publish_at_once(&retries, before, &name, &published, &batches).await?,
                 (Some(before), _) => {
                     let draft = match draft {
@@ -66,7 +71,7 @@ impl Store {
 
     /// Returns the name for a new release, or `None` when the time is up.
     async fn next_name(&self, retries: &RetryLoop<'_>) -> Result<Option<String>, Error> {
-        let Some(names) = retries.repeat(|| self.names()).await? else { return Ok(None) };
+        let Some(names) = retries.retry_step(|| self.names()).await? else { return Ok(None) };
         let guid = retries.in_time(Guid::in_any_session(&self.client)).await?;
         Ok(guid.map(|guid| layout::next_name(&names, guid)))
     }
@@ -88,14 +93,14 @@ impl Store {
         name: &str,
         published: &Bytes,
         batches: &[Vec<Part<'_>>],
-    ) -> Result<Attempt, Error> {
+    ) -> Result<WriteAttempt, Error> {
         let path = self.paths.release(name);
         let release = self.create(&path, published.clone(), CreateMode::Persistent);
         let settings = batches.iter().flatten().map(|part| self.setting(part));
         let ops: Vec<_> = core::iter::once(release).chain(settings).collect();
         let switch = Switch { before, name, proof: Proof::Published, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
-        if let Attempt::Applied(()) = attempt {
+        if let WriteAttempt::Applied(()) = attempt {
             WriteBudget::new(&self.client).settle(&ops, 1);
         }
         Ok(attempt)

@@ -5,24 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    super::{
-        Revision,
-        attempts::{Attempt, RetryLoop},
-        cleanup::child,
-        futures::{join, join_all},
-        guid::Guid,
-        lost_write::{
-            Verdict,
-            conditional::{self, Repeat, Transmission},
-        },
-        parents::ensure_container,
-        retry::RetryPolicy,
-        session::ErrorClass,
-        update::{
-            Found, Outcome, Reason,
-            evidence::{self, Children, Content, CurrentState, PriorState},
-        },
-    },
     layout::{self, Part, Paths, ReleaseState},
     read::read,
 };
@@ -30,6 +12,28 @@ use crate::{
     SessionId,
     client::{Client, Error},
     code::{CreateMode, ErrorCode},
+    recipes::{
+        support::{
+            cleanup::child,
+            futures::{join, join_all},
+            guid::Guid,
+            lost_write::{
+                Verdict,
+                conditional::{self, Repeat, Transmission},
+            },
+            parents::ensure_container,
+            retry::{
+                RetryPolicy,
+                attempts::{RetryLoop, WriteAttempt},
+            },
+            revision::Revision,
+            session::ErrorClass,
+        },
+        update::{
+            Found, Outcome, Reason,
+            evidence::{self, Children, Content, CurrentState, PriorState},
+        },
+    },
     record::Acl,
     request::{Create2, Op, SetData, Version},
 };
@@ -94,11 +98,11 @@ impl Store {
                 other => return Ok(other.map(|_| ())),
             };
             let path = self.paths.release(name);
-            let Some(found) = retries.repeat(|| self.find(&path, true)).await? else { return Ok(timed_out()) };
+            let Some(found) = retries.retry_step(|| self.find(&path, true)).await? else { return Ok(timed_out()) };
             let found =
                 found.filter(|found| matches!(ReleaseState::read(&found.data), Some(ReleaseState::Published(_))));
             let Some(Found { data, stat }) = found else { return Ok(Outcome::NotApplied(Reason::Declined)) };
-            let Some(whole) = retries.repeat(|| read(&self.client, &path)).await? else { return Ok(timed_out()) };
+            let Some(whole) = retries.retry_step(|| read(&self.client, &path)).await? else { return Ok(timed_out()) };
             if whole.is_err() {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             }
@@ -106,7 +110,7 @@ impl Store {
             // one notices the change.
             let op = Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
             let attempt = match before {
-                None => Attempt::Conflict,
+                None => WriteAttempt::Conflict,
                 Some(before) => {
                     let switch = Switch { before, name, proof: Proof::Set(stat.version), session: None };
                     self.switch(&retries, &switch, &[op]).await?
@@ -125,14 +129,15 @@ impl Store {
         retries: &RetryLoop<'_>,
         expected: Expected,
     ) -> Result<Outcome<Option<PriorState>>, Error> {
-        let (client, current) = (&self.client, &*self.paths.current);
+        let client = &self.client;
+        let current = &*self.paths.current;
         for is_fresh in [false, true] {
             // The server may lag behind the leader. Before the caller is told that the pointer has
             // changed, sync and read again.
             let read = || async {
                 if is_fresh { Found::read_latest(client, current).await } else { self.find(current, false).await }
             };
-            let Some(found) = retries.repeat(read).await? else { return Ok(timed_out()) };
+            let Some(found) = retries.retry_step(read).await? else { return Ok(timed_out()) };
             if !expected.is_met_by(found.as_ref()) {
                 continue;
             }
@@ -144,7 +149,7 @@ impl Store {
                 ensure_container(&self.client, &self.paths.releases, self.acl.as_deref()).await?;
                 self.client.exists(&self.paths.root).resend().await
             };
-            let Some(stat) = retries.repeat(parent).await? else { return Ok(timed_out()) };
+            let Some(stat) = retries.retry_step(parent).await? else { return Ok(timed_out()) };
             return Ok(Outcome::Applied(stat.as_ref().map(|stat| PriorState::Absent(Children::of(stat)))));
         }
         Ok(Outcome::NotApplied(Reason::Declined))
@@ -164,22 +169,22 @@ impl Store {
         retries: &RetryLoop<'_>,
         switch: &Switch<'_>,
         ops: &[Op<'_>],
-    ) -> Result<Attempt, Error> {
+    ) -> Result<WriteAttempt, Error> {
         let Some(guid) = retries.in_time(Guid::in_any_session(&self.client)).await? else {
-            return Ok(Attempt::TimedOut);
+            return Ok(WriteAttempt::TimedOut);
         };
         let pointer = layout::pointer(switch.name, guid);
         let send = |transmission| self.send_switch(retries, switch, &pointer, ops, transmission);
         let check = || async {
-            match retries.repeat(|| self.check_effect(switch, &pointer)).await {
+            match retries.retry_step(|| self.check_effect(switch, &pointer)).await {
                 Ok(Some(effect)) => effect.into_attempt(()),
                 // The time limit has passed, the nodes cannot be read, or the client has ended.
-                Ok(None) | Err(_) => Attempt::Unknown,
+                Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
         };
         loop {
             match conditional::write(&self.client, Repeat::Lasts, send, check).await? {
-                Attempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
+                WriteAttempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
                 attempt => return Ok(attempt),
             }
         }
@@ -192,7 +197,7 @@ impl Store {
         pointer: &Bytes,
         ops: &[Op<'_>],
         transmission: Transmission,
-    ) -> Result<Attempt, Error> {
+    ) -> Result<WriteAttempt, Error> {
         let current = &*self.paths.current;
         let set = match switch.before {
             PriorState::Absent(_) => self.create(current, pointer.clone(), CreateMode::Persistent),
@@ -210,19 +215,19 @@ impl Store {
             multi = multi.timeout(limit);
         }
         let error = match multi.await {
-            Ok(_) => return Ok(Attempt::Applied(())),
+            Ok(_) => return Ok(WriteAttempt::Applied(())),
             Err(error) => error,
         };
         if !error.is_certainly_not_applied() {
-            return Ok(Attempt::Unknown);
+            return Ok(WriteAttempt::Unknown);
         }
         match &error {
-            Error::TimedOut { .. } => Ok(Attempt::TimedOut),
+            Error::TimedOut { .. } => Ok(WriteAttempt::TimedOut),
             // A parent may have vanished, as every empty container does.
             Error::Multi(failure)
                 if matches!(failure.error, ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NoNode) =>
             {
-                Ok(Attempt::Conflict)
+                Ok(WriteAttempt::Conflict)
             }
             _ if ErrorClass::of(&error) == ErrorClass::SessionOver => retries.next_session().await,
             _ if ErrorClass::of(&error) == ErrorClass::Throttled => retries.throttled().await,
@@ -236,7 +241,8 @@ impl Store {
         let release = self.paths.release(switch.name);
         let reads = join(self.find(&self.paths.current, true), self.find(&release, true));
         let (current, release) = reads.await;
-        let (current, release) = (current?, release?);
+        let current = current?;
+        let release = release?;
         if let Some(release) = release {
             // The release and the pointer were written in one transaction.
             match (switch.proof, ReleaseState::read(&release.data)) {

@@ -1,8 +1,8 @@
 //! The names of the nodes of readers and writers, by which Curator or kazoo recognizes them.
 
-use super::super::{
+use crate::recipes::{
     contention::{Contender, Names, Number, every_contender},
-    guid::Guid,
+    support::guid::Guid,
 };
 
 /// The names of the nodes below a readers-writer lock.
@@ -16,7 +16,7 @@ use super::super::{
 /// | ours, `Kazoo` | ours, kazoo |
 /// | Curator, kazoo | ours, with any layout |
 ///
-/// Do not use a plain [`Lock`](super::super::Lock) on the same path. With kazoo's names it counts
+/// Do not use a plain [`Lock`](crate::recipes::Lock) on the same path. With kazoo's names it counts
 /// as a writer that does not wait for readers. With others it does not count at all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]

@@ -13,10 +13,10 @@ use core::time::Duration;
 use super::{
     contention::{ContenderQueue, Names},
     lock::LockGuard,
-    session::in_time,
 };
 use crate::{
     client::{Client, Error},
+    recipes::support::session::in_time,
     record::Acl,
 };
 

@@ -2,12 +2,14 @@
 
 use std::ops::Deref;
 
-use super::super::{
-    cleanup::child, contention::ContenderQueue, lock::LockGuard, orphans::tagged_name, session::recover_in_session,
-};
 use crate::{
     client::Error,
     code::{CreateMode, ErrorCode},
+    recipes::{
+        contention::ContenderQueue,
+        lock::LockGuard,
+        support::{cleanup::child, orphans::tagged_name, session::recover_in_session},
+    },
     request::Create2,
 };
 

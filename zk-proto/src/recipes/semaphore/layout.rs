@@ -1,11 +1,13 @@
 //! The nodes of a semaphore, which clients in other languages recognize.
 
-use super::super::{
-    contention::{Admission, Contender, Number, every_contender},
-    guid::Guid,
-    lock::LockLayout,
+use crate::{
+    code::CreateMode,
+    recipes::{
+        contention::{Admission, Contender, Number, every_contender},
+        lock::LockLayout,
+        support::guid::Guid,
+    },
 };
-use crate::code::CreateMode;
 
 /// The nodes of a semaphore. Clients with different layouts do not see each other's leases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -40,7 +42,7 @@ impl SemaphoreLayout {
 
     pub(super) fn lock_path(self, path: &str) -> String {
         match self {
-            Self::Curator => super::super::cleanup::child(path, "locks"),
+            Self::Curator => crate::recipes::support::cleanup::child(path, "locks"),
             Self::Kazoo => format!("{path}-__lock__"),
         }
     }
@@ -55,7 +57,7 @@ impl SemaphoreLayout {
     /// Returns the parent of the leases.
     pub(super) fn leases_path(self, path: &str) -> String {
         match self {
-            Self::Curator => super::super::cleanup::child(path, "leases"),
+            Self::Curator => crate::recipes::support::cleanup::child(path, "leases"),
             Self::Kazoo => path.to_string(),
         }
     }

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{super::recheck::CheckedWatcher, SemaphoreError};
+use super::SemaphoreError;
 use crate::{
     SessionId,
     client::{Client, Error},
     code::ErrorCode,
+    recipes::support::recheck::CheckedWatcher,
 };
 
 /// The number of leases in all: a constant that all clients must agree on, or the content of a

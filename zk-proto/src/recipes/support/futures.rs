@@ -19,8 +19,10 @@ pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync 
 /// Runs two futures to their end. They are polled in this order, so requests that both start with
 /// are sent in this order, in one write.
 pub(crate) async fn join<A: Future, B: Future>(first: A, second: B) -> (A::Output, B::Output) {
-    let (mut first, mut second) = (pin!(first), pin!(second));
-    let (mut a, mut b) = (None, None);
+    let mut first = pin!(first);
+    let mut second = pin!(second);
+    let mut a = None;
+    let mut b = None;
     poll_fn(|cx| {
         if a.is_none() {
             if let Poll::Ready(output) = first.as_mut().poll(cx) {
@@ -77,23 +79,23 @@ pub(crate) fn now_or_never<F: Future>(future: F) -> Option<F::Output> {
 macro_rules! first {
     (@race $last:expr) => { ::std::pin::pin!($last) };
     (@race $future:expr, $($later:expr),+) => {
-        $crate::recipes::futures::Race(::std::pin::pin!($future), $crate::recipes::futures::first!(@race $($later),+))
+        $crate::recipes::support::futures::Race(::std::pin::pin!($future), $crate::recipes::support::futures::first!(@race $($later),+))
     };
     (@arms $winner:ident, $output:pat => $arm:expr, $last_output:pat => $last_arm:expr) => {
         match $winner {
-            $crate::recipes::futures::Winner::Preferred($output) => $arm,
-            $crate::recipes::futures::Winner::Other($last_output) => $last_arm,
+            $crate::recipes::support::futures::Winner::Preferred($output) => $arm,
+            $crate::recipes::support::futures::Winner::Other($last_output) => $last_arm,
         }
     };
     (@arms $winner:ident, $output:pat => $arm:expr, $($later:tt)+) => {
         match $winner {
-            $crate::recipes::futures::Winner::Preferred($output) => $arm,
-            $crate::recipes::futures::Winner::Other(other) => $crate::recipes::futures::first!(@arms other, $($later)+),
+            $crate::recipes::support::futures::Winner::Preferred($output) => $arm,
+            $crate::recipes::support::futures::Winner::Other(other) => $crate::recipes::support::futures::first!(@arms other, $($later)+),
         }
     };
     ($($output:pat = $future:expr => $arm:expr),+ $(,)?) => {{
-        let winner = $crate::recipes::futures::first!(@race $($future),+).await;
-        $crate::recipes::futures::first!(@arms winner, $($output => $arm),+)
+        let winner = $crate::recipes::support::futures::first!(@race $($future),+).await;
+        $crate::recipes::support::futures::first!(@arms winner, $($output => $arm),+)
     }};
 }
 pub(crate) use first;

@@ -26,7 +26,8 @@ impl Guid {
         let mut bytes = [0; 16];
         client.fill_random(&mut bytes);
         // The zxid tells a client from the one whose session it has resumed.
-        let (session, zxid) = (session.0.to_le_bytes(), client.last_zxid().0.to_le_bytes());
+        let session = session.0.to_le_bytes();
+        let zxid = client.last_zxid().0.to_le_bytes();
         let salt = session.into_iter().chain(zxid);
         for (index, salt) in (0..16).filter(|index| !matches!(index, 6 | 8)).zip(salt) {
             bytes[index] ^= salt;

@@ -183,7 +183,8 @@ mod tests {
                 (0..seed * 100).map(|key| (key.to_string().into(), 0)).collect();
             let mut map: PersistentMap<u64> = expected.iter().map(|(key, value)| (key.clone(), *value)).collect();
             for step in 1..40 {
-                let (copy, before) = (map.clone(), expected.clone());
+                let copy = map.clone();
+                let before = expected.clone();
                 for _ in 0..rng.below(50) {
                     let key: Arc<str> = rng.below(1000).to_string().into();
                     if rng.below(3) == 0 {

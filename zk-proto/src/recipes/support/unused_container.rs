@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 use super::{
     cleanup::child,
-    session::{behind_sync, repeat},
+    session::{behind_sync, retry_in_any_session},
 };
 use crate::{
     Zxid,
@@ -55,7 +55,7 @@ impl Drop for UnusedContainer<'_> {
         };
         self.client.spawn(|client| async move {
             // An empty node blocks no client, so a refusal is final.
-            _ = repeat(&client, || use_deepest(&client, &path, levels, missing_at)).await;
+            _ = retry_in_any_session(&client, || use_deepest(&client, &path, levels, missing_at)).await;
         });
     }
 }

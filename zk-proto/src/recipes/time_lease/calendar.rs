@@ -27,7 +27,9 @@ pub(super) fn end(now: SystemTime, duration: Duration) -> SystemTime {
 pub(super) fn write(time: SystemTime) -> String {
     let seconds = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     let (year, month, day) = date(seconds / DAY);
-    let (hour, minute, second) = (seconds % DAY / 3_600, seconds % 3_600 / 60, seconds % 60);
+    let hour = seconds % DAY / 3_600;
+    let minute = seconds % 3_600 / 60;
+    let second = seconds % 60;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")
 }
 
@@ -45,8 +47,12 @@ pub(super) fn read(text: &str) -> Option<SystemTime> {
         return None;
     }
     let number = |from: usize, to: usize| text[from..to].parse::<u64>().ok();
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
+    let year = number(0, 4)?;
+    let month = number(5, 7)?;
+    let day = number(8, 10)?;
+    let hour = number(11, 13)?;
+    let minute = number(14, 16)?;
+    let second = number(17, 19)?;
     if year < 1970 || hour > 23 || minute > 59 || second > 59 {
         return None;
     }
@@ -57,7 +63,8 @@ pub(super) fn read(text: &str) -> Option<SystemTime> {
 /// Returns the date of a day, counted from 1970-01-01.
 fn date(days: u64) -> (u64, u64, u64) {
     let days = days + DAYS_TO_1970;
-    let (era, day_of_era) = (days / DAYS_OF_ERA, days % DAYS_OF_ERA);
+    let era = days / DAYS_OF_ERA;
+    let day_of_era = days % DAYS_OF_ERA;
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let from_march = (5 * day_of_year + 2) / 153;
@@ -73,7 +80,8 @@ fn days(year: u64, month: u64, day: u64) -> Option<u64> {
         return None;
     }
     let year_from_march = year - u64::from(month <= 2);
-    let (era, year_of_era) = (year_from_march / 400, year_from_march % 400);
+    let era = year_from_march / 400;
+    let year_of_era = year_from_march % 400;
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
     let days = (era * DAYS_OF_ERA + day_of_era).checked_sub(DAYS_TO_1970)?;

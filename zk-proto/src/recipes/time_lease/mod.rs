@@ -11,14 +11,16 @@ use core::{fmt, time::Duration};
 use std::{sync::Arc, time::SystemTime};
 
 use super::{
-    cleanup::child,
     lock::{Lock, LockGuard, LockLayout},
-    session::{is_refusal, recover, repeat},
     update::Found,
 };
 use crate::{
     client::{Client, Error},
     code::ErrorCode,
+    recipes::support::{
+        cleanup::child,
+        session::{is_refusal, recover, retry_in_any_session},
+    },
     record::{Acl, Stat},
     request::{Create2, Op, SetData, Version},
 };
@@ -219,7 +221,7 @@ impl TimeLease {
         if !is_refusal(error) {
             return None;
         }
-        let found = repeat(&self.client, || Found::read_latest(&self.client, &self.node)).await.ok()?;
+        let found = retry_in_any_session(&self.client, || Found::read_latest(&self.client, &self.node)).await.ok()?;
         Some(match found.map(|found| Record::read(&found.data)) {
             Some(Read::Record(record)) => Some(record),
             Some(Read::OtherVersion | Read::Unreadable) | None => None,

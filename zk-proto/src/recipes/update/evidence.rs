@@ -1,10 +1,9 @@
 //! Decides from the current state of a node whether a write was applied after its reply was lost.
 //!
-//! The current state was read behind a sync. [`lost_write`](crate::recipes::lost_write) knows
+//! The current state was read behind a sync. [`lost_write`](crate::recipes::support::lost_write) knows
 //! whether a write that it does not show can still land.
 
-use super::super::lost_write::Verdict;
-use crate::{Zxid, record::Stat};
+use crate::{Zxid, recipes::support::lost_write::Verdict, record::Stat};
 
 /// The state of the node before the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,16 +1,16 @@
 //! A node that shows whether a transaction was applied: the transaction creates it too. It is
 //! ephemeral and has a unique name.
 
-use super::super::{
-    cleanup::{Leftover, child},
-    orphans::tagged_name,
-    parents::ensure_container,
-    protected::OwnNode,
-};
 use crate::{
     SessionId,
     client::{Client, Error},
     code::CreateMode,
+    recipes::support::{
+        cleanup::{Leftover, child},
+        orphans::tagged_name,
+        parents::ensure_container,
+        protected::OwnNode,
+    },
     record::Acl,
     request::{Create2, Op},
 };

@@ -1,10 +1,10 @@
 //! Proves by reads alone that several nodes were in certain states at one moment.
 
-use super::super::session::{latest, session};
 use crate::{
     SessionId, Zxid,
     client::{Client, Error},
     path,
+    recipes::support::session::{latest, session},
     record::Stat,
 };
 

@@ -2,21 +2,20 @@
 
 use std::sync::Arc;
 
-use super::{
-    super::{
-        cache::{NodeCache, NodeView},
-        demand::Demand,
-        futures::first,
-        observable::{Observable, Publisher, Status},
-        report::Report,
-        session::over,
-    },
-    ValueCodec,
-    view::SharedView,
-};
+use super::{ValueCodec, view::SharedView};
 use crate::{
     client::{Background, Client, Error},
     code::ErrorCode,
+    recipes::{
+        cache::{NodeCache, NodeView},
+        support::{
+            futures::first,
+            observable::{Observable, Publisher, Status},
+            report::Report,
+            retry::demand::Demand,
+            session::over,
+        },
+    },
 };
 
 /// State shared by the handles and the background task.

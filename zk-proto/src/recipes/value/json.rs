@@ -7,15 +7,14 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Error, Map, Value};
 
-use super::{
-    super::release::{ReleaseCodec, Settings},
-    CodecError, ValueCodec,
-    codec::is_gzip,
+use super::{CodecError, ValueCodec, codec::is_gzip};
+use crate::{
+    Utf16,
+    recipes::release::{ReleaseCodec, Settings},
 };
-use crate::Utf16;
 
 /// Values as JSON, by `serde`. For [`SharedValue`](super::SharedValue),
-/// [`SharedMap`](super::super::SharedMap) and [`ConfigReleases`](super::super::ConfigReleases), and
+/// [`SharedMap`](crate::recipes::SharedMap) and [`ConfigReleases`](crate::recipes::ConfigReleases), and
 /// for data that a program reads and writes itself.
 ///
 /// It writes UTF-8, and reads UTF-8 and UTF-16, with or without a byte-order mark.

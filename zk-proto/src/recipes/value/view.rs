@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::CodecError;
-use crate::{Zxid, recipes::Revision};
+use crate::{Zxid, recipes::support::revision::Revision};
 
 /// A value at one moment.
 #[derive(Debug)]

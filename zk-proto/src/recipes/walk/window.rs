@@ -7,11 +7,10 @@
 use std::{collections::VecDeque, vec};
 
 use super::{
-    super::cleanup::child,
     contents::Contents,
     replies::{Key, Replies},
 };
-use crate::client::Error;
+use crate::{client::Error, recipes::support::cleanup::child};
 
 /// How many nodes at the front of the queue are requested at most, which bounds the memory.
 const AHEAD: usize = 1024;

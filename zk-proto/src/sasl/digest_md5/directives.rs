@@ -69,7 +69,8 @@ impl Directives {
 /// Parses the first directive, and returns the rest.
 fn directive(text: &[u8]) -> Result<(Directive, &[u8]), Malformed> {
     let end = text.iter().position(|byte| *byte == b'=').ok_or(Malformed)?;
-    let (name, value) = (text[..end].trim_ascii(), text[end + 1..].trim_ascii_start());
+    let name = text[..end].trim_ascii();
+    let value = text[end + 1..].trim_ascii_start();
     if name.is_empty() || !name.iter().all(|byte| is_token(*byte)) {
         return Err(Malformed);
     }

@@ -8,7 +8,7 @@ use alloc::{boxed::Box, sync::Arc};
 
 use bytes::Bytes;
 
-use super::phase::{Accepted, Attempt, Exchange, Phase};
+use super::phase::{Accepted, ConnectAttempt, Exchange, Phase};
 use crate::{
     AuthInfo, LinkId, Zxid,
     code::{ErrorCode, OpCode},
@@ -97,8 +97,8 @@ impl<T, W: Clone> Session<T, W> {
             self.add_known_auth(index, tag);
             return Ok(());
         }
-        let (bytes, limit) =
-            (info.scheme.len() + info.secret.as_bytes().len() + 20, self.config.limits.send_frame_bytes);
+        let bytes = info.scheme.len() + info.secret.as_bytes().len() + 20;
+        let limit = self.config.limits.send_frame_bytes;
         let full = (self.auths.len() >= CREDENTIALS).then_some(SubmitErrorKind::Full);
         let refused = self.pending_end().map(SubmitErrorKind::Ended).or(full);
         if let Some(reason) = refused.or((bytes > limit).then_some(SubmitErrorKind::TooLarge { bytes, limit })) {
@@ -120,7 +120,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Starts SASL, if it is configured.
-    pub(super) fn secure(&mut self, attempt: Box<Attempt>, outcome: Accepted) {
+    pub(super) fn secure(&mut self, attempt: Box<ConnectAttempt>, outcome: Accepted) {
         let Some(factory) = self.config.sasl.clone() else { return self.authenticate(attempt, outcome) };
         let mut nonce = [0; 16];
         self.rng.fill(&mut nonce);
@@ -146,12 +146,14 @@ impl<T, W: Clone> Session<T, W> {
                 exchange.last = true;
             }
             Step::Done => {
-                let (attempt, outcome) = (attempt.clone(), *outcome);
+                let attempt = attempt.clone();
+                let outcome = *outcome;
                 self.authenticate(attempt, outcome);
             }
             Step::Deferred => {
                 exchange.deferred = true;
-                let (link, server) = (attempt.id, attempt.server.clone());
+                let link = attempt.id;
+                let server = attempt.server.clone();
                 self.events.push_back(Event::Challenge { link, server, token: Secret(token) });
             }
             Step::Fail(failure) => self.fail_auth(failure.into()),
@@ -170,7 +172,8 @@ impl<T, W: Clone> Session<T, W> {
             return Err(Violation::Unasked(header.xid));
         }
         if exchange.last {
-            let (attempt, outcome) = (attempt.clone(), *outcome);
+            let attempt = attempt.clone();
+            let outcome = *outcome;
             self.authenticate(attempt, outcome);
             return Ok(());
         }
@@ -195,7 +198,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Presents the credentials, if there are any.
-    fn authenticate(&mut self, attempt: Box<Attempt>, outcome: Accepted) {
+    fn authenticate(&mut self, attempt: Box<ConnectAttempt>, outcome: Accepted) {
         self.sasl_hangups = 0;
         if self.auths.is_empty() {
             self.become_ready(*attempt, outcome);
@@ -267,7 +270,8 @@ impl<T, W: Clone> Session<T, W> {
 
     fn fail_auth(&mut self, failure: AuthFailure) {
         if let (Some((_, server)), true) = (self.phase.link(), self.events.len() < self.config.limits.events) {
-            let (server, cause) = (server.clone(), DisconnectReason::AuthFailed(failure.clone()));
+            let server = server.clone();
+            let cause = DisconnectReason::AuthFailed(failure.clone());
             self.events.push_back(Event::LinkFailed { server, cause });
         }
         self.auth_failure = Some(Box::new(failure));

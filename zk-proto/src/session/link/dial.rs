@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::{
     handshake::Identity,
-    phase::{Attempt, Phase},
+    phase::{ConnectAttempt, Phase},
     probe::Question,
     remainder::{self, Candidate, Remainder, Round},
     timing,
@@ -31,7 +31,8 @@ impl<T, W: Clone> Session<T, W> {
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link();
-        let attempt = Attempt { id, server, since: self.now, deadline, stage: None, addresses: 0, answer_by: None };
+        let attempt =
+            ConnectAttempt { id, server, since: self.now, deadline, stage: None, addresses: 0, answer_by: None };
         self.enter(Phase::Dialing(Box::new(attempt)));
     }
 
@@ -40,7 +41,8 @@ impl<T, W: Clone> Session<T, W> {
     fn skip_short_rounds(&mut self) {
         let could_save = |at| self.liveness.remainder(at).is_some();
         let has_run_out = self.identity.is_some() && could_save(self.round_began) && !could_save(self.now);
-        let (servers, (_, silent)) = (self.rotation.len(), self.rotation.silence());
+        let servers = self.rotation.len();
+        let (_, silent) = self.rotation.silence();
         if has_run_out && silent == servers {
             // The first server is favoured in the four rounds after each cycle.
             let rounds = (self.dials as usize / servers).next_multiple_of(4 * servers) + timing::long_round(servers);
@@ -58,7 +60,8 @@ impl<T, W: Clone> Session<T, W> {
     fn attempt_timeout(&self) -> Duration {
         let servers = self.rotation.len();
         let dials = self.dials.saturating_sub(1) as usize;
-        let (rounds, place) = (dials / servers.max(1), dials % servers.max(1));
+        let rounds = dials / servers.max(1);
+        let place = dials % servers.max(1);
         let (is_silent, silent) = self.rotation.silence();
         // Only a server that was silent gets more time. One that has just been restarted may miss
         // some of the connections that all of its clients open at once, and it is better to open

@@ -7,7 +7,7 @@
 
 use alloc::boxed::Box;
 
-use super::phase::{Attempt, Phase};
+use super::phase::{ConnectAttempt, Phase};
 use crate::{
     Server,
     session::{
@@ -27,7 +27,7 @@ pub(in crate::session) struct Home {
 }
 
 impl Home {
-    fn is_dialled_by(&self, attempt: &Attempt) -> bool {
+    fn is_dialled_by(&self, attempt: &ConnectAttempt) -> bool {
         let address = |server: &Server| server.first_address(attempt.addresses);
         self.server.same_place(&attempt.server) && address(&self.server) == address(&attempt.server)
     }
@@ -73,7 +73,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Notes that a server has resumed the session. Returns whether no other one would.
-    pub(super) fn resumed_by(&mut self, attempt: &Attempt) -> bool {
+    pub(super) fn resumed_by(&mut self, attempt: &ConnectAttempt) -> bool {
         let was_local = self.identity.as_ref().is_some_and(|identity| identity.is_local);
         self.home.take().is_some_and(|home| home.is_dialled_by(attempt) && (home.is_asked || was_local))
     }

@@ -33,13 +33,13 @@ pub(in crate::session) enum Phase<T> {
     /// There is no link until this time. `None` means as soon as the time is known.
     Offline { until: Option<Instant> },
     /// The byte stream is being opened.
-    Dialing(Box<Attempt>),
+    Dialing(Box<ConnectAttempt>),
     /// The connect request and its response. `sent` is when the request was sent.
-    Handshake { attempt: Box<Attempt>, sent: Option<Instant> },
+    Handshake { attempt: Box<ConnectAttempt>, sent: Option<Instant> },
     /// A SASL exchange.
-    Sasl { attempt: Box<Attempt>, outcome: Accepted, exchange: Box<Exchange> },
+    Sasl { attempt: Box<ConnectAttempt>, outcome: Accepted, exchange: Box<Exchange> },
     /// Credentials are being presented: how many were sent, and how many accepted.
-    Auth { attempt: Box<Attempt>, outcome: Accepted, sent: usize, accepted: usize },
+    Auth { attempt: Box<ConnectAttempt>, outcome: Accepted, sent: usize, accepted: usize },
     /// The link serves the session.
     Ready(Box<Ready<T>>),
     /// The session has ended.
@@ -48,7 +48,7 @@ pub(in crate::session) enum Phase<T> {
 
 /// A link that is not ready yet.
 #[derive(Clone, Debug)]
-pub(in crate::session) struct Attempt {
+pub(in crate::session) struct ConnectAttempt {
     pub(in crate::session) id: LinkId,
     pub(in crate::session) server: Server,
     /// When it started.
@@ -63,7 +63,7 @@ pub(in crate::session) struct Attempt {
     pub(in crate::session) answer_by: Option<Instant>,
 }
 
-impl Attempt {
+impl ConnectAttempt {
     /// Limits the time in which a server that has just accepted the connection must answer, if its
     /// name has other addresses. `dials` counts the attempts since a link last worked.
     pub(in crate::session) fn expect_answer(&mut self, now: Instant, dials: u32) {
@@ -174,7 +174,7 @@ pub(in crate::session) struct Ready<T> {
 
 impl<T> Ready<T> {
     pub(in crate::session) fn new(
-        attempt: Attempt,
+        attempt: ConnectAttempt,
         outcome: Accepted,
         learnt: Capabilities,
         last_zxid: Zxid,
@@ -271,7 +271,7 @@ impl<T> Phase<T> {
     /// Returns the attempt to open a link, if there is one.
     // A link serves nearly every call.
     #[cold]
-    pub(in crate::session) fn attempt(&self) -> Option<&Attempt> {
+    pub(in crate::session) fn attempt(&self) -> Option<&ConnectAttempt> {
         match self {
             Self::Dialing(attempt)
             | Self::Handshake { attempt, .. }

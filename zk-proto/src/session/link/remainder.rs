@@ -301,7 +301,8 @@ mod tests {
 
     #[test]
     fn guards_shorten_no_attempt_at_a_server_that_may_only_be_slow() {
-        let (session, next) = (remainder(5_000), Candidate { is_silent: false, silent: 1, servers: 3 });
+        let session = remainder(5_000);
+        let next = Candidate { is_silent: false, silent: 1, servers: 3 };
         let attempt = |candidate| session.with_guards(Some(Duration::from_secs(1))).attempt(candidate, Duration::ZERO);
 
         assert_eq!(attempt(next), session.attempt(next, Duration::ZERO));

@@ -203,7 +203,7 @@ impl Liveness {
 
     /// Returns what keeps [`valid_until`](Self::valid_until) from advancing.
     #[cfg(any(feature = "recipes", test))]
-    pub(super) fn lapse(&self) -> Lapse {
+    pub(super) fn why_unconfirmed(&self) -> Lapse {
         match &self.state {
             State::Suspended { was_silent: true, .. } => Lapse::Stalled,
             State::Suspended { .. } | State::Unconnected => Lapse::Disconnected,

@@ -77,7 +77,7 @@ fn a_sync_is_due_only_where_it_shows_something() {
         let liveness = Liveness { has_holders, ..connected(proof, None, 0) };
 
         assert_eq!(liveness.sync_at(), sync.map(at), "{row:?}");
-        assert_eq!((liveness.ping_at(), liveness.lapse()), (Some(at(3_000)), lapse), "{row:?}");
+        assert_eq!((liveness.ping_at(), liveness.why_unconfirmed()), (Some(at(3_000)), lapse), "{row:?}");
     }
 }
 
@@ -88,6 +88,6 @@ fn an_outage_keeps_its_beginning_and_its_cause() {
     liveness.handle_disconnected(at(8_000), true);
     liveness.handle_disconnected(at(8_500), false);
 
-    assert_eq!((liveness.suspended_at(), liveness.lapse()), (Some(at(8_000)), Lapse::Stalled));
+    assert_eq!((liveness.suspended_at(), liveness.why_unconfirmed()), (Some(at(8_000)), Lapse::Stalled));
     assert_eq!((liveness.valid_until(), liveness.ping_at(), liveness.leave_at()), (Some(at(9_000)), None, None));
 }

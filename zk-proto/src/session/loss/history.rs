@@ -357,7 +357,8 @@ mod tests {
 
     #[test]
     fn a_session_that_lost_nothing_has_room_for_thousands_like_it() {
-        let (always, once_late) = (size_of::<History>(), size_of::<Observations>());
+        let always = size_of::<History>();
+        let once_late = size_of::<Observations>();
         assert!(always <= 24 && always + once_late <= 200, "{always} and {once_late} bytes");
     }
 }

@@ -51,7 +51,8 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
     }
     let timeout = lost.timeout;
     let since_heard = facts.iter().filter(|fact| fact.at > lost.last_confirmed);
-    let (mut late, mut asleep) = (Duration::ZERO, Duration::ZERO);
+    let mut late = Duration::ZERO;
+    let mut asleep = Duration::ZERO;
     for fact in since_heard {
         match fact.what {
             FactKind::DriverLate(by) => late += by,
@@ -62,7 +63,8 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
     let unheard = until.saturating_since(lost.last_confirmed);
     let others = share_of_others(late, unheard, timeout);
     // The client also ends a session by itself, after `give_up_after`.
-    let (mut at_home, mut elsewhere) = (false, false);
+    let mut at_home = false;
+    let mut elsewhere = false;
     for attempts in Attempts::since(facts, lost).filter(|attempts| attempts.obstacle == Obstacle::UnknownSession) {
         if attempts.server.same_place(&lost.server) {
             at_home = true;
@@ -338,7 +340,9 @@ mod tests {
 
     /// Attempts with the second server, which accepted and closed.
     fn closed_at_once(last: u32, times: u32) -> Fact {
-        let (server, stage, reason) = (Server::new("b", 1), Some(Stage::Handshake), DisconnectReason::Hangup);
+        let server = Server::new("b", 1);
+        let stage = Some(Stage::Handshake);
+        let reason = DisconnectReason::Hangup;
         let took = Duration::from_millis(1);
         Fact { at: at(last), what: FactKind::Failed { server, stage, reason, took, spent: took * times, times } }
     }
@@ -350,7 +354,8 @@ mod tests {
             let lost = Lost { delivery: Some(delivery), ..lost(DisconnectReason::Silence, 14) };
             judge(&[], &lost, None, at(14))
         };
-        let (server, silent) = (Server::new("a", 1), SECOND * 4);
+        let server = Server::new("a", 1);
+        let silent = SECOND * 4;
 
         assert_eq!(judge(0, 0), (LossCause::ServerSilent { server: server.clone(), silent }, true));
         assert_eq!(judge(12, 4), (LossCause::ServerUnreachable { server: server.clone(), silent }, true));
@@ -371,8 +376,10 @@ mod tests {
     }
 
     fn refused(server: &str) -> Fact {
-        let (server, stage) = (Server::new(server, 1), Some(Stage::Connect { addresses: 1 }));
-        let (took, reason) = (Duration::from_millis(1), DisconnectReason::Hangup);
+        let server = Server::new(server, 1);
+        let stage = Some(Stage::Connect { addresses: 1 });
+        let took = Duration::from_millis(1);
+        let reason = DisconnectReason::Hangup;
         Fact { at: at(11), what: FactKind::Failed { server, stage, reason, took, spent: took, times: 1 } }
     }
 
@@ -450,7 +457,9 @@ mod tests {
 
     #[test]
     fn one_silent_server_does_not_prove_that_the_network_is_lost() {
-        let (server, reason, took) = (Server::new("a", 1), DisconnectReason::Silence, SECOND * 2);
+        let server = Server::new("a", 1);
+        let reason = DisconnectReason::Silence;
+        let took = SECOND * 2;
         let what = FactKind::Failed { server, stage: None, reason, took, spent: took, times: 1 };
         let lost = Lost { servers: 1, ..lost(DisconnectReason::Silence, 14) };
 
@@ -460,7 +469,8 @@ mod tests {
     #[test]
     fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
         let waited = |stage, took| {
-            let (server, reason) = (Server::new("b", 1), DisconnectReason::Silence);
+            let server = Server::new("b", 1);
+            let reason = DisconnectReason::Silence;
             Fact { at: at(30), what: FactKind::Failed { server, stage, reason, took, spent: took, times: 1 } }
         };
         let delivery = Delivery { unacknowledged: 12, retransmissions: 4, last_acknowledged: SECOND * 4 };
@@ -479,7 +489,9 @@ mod tests {
     fn an_error_is_the_cause_if_it_is_more_frequent_than_closed_connections() {
         let lost = Lost { is_over: false, ..lost(DisconnectReason::Hangup, 11) };
         let cause = |times| {
-            let (server, stage, reason) = (Server::new("c", 1), Some(Stage::Lookup), DisconnectReason::Hangup);
+            let server = Server::new("c", 1);
+            let stage = Some(Stage::Lookup);
+            let reason = DisconnectReason::Hangup;
             let took = Duration::from_millis(1);
             let what = FactKind::Failed { server, stage, reason, took, spent: took, times };
             judge(&[closed_at_once(12, 2), Fact { at: at(12), what }], &lost, None, at(12)).0.name()

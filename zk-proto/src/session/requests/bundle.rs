@@ -113,7 +113,7 @@ pub(in crate::session) struct Bundler<'a> {
 }
 
 /// The next request for the reads at the front of the send queue.
-struct Plan {
+struct NextRequest {
     /// For each read, the index of its result.
     results: Vec<u8>,
     /// The `multiRead`. `None` for a read that is sent by itself.
@@ -143,7 +143,8 @@ impl<T> SendQueue<T> {
     ) -> Option<(usize, usize)> {
         let plan = self.plan(bundler, limit);
         let reads = plan.results.len();
-        let (first, last) = (self.entries.front()?, self.entries.get(reads.checked_sub(1)?)?.id);
+        let first = self.entries.front()?;
+        let last = self.entries.get(reads.checked_sub(1)?)?.id;
         let is_admitted = if plan.frame.is_some() { gate.admit_bundle(first.id, last) } else { gate.admit(first) };
         if !is_admitted {
             return None;
@@ -178,7 +179,7 @@ impl<T> SendQueue<T> {
     }
 
     /// Chooses the reads of the next request: the first one, and those behind it that fit.
-    fn plan(&self, bundler: &Bundler<'_>, limit: usize) -> Plan {
+    fn plan(&self, bundler: &Bundler<'_>, limit: usize) -> NextRequest {
         let Bundler { bundling, limits, hash_key } = bundler;
         let after_loss = bundling.reads_since_loss.map_or(usize::MAX, |reads| 1 + reads / READS_A_STEP_AFTER_LOSS);
         let most_reads = limit.min(limits.bundled_reads).min(after_loss).min(self.entries.len()).min(u16::MAX.into());
@@ -186,7 +187,8 @@ impl<T> SendQueue<T> {
         let most_bytes = REQUEST_BYTES.min(limits.send_frame_bytes.saturating_sub(HEAD_BYTES + END.len()));
         let mut results = Vec::with_capacity(most_reads);
         let mut distinct: Vec<(u64, &[u8])> = Vec::with_capacity(most_reads);
-        let (mut request_bytes, mut reply_bytes) = (0, 0);
+        let mut request_bytes = 0;
+        let mut reply_bytes = 0;
         for (entry, frame) in self.sharing_reads().take(most_reads) {
             let hash = hash_key.hash(&frame[OP_AT..]);
             let equal = distinct.iter().position(|other| other.0 == hash && other.1[OP_AT..] == frame[OP_AT..]);
@@ -205,7 +207,7 @@ impl<T> SendQueue<T> {
         }
         let first = self.entries.front().filter(|_| results.len() > 1);
         let frame = first.map(|first| multi_read(first.xid, distinct.iter().map(|(_, frame)| *frame)));
-        Plan { results, frame }
+        NextRequest { results, frame }
     }
 
     /// Returns the reads at the front that may share a request, with their frames.
@@ -262,7 +264,8 @@ mod tests {
 
     #[test]
     fn a_bundle_is_the_same_frame_as_a_multi_read() {
-        let (data, children) = (GetData::new("/a"), GetChildren::new("/long/path"));
+        let data = GetData::new("/a");
+        let children = GetChildren::new("/long/path");
         let own = [frame(&data), frame(&children)];
 
         let bundle = multi_read(7, own.iter().map(Vec::as_slice));

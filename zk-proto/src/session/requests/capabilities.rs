@@ -359,7 +359,8 @@ mod tests {
 
     #[test]
     fn a_servers_capabilities_are_forgotten_after_a_while() {
-        let (old, other) = (Server::new("old", 1), Server::new("other", 1));
+        let old = Server::new("old", 1);
+        let other = Server::new("other", 1);
         let mut memory = CapabilityCache::default();
         let at = Instant::ORIGIN + Duration::from_secs(5);
         memory.note(&old, OLD, at);
@@ -383,7 +384,8 @@ mod tests {
 
     #[test]
     fn an_operation_that_is_found_missing_twice_stays_missing() {
-        let (more, fewer) = (UnsupportedOps::with(OpCode::MultiRead), UnsupportedOps::with(OpCode::WhoAmI));
+        let more = UnsupportedOps::with(OpCode::MultiRead);
+        let fewer = UnsupportedOps::with(OpCode::WhoAmI);
 
         assert_eq!(fewer.and(more), more);
     }

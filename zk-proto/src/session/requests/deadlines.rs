@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn limits_of_finished_requests_do_not_pile_up_behind_an_unfinished_one() {
-        let (mut deadlines, asked) = (Deadlines::default(), Cell::new(0));
+        let mut deadlines = Deadlines::default();
+        let asked = Cell::new(0);
         deadlines.add(RequestId(0), SECOND);
         for request in 1..=10_000 {
             deadlines.add(RequestId(request), 2 * SECOND);

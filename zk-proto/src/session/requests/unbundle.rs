@@ -36,7 +36,8 @@ impl<T, W: Clone> Session<T, W> {
     ) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
         let others = usize::from(first.bundled) - 1;
-        let (is_trial, is_last) = (ready.gate.is_trial(&first), ready.in_flight.len() == others);
+        let is_trial = ready.gate.is_trial(&first);
+        let is_last = ready.in_flight.len() == others;
         match header.err {
             ErrorCode::Unimplemented if header.zxid == Zxid(-1) => {
                 ready.note_unsupported(OpCode::MultiRead);
@@ -144,7 +145,8 @@ fn result_of<T>(read: &Entry<T>, results: &mut Vec<ReadResult>, reply: &mut Byte
 #[inline(always)]
 fn take_result(reply: &mut Bytes, read: OpCode) -> Option<ReadResult> {
     const HEAD_BYTES: usize = MultiHeader::MIN_BYTES;
-    let (op, err) = (OpCode::from(int_at(reply, 0)?), ErrorCode::from(int_at(reply, 5)?));
+    let op = OpCode::from(int_at(reply, 0)?);
+    let err = ErrorCode::from(int_at(reply, 5)?);
     if reply[4] != 0 {
         return None;
     }

@@ -19,7 +19,7 @@ impl<W: Clone> Registry<W> {
     ///
     /// `may_be_replayed` says that the event may answer a request that sets a watch again. Such an
     /// event uses up no watch on the server.
-    pub(in super::super) fn fire(
+    pub(in crate::session) fn fire(
         &mut self,
         kind: WatchedEventKind,
         server_path: &Text,

@@ -29,7 +29,7 @@ use crate::{
 
 /// The id of a followed list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) struct ListId {
+pub(in crate::session) struct ListId {
     path: PathKey,
     use_number: u32,
 }
@@ -88,7 +88,7 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Returns a followed list, if its parent has to be read by `exists`.
-    pub(in super::super) fn next_list_to_read(&mut self) -> Option<(ListId, Arc<str>)> {
+    pub(in crate::session) fn next_list_to_read(&mut self) -> Option<(ListId, Arc<str>)> {
         while let Some(id) = self.lists_to_read.pop() {
             if self.followed.get(&id.path).is_some_and(|followed| followed.use_number == id.use_number) {
                 return Some((id, self.paths.text(id.path).into()));
@@ -99,7 +99,7 @@ impl<W: Clone> Registry<W> {
 
     /// Handles the reply to the `exists`. Returns the path, and the transaction from which to watch
     /// its list again.
-    pub(in super::super) fn list_was_read(
+    pub(in crate::session) fn list_was_read(
         &mut self,
         id: ListId,
         outcome: Result<Stat, ErrorCode>,
@@ -150,7 +150,7 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Notes that the watch on the list is set, unless it has fired already.
-    pub(in super::super) fn list_was_set(&mut self, id: ListId) {
+    pub(in crate::session) fn list_was_set(&mut self, id: ListId) {
         let followed = self.followed.get_mut(&id.path).filter(|followed| followed.use_number == id.use_number);
         if let Some(followed) = followed.filter(|followed| followed.step == Step::Setting) {
             followed.step = Step::Set;

@@ -1,7 +1,6 @@
 //! The lists of watches that a server keeps, and how each kind of watch relates to them.
 
-use super::super::WatchedEventKind;
-use crate::{code::WatcherType, request::WatchKind};
+use crate::{code::WatcherType, request::WatchKind, session::WatchedEventKind};
 
 /// The lists that a server keeps for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,8 +57,8 @@ pub(super) fn persistent_kinds(lists: u8) -> u8 {
 /// list of children gets it if the session may read the parent. So a recursive watch cannot replace
 /// one on the list.
 pub(super) fn can_carry(kinds: u8, kind: WatchKind) -> bool {
-    let (persistent, recursive) =
-        (kinds & bit(WatchKind::Persistent) != 0, kinds & bit(WatchKind::PersistentRecursive) != 0);
+    let persistent = kinds & bit(WatchKind::Persistent) != 0;
+    let recursive = kinds & bit(WatchKind::PersistentRecursive) != 0;
     match kind {
         WatchKind::PersistentRecursive => false,
         WatchKind::Persistent => recursive,

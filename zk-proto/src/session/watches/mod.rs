@@ -311,7 +311,8 @@ impl<W: Clone> Registry<W> {
     /// the server.
     pub(super) fn give_up(&mut self, id: WatchId) -> Option<(W, Option<Removal>)> {
         let watch = self.slots.get(id)?;
-        let (path, handle) = (watch.path, watch.handle.clone());
+        let path = watch.path;
+        let handle = watch.handle.clone();
         match watch.stage {
             // Keep the slot until the reply. Only then is it known whether the server has a watch.
             Stage::Pending => {

@@ -10,7 +10,7 @@ use crate::hash::{HashKey, Table};
 
 /// The result of looking for a path. Valid until a path is added or forgotten.
 #[derive(Clone, Copy, Debug)]
-pub(in super::super) struct PathLookup {
+pub(in crate::session) struct PathLookup {
     hash: u32,
     pub(super) key: Option<PathKey>,
 }

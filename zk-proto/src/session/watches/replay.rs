@@ -27,14 +27,14 @@ use crate::{
 
 /// One frame with watches to set again, without the header.
 #[derive(Debug)]
-pub(in super::super) struct Chunk {
-    pub(in super::super) op: OpCode,
-    pub(in super::super) body: Bytes,
+pub(in crate::session) struct Chunk {
+    pub(in crate::session) op: OpCode,
+    pub(in crate::session) body: Bytes,
 }
 
 /// The progress of a replay.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in super::super) struct ReplayCursor {
+pub(in crate::session) struct ReplayCursor {
     /// The record of the next path.
     path: usize,
     /// How many kinds of watches on that path are done. The path may be gone by now.
@@ -55,7 +55,7 @@ impl<W: Clone> Registry<W> {
     /// A server before 3.9 sets the lists of a frame in order, and a recursive watch replaces one
     /// on the list of children. So the watches on lists of children beside recursive ones follow in
     /// frames of their own.
-    pub(in super::super) fn next_chunk(
+    pub(in crate::session) fn next_chunk(
         &mut self,
         cursor: &mut ReplayCursor,
         relative: Zxid,
@@ -87,7 +87,8 @@ impl<W: Clone> Registry<W> {
             }
             let both = bit(WatchKind::PersistentRecursive) | bit(WatchKind::Persistent);
             let is_followed = kinds & both == both;
-            let (cost, mut left) = (4 + self.paths.text(path).len(), None);
+            let cost = 4 + self.paths.text(path).len();
+            let mut left = None;
             for kind in WatchKind::ALL.into_iter().skip(done).filter(|kind| kinds & bit(*kind) != 0) {
                 if cost > room && lists.iter().any(|(count, _)| *count > 0) {
                     left = Some(kind as usize);
@@ -136,7 +137,8 @@ impl<W: Clone> Registry<W> {
     /// Returns the kinds of watches that a path needs on the server, and notes which of its watches
     /// others carry.
     fn kinds_to_set(&mut self, path: PathKey) -> u8 {
-        let (mut kinds, mut needs_carrier) = (0, false);
+        let mut kinds = 0;
+        let mut needs_carrier = false;
         for watch in self.groups(path) {
             if watch.stage == Stage::Set {
                 kinds |= bit(watch.kind);
@@ -154,7 +156,7 @@ impl<W: Clone> Registry<W> {
 }
 
 /// Writes a [`OpCode::SetWatches`] record that sets one watch again.
-pub(in super::super) fn set_one(path: &str, kind: WatchKind, relative: Zxid, out: &mut Encoder<'_>) {
+pub(in crate::session) fn set_one(path: &str, kind: WatchKind, relative: Zxid, out: &mut Encoder<'_>) {
     let list = |of| Some(if of == kind { alloc::vec![Some(Text::from(path))] } else { Vec::new() });
     out.put(&SetWatches {
         relative_zxid: relative,
@@ -191,7 +193,7 @@ impl Replay {
     }
 
     /// Adds frames that a busy server has refused.
-    pub(in crate::session) fn repeat(&mut self, mut refused: Throttled) {
+    pub(in crate::session) fn add_throttled(&mut self, mut refused: Throttled) {
         if refused.has_replay() {
             self.shared = Some(ReplayCursor { only_shared: true, ..ReplayCursor::default() });
         }
@@ -261,7 +263,8 @@ impl<W: Clone> Registry<W> {
         send_queue.change_last_bytes(|entry| {
             let id = entry.watch()?;
             let watch = self.slots.get(id)?;
-            let (path, kind) = (watch.path, watch.kind);
+            let path = watch.path;
+            let kind = watch.kind;
             let kinds = persistent_kinds(self.paths.get(path).on_server) | queued_kinds.get(&path).unwrap_or(&0);
             // These requests end with their watch flag, or with the lowest byte of their mode.
             let last_byte = match (self.wire_mode_beside(kinds, kind), entry.op) {

@@ -196,7 +196,8 @@ impl<W> Slots<W> {
         mut notify: impl FnMut(&Watch<W>),
     ) {
         // Most events have one receiver, and allocate nothing.
-        let (mut last, mut others) = (None, Vec::new());
+        let mut last = None;
+        let mut others = Vec::new();
         for (head, _) in self.heads(*chain).filter(|(_, head)| head.stage == Stage::Set && receives(head)) {
             for index in successors(Some(head), |index| some(self.at(*index).next)) {
                 if let Some(other) = last.replace(index) {
@@ -337,7 +338,8 @@ pub(super) mod tests {
     fn three() -> (Slots<char>, Chain, [WatchId; 3]) {
         let mut paths = Paths::new(HashKey::new([1, 2]));
         let path = paths.add(paths.locate("/a"), "/a");
-        let (mut slots, mut chain) = (Slots::new(), Chain::EMPTY);
+        let mut slots = Slots::new();
+        let mut chain = Chain::EMPTY;
         let watch = |handle| Watch::new(path, "/a", &Chroot::default(), WatchKind::Data, false, handle);
         let ids = ['a', 'b', 'c'].map(|handle| slots.add(&mut chain, watch(handle)));
         (slots, chain, ids)

@@ -42,7 +42,8 @@ impl<T, W: Clone> Session<T, W> {
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
         let may_be_replayed =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.is_setting_a_watch());
-        let (events, count) = (&mut self.events, &mut self.stats.watch_events);
+        let events = &mut self.events;
+        let count = &mut self.stats.watch_events;
         let emit_event = |watch, event| {
             *count += 1;
             events.push_back(Event::Watch { watch, event });
@@ -112,7 +113,8 @@ impl<T, W: Clone> Session<T, W> {
         mut input: Decoder,
     ) -> Result<(), Violation> {
         let outcome = if error == ErrorCode::Ok { Ok(input.get()?) } else { Err(error) };
-        let (events, count) = (&mut self.events, &mut self.stats.watch_events);
+        let events = &mut self.events;
+        let count = &mut self.stats.watch_events;
         let emit_event = |watch, event| {
             *count += 1;
             events.push_back(Event::Watch { watch, event });
@@ -220,7 +222,7 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn run_throttled(&mut self) {
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(throttled) = ready.throttled.take_if(|throttled| throttled.until <= self.now) {
-            ready.replay.get_or_insert_default().repeat(*throttled);
+            ready.replay.get_or_insert_default().add_throttled(*throttled);
             ready.inquiry = Inquiry::Over;
         }
     }

@@ -7,13 +7,13 @@ use crate::{client::Error, code::ErrorCode, record::Stat};
 
 impl Mirror {
     /// Returns the path of the node that follows `last`.
-    pub(in super::super) fn path_after(&self, last: &str) -> Option<Arc<str>> {
+    pub(in crate::recipes::cache) fn path_after(&self, last: &str) -> Option<Arc<str>> {
         self.nodes.paths_after(last).next().cloned()
     }
 
     /// Requests the reads that follow from the reply to an `exists`. The reply itself changes no
     /// node, because it may be older than others that were applied.
-    pub(in super::super) fn check(&mut self, path: &Arc<str>, reply: &Result<Option<Stat>, Error>) {
+    pub(in crate::recipes::cache) fn check(&mut self, path: &Arc<str>, reply: &Result<Option<Stat>, Error>) {
         // Nodes with errors are read again anyway.
         if self.errors.contains_key(path) {
             return;

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{Zxid, path, recipes::Revision, record::Stat};
+use crate::{Zxid, path, recipes::support::revision::Revision, record::Stat};
 
 /// A node of a cache, as it was last read.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,7 +17,9 @@ impl Mirror {
 
 /// A `Stat` with these transactions and number of children.
 fn stat(czxid: i64, mzxid: i64, children: i32, pzxid: i64) -> Stat {
-    let (czxid, mzxid, pzxid) = (Zxid(czxid), Zxid(mzxid), Zxid(pzxid));
+    let czxid = Zxid(czxid);
+    let mzxid = Zxid(mzxid);
+    let pzxid = Zxid(pzxid);
     Stat { czxid, mzxid, pzxid, num_children: children, cversion: children, ..Stat::default() }
 }
 

@@ -13,14 +13,19 @@ use std::{
     vec,
 };
 
-use super::super::{
-    mirror::{
-        Mirror,
-        nodes::{CachedNode, DescendantRange},
+use crate::{
+    Zxid, path,
+    recipes::{
+        cache::{
+            mirror::{
+                Mirror,
+                nodes::{CachedNode, DescendantRange},
+            },
+            view::SyncState,
+        },
+        support::revision::Revision,
     },
-    view::SyncState,
 };
-use crate::{Zxid, path, recipes::Revision};
 
 /// A change in a cache.
 ///

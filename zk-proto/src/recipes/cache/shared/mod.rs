@@ -14,10 +14,10 @@ use super::{
 use crate::{
     Zxid,
     client::{Client, Error},
-    recipes::{
-        PersistentMap,
-        demand::Demand,
+    recipes::support::{
         observable::{Observable, Status},
+        persistent_map::PersistentMap,
+        retry::demand::Demand,
         session::over,
     },
 };

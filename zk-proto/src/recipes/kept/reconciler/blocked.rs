@@ -1,7 +1,7 @@
 //! Reports a node that another client's node has kept out for too long.
 
 use super::{KeptState, Reconciler};
-use crate::{client::Error, code::ErrorCode, recipes::report::Report, session::State};
+use crate::{client::Error, code::ErrorCode, recipes::support::report::Report, session::State};
 
 /// After this many session timeouts, the other node's owner is probably alive. The node of a
 /// crashed predecessor lasts for its own timeout, and up to one tick of the server.
@@ -33,7 +33,7 @@ impl Reconciler {
         self.blocked_timer = None;
         if let KeptState::Blocked { owner } = self.status.get().state {
             self.status.with(|status| status.reported = Some(BLOCKED));
-            Report::KeptNodeBlocked(owner).emit(&self.client, &self.plan.path);
+            Report::KeptNodeBlocked(owner).emit(&self.client, &self.spec.path);
         }
     }
 }

@@ -1,16 +1,20 @@
 //! Ends keeping a node by deleting it, whatever step is under way.
 
-use super::{super::lost_creates::Naming, Attempt, Effect, Phase, Reconciler};
-use crate::{SessionId, client::Error, recipes::session};
+use super::{Effect, FailedAction, Phase, Reconciler};
+use crate::{
+    SessionId,
+    client::Error,
+    recipes::{kept::lost_creates::Naming, support::session},
+};
 
 impl Reconciler {
     /// Deletes the node.
     pub(super) async fn remove(&mut self) -> Result<(), Error> {
-        if self.is_creation_in_doubt && !self.plan.is_protected {
+        if self.is_creation_in_doubt && !self.spec.is_protected {
             self.wait_for_number().await;
         }
         // A read-only server would refuse even to look for a node that it has never admitted.
-        if self.plan.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node {
+        if self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node {
             // The server may have refused only the repeat of a lost create.
             if let Some(session) = self.session {
                 let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Numbered { kept: None } };
@@ -21,7 +25,7 @@ impl Reconciler {
         // Dropping the step cancels requests that were not sent yet.
         self.phase = Phase::NoSession;
         let Some(session) = self.session else {
-            return match self.plan.mode.is_ephemeral() {
+            return match self.spec.mode.is_ephemeral() {
                 true => Ok(()),
                 false => self.remove_in(session::session(&self.client).await?).await,
             };
@@ -35,7 +39,7 @@ impl Reconciler {
         if let Phase::Stepping(step) = &mut self.phase {
             match step.await.effect {
                 Effect::Numbered { path, .. } => self.path = Some(path.into()),
-                Effect::Failed { of, .. } => self.is_creation_in_doubt = of == Attempt::Find,
+                Effect::Failed { of, .. } => self.is_creation_in_doubt = of == FailedAction::Find,
                 Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
             }
         }

@@ -1,13 +1,15 @@
 //! Decides what follows a failed step: another step, a back-off, or a failure that the caller sees.
 
-use super::{Attempt, KeptState, Phase, Reconciler, StepContext};
+use super::{FailedAction, KeptState, Phase, Reconciler, StepContext};
 use crate::{
     client::{Error, Sleep},
     code::ErrorCode,
     recipes::{
         kept::Parents,
-        pause::after_throttling,
-        session::{ErrorClass, is_refusal},
+        support::{
+            retry::pause::after_throttling,
+            session::{ErrorClass, is_refusal},
+        },
     },
 };
 
@@ -34,12 +36,12 @@ pub(in crate::recipes::kept) fn is_lasting(error: &Error) -> bool {
 }
 
 impl Reconciler {
-    pub(super) fn handle_failure(&mut self, error: Error, of: Attempt, has_observed: Result<bool, Error>) {
-        self.is_creation_in_doubt = of == Attempt::Find;
+    pub(super) fn handle_failure(&mut self, error: Error, of: FailedAction, has_observed: Result<bool, Error>) {
+        self.is_creation_in_doubt = of == FailedAction::Find;
         match ErrorClass::of(&error) {
             ErrorClass::InDoubt if has_observed == Ok(true) => self.decide(),
             ErrorClass::InDoubt => match of {
-                Attempt::Touch => self.start(StepContext::touch),
+                FailedAction::Touch => self.start(StepContext::touch),
                 _ => self.check(),
             },
             ErrorClass::SessionOver => {
@@ -48,34 +50,34 @@ impl Reconciler {
             }
             ErrorClass::Throttled => {
                 // An event may have reported that the node is gone.
-                if of == Attempt::Check {
+                if of == FailedAction::Check {
                     self.publish(KeptState::Pending);
                 }
                 self.back_off(Phase::BackingOff(after_throttling(&self.client)));
             }
             ErrorClass::Definite => match (error.code(), of) {
-                (Some(ErrorCode::NodeExists), Attempt::Create | Attempt::TakeOver) if self.path.is_some() => {
+                (Some(ErrorCode::NodeExists), FailedAction::Create | FailedAction::TakeOver) if self.path.is_some() => {
                     self.resume(has_observed);
                 }
                 (
                     Some(ErrorCode::NoNode | ErrorCode::BadVersion),
-                    Attempt::TakeOver | Attempt::Write | Attempt::Read,
+                    FailedAction::TakeOver | FailedAction::Write | FailedAction::Read,
                 ) => {
                     self.resume(has_observed);
                 }
                 // The node is gone.
-                (Some(ErrorCode::NoNode), Attempt::Touch) => self.check(),
+                (Some(ErrorCode::NoNode), FailedAction::Touch) => self.check(),
                 // The parents were just created, and have vanished again.
-                (Some(ErrorCode::NoNode), Attempt::Create) if self.plan.parents == Parents::Ensured => {
+                (Some(ErrorCode::NoNode), FailedAction::Create) if self.spec.parents == Parents::Ensured => {
                     self.try_later(error, Phase::BackingOff)
                 }
                 // This client may write to the node, but not read it.
-                (Some(ErrorCode::NoAuth), Attempt::Read) if !self.accepts_changes() => match self.seen {
+                (Some(ErrorCode::NoAuth), FailedAction::Read) if !self.accepts_changes() => match self.seen {
                     Some(stat) => self.repair(|reconciler| reconciler.write(stat)),
                     None => self.check(),
                 },
                 // Servers may refuse before they look whether the node exists.
-                (_, Attempt::Create) if is_refusal(&error) && has_observed == Ok(true) && self.seen.is_some() => {
+                (_, FailedAction::Create) if is_refusal(&error) && has_observed == Ok(true) && self.seen.is_some() => {
                     self.decide();
                 }
                 _ if is_refusal(&error) => self.try_later(error, Phase::Refused),

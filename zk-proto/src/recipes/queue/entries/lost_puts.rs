@@ -8,12 +8,12 @@ use std::sync::Arc;
 use super::store::Store;
 use crate::{
     SessionId,
-    recipes::{
+    recipes::support::{
         futures::first,
         lost_write::Write,
         observable::{Status, Subscription, publish},
         registry::Registry,
-        session::{behind_sync, repeat},
+        session::{behind_sync, retry_in_any_session},
     },
     request::Children,
 };
@@ -61,7 +61,7 @@ impl Store {
         self.client.spawn(|client| async move {
             let listed = first! {
                 () = publisher.unwanted() => return,
-                listed = repeat(&client, || behind_sync(client.sync(&path), client.get_children(&path))) => listed,
+                listed = retry_in_any_session(&client, || behind_sync(client.sync(&path), client.get_children(&path))) => listed,
             };
             if let Ok((children, _)) = listed {
                 publisher.with(|names| names.0 = Some(Arc::new(children)));

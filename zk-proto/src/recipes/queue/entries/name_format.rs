@@ -307,8 +307,8 @@ mod tests {
             assert_eq!(order, expected);
         }
         // These have different lengths, and are compared as numbers.
-        let (early, late) =
-            (named(NameFormat::Delay, 0xFFFF_FFFF, "0000000009"), named(NameFormat::Delay, 1 << 32, "0000000001"));
+        let early = named(NameFormat::Delay, 0xFFFF_FFFF, "0000000009");
+        let late = named(NameFormat::Delay, 1 << 32, "0000000001");
         let order = NameFormat::Delay.in_order([late.as_str(), "config", early.as_str()].into_iter());
         assert_eq!(order.iter().map(|entry| entry.name).collect::<Vec<_>>(), [&early, &late]);
     }

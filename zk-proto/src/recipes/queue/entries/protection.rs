@@ -7,7 +7,7 @@ use crate::{
     acl::Perms,
     client::{Client, Error},
     code::ErrorCode,
-    recipes::session::repeat_in_session,
+    recipes::support::session::retry_in_session,
     record::Acl,
 };
 
@@ -27,7 +27,7 @@ pub(crate) async fn list_to_keep(
     if client.default_acl().is_some_and(|default| default.for_node(&client.root().to_server(new)).is_some()) {
         return Ok(None);
     }
-    let acl = match repeat_in_session(client, || client.get_acl(old).in_session(session)).await {
+    let acl = match retry_in_session(client, || client.get_acl(old).in_session(session)).await {
         Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
         read => read?.0,
     };

@@ -18,7 +18,7 @@ use crate::{
     client::{Client, Error},
     code::{CreateMode, ErrorCode},
     path,
-    recipes::{
+    recipes::support::{
         cleanup::{Leftover, Removable, child, clean_up, create_removable},
         lost_write::{AlsoLate, Write},
         parents::ensure_path_as,
@@ -99,7 +99,8 @@ impl Receipt {
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        let (client, session) = (&self.client, self.session);
+        let client = &self.client;
+        let session = self.session;
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
@@ -135,7 +136,8 @@ impl Removable for PutBack {
 /// Puts an entry back in its place, if the transaction with this receipt has deleted it. If its
 /// name is taken by now, the entry gets a new number.
 async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &Entry) -> Result<(), Error> {
-    let (mut mode, mut skipped) = (CreateMode::Persistent, 0);
+    let mut mode = CreateMode::Persistent;
+    let mut skipped = 0;
     let queue = path::parent(&entry.path).unwrap_or("/");
     let placeholder = format!("{}-placeholder", entry.path);
     let usable = |one: &Acl| if is_hidden(one) { Acl::creator(one.perms) } else { one.clone() };

@@ -2,25 +2,25 @@
 
 use std::{pin::pin, sync::Arc};
 
-use super::{
-    super::entries::{
-        item::Item,
-        protection::list_to_keep,
-        receipt::{self, OnDrop, Receipt},
-        store::Store,
-    },
-    wait_limit::WaitLimit,
-};
+use super::wait_limit::WaitLimit;
 use crate::{
     SessionId,
     client::Error,
     code::ErrorCode,
     recipes::{
-        futures::{first, join},
-        guid::Guid,
-        lost_write::Write,
-        pause::after_throttling,
-        session::{is_refusal, recover_in_session},
+        queue::entries::{
+            item::Item,
+            protection::list_to_keep,
+            receipt::{self, OnDrop, Receipt},
+            store::Store,
+        },
+        support::{
+            futures::{first, join},
+            guid::Guid,
+            lost_write::Write,
+            retry::pause::after_throttling,
+            session::{is_refusal, recover_in_session},
+        },
     },
     record::Acl,
 };
@@ -56,7 +56,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`ErrorClass::SessionOver`](crate::recipes::session::ErrorClass::SessionOver) when the
+    /// [`ErrorClass::SessionOver`](crate::recipes::support::session::ErrorClass::SessionOver) when the
     /// session of the list ended before the entry was touched, and the server's errors.
     pub(super) async fn grab(
         &self,
@@ -115,7 +115,7 @@ impl Store {
         // The receipt's drop would put the entry back, but only if the session lasts.
         first! {
             deleted = deleting => deleted,
-            _ = self.client.lapse() => Ok(Deleted::Unknown),
+            _ = self.client.sleep_until_lapse() => Ok(Deleted::Unknown),
         }
     }
 

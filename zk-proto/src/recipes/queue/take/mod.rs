@@ -20,7 +20,10 @@ use crate::{
     SessionId,
     client::{Error, WatchEnd},
     code::ErrorCode,
-    recipes::{futures::BoxFuture, lock::Lock, session::ErrorClass},
+    recipes::{
+        lock::Lock,
+        support::{futures::BoxFuture, session::ErrorClass},
+    },
 };
 
 use grab::TakeOutcome;

@@ -10,14 +10,14 @@ use std::{
 use crate::client::{Client, Error, Sleep};
 
 /// How long a caller waits: without a limit, or until a timer fires.
-pub(in super::super) struct WaitLimit(Option<Sleep>);
+pub(in crate::recipes::queue) struct WaitLimit(Option<Sleep>);
 
 impl WaitLimit {
-    pub(in super::super) fn unlimited() -> Self {
+    pub(in crate::recipes::queue) fn unlimited() -> Self {
         Self(None)
     }
 
-    pub(in super::super) fn until_in(client: &Client, limit: Duration) -> Self {
+    pub(in crate::recipes::queue) fn until_in(client: &Client, limit: Duration) -> Self {
         Self(Some(client.sleep(limit)))
     }
 

@@ -4,20 +4,22 @@
 //! the worker. The node's session does not tell which worker has created it, because several
 //! workers may share a client.
 
-use super::super::entries::{item::Item, store::Store};
 use crate::{
     SessionId, Zxid,
     client::{Call, Error},
     code::{CreateMode, ErrorCode},
     path,
     recipes::{
-        cleanup::{Leftover, child},
-        futures::join,
-        orphans::tagged_name,
-        parents::{ensure_path_as, with_parents},
-        protected::OwnNode,
-        search::search_shared,
-        session::{repeat_in_session, retry_throttled},
+        queue::entries::{item::Item, store::Store},
+        support::{
+            cleanup::{Leftover, child},
+            futures::join,
+            orphans::tagged_name,
+            parents::{ensure_path_as, with_parents},
+            protected::OwnNode,
+            search::search_shared,
+            session::{retry_in_session, retry_throttled},
+        },
     },
     request::{Create2, Multi, Op, OpResult, SetData},
 };
@@ -94,8 +96,8 @@ impl<'a> ClaimTarget<'a> {
 
     /// Returns the owner of the claim, which has to exist before the transaction is sent.
     pub(super) fn owner(&self) -> OwnNode {
-        let remains = Leftover::Shared { path: self.claim.clone(), token: self.token.clone() };
-        OwnNode::expected(&self.store.client, self.session, self.claim.clone(), remains)
+        let leftover = Leftover::Shared { path: self.claim.clone(), token: self.token.clone() };
+        OwnNode::expected(&self.store.client, self.session, self.claim.clone(), leftover)
     }
 
     /// Returns the transaction that creates the claim. Its first operation fails when the entry is
@@ -118,7 +120,8 @@ impl<'a> ClaimTarget<'a> {
     /// When the session has ended, and the server's errors.
     pub(super) async fn claim(&self) -> Result<Claimed, Error> {
         let Self { store, session, claim, token, .. } = self;
-        let (client, session) = (&store.client, *session);
+        let client = &store.client;
+        let session = *session;
         let mut own = self.owner();
         let ensure = || ensure_path_as(client, self.claims, store.acl(), store.form.parent_mode());
         let create = || with_parents(ensure, || self.create());
@@ -157,17 +160,18 @@ impl<'a> ClaimTarget<'a> {
     ///
     /// As [`claim`](Self::claim).
     pub(super) async fn count(&self, own: OwnNode, item: Item) -> Result<Claimed, Error> {
-        let (client, session) = (&self.store.client, self.session);
+        let client = &self.store.client;
+        let session = self.session;
         let set = || {
             let data = SetData { path: &self.entry, data: item.raw().into(), version: item.version() };
             client.request(data).in_session(session)
         };
         // If the claim has lasted since the entry was read, no other worker has counted in between.
         let has_lasted = || async {
-            let claim = repeat_in_session(client, || client.exists(&self.claim).in_session(session)).await?;
+            let claim = retry_in_session(client, || client.exists(&self.claim).in_session(session)).await?;
             Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == own.created()))
         };
-        let counted = match join(repeat_in_session(client, set), has_lasted()).await {
+        let counted = match join(retry_in_session(client, set), has_lasted()).await {
             (Ok(_), has_lasted) => has_lasted?.then(|| item.set_again()),
             // The reply to an earlier write was lost.
             (Err(Error::Server(ErrorCode::BadVersion)), _) => {

@@ -24,7 +24,7 @@ use super::claim::{ClaimTarget, Claimed, refusal};
 use crate::{
     client::Error,
     code::CreateMode,
-    recipes::{
+    recipes::support::{
         cleanup::{Leftover, child},
         futures::join_all,
         protected::OwnNode,
@@ -58,7 +58,9 @@ pub(super) async fn claim_first(targets: &[ClaimTarget<'_>]) -> Result<Flight, E
         targets.iter().map(|target| target.transaction().create_with(create_marker.clone()).into_future()).collect();
     let replies = join_all(attempts).await;
 
-    let (mut won, mut interruption, mut unwanted) = (None, None, Vec::new());
+    let mut won = None;
+    let mut interruption = None;
+    let mut unwanted = Vec::new();
     for (position, (own, reply)) in owners.into_iter().zip(replies).enumerate() {
         let is_open = won.is_none() && interruption.is_none();
         let error = match reply {

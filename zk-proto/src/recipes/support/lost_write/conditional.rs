@@ -8,9 +8,10 @@
 
 use core::future::Future;
 
-use super::{super::retry::attempts::Attempt, Write};
+use super::Write;
 use crate::{
     client::{Client, Error},
+    recipes::support::retry::attempts::WriteAttempt,
     request::Op,
 };
 
@@ -36,8 +37,8 @@ impl Repeat {
     }
 }
 
-/// Writes by `send`, which returns [`Attempt::Unknown`] if it gets no reply. `check` then reads the
-/// nodes behind a sync, and returns [`Attempt::Retry`] if they show that the write is not applied.
+/// Writes by `send`, which returns [`WriteAttempt::Unknown`] if it gets no reply. `check` then reads the
+/// nodes behind a sync, and returns [`WriteAttempt::Retry`] if they show that the write is not applied.
 ///
 /// # Errors
 ///
@@ -47,28 +48,29 @@ pub(in crate::recipes) async fn write<T, S, C>(
     repeat: Repeat,
     send: impl Fn(Transmission) -> S,
     check: impl Fn() -> C,
-) -> Result<Attempt<T>, Error>
+) -> Result<WriteAttempt<T>, Error>
 where
-    S: Future<Output = Result<Attempt<T>, Error>>,
-    C: Future<Output = Attempt<T>>,
+    S: Future<Output = Result<WriteAttempt<T>, Error>>,
+    C: Future<Output = WriteAttempt<T>>,
 {
-    let (session, write) = (client.session(), Write::begin(client));
+    let session = client.session();
+    let write = Write::begin(client);
     let can_still_arrive = || session.is_none() || client.session() != session || write.unsettled(client).is_some();
     let is_unsettled = || write.lands_until(client).is_some_and(|until| client.driver_time() < until);
     let mut transmission = Transmission::First;
     loop {
         let can_still_apply = match send(transmission).await {
-            Ok(Attempt::Unknown) => true,
+            Ok(WriteAttempt::Unknown) => true,
             attempt if transmission == Transmission::First => return attempt,
-            applied @ Ok(Attempt::Applied(_)) => return applied,
-            Ok(Attempt::Retry) => continue,
+            applied @ Ok(WriteAttempt::Applied(_)) => return applied,
+            Ok(WriteAttempt::Retry) => continue,
             // The conflict may be with the first transmission.
-            Ok(Attempt::Conflict) => false,
-            Ok(Attempt::TimedOut) | Err(_) => return Ok(Attempt::Unknown),
+            Ok(WriteAttempt::Conflict) => false,
+            Ok(WriteAttempt::TimedOut) | Err(_) => return Ok(WriteAttempt::Unknown),
         };
         match check().await {
-            Attempt::Retry if repeat == Repeat::MayBeUndone && is_unsettled() => return Ok(Attempt::Unknown),
-            Attempt::Retry if can_still_apply && can_still_arrive() => {
+            WriteAttempt::Retry if repeat == Repeat::MayBeUndone && is_unsettled() => return Ok(WriteAttempt::Unknown),
+            WriteAttempt::Retry if can_still_apply && can_still_arrive() => {
                 transmission = Transmission::Repeated;
             }
             attempt => return Ok(attempt),

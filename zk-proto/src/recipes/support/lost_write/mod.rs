@@ -21,7 +21,7 @@ mod sweep;
 mod void;
 mod wait;
 
-use super::retry::attempts::Attempt;
+use super::retry::attempts::WriteAttempt;
 use crate::{
     Instant,
     client::{Client, Error},
@@ -49,11 +49,11 @@ pub(crate) enum Verdict<T = ()> {
 }
 
 impl<T> Verdict<T> {
-    pub(crate) fn into_attempt<U>(self, applied: U) -> Attempt<U> {
+    pub(crate) fn into_attempt<U>(self, applied: U) -> WriteAttempt<U> {
         match self {
-            Self::Applied(_) => Attempt::Applied(applied),
-            Self::NotApplied => Attempt::Retry,
-            Self::MayLand(_) | Self::Unknown => Attempt::Unknown,
+            Self::Applied(_) => WriteAttempt::Applied(applied),
+            Self::NotApplied => WriteAttempt::Retry,
+            Self::MayLand(_) | Self::Unknown => WriteAttempt::Unknown,
         }
     }
 }

@@ -1,13 +1,11 @@
 //! Sends a write again so that only one of the two can succeed: both create the same node.
 //! [`conditional`](super::conditional) does the same by versions.
 
-use super::{
-    super::session::{ErrorClass, retry_throttled},
-    Write,
-};
+use super::Write;
 use crate::{
     client::{Client, Error},
     code::ErrorCode,
+    recipes::support::session::{ErrorClass, retry_throttled},
 };
 
 impl Write {

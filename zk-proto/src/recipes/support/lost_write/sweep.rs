@@ -2,18 +2,16 @@
 
 use core::time::Duration;
 
-use super::{
-    super::{
-        cleanup::{Leftover, Removable, child, clean_up},
-        search::search_for,
-        session::sleep_while_open,
-    },
-    Write,
-};
+use super::Write;
 use crate::{
     SessionId,
     client::{Client, Error},
     path,
+    recipes::support::{
+        cleanup::{Leftover, Removable, child, clean_up},
+        search::search_for,
+        session::sleep_while_open,
+    },
 };
 
 /// How often the client looks for a node that may appear. A watch would need a permission, and on
@@ -22,17 +20,17 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 impl Write {
     /// Removes a node whenever it appears, for as long as the write can land.
-    pub(crate) fn sweep(self, client: &Client, session: SessionId, remains: &(impl Removable + Clone)) {
+    pub(crate) fn sweep(self, client: &Client, session: SessionId, leftover: &(impl Removable + Clone)) {
         let Some(until) = self.lands_until(client) else { return };
-        let remains = remains.clone();
+        let leftover = leftover.clone();
         client.for_recipe().spawn(move |client| async move {
             while sleep_while_open(&client, INTERVAL).await && client.session() == Some(session) {
-                let mut remains = remains.clone();
+                let mut leftover = leftover.clone();
                 if client.driver_time() >= until {
-                    return clean_up(&client, session, remains);
+                    return clean_up(&client, session, leftover);
                 }
                 // The next round makes up for an error.
-                _ = remains.try_remove(&client, session).await;
+                _ = leftover.try_remove(&client, session).await;
             }
         });
     }
@@ -54,24 +52,24 @@ impl Write {
 /// Something to remove now, and again if a write creates it late. The write may still be in
 /// flight, so that is only known after the first removal.
 pub(crate) struct AlsoLate<R> {
-    remains: R,
+    leftover: R,
     write: Write,
 }
 
 impl<R> AlsoLate<R> {
-    pub(crate) fn new(remains: R, write: Write) -> Self {
-        Self { remains, write }
+    pub(crate) fn new(leftover: R, write: Write) -> Self {
+        Self { leftover, write }
     }
 }
 
 impl<R: Removable + Clone> Removable for AlsoLate<R> {
     fn path(&self) -> String {
-        self.remains.path()
+        self.leftover.path()
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        self.remains.try_remove(client, session).await?;
-        self.write.sweep(client, session, &self.remains);
+        self.leftover.try_remove(client, session).await?;
+        self.write.sweep(client, session, &self.leftover);
         Ok(())
     }
 }

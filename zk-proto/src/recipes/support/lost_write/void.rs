@@ -1,19 +1,17 @@
 //! Makes a late transaction fail, by a node that it would create.
 
-use super::{
-    super::{
-        cleanup::{Removable, clean_up},
-        parents::{ensure_container, with_parents},
-        protected::OwnNode,
-        session::{exists_now, repeat_in_session, sleep_while_open},
-    },
-    Verdict, Write,
-};
+use super::{Verdict, Write};
 use crate::{
     SessionId,
     client::{Client, Error},
     code::{CreateMode, ErrorCode},
     path,
+    recipes::support::{
+        cleanup::{Removable, clean_up},
+        parents::{ensure_container, with_parents},
+        protected::OwnNode,
+        session::{exists_now, retry_in_session, sleep_while_open},
+    },
     record::Acl,
 };
 
@@ -25,10 +23,12 @@ impl Write {
     ///
     /// When the session has ended, and those of the server.
     pub(crate) async fn void(self, marker: OwnNode, acl: Option<&[Acl]>) -> Result<Verdict, Error> {
-        let (client, session, path) = (marker.client(), marker.session(), marker.path());
+        let client = marker.client();
+        let session = marker.session();
+        let path = marker.path();
         let ensure = || ensure_container(client, path::parent(path).unwrap_or("/"), acl);
         let create = || client.create(path, b"void").mode(CreateMode::Ephemeral).optional_acl(acl).in_session(session);
-        match repeat_in_session(client, || with_parents(ensure, create)).await {
+        match retry_in_session(client, || with_parents(ensure, create)).await {
             Ok(_) => {}
             Err(Error::Server(ErrorCode::NodeExists)) => match exists_now(client, session, path).await? {
                 Some(stat) if stat.data_length > 0 => {}

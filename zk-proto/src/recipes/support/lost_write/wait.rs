@@ -3,9 +3,10 @@
 //! This is the last resort, for a write that no repeat can make fail. No condition tells a node
 //! from a later one of the same name, so that node must not appear while the write can land.
 
-use super::{super::session::sleep_while_open, Write};
+use super::Write;
 use crate::{
     client::{Client, Error},
+    recipes::support::session::sleep_while_open,
     record::Stat,
 };
 

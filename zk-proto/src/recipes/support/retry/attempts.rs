@@ -14,7 +14,7 @@ use crate::{
 
 /// The result of an attempt to write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Attempt<T = ()> {
+pub(crate) enum WriteAttempt<T = ()> {
     Applied(T),
     /// Another client has written first.
     Conflict,
@@ -86,7 +86,7 @@ impl<'a> RetryLoop<'a> {
     ///
     /// Errors of the step that have nothing to do with connections and sessions, and when the
     /// client has ended.
-    pub(crate) async fn repeat<T, F: Future<Output = Result<T, Error>>>(
+    pub(crate) async fn retry_step<T, F: Future<Output = Result<T, Error>>>(
         &self,
         mut step: impl FnMut() -> F,
     ) -> Result<Option<T>, Error> {
@@ -122,9 +122,9 @@ impl<'a> RetryLoop<'a> {
     /// # Errors
     ///
     /// When the client has ended.
-    pub(crate) async fn next_session<T>(&self) -> Result<Attempt<T>, Error> {
+    pub(crate) async fn next_session<T>(&self) -> Result<WriteAttempt<T>, Error> {
         let connected = self.in_time(self.client.connected()).await?;
-        Ok(if connected.is_some() { Attempt::Retry } else { Attempt::TimedOut })
+        Ok(if connected.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
     }
 
     /// Backs off after the server has throttled an attempt. Returns the result of that attempt.
@@ -132,9 +132,9 @@ impl<'a> RetryLoop<'a> {
     /// # Errors
     ///
     /// When the client has ended.
-    pub(crate) async fn throttled<T>(&self) -> Result<Attempt<T>, Error> {
+    pub(crate) async fn throttled<T>(&self) -> Result<WriteAttempt<T>, Error> {
         let waited = self.in_time(after_throttling(self.client)).await?;
-        Ok(if waited.is_some() { Attempt::Retry } else { Attempt::TimedOut })
+        Ok(if waited.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
     }
 
     /// Returns the outcome of the operation after this attempt, or `None` when there is to be
@@ -143,13 +143,13 @@ impl<'a> RetryLoop<'a> {
     /// # Errors
     ///
     /// When the client has ended.
-    pub(crate) async fn conclude<T>(&mut self, attempt: Attempt<T>) -> Result<Option<Outcome<T>>, Error> {
+    pub(crate) async fn conclude<T>(&mut self, attempt: WriteAttempt<T>) -> Result<Option<Outcome<T>>, Error> {
         Ok(match attempt {
-            Attempt::Applied(result) => Some(Outcome::Applied(result)),
-            Attempt::Unknown => Some(Outcome::Unknown),
-            Attempt::Retry => None,
-            Attempt::Conflict if self.backoff().await? => None,
-            Attempt::Conflict | Attempt::TimedOut => Some(Outcome::NotApplied(Reason::GaveUp)),
+            WriteAttempt::Applied(result) => Some(Outcome::Applied(result)),
+            WriteAttempt::Unknown => Some(Outcome::Unknown),
+            WriteAttempt::Retry => None,
+            WriteAttempt::Conflict if self.backoff().await? => None,
+            WriteAttempt::Conflict | WriteAttempt::TimedOut => Some(Outcome::NotApplied(Reason::GaveUp)),
         })
     }
 }

@@ -9,11 +9,11 @@ use std::{
     task::Wake,
 };
 
-use super::super::{futures::first, observable::Observable, session::over, wakers::Wakers};
 use crate::{
     Instant,
     client::{Client, Error},
     code::ErrorCode,
+    recipes::support::{futures::first, observable::Observable, session::over, wakers::Wakers},
 };
 
 /// The error that callers may have retried. Other attempts can cost a connection.
@@ -100,7 +100,8 @@ impl Demand {
             () = self.until(|attempts| attempts.is_wanted) => {},
             () = client.credentials_added(known) => {},
         }
-        let (now, credentials) = (client.driver_time(), client.auth_count());
+        let now = client.driver_time();
+        let credentials = client.auth_count();
         let mut attempts = self.lock();
         attempts.is_wanted = false;
         attempts.begun += 1;

@@ -22,9 +22,11 @@ use core::time::Duration;
 /// use std::time::Duration;
 /// # use zk_proto::recipes::RetryPolicy;
 ///
-/// let (first, longest) = (Duration::from_millis(10), Duration::from_secs(1));
+/// let first = Duration::from_millis(10);
+/// let longest = Duration::from_secs(1);
 /// let policy = RetryPolicy::exponential(first, longest).attempts(8);
-/// let (no_time, chance) = (Duration::ZERO, u64::MAX / 2);
+/// let no_time = Duration::ZERO;
+/// let chance = u64::MAX / 2;
 /// assert_eq!(policy.pause(1, no_time, chance), Some(Duration::ZERO));
 /// assert!(policy.pause(7, no_time, chance).is_some());
 /// assert_eq!(policy.pause(8, no_time, chance), None);

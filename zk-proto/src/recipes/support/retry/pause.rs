@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn delays_double_while_the_failures_last_and_begin_anew_after_them() {
-        let (mut backoff, mut now) = (Backoff::THROTTLED, Instant::ORIGIN);
+        let mut backoff = Backoff::THROTTLED;
+        let mut now = Instant::ORIGIN;
         let mut delays = Vec::new();
         for _ in 0..8 {
             let delay = backoff.count(now);

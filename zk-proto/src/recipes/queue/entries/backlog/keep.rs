@@ -6,21 +6,21 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use super::{
-    super::{
-        name_format::Entry,
-        store::{Store, in_one_session, random_below},
-    },
-    Backlog, Choice, Chosen, KEEP, List, Place,
-};
+use super::{Backlog, Choice, Chosen, KEEP, List, Place};
 use crate::{
     SessionId,
     client::{Background, Error},
     code::{AddWatchMode, ErrorCode},
     recipes::{
-        futures::{BoxFuture, first, join},
-        recheck::next_check,
-        session::{ErrorClass, is_refusal, recover_in_session, wait_for_close},
+        queue::entries::{
+            name_format::Entry,
+            store::{Store, in_one_session, random_below},
+        },
+        support::{
+            futures::{BoxFuture, first, join},
+            recheck::next_check,
+            session::{ErrorClass, is_refusal, recover_in_session, wait_for_close},
+        },
     },
 };
 
@@ -99,7 +99,8 @@ impl Store {
             // The events that have arrived so far may be older than the list, so they do not count.
             self.backlog.with_list(|list| list.reported_cversion = stat.cversion);
             if !is_supervised {
-                let (backlog, path) = (Arc::downgrade(&self.backlog), self.path.clone());
+                let backlog = Arc::downgrade(&self.backlog);
+                let path = self.path.clone();
                 self.client.spawn(|client| async move {
                     first! {
                         () = forget_when_unused(&client, &backlog) => {},
