@@ -4,7 +4,7 @@
 //! node holds the number and the token of its term: `7 4294967301`. The token shows whether the
 //! number was already increased for this term, so a lost reply does not increase it twice.
 
-use super::{Candidate, status::Term};
+use super::{Candidate, Term};
 use crate::{
     client::Error,
     code::ErrorCode,

@@ -10,6 +10,7 @@ mod campaign;
 mod candidate;
 mod epoch;
 mod layout;
+mod leadership;
 mod observer;
 mod on_suspend;
 mod status;
@@ -24,9 +25,9 @@ pub use super::contention::Participant;
 pub use candidate::{Candidate, LeadOutcome};
 pub use epoch::EpochError;
 pub use layout::ElectionLayout;
+pub use leadership::{Leadership, LeadershipLoss, Term};
 pub use observer::{LeaderObserver, Observation, Observed};
 pub use on_suspend::OnSuspend;
-pub use status::{Leadership, LeadershipLoss, Term};
 
 /// An election among clients on any machine. One of them leads at a time, in the order in which
 /// they came, and each learns when its term begins and ends.

@@ -1,37 +1,39 @@
-//! Decides by the status of its node whether a candidate leads.
+//! Decides whether a candidate leads, from the status of the guard of its node.
 
-use super::status::LeadershipLoss;
+use super::leadership::LeadershipLoss;
 use crate::recipes::lock::{LockStatus, Loss};
 
-/// When a leader counts its leadership as lost while it has no connection.
+/// When a leader that has lost its connection stops leading.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnSuspend {
-    /// As soon as the connection is lost, as Curator does. The server keeps the node, so the same
-    /// term goes on when the client reconnects in time.
+    /// As soon as the connection is lost, as in Curator. The server keeps the leader's node, so the
+    /// same term continues if the client reconnects in time.
     #[default]
     GiveUpNow,
-    /// When the session may have expired: at
+    /// When the session may have expired, at
     /// [`Client::valid_until`](crate::client::Client::valid_until). No other candidate can lead
-    /// before that, unless another client deletes the node. For programs in which a change of
-    /// leaders is expensive.
+    /// before that time, unless another client deletes the leader's node. Use this if a change of
+    /// leader is expensive.
     UntilPresumedLost,
-    /// When the server says so. Another candidate may lead while the connection is lost: **two
-    /// leaders at once**, which only [transactions](super::Candidate::transaction) and
-    /// [fencing tokens](super::Term::fencing_token) tell apart.
+    /// Only when a server reports that the session has expired. Another candidate can take over
+    /// during the outage, so there can be **two leaders at once**. Only
+    /// [transactions](super::Candidate::transaction) and
+    /// [fencing tokens](super::Term::fencing_token) tell them apart.
     UntilExpired,
 }
 
-/// Whether the candidate with the first node leads.
+/// Whether the candidate whose node is first in the queue leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TermState {
     Leading,
-    /// Not now, but perhaps later with the same node.
+    /// The candidate does not lead now, but may lead again with the same node.
     Interrupted(LeadershipLoss),
-    /// Not again with this node.
+    /// The candidate will never lead again with this node.
     Ended(LeadershipLoss),
 }
 
+/// Returns what the guard's status means for the term. The task and the getters both use this.
 pub(super) fn term_state(on_suspend: OnSuspend, lock_status: LockStatus) -> TermState {
     match (lock_status, on_suspend) {
         (LockStatus::Held, _)

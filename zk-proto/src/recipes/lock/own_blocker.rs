@@ -1,7 +1,9 @@
 //! Warns when an acquire waits behind a guard of its own client that is lost, or was in doubt.
 //!
-//! The program has probably stopped its work and kept the guard, so the acquire never returns. The
-//! client cannot [delete the node](super::abandoned), because the holder may also still be working.
+//! Typically the program has stopped its work during an outage, has kept the guard, and now calls
+//! `held = lock.acquire().await?`. That call never returns, because the old guard's node is still
+//! first in the queue. The client cannot [delete that node](super::abandoned): from its point of
+//! view, the holder may still be working. So it logs a warning after one session timeout.
 
 use std::{
     future::{pending, poll_fn},
@@ -9,35 +11,39 @@ use std::{
     task::{Poll, Wake},
 };
 
-use super::status::{LockStatus, Loss, StatusReader};
+use super::{
+    shared::StatusReader,
+    status::{LockStatus, Loss},
+};
 use crate::{
     client::{Client, Error},
     recipes::support::{registry::Registry, report::Report, wakers::Wakers},
     session::State,
 };
 
-/// The acquires of one client that wait for a guard's first doubt.
+/// The wakers of a client's pending acquires.
 #[derive(Default)]
-struct Acquires(Arc<Wakers>);
+struct WaitingAcquires(Arc<Wakers>);
 
-/// Runs beside an acquire below `parent`, and never returns. Warns once for each guard.
+/// Warns, once for each guard, if a guard of `client` blocks the acquire below `parent`. The caller
+/// races this future against the acquire; it never completes.
 pub(crate) async fn warn_of_own_blocker<T>(client: &Client, parent: &str) -> T {
     if cfg!(feature = "tracing") {
-        // The acquire itself reports that the client has ended. The box keeps its future small.
-        _ = Box::pin(watch(client, parent)).await;
+        // If the client ends, the acquire returns that error. The box keeps the acquire small.
+        _ = Box::pin(warn_when_blocked(client, parent)).await;
     }
     pending().await
 }
 
-/// Tells the client's acquires that a guard is in doubt or lost for the first time.
-pub(super) fn announce_doubt(client: &Client) {
-    client.shared_value::<Acquires>().0.wake_by_ref();
+/// Tells the client's pending acquires that a guard is in doubt or lost for the first time.
+pub(super) fn wake_waiting_acquires(client: &Client) {
+    client.shared_value::<WaitingAcquires>().0.wake_by_ref();
 }
 
-async fn watch(client: &Client, parent: &str) -> Result<(), Error> {
+async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
     loop {
-        let guard = next_suspect(client, parent).await;
-        // A wait for a connection is not the guard's fault.
+        let guard = wait_for_doubted_guard(client, parent).await;
+        // Start counting at the next connection: until then, the outage is what blocks the acquire.
         let mut states = client.states();
         let timeout = loop {
             match states.next().await {
@@ -49,7 +55,8 @@ async fn watch(client: &Client, parent: &str) -> Result<(), Error> {
         drop(states);
         client.sleep(timeout).await?;
         if client.check_validity().connection.is_some() && is_keeping_node(client, &guard) {
-            if !guard.0.with(|published| std::mem::replace(&mut published.has_warned, true)) {
+            let has_warned = guard.0.with(|shared| std::mem::replace(&mut shared.has_warned, true));
+            if !has_warned {
                 Report::BlockedByOwnGuard.emit(client, parent);
             }
             return Ok(());
@@ -57,23 +64,26 @@ async fn watch(client: &Client, parent: &str) -> Result<(), Error> {
     }
 }
 
-/// Waits until the client has a guard below `parent` that keeps its node after a doubt.
-async fn next_suspect(client: &Client, parent: &str) -> StatusReader {
-    let acquires = client.shared_value::<Acquires>();
+/// Waits until the client has a guard below `parent` that has been in doubt and keeps its node.
+async fn wait_for_doubted_guard(client: &Client, parent: &str) -> StatusReader {
+    let acquires = client.shared_value::<WaitingAcquires>();
     let mut wait = acquires.0.wait();
     poll_fn(|cx| {
         wait.register(cx);
-        // A disconnect puts all guards of a client in doubt, so the oldest one tells.
+        // A disconnect puts all guards of a client in doubt, so it is enough to check the oldest.
         let oldest = Registry::<StatusReader>::at(client, parent).find(|guard| is_keeping_node(client, guard));
-        oldest.filter(|guard| guard.0.with(|published| published.was_in_doubt)).map_or(Poll::Pending, Poll::Ready)
+        match oldest {
+            Some(guard) if guard.0.with(|shared| shared.was_in_doubt) => Poll::Ready(guard),
+            _ => Poll::Pending,
+        }
     })
     .await
 }
 
-/// Returns whether the guard's node may exist, and stays until the program acts.
+/// Returns whether the guard's node may still exist, and will stay until the program acts.
 fn is_keeping_node(client: &Client, guard: &StatusReader) -> bool {
-    let published = guard.0.get();
-    let is_gone = matches!(published.lock_status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
-    let is_given_up = published.is_abandoned || published.deleter.is_some();
-    !is_gone && !is_given_up && client.session() == Some(published.session)
+    let shared = guard.0.get();
+    let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
+    let is_given_up = shared.is_abandoned || shared.deleter.is_some();
+    !is_gone && !is_given_up && client.session() == Some(shared.session)
 }

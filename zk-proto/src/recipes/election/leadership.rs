@@ -1,0 +1,135 @@
+//! What a candidate reports to the program: its [`Leadership`], and the [`Term`] while it leads.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use crate::{
+    SessionId,
+    client::Error,
+    recipes::lock::FencingToken,
+    request::{Op, Version},
+};
+
+/// The state of a candidate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Leadership {
+    /// The candidate is waiting in the election's queue, or is about to join it. It has not led yet.
+    Standing,
+    /// The candidate is the leader.
+    Leading(Term),
+    /// The candidate has led with this fencing token, and has stopped leading for this reason. Either
+    /// it is waiting in the queue again, or its term is interrupted and its node is still the first.
+    Lost(FencingToken, LeadershipLoss),
+    /// The server refuses the candidate's node, for example with
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). The candidate retries with back-off.
+    Refused(Error),
+    /// The client has ended. This state is final.
+    Over,
+}
+
+impl Leadership {
+    /// Returns the term, if the candidate is the leader.
+    pub fn term(&self) -> Option<&Term> {
+        match self {
+            Self::Leading(term) => Some(term),
+            Self::Standing | Self::Lost(..) | Self::Refused(_) | Self::Over => None,
+        }
+    }
+
+    /// Returns whether the candidate is the leader.
+    pub fn is_leading(&self) -> bool {
+        self.term().is_some()
+    }
+}
+
+/// Why a candidate has stopped leading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeadershipLoss {
+    /// The connection is lost, or the server refuses to read the leader's node. If a server confirms
+    /// the node in time, the candidate leads again, in the same term.
+    #[error("the connection is lost, or the server refuses to show the node")]
+    Suspended,
+    /// No server confirmed the leader's node before the session could expire. If the session has
+    /// survived after all, the candidate leads again as soon as a server confirms the node.
+    #[error("no server answered before the session could expire")]
+    Presumed,
+    /// The session or the client has ended.
+    #[error("the session or the client has ended")]
+    SessionOver,
+    /// Another client deleted the leader's node, or the servers were
+    /// [restored from a backup](crate::recipes::Loss::Removed).
+    #[error("the node was deleted, or the servers were restored")]
+    Removed,
+    /// The candidate has [given up](super::Candidate::relinquish) the term.
+    #[error("the candidate has given up the term")]
+    GivenUp,
+}
+
+/// A term of leadership. It lasts for as long as the leader's node exists.
+///
+/// A lost connection can *interrupt* a term. If the candidate then leads again with the same node,
+/// its `Term` compares equal to the one from before the interruption.
+#[derive(Clone, Debug)]
+pub struct Term {
+    token: FencingToken,
+    path: Arc<str>,
+    session: SessionId,
+    /// How many of the candidate's losses the owner of this value has seen. `Candidate::changed`
+    /// compares it with the actual count, to detect an interruption that is already over.
+    known_losses: Arc<AtomicU64>,
+}
+
+impl PartialEq for Term {
+    fn eq(&self, other: &Self) -> bool {
+        self.token == other.token && self.path == other.path && self.session == other.session
+    }
+}
+
+impl Eq for Term {}
+
+impl Term {
+    pub(super) fn new(token: FencingToken, path: &str, session: SessionId) -> Self {
+        Self { token, path: path.into(), session, known_losses: Arc::default() }
+    }
+
+    /// Returns the fencing token, which is higher than that of every earlier term of any leader.
+    pub fn fencing_token(&self) -> FencingToken {
+        self.token
+    }
+
+    /// Returns the path of the leader's node.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Returns the session that owns the leader's node.
+    pub fn session(&self) -> SessionId {
+        self.session
+    }
+
+    /// Returns an operation that makes a [multi](crate::client::Client::multi) fail if the term is
+    /// over.
+    ///
+    /// With a [`node_prefix`](super::LeaderLatch::node_prefix), a later leader's node can have the
+    /// same name, and the check would pass. Use
+    /// [`Candidate::transaction`](super::Candidate::transaction) in that case.
+    pub fn check(&self) -> Op<'_> {
+        Op::Check { path: &self.path, version: Version::Any }
+    }
+
+    /// Gives this value a counter of its own, for a caller that has seen `loss_count` losses.
+    pub(super) fn detach_known_losses(&mut self, loss_count: u64) {
+        self.known_losses = Arc::new(AtomicU64::new(loss_count));
+    }
+
+    /// Marks `loss_count` losses as seen, for this value and its clones. Returns whether any of them
+    /// had not been seen before.
+    pub(super) fn acknowledge_losses(&self, loss_count: u64) -> bool {
+        let seen_before = self.known_losses.swap(loss_count, Relaxed);
+        seen_before != loss_count
+    }
+}

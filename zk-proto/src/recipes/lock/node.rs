@@ -1,0 +1,140 @@
+//! The requests by which a guard's background task checks the holder's node, and deletes it.
+
+use crate::{
+    SessionId, Zxid,
+    client::{Background, Client, Error},
+    code::ErrorCode,
+    path,
+    recipes::{
+        contention::Admission,
+        support::{
+            cleanup::{self, Leftover, Removable, child, may_delete_shared},
+            futures::join,
+            lost_write::Write,
+            protected::OwnNode,
+            recheck::CheckedWatcher,
+            search::search_for,
+            session::exists_behind_sync,
+        },
+    },
+    record::Stat,
+};
+
+/// The data that Curator's clients write to a lock's node to ask its holder for a release.
+pub(super) const REVOKE: &[u8] = b"__REVOKE__";
+
+/// Identifies the ephemeral node that a guard stands for.
+#[derive(Clone)]
+pub(super) struct GuardedNode {
+    pub(super) session: SessionId,
+    pub(super) path: String,
+    /// The transaction that created the node.
+    created: Zxid,
+    /// Set if the path is not unique, so that the session could own another node there later. It
+    /// marks the holder's writes: one that arrives late must not hit that later node.
+    shared_name: Option<Write>,
+}
+
+/// The result of reading the guarded node.
+pub(super) enum NodeState {
+    /// The node exists, and the read has set a watch on it.
+    Watched { is_revoked: bool, watcher: CheckedWatcher },
+    /// The node exists, but the client cannot watch it: an ACL forbids the read, or the client has
+    /// reached its limit of watches.
+    Unwatched,
+    /// The node no longer exists.
+    Removed,
+}
+
+impl GuardedNode {
+    pub(super) fn of(own: &OwnNode) -> Self {
+        Self {
+            session: own.session(),
+            path: own.path().to_string(),
+            created: own.created(),
+            // The program sends these writes itself, so no wrapper of `lost_write` can run them.
+            shared_name: own.has_shared_name().then(|| Write::begin(own.client())),
+        }
+    }
+
+    /// Returns whether `stat` belongs to this node, and not to another one at the same path.
+    pub(super) fn matches(&self, stat: &Stat) -> bool {
+        let is_same_node = self.shared_name.is_none() || self.created == stat.czxid;
+        stat.ephemeral_owner == self.session && is_same_node
+    }
+
+    fn parent(&self) -> &str {
+        path::parent(&self.path).unwrap_or("/")
+    }
+
+    /// Reads the node, and sets a watch on it.
+    pub(super) async fn read(&self, client: &Background) -> Result<NodeState, Error> {
+        let error = match client.for_holder().get_data(&self.path).watch().in_session(self.session).resend().await {
+            Ok((data, stat, watcher)) if self.matches(&stat) => {
+                let watcher = CheckedWatcher::of_data(client, &self.path, Some(stat), watcher);
+                return Ok(NodeState::Watched { is_revoked: data == REVOKE, watcher });
+            }
+            Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => return Ok(NodeState::Removed),
+            Err(error @ (Error::Server(ErrorCode::NoAuth) | Error::TooManyWatches { .. })) => error,
+            Err(error) => return Err(error),
+        };
+        // Fall back to listing the session's ephemeral nodes, which needs no permission or watch.
+        match search_for(client, self.session, self.parent(), path::name(&self.path), &str::is_empty).await? {
+            None => Ok(NodeState::Removed),
+            Some(_) if self.shared_name.is_none() => Ok(NodeState::Unwatched),
+            // The list has only paths, so it cannot tell this node from a later one at its path.
+            Some(_) => Err(error),
+        }
+    }
+
+    /// Like [`read`](Self::read), but also lists the lock's queue to check that the node is still
+    /// entitled to the lock.
+    ///
+    /// Restoring the servers from a backup can bring back an earlier holder's node, together with
+    /// its session. If that has happened, this function deletes the guarded node, so that the
+    /// holder's guarded transactions fail.
+    pub(super) async fn read_in_queue(&self, client: &Background, admission: Admission) -> Result<NodeState, Error> {
+        let holder = client.for_holder();
+        let list = holder.get_children(self.parent()).in_session(self.session).resend();
+        let (state, list) = join(self.read(client), list.into_future()).await;
+        let state = state?;
+        if matches!(state, NodeState::Removed) || matches!(list, Err(Error::Server(ErrorCode::NoNode))) {
+            return Ok(NodeState::Removed);
+        }
+        let (names, _) = list?;
+        let Some((mut ahead, same_number)) = admission.rivals(path::name(&self.path), &names) else {
+            return Ok(NodeState::Removed);
+        };
+        // Among nodes with the same sequence number, the one that was created first is ahead.
+        for name in same_number {
+            let stat = holder.exists(&child(self.parent(), name)).in_session(self.session).resend().await?;
+            if stat.is_some_and(|stat| stat.czxid < self.created) {
+                ahead += 1;
+            }
+        }
+        if ahead < admission.holders {
+            return Ok(state);
+        }
+        // If the delete fails, the client retries it in the background.
+        _ = cleanup::remove(client, self.session, Leftover::Node { path: self.path.clone() }).await;
+        Ok(NodeState::Removed)
+    }
+}
+
+impl Removable for GuardedNode {
+    fn path(&self) -> String {
+        self.path.clone()
+    }
+
+    /// Deletes the node, unless the node at its path is another one by now.
+    async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
+        let is_own = match self.shared_name {
+            Some(write) => may_delete_shared(client, session, &self.path, self.created, write).await?,
+            None => exists_behind_sync(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat)),
+        };
+        if !is_own {
+            return Ok(());
+        }
+        Leftover::Node { path: self.path() }.try_remove(client, session).await
+    }
+}

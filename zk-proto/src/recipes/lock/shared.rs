@@ -1,0 +1,110 @@
+//! The state that a [guard](super::LockGuard) shares with its [background task](super::tracking).
+//!
+//! The task publishes the status here. The guard records here what the program has learned and
+//! done, from which the task decides whether to [delete](super::abandoned) a lost guard's node.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use super::status::{AfterPresumedLoss, LockStatus, Observation, is_final, next_status};
+use crate::{
+    Instant, SessionId,
+    client::Client,
+    recipes::support::observable::{Observable, Status},
+};
+
+/// State shared by a guard and its task, behind the mutex of an [`Observable`].
+#[derive(Clone, Debug)]
+pub(super) struct SharedState {
+    /// The status that the task has published. It is out of date while the task has not run, so
+    /// getters use [`current_status`](Self::current_status).
+    pub(super) status: LockStatus,
+    pub(super) policy: AfterPresumedLoss,
+    /// The session that owns the node.
+    pub(super) session: SessionId,
+    /// The number of the connection on which a server last confirmed the node.
+    pub(super) connection: Option<u64>,
+    /// When the session was last confirmed before the guard became held. Lapses of the session from
+    /// before this time do not concern the guard.
+    pub(super) held_since: Instant,
+    /// Whether another client has asked the holder to release the lock.
+    pub(super) is_revoked: bool,
+    /// Whether the program has given up the node, so that the task may delete it after a presumed
+    /// loss.
+    pub(super) is_abandoned: bool,
+    pub(super) loss_reported: LossReported,
+    pub(super) deleter: Option<Deleter>,
+    /// Whether the guard has ever been in doubt or presumed lost.
+    pub(super) was_in_doubt: bool,
+    /// Whether an acquire has [warned](super::own_blocker) that it waits behind this guard.
+    pub(super) has_warned: bool,
+}
+
+impl SharedState {
+    /// Returns the status that the task will publish once it has caught up with the client.
+    ///
+    /// It applies what the client already knows, in the order in which the task would handle it.
+    /// As a side effect, the client may [record a lapse](Client::check_validity).
+    pub(super) fn current_status(&self, client: &Client) -> LockStatus {
+        let mut status = self.status;
+        if is_final(status, self.policy) {
+            return status;
+        }
+        let now = client.check_validity();
+        if now.has_lapsed_since(self.held_since) {
+            status = next_status(status, Observation::Lapsed, self.policy);
+        }
+        if !now.is_open || now.session != Some(self.session) {
+            status = next_status(status, Observation::SessionEnded, self.policy);
+        }
+        // A confirmation holds only for its own connection: the node may have been deleted while
+        // the client was disconnected.
+        if status == LockStatus::Held && now.connection != self.connection {
+            status = next_status(status, Observation::Unconfirmed { valid_until: now.valid_until }, self.policy);
+        }
+        status
+    }
+}
+
+impl Status for SharedState {
+    /// Runs when the client ends or the task is dropped. Nothing watches the node from then on.
+    fn end(&mut self) {
+        self.status = next_status(self.status, Observation::SessionEnded, self.policy);
+    }
+}
+
+/// Whether a guard has told the program about a presumed loss. Guards that were returned by the same
+/// call, such as those of a multi-lock, share one flag.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LossReported(Arc<AtomicBool>);
+
+impl LossReported {
+    pub(super) fn set(&self) {
+        self.0.store(true, Relaxed);
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Relaxed)
+    }
+}
+
+/// The side that has started to delete the node. Only one may do so: if the node's name is not
+/// unique, a second delete could remove a later node with that name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Deleter {
+    Guard,
+    Tracker,
+}
+
+/// Reads the status of a guard without owning the guard.
+#[derive(Clone, Debug)]
+pub(crate) struct StatusReader(pub(super) Observable<SharedState>);
+
+impl StatusReader {
+    /// Returns the guard's current status. This does not count as reporting a loss to the program.
+    pub(crate) fn status(&self, client: &Client) -> LockStatus {
+        self.0.with(|shared| shared.current_status(client))
+    }
+}
