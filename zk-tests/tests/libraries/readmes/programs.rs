@@ -109,7 +109,7 @@ pub async fn append(client: &Client, path: &str, line: &str) -> Result<Stat, Err
     }
 }
 
-// A program with plain threads, and a server in memory.
+// A program with plain threads, and an in-memory server.
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     use zk_blocking::Wait;
 
