@@ -11,36 +11,37 @@
 //! # }
 //! ```
 //!
-//! # Begin here
+//! # Where to start
 //!
 //! | item | what it is |
 //! |---|---|
 //! | [`connect`] | opens a session with the default options |
-//! | [`builder`] | the same with options: timeouts, credentials, TLS |
-//! | [`Client`] | the handle of a session, with all operations; cheap to clone |
-//! | [`Call`] | a request before it is awaited: add a watch, a version or a timeout |
-//! | [`Stat`] | the versions, times and size of a node |
-//! | [`Watcher`] | the events of a watch |
+//! | [`builder`] | opens a session with your own options: timeouts, credentials, TLS |
+//! | [`Client`] | the handle to a session, with a method for each operation; cheap to clone |
+//! | [`Call`] | a request that has not been sent yet; add a watch, a version or a timeout, then await it |
+//! | [`Stat`] | a node's metadata: versions, timestamps and size |
+//! | [`Watcher`] | receives the events of a watch |
 //! | [`State`] | whether the session is connected, expired or ended |
 //! | [`Error`] | why a request failed, and whether it may have been applied |
-//! | [`ErrorCode`] | a refusal of the server, such as `NoNode` or `BadVersion` |
+//! | [`ErrorCode`] | an error returned by the server, such as `NoNode` or `BadVersion` |
 //! | [`recipes`] | locks, elections, caches, queues, membership and shared data |
 //!
-//! The [`Client`] is the same for every runtime. It comes from `zk-proto`, and this crate
-//! re-exports everything that its users need; it adds a socket, a timer and a task.
+//! The [`Client`] type is the same for every runtime. It is defined in `zk-proto`, but this crate
+//! re-exports everything that you need to use it. This crate adds the socket, the timer and the
+//! background task that drive the client.
 //!
 //! # Why async-std is still supported
 //!
-//! async-std is no longer developed; its authors recommend smol. But programs still use it, and
-//! their users asked for this crate. The crate only needs its sockets, timers, name resolution and
-//! `spawn`. These are thin layers over crates that smol uses too and that are maintained
-//! (`async-io`, `blocking`, `async-executor`).
+//! async-std is no longer developed, and its authors recommend smol. However, existing programs
+//! still use it, and their users asked for this crate. This crate needs only async-std's sockets,
+//! timers, name resolution and `spawn`. Those are thin layers over `async-io`, `blocking` and
+//! `async-executor`, which are maintained and which smol uses too.
 //!
 //! # Under another executor
 //!
-//! A separate thread drives async-std's sockets and timers, and wakes the task that waits for them.
-//! So [`drive`] can run under any executor, and a program on smol can use this crate. It only has
-//! to start the driver on its own executor:
+//! async-std drives its sockets and timers on a separate thread, which wakes the waiting tasks. So
+//! the future that [`drive`] returns can run on any executor. For example, a smol program can use
+//! this crate by spawning the driver on its own executor:
 //!
 //! ```no_run
 //! use zk_async_std::{AsyncStd, Client, Driver, Error, Runtime, drive};

@@ -1,4 +1,4 @@
-//! A ZooKeeper client for plain threads.
+//! A blocking ZooKeeper client, for programs without an async runtime.
 //!
 //! ```no_run
 //! use zk_blocking::{Wait, WaitForEvents};
@@ -13,52 +13,55 @@
 //! # }
 //! ```
 //!
-//! # Begin here
+//! # Where to start
 //!
 //! | item | what it is |
 //! |---|---|
 //! | [`connect`] | opens a session with the default options |
-//! | [`builder`] | the same with options: timeouts, credentials, TLS |
-//! | [`Client`] | the handle of a session, with all operations; cheap to clone |
-//! | [`Wait`] | `.wait()`, which sends a request and blocks until its reply |
-//! | [`Stat`] | the versions, times and size of a node |
-//! | [`Watcher`] | the events of a watch |
+//! | [`builder`] | opens a session with your own options: timeouts, credentials, TLS |
+//! | [`Client`] | the handle to a session, with a method for each operation; cheap to clone |
+//! | [`Wait`] | provides `.wait()`, which sends a request and blocks until the reply arrives |
+//! | [`Stat`] | a node's metadata: versions, timestamps and size |
+//! | [`Watcher`] | receives the events of a watch |
 //! | [`State`] | whether the session is connected, expired or ended |
 //! | [`Error`] | why a request failed, and whether it may have been applied |
-//! | [`ErrorCode`] | a refusal of the server, such as `NoNode` or `BadVersion` |
+//! | [`ErrorCode`] | an error returned by the server, such as `NoNode` or `BadVersion` |
 //! | [`recipes`] | locks, elections, caches, queues, membership and shared data |
 //!
-//! The [`Client`] is the same for every runtime. It comes from `zk-proto`, and this crate
-//! re-exports everything that its users need; call [`wait`](Wait::wait) where other crates `await`.
-//! Any number of threads can use clones of a client.
+//! The [`Client`] type is the same for every runtime. It is defined in `zk-proto`, but this crate
+//! re-exports everything that you need to use it. Call [`wait`](Wait::wait) where async code would
+//! use `.await`. Any number of threads can use clones of a client.
+//!
+//! The guide is in the `guide` module of `zk-tokio`. It also applies to this crate, with `.wait()`
+//! in place of `.await`.
 //!
 //! # Threads
 //!
-//! There is no async runtime. Each client has one background thread, which does all IO through mio,
-//! keeps the session alive, and ends with the client. A thread that waits for the only missing
-//! reply takes over: it sends the request and receives the reply itself, without a switch between
-//! threads. Names are resolved in short-lived threads, because the system's resolver blocks.
+//! Each client has one background thread, which does the IO with mio, keeps the session alive, and
+//! exits when the client ends. Host names are resolved on short-lived threads, because the system's
+//! resolver blocks.
 //!
-//! So [background tasks](Client::spawn) and wakers of other futures may run in any waiting thread.
+//! When only one request is outstanding, the thread that waits for it does the IO itself. It sends
+//! the request and reads the reply, which avoids a switch to the background thread. As a result,
+//! [background tasks](Client::spawn) and the wakers of other futures may run on any waiting thread.
 //!
-//! A program with its own mio loop needs no background thread: see [`MioDriver`]. For any other
-//! loop, [`Dialer`] opens the connections.
-//!
-//! The guide is the module `guide` of `zk-tokio`. It also applies to this crate: write `.wait()`
-//! instead of `.await`.
+//! A program that has its own mio loop needs no background thread: see [`MioDriver`]. For any other
+//! event loop, use a [`Dialer`] to open the connections.
 //!
 //! # Processes
 //!
-//! A client does not survive a `fork`. The child has a copy of its memory, but not its background
-//! thread, and the connection is shared: a call in the child can hang for ever, even with a time
-//! limit, and can take replies that the parent waits for. Fork first, and then connect in each
-//! process; a daemon connects after it has gone to the background. In a child, do not call, close
-//! or drop clients of the parent. [`Command`](std::process::Command) does none of that.
+//! A client does not survive a `fork`. The child process gets a copy of the client's memory and
+//! shares its connection, but has no background thread. A call in the child can hang for ever, even
+//! with a time limit, and can consume replies that the parent is waiting for.
+//!
+//! Fork first, and then connect in each process. A daemon should connect after it has daemonized.
+//! In a child process, do not use, close or drop the parent's clients. Starting a program with
+//! [`Command`](std::process::Command) is safe, because it does not touch them.
 //!
 //! # Features
 //!
-//! None is on by default. One table lists the [features of all crates](zk_proto#features):
-//! `zk-proto/docs/features.md` in the repository.
+//! No feature is enabled by default. The [feature table](zk_proto#features) covers all crates. In
+//! the repository, it is `zk-proto/docs/features.md`.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod client_thread;

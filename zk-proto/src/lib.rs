@@ -1,24 +1,25 @@
-//! The ZooKeeper client protocol as state machines without IO.
+//! The ZooKeeper client protocol as sans-IO state machines.
 //!
-//! A ZooKeeper client sends requests without waiting for earlier replies, receives replies and
-//! watch events, and keeps a session alive that outlives any single connection. In this crate, one
-//! pure state machine makes all decisions about that, the [`Session`]. Bytes, the time and a random
-//! seed go in; bytes, deadlines and events come out. It opens no socket, reads no clock and draws
-//! no random numbers, so it runs under any runtime, in any event loop, in a fuzzer and in a
-//! simulator.
+//! A ZooKeeper client pipelines requests, receives replies and watch events, and keeps its session
+//! alive across connections. In this crate, one deterministic state machine, the [`Session`],
+//! implements all of that logic. Its inputs are bytes, the current time and a random seed. Its
+//! outputs are bytes, deadlines and events. It opens no sockets, reads no clock and takes no
+//! randomness from the system, so it can run under any runtime, in any event loop, in a fuzzer or
+//! in a simulator.
 //!
-//! Most programs need a client for their runtime instead, such as `zk-tokio`, which re-exports
-//! everything that its users need. Use this crate to embed the protocol in your own event loop, to
-//! write a proxy, a server or a tool, or for fuzzing. A library that depends only on this crate,
-//! and takes a `Client` from its caller, works with every adapter; the README shows one.
+//! Most programs should use the adapter crate for their runtime instead, such as `zk-tokio`, which
+//! re-exports everything that they need. Use this crate directly to embed the protocol in your own
+//! event loop, to write a proxy, a server or a tool, or for fuzzing. A library can also depend on
+//! this crate alone and accept a `Client` from its caller. Such a library works with every adapter;
+//! the README has an example.
 //!
-//! # What is where
+//! # Module overview
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`wire`] | jute primitives and frames; total, bounded decoding |
-//! | [`record`] | every record of the protocol, in both directions |
-//! | [`request`] | requests as a caller makes them, and their replies |
+//! | [`wire`] | frames and the primitives of jute, ZooKeeper's encoding; decoding never panics and uses bounded memory |
+//! | [`record`] | all records of the protocol, for both clients and servers |
+//! | [`request`] | the requests that a caller makes, and their replies |
 //! | [`session`], [`Machine`] | the session, and how a loop drives it |
 #![cfg_attr(
     feature = "client",
@@ -33,11 +34,11 @@
 //!
 #![doc = include_str!("../docs/features.md")]
 //!
-//! # A session by hand
+//! # Driving a session manually
 //!
-//! This is all that an event loop has to do. [`Machine`] describes the order of these calls, and
-//! `Pump` makes them for any non-blocking stream. Here, a few lines with [`record`] replace the
-//! server.
+//! This example makes every call that an event loop needs. [`Machine`] documents the order of these
+//! calls, and `Pump` makes them for you on any non-blocking stream. There is no real server here:
+//! the example builds the server's replies from [`record`] types.
 //!
 //! ```
 //! use bytes::{Buf, BytesMut};

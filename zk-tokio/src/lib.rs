@@ -11,36 +11,39 @@
 //! # }
 //! ```
 //!
-//! # Begin here
+//! # Where to start
 //!
 //! | item | what it is |
 //! |---|---|
 //! | [`connect`] | opens a session with the default options |
-//! | [`builder`] | the same with options: timeouts, credentials, TLS |
-//! | [`Client`] | the handle of a session, with all operations; cheap to clone |
-//! | [`Call`] | a request before it is awaited: add a watch, a version or a timeout |
-//! | [`Stat`] | the versions, times and size of a node |
-//! | [`Watcher`] | the events of a watch |
+//! | [`builder`] | opens a session with your own options: timeouts, credentials, TLS |
+//! | [`Client`] | the handle to a session, with a method for each operation; cheap to clone |
+//! | [`Call`] | a request that has not been sent yet; add a watch, a version or a timeout, then await it |
+//! | [`Stat`] | a node's metadata: versions, timestamps and size |
+//! | [`Watcher`] | receives the events of a watch |
 //! | [`State`] | whether the session is connected, expired or ended |
 //! | [`Error`] | why a request failed, and whether it may have been applied |
-//! | [`ErrorCode`] | a refusal of the server, such as `NoNode` or `BadVersion` |
+//! | [`ErrorCode`] | an error returned by the server, such as `NoNode` or `BadVersion` |
 //! | [`recipes`] | locks, elections, caches, queues, membership and shared data |
 //!
-//! The [`Client`] is the same for every runtime. It comes from `zk-proto`, and this crate
-//! re-exports everything that its users need; it adds a socket, a timer and a task. It runs on both
-//! of tokio's runtimes, current-thread and multi-thread, with IO and time enabled.
+//! The [`Client`] type is the same for every runtime. It is defined in `zk-proto`, but this crate
+//! re-exports everything that you need to use it. This crate adds the socket, the timer and the
+//! background task that drive the client. It works on tokio's current-thread and multi-thread
+//! runtimes, which must have IO and time enabled.
 //!
-//! The [guide] explains the client, from the [first program](guide::first_program) to
-//! [operations](guide::operating). Read two chapters before you go into production:
-//! [sessions](guide::sessions) says what happens to nodes and watches when the network fails, and
-//! [errors](guide::errors) which retries are safe. Locks, elections and caches are in [`recipes`].
-//! For tests, the crate `zk-testing` runs your program [with a fault at each
+//! The [guide] covers everything from a [first program](guide::first_program) to [running in
+//! production](guide::operating). Read two of its chapters before you deploy:
+//!
+//! * [Sessions](guide::sessions) explains what happens to nodes and watches when the network fails.
+//! * [Errors](guide::errors) explains which retries are safe.
+//!
+//! To test your program, use the `zk-testing` crate, which [injects a fault at each
 //! request](guide::testing).
 //!
 //! # Features
 //!
-//! None is on by default. One table lists the [features of all crates](zk_proto#features):
-//! `zk-proto/docs/features.md` in the repository.
+//! No feature is enabled by default. The [feature table](zk_proto#features) covers all crates. In
+//! the repository, it is `zk-proto/docs/features.md`.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod connector;

@@ -19,7 +19,7 @@ fn one_leader_ships_each_order_once() {
     use zk_tokio::code::OpCode;
 
     explore(|cluster: Cluster| async move {
-        let shop = cluster.reliable().connect().await?; // meets no faults
+        let shop = cluster.reliable().connect().await?; // gets no injected faults
         shop.create("/orders/new/book", b"").parents().await?;
         shop.create("/orders/new/lamp", b"").await?;
         for port in [8001, 8002] {
@@ -28,7 +28,7 @@ fn one_leader_ships_each_order_once() {
             });
         }
 
-        // Faults take time to heal, so wait for the expected state.
+        // Recovery from a fault takes time, so wait for the expected state.
         let count = |path| cluster.children(path).map_or(0, |names| names.len());
         let settled = async {
             while count("/orders/new") > 0 || count("/services/orders") < 2 {
@@ -38,7 +38,7 @@ fn one_leader_ships_each_order_once() {
         timeout(Duration::from_secs(120), settled).await?;
         assert_eq!(shop.get_data("/orders/shipped").await?.1.version, 2, "one write each");
 
-        // Each leader lists the orders once a second. A fault adds a few lists.
+        // A leader lists the orders once a second. A fault adds a few such requests.
         let lists = || cluster.requests()[&OpCode::GetChildren2];
         let before = lists();
         sleep(Duration::from_secs(10)).await;
