@@ -228,7 +228,7 @@ pub(crate) fn why_lost(client: &Client) -> String {
 }
 
 /// Returns why a lock or leadership is presumed lost.
-pub(crate) fn lapse(client: &Client) -> Lapse {
+pub(crate) fn why_presumed_lost(client: &Client) -> Lapse {
     client.last_lapse().unwrap_or(Lapse::Disconnected)
 }
 

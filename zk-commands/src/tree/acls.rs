@@ -15,8 +15,8 @@ use zk_proto::{
 };
 
 use super::{
-    lists::effective,
-    walk::{Content, ContentRequest, Position, Walked, contents, has_same_list},
+    acl_entries::effective,
+    walk::{Content, ContentRequest, Position, Walked, contents, has_same_acl},
 };
 use crate::{
     failure::{About, Failure, ReadError},
@@ -27,11 +27,11 @@ use crate::{
 
 /// More sessions are opened after this many nodes. Opening one is a write for the ensemble.
 const MANY_NODES: usize = 5000;
-/// The most nodes that wait for their lists. Servers throttle above 1,000 requests by default.
+/// The most nodes that wait for their ACLs. Servers throttle above 1,000 requests by default.
 const AHEAD: usize = 960;
 /// The same for the size of their data.
 const AHEAD_BYTES: usize = 16 << 20;
-/// How often a node is read again while other clients replace it or its list.
+/// How often a node is read again while other clients replace it or its ACL.
 const REREADS: usize = 4;
 
 struct AclRequest {
@@ -92,7 +92,7 @@ struct WithAcls<'a> {
 impl WithAcls<'_> {
     /// Takes nodes from the walk, and divides the requests among the connected clients.
     ///
-    /// Returns the error that ends the walk at once: after a timeout, each list would take as long.
+    /// Returns the error that ends the walk at once: after a timeout, each ACL would take as long.
     fn request_ahead(&mut self) -> Result<(), Failure> {
         let mut nodes = Vec::new();
         while self.pending.len() + nodes.len() < AHEAD && self.pending_bytes < AHEAD_BYTES {
@@ -119,20 +119,20 @@ impl WithAcls<'_> {
         Ok(())
     }
 
-    /// Requests a list by another client, or else by that of the walk.
+    /// Requests an ACL by another client, or else by that of the walk.
     fn request(&self, other: Option<&Client>, position: &Position) -> AclRequest {
         let call = other.unwrap_or(&self.session.client).get_acl(&position.path);
         AclRequest { reply: call.resend().timeout(self.session.request_timeout).send(), is_own: other.is_none() }
     }
 
-    /// Waits for the list of a node that the walk has read, and adds it.
+    /// Waits for the ACL of a node that the walk has read, and adds it.
     ///
-    /// Another session may have ended, or its server may lag behind. And a list that has changed
+    /// Another session may have ended, or its server may lag behind. And an ACL that has changed
     /// since may be more open than the one that protected the data. In these cases, the session of
     /// the walk reads the node again.
     fn wait(&self, request: AclRequest, position: &Position, read: Content) -> Result<Result<Content, Error>, Failure> {
         match interrupt::wait(request.reply)? {
-            Ok((acl, stat)) if has_same_list(&stat, &read.node.stat) => {
+            Ok((acl, stat)) if has_same_acl(&stat, &read.node.stat) => {
                 return Ok(Ok(Content { acl: Some(effective(acl)), ..read }));
             }
             Err(error) if request.is_own => return Ok(Err(error)),

@@ -6,8 +6,8 @@
 use std::{cmp::Ordering, collections::BTreeMap, iter::Peekable};
 
 use super::{
+    acl_entries::{MASKED_ACL, hides_hashes, unmasked},
     acls::AclOptions,
-    lists::{MASKED_ACL, hides_hashes, unmasked},
     quotas::{Quota, Quotas},
     rebase::{join_path, relative_path},
     reserved::Reserved,
@@ -100,8 +100,8 @@ pub(crate) fn compare(
 fn differs(first: &Content, second: &Content) -> bool {
     // Some releases return null data as empty data.
     let data = |content: &Content| content.node.data.clone().unwrap_or_default();
-    let lists = first.acl.as_ref().zip(second.acl.as_ref());
-    data(first) != data(second) || lists.is_some_and(|(first, second)| unmasked(first, second) != *second)
+    let acls = first.acl.as_ref().zip(second.acl.as_ref());
+    data(first) != data(second) || acls.is_some_and(|(first, second)| unmasked(first, second) != *second)
 }
 
 /// A quota of the first tree that the second does not have, or has with other limits.

@@ -1,8 +1,16 @@
-//! The counters from which sequential nodes get their numbers.
+//! Reads the counters from which sequential nodes get their numbers, and finds the counters that
+//! are too low in a copy.
 //!
-//! A node counts all children that were ever created below it. A copy has counted only those that
-//! still exist, so it would give out numbers again. No request sets a counter: only creating and
-//! deleting children advances it.
+//! Every node has a *counter*: the number of children that were ever created under it, sequential
+//! or not. The next sequential child gets that number. Deleting a child does not lower the counter.
+//!
+//! A copy of a tree has lower counters than its source. Suppose that `/queue` has had 100 children,
+//! and only `item-0000000099` is left. Its counter is 100, but the counter of a copy is 1. The copy
+//! would use old numbers again, and the create that gets 99 would fail with `NodeExists`.
+//!
+//! No request sets a counter. A command can only advance it in *steps*, each of which creates and
+//! deletes a child. [`LagFinder`] finds the counters that need steps, and the
+//! [`writer`](super::writer) takes the steps.
 
 use std::fmt::Display;
 
@@ -19,9 +27,9 @@ use crate::{failure::Failure, note::warn_once, session::Session, text::and_other
 
 /// The default of `--max-counter-steps`.
 pub(crate) const DEFAULT_STEPS: u64 = 1_000_000;
-/// What advancing a counter costs other clients.
+/// For messages: what advancing a counter costs other clients.
 pub(crate) const STEP_COST: &str = "each step sends two events to every recursive watcher of the node";
-/// The harm of a counter that is too low.
+/// For messages: the harm of a counter that is too low.
 pub(crate) const COLLIDES: &str = "the counter stays below the number of a child, so sequential creates may fail";
 
 /// How a copy gets the counters of its source.
@@ -38,55 +46,74 @@ pub(crate) struct CounterOptions {
 }
 
 impl CounterOptions {
-    /// Returns the counters to advance, whose paths are relative to `root`.
-    pub(crate) fn lags(self, lags: Lags, root: &str) -> Vec<Lag> {
-        let lags = lags.finish();
+    /// Returns the lagging counters that `finder` has found. With `--no-counters`, returns none,
+    /// and warns of those that can cause collisions. The paths in `finder` are relative to `root`.
+    pub(crate) fn lags_to_advance(self, finder: LagFinder, root: &str) -> Vec<LaggingCounter> {
+        let lagging = finder.finish();
         if !self.no_counters {
-            return lags;
+            return lagging;
         }
-        warn_of_collisions(lags.iter().filter(|lag| lag.collides()).map(|lag| join_path(root, &lag.path)));
+        let colliding = lagging.iter().filter(|counter| counter.collides());
+        warn_of_collisions(colliding.map(|counter| join_path(root, &counter.path)));
         Vec::new()
     }
 }
 
-/// Says that the counters of these nodes stay below the numbers of their children.
+/// Warns that sequential creates under these nodes may collide with existing children.
 pub(crate) fn warn_of_collisions(mut paths: impl Iterator<Item = impl Display>) {
     if let Some(first) = paths.next() {
         warn_once(format_args!("{first}: {COLLIDES}{}", and_others(paths.count())));
     }
 }
 
-/// The counter of a node, as far as clients can see it.
+/// The counter of a node, computed from its `Stat`.
 ///
-/// On ClickHouse Keeper, `cversion` also counts each change of a child's data. Those of existing
-/// children can be taken off. Those of deleted ones make the counter look higher than it is.
+/// A `Stat` has no field for the counter. But `cversion` counts the creates and the deletes of
+/// children, and `num_children` is the creates minus the deletes. So their sum is twice the
+/// counter. After 100 creates and 99 deletes, it is 199 + 1.
+///
+/// On ClickHouse Keeper, `cversion` also counts each change of a child's data.
+/// [`subtract_data_changes`](Self::subtract_data_changes) corrects that for existing children. The
+/// changes of deleted children are unknown, and make the counter look higher than it is.
 #[derive(Clone, Copy)]
 pub(crate) struct Counter {
-    /// Twice the counter: servers send that less the children, and it wraps at 32 bits.
+    /// Twice the counter. Like `cversion`, it wraps around, so its bits are read as unsigned.
     doubled: i32,
-    /// On Keeper, a transaction that the `Stat` includes. It has not counted later changes.
+    /// On Keeper, a zxid from before the `Stat` was read: `cversion` includes all changes up to it.
+    /// `None` on ZooKeeper.
     keeper_zxid: Option<Zxid>,
 }
 
 impl Counter {
+    /// Computes the counter from a `Stat` alone. `keeper_zxid` is the result of [`keeper_zxid`].
     pub(crate) fn new(stat: &Stat, keeper_zxid: Option<Zxid>) -> Self {
         Self { doubled: stat.cversion.wrapping_add(stat.num_children), keeper_zxid }
     }
 
-    /// Returns the counter of a node, by its path on the server. On Keeper, reads its children.
+    /// Like [`new`](Self::new), but on Keeper also reads the node's children to correct the result.
+    /// `path` is the server path, with the chroot.
     pub(crate) fn read(session: &Session, path: &str, stat: &Stat, keeper_zxid: Option<Zxid>) -> Result<Self, Failure> {
         let mut counter = Self::new(stat, keeper_zxid);
-        if keeper_zxid.is_some() && stat.num_children > 0 && stat.cversion != stat.num_children {
-            let children = walk_tree(&session.without_chroot, session, path)?.stats_only().max_depth(1);
-            for child in walked_nodes(children, path).skip(1) {
-                child?.1.iter().for_each(|stat| counter.add_child(stat));
+        // If `cversion` equals the number of children, it has counted nothing but their creates.
+        let may_have_changed_children = stat.num_children > 0 && stat.cversion != stat.num_children;
+        if keeper_zxid.is_none() || !may_have_changed_children {
+            return Ok(counter);
+        }
+        let walk = walk_tree(&session.without_chroot, session, path)?.stats_only().max_depth(1);
+        // The first node of the walk is the parent itself.
+        for child in walked_nodes(walk, path).skip(1) {
+            if let (_, Ok(child_stat)) = child? {
+                counter.subtract_data_changes(&child_stat);
             }
         }
         Ok(counter)
     }
 
-    pub(crate) fn add_child(&mut self, child: &Stat) {
-        if self.keeper_zxid.is_some_and(|seen| child.mzxid <= seen) && (0..=self.doubled).contains(&child.version) {
+    /// On Keeper, removes the data changes of one child from the count. Does nothing on ZooKeeper.
+    fn subtract_data_changes(&mut self, child: &Stat) {
+        // A child that has changed since `keeper_zxid` may have changes that `cversion` lacks.
+        let are_changes_counted = self.keeper_zxid.is_some_and(|zxid| child.mzxid <= zxid);
+        if are_changes_counted && (0..=self.doubled).contains(&child.version) {
             self.doubled -= child.version;
         }
     }
@@ -97,83 +124,100 @@ impl Counter {
     }
 }
 
-/// Returns the last transaction if the servers are ClickHouse Keeper.
+/// Returns the last zxid that the session has seen if the servers are ClickHouse Keeper, and `None`
+/// otherwise. Call it before reading the `Stat` for a [`Counter`].
 pub(crate) fn keeper_zxid(session: &Session) -> Result<Option<Zxid>, Failure> {
     Ok(is_keeper(session)?.then(|| session.client.last_zxid()))
 }
 
 /// A counter that is lower in the copy than in the source.
-pub(crate) struct Lag {
+pub(crate) struct LaggingCounter {
     pub(crate) path: String,
-    /// The counter of the source.
+    /// The counter in the source.
     pub(crate) wanted: u32,
-    /// The least that the copy has counted once all its children exist.
+    /// The counter that the copy has at least, once all its children exist.
     pub(crate) reached: u32,
-    /// The highest number below `wanted` in the name of a child.
-    highest_used: Option<u32>,
+    /// The highest sequence number in the name of a child. Numbers from `wanted` on do not count.
+    highest_child_number: Option<u32>,
 }
 
-impl Lag {
-    /// Returns whether the copy would give out the number of an existing child.
+impl LaggingCounter {
+    /// Returns whether a sequential create in the copy could get the number of an existing child.
     pub(crate) fn collides(&self) -> bool {
-        self.highest_used.is_some_and(|used| used >= self.reached)
+        self.highest_child_number.is_some_and(|number| number >= self.reached)
     }
 }
 
-/// A node whose children the walk has not finished.
-struct Open {
+/// A visited node whose children the walk may still return.
+struct PendingParent {
     path: String,
     source: Counter,
+    /// `None` if the node does not exist in the copy yet.
     copy: Option<Counter>,
+    /// The number of children that the copy lacks. Creating each will advance its counter by one.
     missing_children: u32,
-    highest_used: Option<u32>,
+    /// See [`LaggingCounter::highest_child_number`].
+    highest_child_number: Option<u32>,
 }
 
-/// Finds the counters that a copy must advance, during a walk of the source.
+impl PendingParent {
+    fn add_child(&mut self, path: &str, source: &Stat, copy: Option<&Stat>) {
+        let number = path::sequence(path).filter(|number| *number < self.source.next_number());
+        self.highest_child_number = self.highest_child_number.max(number);
+        self.source.subtract_data_changes(source);
+        match (&mut self.copy, copy) {
+            (Some(counter), Some(child)) => counter.subtract_data_changes(child),
+            _ => self.missing_children += 1,
+        }
+    }
+}
+
+/// Finds the lagging counters of a copy, during a depth-first walk of the source.
+///
+/// Create it before the walk starts, pass each node to [`visit`](Self::visit), and then call
+/// [`finish`](Self::finish).
 #[derive(Default)]
-pub(crate) struct Lags {
-    /// Of the source and of the copy.
-    keeper_zxids: [Option<Zxid>; 2],
-    /// The last node and those above it.
-    open: Vec<Open>,
-    found: Vec<Lag>,
+pub(crate) struct LagFinder {
+    source_keeper_zxid: Option<Zxid>,
+    copy_keeper_zxid: Option<Zxid>,
+    /// A stack of the last visited node and its ancestors. A node's counters can be compared only
+    /// after all its children have been visited.
+    pending: Vec<PendingParent>,
+    found: Vec<LaggingCounter>,
 }
 
-impl Lags {
-    /// Begins before the walk.
+impl LagFinder {
+    /// Creates a finder for a source and a copy, which may be on different ensembles.
     pub(crate) fn new(source: &Session, copy: &Session) -> Result<Self, Failure> {
-        Ok(Self { keeper_zxids: [keeper_zxid(source)?, keeper_zxid(copy)?], open: Vec::new(), found: Vec::new() })
+        let source_keeper_zxid = keeper_zxid(source)?;
+        let copy_keeper_zxid = keeper_zxid(copy)?;
+        Ok(Self { source_keeper_zxid, copy_keeper_zxid, ..Self::default() })
     }
 
-    /// Begins before the walk, for a copy that does not exist yet.
-    pub(crate) fn of_source(keeper_zxid: Option<Zxid>) -> Self {
-        Self { keeper_zxids: [keeper_zxid, None], ..Self::default() }
+    /// Creates a finder for a copy that does not exist yet.
+    pub(crate) fn of_source(source_keeper_zxid: Option<Zxid>) -> Self {
+        Self { source_keeper_zxid, ..Self::default() }
     }
 
-    /// Takes the next node of the walk, with its copy if that exists already.
+    /// Records the next node of the walk. `copy` is the `Stat` of its copy, if that exists already.
     pub(crate) fn visit(&mut self, path: &str, source: &Stat, copy: Option<&Stat>) {
-        while self.open.last().is_some_and(|open| relative_path(path, &open.path).is_none()) {
-            self.close_last();
+        // The walk has left each pending node that is not an ancestor of this one.
+        while self.pending.last().is_some_and(|last| relative_path(path, &last.path).is_none()) {
+            self.finish_last_parent();
         }
-        if let Some(parent) = self.open.last_mut() {
-            let used = path::sequence(path).filter(|used| *used < parent.source.next_number());
-            parent.highest_used = parent.highest_used.max(used);
-            parent.source.add_child(source);
-            match parent.copy.as_mut().zip(copy) {
-                Some((counter, copy)) => counter.add_child(copy),
-                None => parent.missing_children += 1,
-            }
+        if let Some(parent) = self.pending.last_mut() {
+            parent.add_child(path, source, copy);
         }
-        self.open.push(Open {
+        self.pending.push(PendingParent {
             path: path.to_owned(),
-            source: Counter::new(source, self.keeper_zxids[0]),
-            copy: copy.map(|copy| Counter::new(copy, self.keeper_zxids[1])),
+            source: Counter::new(source, self.source_keeper_zxid),
+            copy: copy.map(|copy| Counter::new(copy, self.copy_keeper_zxid)),
             missing_children: 0,
-            highest_used: None,
+            highest_child_number: None,
         });
     }
 
-    /// Takes the next node of a comparison in which the first tree is the source.
+    /// Like [`visit`](Self::visit), for a comparison in which the first tree is the source.
     pub(crate) fn visit_compared(&mut self, compared: &Compared) {
         match compared {
             Compared::Equal { path, first, second } => self.visit(path, &first.node.stat, Some(&second.node.stat)),
@@ -184,18 +228,22 @@ impl Lags {
         }
     }
 
-    pub(crate) fn finish(mut self) -> Vec<Lag> {
-        while !self.open.is_empty() {
-            self.close_last();
+    /// Returns the lagging counters, after the last node of the walk.
+    pub(crate) fn finish(mut self) -> Vec<LaggingCounter> {
+        while !self.pending.is_empty() {
+            self.finish_last_parent();
         }
         self.found
     }
 
-    fn close_last(&mut self) {
-        let Some(Open { path, source, copy, missing_children, highest_used }) = self.open.pop() else { return };
-        let (wanted, reached) = (source.next_number(), copy.map_or(0, Counter::next_number) + missing_children);
+    /// Pops the deepest pending node, and records its counter if it lags.
+    fn finish_last_parent(&mut self) {
+        let Some(parent) = self.pending.pop() else { return };
+        let PendingParent { path, source, copy, missing_children, highest_child_number } = parent;
+        let wanted = source.next_number();
+        let reached = copy.map_or(0, Counter::next_number) + missing_children;
         if reached < wanted {
-            self.found.push(Lag { path, wanted, reached, highest_used });
+            self.found.push(LaggingCounter { path, wanted, reached, highest_child_number });
         }
     }
 }

@@ -3,7 +3,7 @@
 use zk_proto::{Limits, record::Acl};
 
 use super::{
-    counters::{DEFAULT_STEPS, Lags},
+    counters::{DEFAULT_STEPS, LagFinder},
     file_counters::FileCounters,
     writer::create_bytes,
 };
@@ -23,7 +23,7 @@ impl<'a> ImportForecast<'a> {
 
     /// Takes what the file has of the next node.
     pub(crate) fn add(&mut self, path: &str, data: Option<&[u8]>, acl: Option<&[Acl]>, counter: Option<u32>) {
-        self.counters.add(self.root, path, counter.filter(|counter| *counter > 0));
+        self.counters.add_node(self.root, path, counter.filter(|counter| *counter > 0));
         if create_bytes(path, data.map_or(0, <[u8]>::len), acl) > Limits::default().send_frame_bytes {
             self.too_large.push(path.to_owned());
         }
@@ -31,10 +31,10 @@ impl<'a> ImportForecast<'a> {
 
     /// Prints the warnings. `unstored` has the source's counters, if the user may miss them in the
     /// file.
-    pub(crate) fn warn(mut self, unstored: Option<Lags>) {
-        self.counters.spend(DEFAULT_STEPS);
-        let mut lost = unstored.map(Lags::finish).unwrap_or_default();
-        lost.retain(|lag| self.counters.reached(&lag.path) < lag.wanted);
+    pub(crate) fn warn(mut self, unstored: Option<LagFinder>) {
+        self.counters.allot_steps(DEFAULT_STEPS);
+        let mut lost = unstored.map(LagFinder::finish).unwrap_or_default();
+        lost.retain(|lag| self.counters.planned(&lag.path) < lag.wanted);
         if let Some(first) = lost.first() {
             let are_lost = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };
             note(format_args!(

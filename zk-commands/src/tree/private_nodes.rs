@@ -1,10 +1,10 @@
-//! Finds the new nodes that Kafka's default list, which lets all clients read, would expose.
+//! Finds the new nodes that Kafka's default ACL, which lets all clients read, would expose.
 
 use std::collections::{BTreeSet, HashMap};
 
 use zk_proto::{acl::Perms, client::Error, code::ErrorCode, path, record::Acl};
 
-use super::{lists::grants_anyone, window::pipelined};
+use super::{acl_entries::grants_anyone, window::pipelined};
 use crate::{
     failure::{About, Failure, ReadError},
     options::Options,
@@ -16,14 +16,14 @@ use crate::{
 pub(crate) struct PrivateNodes(HashMap<String, bool>);
 
 impl PrivateNodes {
-    /// Reads the lists of the nodes that exist above these.
+    /// Reads the ACLs of the nodes that exist above these.
     pub(crate) fn above<'a>(session: &Session, new: impl Iterator<Item = &'a str>) -> Result<Self, Failure> {
         let above: BTreeSet<_> = new.flat_map(|path| path::ancestors(path).skip(1)).collect();
         let Session { without_chroot: client, request_timeout, .. } = session;
         let mut nodes = Self::default();
         for (path, read) in pipelined(above, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
             match read {
-                Ok((acl, _)) => nodes.set_list(path, &acl),
+                Ok((acl, _)) => nodes.record_acl(path, &acl),
                 Err(Error::Server(ErrorCode::NoAuth)) => _ = nodes.0.insert(path.to_owned(), true),
                 // The write reports an invalid path.
                 Err(Error::Server(ErrorCode::NoNode) | Error::Invalid(_)) => {}
@@ -33,7 +33,7 @@ impl PrivateNodes {
         Ok(nodes)
     }
 
-    pub(crate) fn set_list(&mut self, path: &str, acl: &[Acl]) {
+    pub(crate) fn record_acl(&mut self, path: &str, acl: &[Acl]) {
         self.0.insert(path.to_owned(), !acl.is_empty() && !grants_anyone(acl, Perms::READ));
     }
 
@@ -44,8 +44,7 @@ impl PrivateNodes {
     }
 }
 
-/// Returns for each new node the list that replaces the default, if any. The paths are the
-/// servers'.
+/// Returns for each new node the ACL that replaces the default, if any. Takes server paths.
 pub(crate) fn exceptions(
     session: &Session,
     options: &Options,

@@ -1,9 +1,14 @@
-//! Warns when a watch is silent because the credentials may not read its node.
+//! Warns when a watch stays silent because the command may not read the watched node.
 //!
-//! Servers accept a watch on any path. Since 3.8.4 and 3.9.2, they withhold the events of nodes
-//! that the client may not read (CVE-2024-23944). No event reports a new access control list.
+//! A server accepts a watch on any path. But since 3.8.4 and 3.9.2, it withholds the
+//! events of nodes on which the client lacks `READ` (CVE-2024-23944). So `zk watch /secret` without
+//! credentials would print nothing, and the user would think that the node never changes.
+//!
+//! [`ReadPermission`] tests whether the node is readable when the watch is set. The ACL can change
+//! later, and no event reports that. So the test is repeated whenever the watch has been silent for
+//! [`RECHECK_INTERVAL`].
 
-use std::{mem, time::Duration};
+use std::time::Duration;
 
 use zk_proto::{
     acl::Perms,
@@ -14,8 +19,8 @@ use zk_proto::{
 };
 
 use super::{
-    lists::grants_anyone,
-    walk::{has_same_list, walk_tree, walked_nodes},
+    acl_entries::grants_anyone,
+    walk::{has_same_acl, walk_tree, walked_nodes},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -24,28 +29,29 @@ use crate::{
     session::Session,
 };
 
-/// How long a watch may be silent before its node is checked again. That costs less than
-/// heartbeats.
+/// How long a watch may be silent before its node is checked again. At this rate, the checks cost
+/// less than the session's heartbeats.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(8);
-/// The most nodes below the root of a tree that is checked. Each takes a request, and events wait
-/// meanwhile.
-const CHECKED_NODES: usize = 1000;
+/// The descendants of a watched node are checked only if there are at most this many. Each check
+/// takes a request, and no events are handled meanwhile.
+const MAX_CHECKED_DESCENDANTS: usize = 1000;
 
-/// What ends the wait for an event.
-pub(crate) enum Next {
-    /// The watcher's next item.
-    Watched(Option<Result<WatchedEvent, WatchEnd>>),
-    /// The node has become readable, and the server may have withheld events until now.
-    Readable,
+/// The result of [`ReadPermission::next_event`].
+pub(crate) enum WatchUpdate {
+    /// What [`Watcher::next`] has returned.
+    FromWatcher(Option<Result<WatchedEvent, WatchEnd>>),
+    /// The node was unreadable, and is readable now. The server may have withheld events meanwhile.
+    BecameReadable,
 }
 
-/// Whether the session may read a watched node.
+/// Tracks whether the session may read a watched node.
 pub(crate) struct ReadPermission<'a> {
     client: Client,
     request_timeout: Duration,
     path: &'a str,
-    /// The node when its data was last read. Data may be large, so each list is tried once.
+    /// The node's `Stat` at the last successful read of its data.
     last_read: Option<Stat>,
+    /// Whether the node was unreadable at the last check that got an answer.
     is_denied: bool,
 }
 
@@ -55,59 +61,83 @@ impl<'a> ReadPermission<'a> {
         Self { client, request_timeout: session.request_timeout, path, last_read: None, is_denied: false }
     }
 
-    /// Warns if the node has become unreadable. Fails only at Ctrl-C.
+    /// Prints a warning if the node has become unreadable. Fails only if the user presses Ctrl-C.
     pub(crate) fn check(&mut self) -> Result<(), Failure> {
-        match interrupt::wait(self.try_read())? {
+        match interrupt::wait(self.test_read())? {
             Ok(()) | Err(Error::Server(ErrorCode::NoNode)) => self.is_denied = false,
-            Err(Error::Server(ErrorCode::NoAuth)) if !mem::replace(&mut self.is_denied, true) => warn(self.path),
-            // The watch itself reports the loss of a connection or a session.
+            Err(Error::Server(ErrorCode::NoAuth)) => {
+                if !self.is_denied {
+                    warn_unreadable(self.path);
+                }
+                self.is_denied = true;
+            }
+            // The watcher reports a lost connection or session, so this check need not.
             Err(_) => {}
         }
         Ok(())
     }
 
-    /// As [`check`](Self::check), and also names an unreadable node below, if the tree is small.
+    /// Like [`check`](Self::check), for a recursive watch. If the tree is small, also warns of the
+    /// first unreadable descendant.
     pub(crate) fn check_tree(&mut self, session: &Session) -> Result<(), Failure> {
         self.check()?;
-        let count = interrupt::wait(self.client.get_all_children_number(self.path).timeout(self.request_timeout))?;
-        if !count.is_ok_and(|count| usize::try_from(count).is_ok_and(|count| count <= CHECKED_NODES)) {
+        if !self.is_tree_small()? {
             return Ok(());
         }
         let walk = walk_tree(&self.client, session, self.path)?.paths_only();
-        let mut below = walked_nodes(walk, self.path).map_while(Result::ok).skip(1).take(CHECKED_NODES);
-        let denied = below.find(|(_, listed)| listed.as_ref().is_err_and(|error| error.code() == Exit::NoAuth as u8));
-        if let Some((position, _)) = denied {
-            warn(&position.path);
+        let mut descendants = walked_nodes(walk, self.path).map_while(Result::ok).skip(1).take(MAX_CHECKED_DESCENDANTS);
+        let is_no_auth = |failure: &Failure| failure.code() == Exit::NoAuth as u8;
+        if let Some((position, _)) = descendants.find(|(_, listing)| listing.as_ref().is_err_and(is_no_auth)) {
+            warn_unreadable(&position.path);
         }
+        // Any error ends the walk silently, but Ctrl-C must end the command.
         interrupt::check()
     }
 
-    /// Waits for the next event of the node's watch, and checks the node while there is none.
-    pub(crate) fn next_event(&mut self, watcher: &mut Watcher) -> Result<Next, Failure> {
+    /// Returns whether the node is known to have at most [`MAX_CHECKED_DESCENDANTS`].
+    fn is_tree_small(&self) -> Result<bool, Failure> {
+        let request = self.client.get_all_children_number(self.path).timeout(self.request_timeout);
+        let Ok(count) = interrupt::wait(request)? else { return Ok(false) };
+        Ok(usize::try_from(count).is_ok_and(|count| count <= MAX_CHECKED_DESCENDANTS))
+    }
+
+    /// Waits for the watcher's next event. Checks the node after each [`RECHECK_INTERVAL`] without
+    /// an event, and returns early if the node has become readable.
+    pub(crate) fn next_event(&mut self, watcher: &mut Watcher) -> Result<WatchUpdate, Failure> {
         loop {
             match interrupt::wait(self.client.timeout(RECHECK_INTERVAL, watcher.next()))? {
-                Ok(event) => return Ok(Next::Watched(event)),
-                Err(Error::TimedOut { .. }) if matches!(self.client.state(), State::Connected { .. }) => {
+                Ok(event) => return Ok(WatchUpdate::FromWatcher(event)),
+                Err(Error::TimedOut { .. }) if self.is_connected() => {
                     let was_denied = self.is_denied;
                     self.check()?;
                     if was_denied && !self.is_denied {
-                        return Ok(Next::Readable);
+                        return Ok(WatchUpdate::BecameReadable);
                     }
                 }
                 Err(Error::TimedOut { .. }) => {}
-                // The client has ended, so the watcher says why.
-                Err(_) => return interrupt::wait(watcher.next()).map(Next::Watched),
+                // The client has ended. The watcher's next item tells why.
+                Err(_) => return interrupt::wait(watcher.next()).map(WatchUpdate::FromWatcher),
             }
         }
     }
 
-    async fn try_read(&mut self) -> Result<(), Error> {
-        // The permission "a" allows this too.
+    fn is_connected(&self) -> bool {
+        matches!(self.client.state(), State::Connected { .. })
+    }
+
+    /// Fails with `NoAuth` if the session lacks `READ` on the node.
+    ///
+    /// A successful `getACL` does not prove `READ`, because `ADMIN` allows it too. A successful
+    /// `getData` does, but the data may be large. So this reads the data only if the ACL does not
+    /// let all clients read, and has changed since the last successful read.
+    async fn test_read(&mut self) -> Result<(), Error> {
         let (acl, stat) = self.client.get_acl(self.path).timeout(self.request_timeout).await?;
-        if grants_anyone(&acl, Perms::READ) || self.last_read.as_ref().is_some_and(|last| has_same_list(last, &stat)) {
+        let was_read_under_this_acl = self.last_read.as_ref().is_some_and(|last| has_same_acl(last, &stat));
+        if grants_anyone(&acl, Perms::READ) || was_read_under_this_acl {
             return Ok(());
         }
         match self.client.get_data(self.path).timeout(self.request_timeout).await {
+            // A reply that is too large also shows that the server has allowed the read.
             Ok(_) | Err(Error::ReplyTooLarge { .. }) => self.last_read = Some(stat),
             Err(error) => return Err(error),
         }
@@ -115,7 +145,7 @@ impl<'a> ReadPermission<'a> {
     }
 }
 
-fn warn(path: &str) {
+fn warn_unreadable(path: &str) {
     note(format_args!(
         "zk: warning: {path}: your credentials (\"zk whoami\") lack the permission to read this node, so the server \
          may report none of its changes"

@@ -14,7 +14,7 @@ use zk_proto::{
 };
 
 use super::{
-    lists::{effective, hides_hashes},
+    acl_entries::{effective, hides_hashes},
     small_nodes,
     writer::Node,
 };
@@ -117,17 +117,17 @@ impl ContentRequest {
         }
     }
 
-    /// Fails with `BadVersion` if the list may not be the one that protected the data.
+    /// Fails with `BadVersion` if the ACL may not be the one that protected the data.
     pub(crate) fn wait(self) -> Result<Content, Error> {
         let node = self.node.wait()?;
         match self.acl.map(Wait::wait).transpose()? {
-            Some((_, stat)) if !has_same_list(&stat, &node.stat) => Err(Error::Server(ErrorCode::BadVersion)),
+            Some((_, stat)) if !has_same_acl(&stat, &node.stat) => Err(Error::Server(ErrorCode::BadVersion)),
             listed => Ok(Content { node, acl: listed.map(|(acl, _)| effective(acl)) }),
         }
     }
 }
 
 /// Returns whether two reads have seen the same node with the same access control list.
-pub(crate) fn has_same_list(one: &Stat, other: &Stat) -> bool {
+pub(crate) fn has_same_acl(one: &Stat, other: &Stat) -> bool {
     one.czxid == other.czxid && one.aversion == other.aversion
 }

@@ -6,7 +6,7 @@ use zk_proto::client::{Error, ResponseFuture};
 
 use crate::runtime::Wait;
 
-/// The ceiling, which bounds how many changes are in doubt when a command ends early.
+/// The maximum window. It bounds how many changes are in doubt when a command ends early.
 const REQUESTS: usize = 256;
 /// The maximum size of all unanswered requests, which keeps the send queue from filling.
 const BYTES: usize = 4 << 20;

@@ -91,8 +91,8 @@ impl Elect {
             loop {
                 let term = self.wait_for_term(&candidacy)?;
                 let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
-                let lost = lost(&session.client, &self.path, &candidacy, &term);
-                let ending = self.run.run(options, &session.client, &held_node, lost)?;
+                let term_ended = announce_term_and_wait_for_end(&session.client, &self.path, &candidacy, &term);
+                let ending = self.run.run(options, &session.client, &held_node, term_ended)?;
                 // A term that is still interrupted goes on when the connection is back.
                 if !matches!(ending, Ending::Lost(_)) || candidacy.is_leading() {
                     candidacy.relinquish(&term);
@@ -117,8 +117,8 @@ impl Elect {
     }
 }
 
-/// Waits until the term has ended, and returns the reason. Prints that it has begun.
-async fn lost(client: &Client, path: &str, candidacy: &Candidate, term: &Term) -> String {
+/// Prints that the term has begun, waits until it has ended, and returns the reason.
+async fn announce_term_and_wait_for_end(client: &Client, path: &str, candidacy: &Candidate, term: &Term) -> String {
     // Not before the command starts: the term could end while this note waits for standard error.
     note(format_args!("zk: {path}: elected"));
     let loss = candidacy.lost(term).await;
@@ -127,7 +127,7 @@ async fn lost(client: &Client, path: &str, candidacy: &Candidate, term: &Term) -
     }
     match loss {
         LeadershipLoss::Suspended => "leadership lost: the connection is lost".into(),
-        LeadershipLoss::Presumed => format!("leadership lost: {}", session::lapse(client)),
+        LeadershipLoss::Presumed => format!("leadership lost: {}", session::why_presumed_lost(client)),
         LeadershipLoss::SessionOver => "leadership lost: the session has ended".into(),
         LeadershipLoss::Removed => "leadership lost: another client has deleted the node".into(),
         other => format!("leadership lost: {other:?}"),

@@ -112,7 +112,8 @@ impl Lock {
             };
             let (node, token) = (held.path().to_owned(), held.fencing_token());
             let held_node = HeldNode { path: &self.path, node: &node, token };
-            let ending = self.run.run(options, &session.client, &held_node, lost(&session.client, &held, &self.path));
+            let lock_lost = wait_until_lock_lost(&session.client, &held, &self.path);
+            let ending = self.run.run(options, &session.client, &held_node, lock_lost);
             if !matches!(held.release().wait_timeout(session.request_timeout), Ok(Ok(()))) {
                 note(format_args!("zk: {}: the lock will be released when the session ends, at the latest", self.path));
             }
@@ -156,7 +157,7 @@ fn show(session: &mut Session, path: &str) -> Result<(), Failure> {
 }
 
 /// Waits until the lock is lost, and returns the reason. Prints changes of its status meanwhile.
-async fn lost(client: &Client, held: &LockGuard, path: &str) -> String {
+async fn wait_until_lock_lost(client: &Client, held: &LockGuard, path: &str) -> String {
     let mut known = held.status();
     loop {
         known = match known {
@@ -175,7 +176,7 @@ async fn lost(client: &Client, held: &LockGuard, path: &str) -> String {
                     session::print_why_lost(client, path);
                 }
                 return match loss {
-                    Loss::Presumed => format!("lock lost: {}", session::lapse(client)),
+                    Loss::Presumed => format!("lock lost: {}", session::why_presumed_lost(client)),
                     Loss::SessionOver => "lock lost: the session has ended".into(),
                     Loss::Removed => "lock lost: another client has deleted its node".into(),
                     other => format!("lost: {other:?}"),

@@ -96,9 +96,9 @@ impl Multi {
         session::run(options, |session| {
             let paths: Vec<_> =
                 lines.iter().map(|(_, operation)| session.client.root().to_server(operation.path())).collect();
-            let lists = private_nodes::exceptions(session, options, &paths)?;
+            let acls = private_nodes::exceptions(session, options, &paths)?;
             let mut multi = session.client.multi().timeout(session.request_timeout);
-            for ((_, operation), acl) in lines.iter().zip(&lists) {
+            for ((_, operation), acl) in lines.iter().zip(&acls) {
                 multi = multi.op(operation.as_op(acl.as_deref()));
             }
             let results = unfinished::transaction(|| multi.wait()).map_err(|error| {

@@ -46,7 +46,8 @@ pub(crate) struct Doctor {
     #[arg(long)]
     no_write: bool,
 
-    /// The `late_write_wait` of your programs, to compare with the servers' syncLimit [default: 12s]
+    /// The `late_write_wait` of your programs, to compare with the servers' syncLimit
+    /// [default: 12s]
     #[arg(long, value_name = "TIME", value_parser = text::duration)]
     late_write_wait: Option<Duration>,
 }

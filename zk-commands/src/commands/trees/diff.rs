@@ -12,7 +12,7 @@ use crate::{
     session::{self, Session},
     tree::{
         compare::{Compared, QuotaDifference, TreeRoot, compare, compare_quotas},
-        counters::Lags,
+        counters::LagFinder,
         progress::Progress,
         quotas::Quota,
         walk::Content,
@@ -71,7 +71,7 @@ impl Diff {
         differs: &mut bool,
     ) -> Result<(), Failure> {
         let mut progress = Progress::of_printing_walk("comparing", first.session, first.path);
-        let mut lags = Lags::new(first.session, second.session)?;
+        let mut lags = LagFinder::new(first.session, second.session)?;
         compare(first, Some(second), !self.no_acl, |compared| {
             progress.step();
             lags.visit_compared(&compared);

@@ -20,8 +20,8 @@ use crate::{
     platform,
     session::{self, Session},
     tree::{
+        acl_entries::grants_anyone,
         acls::AclOptions,
-        lists::grants_anyone,
         progress::Progress,
         rebase::relative_path,
         reserved::Reserved,

@@ -24,7 +24,7 @@ use crate::{
     output::json,
     session, text,
     tree::{
-        lists::{self, effective},
+        acl_entries::{self, effective},
         progress::Progress,
         walk::{Walked, skip_unreadable, walk_tree, walked_nodes},
     },
@@ -126,7 +126,7 @@ fn hexadecimal(text: &str) -> Result<SearchedBytes, &'static str> {
 
 impl Find {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        let lists = self.acl.as_deref().map(lists::parse_searched).transpose()?;
+        let lists = self.acl.as_deref().map(acl_entries::parse_searched).transpose()?;
         session::run(options, |session| {
             let mut progress = Progress::of_printing_walk("looking", session, &self.path);
             let walk = self.read_needed_parts(walk_tree(&session.client, session, &self.path)?);

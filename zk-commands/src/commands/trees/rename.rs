@@ -13,12 +13,12 @@ use crate::{
     tree::{
         acls::AclOptions,
         compare::{TreeRoot, compare},
-        counters::{CounterOptions, Lags},
+        counters::{CounterOptions, LagFinder},
         progress::Progress,
         rebase::{join_path, rebase, relative_path},
         reserved::Reserved,
         walk::{Position, walk_tree},
-        writer::{self, Move, Plan, Tally, WriteOptions},
+        writer::{self, Move, Tally, WriteOptions, WritePlan},
     },
     unfinished,
 };
@@ -96,7 +96,12 @@ impl Mv {
         unfinished::report(move || tally.counts().created, move |_| advice.clone(), work)
     }
 
-    fn plan<'a>(&self, options: &Options, source: TreeRoot<'_>, target: TreeRoot<'a>) -> Result<Plan<'a>, Failure> {
+    fn plan<'a>(
+        &self,
+        options: &Options,
+        source: TreeRoot<'_>,
+        target: TreeRoot<'a>,
+    ) -> Result<WritePlan<'a>, Failure> {
         let TreeRoot { session, path: from } = source;
         if Reserved::in_tree(session, from)?.contains(from) {
             return Err(Failure::usage("the servers' own nodes cannot be moved").about(from));
@@ -104,9 +109,9 @@ impl Mv {
         if session.read(session.client.exists(target.path)).about(target.path)?.is_some() {
             return Err(Failure::new(Exit::Conflict, "node exists").about(target.path));
         }
-        let mut plan = Plan::new(target.session, options, target.path, WriteOptions::default())?;
+        let mut plan = WritePlan::new(target.session, options, target.path, WriteOptions::default())?;
         let mut progress = Progress::of_walk("reading", session, from);
-        let mut lags = Lags::new(session, session)?;
+        let mut lags = LagFinder::new(session, session)?;
         let walk = walk_tree(&session.client, session, from)?;
         for walked in AclOptions::ONE_CONNECTION.contents(session, walk, from, true) {
             let (Position { path, .. }, content) = walked?;
@@ -121,7 +126,10 @@ impl Mv {
             plan.delete(&path, content.node.stat);
             plan.add(content.into_copy(session, copy))?;
         }
-        self.counters.lags(lags, "/").into_iter().for_each(|lag| plan.advance_counter(&lag.path, lag.wanted));
+        self.counters
+            .lags_to_advance(lags, "/")
+            .into_iter()
+            .for_each(|lag| plan.advance_counter(&lag.path, lag.wanted));
         Ok(plan)
     }
 }

@@ -21,11 +21,11 @@ use crate::{
     options::Options,
     session,
     tree::{
+        acl_entries,
         file_counters::FileCounters,
-        lists,
         progress::Progress,
         rebase::join_path,
-        writer::{self, Node, Plan, Tally, WriteOptions},
+        writer::{self, Node, Tally, WriteOptions, WritePlan},
     },
 };
 
@@ -89,7 +89,7 @@ struct Listing<'a> {
 impl Upload {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         path::validate(&self.path).map_err(|error| Failure::usage(error).about(&self.path))?;
-        let acl = lists::parse_new(&self.acl)?;
+        let acl = acl_entries::parse_new(&self.acl)?;
         if !fs::metadata(&self.directory).about(self.directory.display())?.is_dir() {
             let message = "this is not a directory; \"zk set -f\" and \"zk create -f\" copy a file";
             return Err(Failure::usage(message).about(self.directory.display()));
@@ -102,7 +102,7 @@ impl Upload {
         listing.add(&self.directory, self.path.to_string())?;
         session::run(options, |session| {
             let write = WriteOptions { overwrite: self.overwrite, ..WriteOptions::default() };
-            let mut plan = Plan::new(session, options, &self.path, write)?;
+            let mut plan = WritePlan::new(session, options, &self.path, write)?;
             if self.parents {
                 plan.add_parents();
             }
@@ -117,7 +117,7 @@ impl Upload {
                 // A directory has no data that could replace that of its node.
                 let keeps_data = file.is_none() && self.overwrite;
                 let acl = Some(acl.clone()).filter(|acl| !acl.is_empty());
-                counters.add(&self.path, &path, None);
+                counters.add_node(&self.path, &path, None);
                 plan.add_unless_reserved(Node { path, data, acl, keeps_data, hides_hashes: false })?;
             }
             drop(progress);

@@ -10,7 +10,7 @@ use zk_proto::{client::Error, code::ErrorCode, path, request::Op};
 use super::{
     check::Parents,
     failure_at,
-    plan::{Plan, unchanged},
+    plan::{WritePlan, unchanged},
     trial,
 };
 use crate::{
@@ -35,7 +35,7 @@ const MANY_STEPS: u64 = 100_000;
 /// A node, and the numbers that it has to skip.
 pub(super) type Gap = (String, Range<u32>);
 
-impl Plan<'_> {
+impl WritePlan<'_> {
     /// Returns the counter that each node has once the plan's nodes exist, if none is advanced.
     /// `None` for the servers' own nodes and for missing ones. The paths are the client's.
     pub(crate) fn next_numbers(&mut self, paths: &[&str]) -> Result<Vec<Option<u32>>, Failure> {

@@ -6,13 +6,13 @@ use zk_proto::{Limits, acl::Perms, client::Error, code::ErrorCode, path, record:
 
 use super::{
     Checked, failure_at,
-    plan::{Plan, Step, unchanged},
+    plan::{Step, WritePlan, unchanged},
     trial,
 };
 use crate::{
     failure::{Exit, Failure, ReadError},
     runtime::Wait,
-    tree::{lists::grants_anyone, quotas::Growth},
+    tree::{acl_entries::grants_anyone, quotas::Growth},
 };
 
 /// The permissions of this many nodes are tried in one transaction.
@@ -40,7 +40,7 @@ impl Below {
     }
 }
 
-impl<'a> Plan<'a> {
+impl<'a> WritePlan<'a> {
     /// Checks the whole plan, in which counters may advance by `max_counter_steps` in all.
     pub(crate) fn check(self, max_counter_steps: u64) -> Result<Checked<'a>, Failure> {
         self.check_all(max_counter_steps).map_err(unchanged)
@@ -52,10 +52,10 @@ impl<'a> Plan<'a> {
         let gaps = self.gaps(&mut parents, max_counter_steps)?;
         self.check_quotas(&parents)?;
         let denied = self.denied(&parents)?;
-        self.inherit_lists(&parents)?;
-        let lists = self.order_lists(&parents, &denied)?;
+        self.assign_default_acls(&parents)?;
+        let acls = self.schedule_acls(&parents, &denied)?;
         self.check_sizes()?;
-        Ok(Checked { plan: self, gaps, lists })
+        Ok(Checked { plan: self, gaps, acls })
     }
 
     /// Refuses to delete a node with children that stay.
@@ -120,7 +120,7 @@ impl<'a> Plan<'a> {
         own | parents.get(path).map_or(Perms::NONE, Below::needs)
     }
 
-    /// Returns the existing nodes whose lists deny the command what it needs. Refuses parents that
+    /// Returns the existing nodes whose ACLs deny the command what it needs. Refuses parents that
     /// cannot have children.
     fn denied(&self, parents: &Parents) -> Result<BTreeSet<String>, Failure> {
         let replaced = self.steps.iter().filter(|step| step.replaces_data()).map(|step| &*step.path);
@@ -201,16 +201,16 @@ pub(super) fn request_bytes(step: &Step) -> usize {
     let acl = step.acl.as_deref();
     match step.old {
         None => create_bytes(&step.path, step.size(), acl),
-        Some(_) => SET_BYTES + step.path.len() + step.size().max(acl.map_or(0, list_bytes)),
+        Some(_) => SET_BYTES + step.path.len() + step.size().max(acl.map_or(0, acl_bytes)),
     }
 }
 
 /// Returns the size of the request that creates a node alone.
 pub(crate) fn create_bytes(path: &str, data_bytes: usize, acl: Option<&[Acl]>) -> usize {
-    SET_BYTES + path.len() + data_bytes + acl.map_or_else(|| list_bytes(&Acl::open()), list_bytes)
+    SET_BYTES + path.len() + data_bytes + acl.map_or_else(|| acl_bytes(&Acl::open()), acl_bytes)
 }
 
-fn list_bytes(acl: &[Acl]) -> usize {
+fn acl_bytes(acl: &[Acl]) -> usize {
     let entry =
         |Acl { id, .. }: &Acl| 12 + id.scheme.as_deref().map_or(0, str::len) + id.id.as_deref().map_or(0, str::len);
     4 + acl.iter().map(entry).sum::<usize>()

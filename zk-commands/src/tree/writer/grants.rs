@@ -1,4 +1,18 @@
-//! What new access control lists grant: to the command itself, and to all clients.
+//! Finds out which permissions the command would have under an ACL, before any node has that ACL.
+//!
+//! Suppose that an import gives `/app` the ACL `ip:10.0.0.0/8:cdrwa`. Can the command then create
+//! `/app/db`? The client cannot tell. It knows neither the address that the server sees, nor which
+//! schemes the server supports, nor how each scheme matches ids.
+//!
+//! So [`Grants::probe`] asks the server about each id, here `ip:10.0.0.0/8`. It sends a [`trial`],
+//! a transaction that always fails and so changes nothing, with two operations:
+//!
+//! 1. Create a node whose ACL gives all permissions to that id. If the server rejects the ACL, the
+//!    id is invalid.
+//! 2. Set the data of that node. If the server allows this, the id matches the command. If it
+//!    answers `NoAuth`, the id matches only other clients.
+//!
+//! The other methods of [`Grants`] use these results, and send no request.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -13,140 +27,176 @@ use zk_proto::{
     request::{Create2, Op},
 };
 
-use super::trial;
+use super::trial::{self, Refused};
 use crate::{
     failure::{Exit, Failure},
     session::Session,
-    text::and_others,
-    tree::lists::{grants_anyone, has_scheme, is_open},
+    tree::acl_entries::{has_scheme, is_open},
 };
 
-/// Counts the nodes whose new lists grant all clients more than their old ones.
-#[derive(Default)]
-pub(super) struct Opened {
-    first: Option<String>,
-    count: usize,
-}
+/// The positions of the two operations in the trial of an id.
+const CREATE_INDEX: usize = 0;
+const SET_DATA_INDEX: usize = 1;
 
-impl Opened {
-    pub(super) fn add(&mut self, path: &str, old: &[Acl], new: &[Acl]) {
-        if new.iter().any(|entry| has_scheme(entry, "world") && !grants_anyone(old, entry.perms)) {
-            self.first.get_or_insert_with(|| path.to_owned());
-            self.count += 1;
-        }
-    }
-
-    /// Names the first node and counts the others, if there are any.
-    pub(super) fn describe(self) -> Option<String> {
-        let path = self.first?;
-        let others = and_others(self.count - 1);
-        Some(format!("{path} is protected, but its new list grants more to all clients{others}"))
-    }
-}
-
-/// What the server makes of an id in a list.
+/// What the trial of an id has shown.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Meaning {
+enum IdStatus {
+    /// The server refuses an ACL with this id.
     Invalid,
-    ThisCommand,
-    OtherClients,
-    /// The command may create no node on which to try it.
+    /// An entry with this id gives its permissions to the command.
+    MatchesCommand,
+    /// The server accepts the id, but an entry with it gives the command nothing.
+    DoesNotMatch,
+    /// The id was not tried, or the trial failed for another reason. For example, the command may
+    /// not be allowed to create the node of the trial.
     Unknown,
 }
 
-/// What lists grant to the command.
-#[derive(Default)]
-pub(super) struct Access(HashMap<String, Meaning>);
+impl IdStatus {
+    fn from_trial(refused: Refused) -> Self {
+        match refused {
+            None => Self::MatchesCommand,
+            Some((CREATE_INDEX, ErrorCode::InvalidAcl | ErrorCode::BadArguments)) => Self::Invalid,
+            Some((SET_DATA_INDEX, ErrorCode::NoAuth)) => Self::DoesNotMatch,
+            Some(_) => Self::Unknown,
+        }
+    }
+}
 
-impl Access {
-    /// Tries each id of the lists once, at or above `root`, which is the server's path.
-    pub(super) fn learn<'l>(
+/// Tells whether the server accepts an ACL, and what that ACL grants to the command.
+#[derive(Default)]
+pub(super) struct Grants {
+    /// The keys have the form `scheme:id`.
+    status_by_id: HashMap<String, IdStatus>,
+}
+
+impl Grants {
+    /// Runs one trial for each distinct id in `acls`. Open ACLs need no trial.
+    ///
+    /// `root` is the server path (with the chroot) of the tree that is to get the ACLs.
+    pub(super) fn probe<'a>(
         session: &Session,
         root: &str,
-        lists: impl Iterator<Item = &'l [Acl]>,
+        acls: impl Iterator<Item = &'a [Acl]>,
     ) -> Result<Self, Failure> {
-        let lists = lists.filter(|acl| !is_open(acl));
-        let mut ids: BTreeMap<_, _> = lists.flatten().map(|entry| (id_of(entry), entry.clone())).collect();
-        if ids.is_empty() {
+        let entries = acls.filter(|acl| !is_open(acl)).flatten();
+        let mut entry_by_id: BTreeMap<_, _> = entries.map(|entry| (id_key(entry), entry.clone())).collect();
+        if entry_by_id.is_empty() {
             return Ok(Self::default());
         }
-        ids.extend([own_entry(), no_client()].map(|entry| (id_of(&entry), entry)));
-        let places =
-            trial::each(session, path::ancestors(root), |parent| vec![trial::create(&trial::child_of(parent))])?;
-        let place = places.iter().find(|(_, refused)| refused.is_none()).map_or("/", |(parent, _)| parent);
-        let node = trial::child_of(place);
-        let tried = trial::each(session, ids, |(_, entry)| {
-            let mut acl = vec![Acl { perms: Perms::ALL, id: entry.id.clone() }];
-            // Old releases of ClickHouse Keeper drop this entry, and an empty list is open.
-            acl.extend(has_scheme(entry, "world").then(no_client));
-            let create = Op::Create(Create2 { acl: Some(&acl), ..Create2::new(&node, b"") });
-            vec![create.into_owned(), Op::set_data(&*node, b"", None).into_owned()]
-        })?;
-        let meaning = |refused| match refused {
-            None => Meaning::ThisCommand,
-            Some((0, ErrorCode::InvalidAcl | ErrorCode::BadArguments)) => Meaning::Invalid,
-            Some((1, ErrorCode::NoAuth)) => Meaning::OtherClients,
-            Some(_) => Meaning::Unknown,
-        };
-        Ok(Self(tried.into_iter().map(|((id, _), refused)| (id, meaning(refused))).collect()))
+        // These two ids show whether the command has credentials, and whether it is the super user.
+        for entry in [auth_entry(), unmatchable_entry()] {
+            entry_by_id.insert(id_key(&entry), entry);
+        }
+        let node = find_trial_node(session, root)?;
+        let trials = trial::each(session, entry_by_id, |(_, entry)| trial_operations(&node, entry))?;
+        let status_by_id = trials.into_iter().map(|((id, _), refused)| (id, IdStatus::from_trial(refused))).collect();
+        Ok(Self { status_by_id })
     }
 
-    /// Refuses a list that the server would refuse.
-    pub(super) fn check_valid(&self, acl: &[Acl]) -> Result<(), Failure> {
-        match acl.iter().find(|entry| self.meaning(entry) == Meaning::Invalid) {
-            Some(entry) if has_scheme(entry, "auth") => Err(invalid(entry, "this command has no credentials (--auth)")),
-            Some(entry) => Err(invalid(entry, "the server does not accept its scheme or its id")),
+    /// Fails if the server would refuse `acl`.
+    pub(super) fn check_accepted(&self, acl: &[Acl]) -> Result<(), Failure> {
+        let Some(entry) = acl.iter().find(|entry| self.status(entry) == IdStatus::Invalid) else { return Ok(()) };
+        if has_scheme(entry, "auth") {
+            return Err(invalid_acl(entry, "this command has no credentials (--auth)"));
+        }
+        Err(invalid_acl(entry, "the server does not accept its scheme or its id"))
+    }
+
+    /// Fails if the server would refuse `acl`, or would store it without one of its entries.
+    pub(super) fn check_stored_in_full(&self, acl: &[Acl]) -> Result<(), Failure> {
+        self.check_accepted(acl)?;
+        match self.dropped_entry(acl) {
+            Some(entry) => Err(invalid_acl(entry, "the server would drop it")),
             None => Ok(()),
         }
     }
 
-    /// Refuses a list that the server would refuse or change.
-    pub(super) fn check_kept(&self, acl: &[Acl]) -> Result<(), Failure> {
-        self.check_valid(acl)?;
-        self.dropped(acl).map_or(Ok(()), |entry| Err(invalid(entry, "the server would drop it")))
+    /// Returns an entry of `acl` that the server would accept, but not store.
+    ///
+    /// Old releases of ClickHouse Keeper drop `world` entries. A stored `world` entry matches every
+    /// client, so if it did not match the command in the trial, the server has dropped it.
+    pub(super) fn dropped_entry<'a>(&self, acl: &'a [Acl]) -> Option<&'a Acl> {
+        // An open ACL becomes an empty one, which is open too.
+        if is_open(acl) {
+            return None;
+        }
+        acl.iter().find(|entry| has_scheme(entry, "world") && self.status(entry) == IdStatus::DoesNotMatch)
     }
 
-    /// Returns an entry that the server would accept, but not store.
-    pub(super) fn dropped<'l>(&self, acl: &'l [Acl]) -> Option<&'l Acl> {
-        acl.iter()
-            .find(|entry| has_scheme(entry, "world") && self.meaning(entry) == Meaning::OtherClients && !is_open(acl))
+    /// Returns whether `acl` is known to give the command all of the `needed` permissions.
+    pub(super) fn allows(&self, acl: &[Acl], needed: Perms) -> bool {
+        let matching = acl.iter().filter(|entry| self.matches_command(entry));
+        let granted = matching.fold(Perms::NONE, |perms, entry| perms | entry.perms);
+        granted.contains(needed) || self.is_super_user()
     }
 
-    fn meaning(&self, entry: &Acl) -> Meaning {
-        self.0.get(&id_of(entry)).copied().unwrap_or(Meaning::Unknown)
+    /// Like [`allows`](Self::allows), but also returns true if an entry has the `needed`
+    /// permissions and it is unknown whether that entry matches the command.
+    pub(super) fn may_allow(&self, acl: &[Acl], needed: Perms) -> bool {
+        self.allows(acl, needed)
+            || acl.iter().any(|entry| entry.perms.contains(needed) && self.status(entry) == IdStatus::Unknown)
     }
 
-    fn includes_command(&self, entry: &Acl) -> bool {
-        has_scheme(entry, "world") || has_scheme(entry, "auth") || self.meaning(entry) == Meaning::ThisCommand
-    }
-
-    pub(super) fn grants(&self, acl: &[Acl], needs: Perms) -> bool {
-        let own = acl.iter().filter(|entry| self.includes_command(entry));
-        // The super user passes every list.
-        own.fold(Perms::NONE, |perms, entry| perms | entry.perms).contains(needs) || self.includes_command(&no_client())
-    }
-
-    /// As [`grants`](Self::grants), but also counts the ids that could not be tried.
-    pub(super) fn may_grant(&self, acl: &[Acl], needs: Perms) -> bool {
-        self.grants(acl, needs)
-            || acl.iter().any(|entry| entry.perms.contains(needs) && self.meaning(entry) == Meaning::Unknown)
-    }
-
-    /// Returns the list with all permissions for the command. Without credentials, it extends an
-    /// entry whose clients may change the list anyway.
-    pub(super) fn with_own_entry(&self, acl: &[Acl]) -> Option<Rc<[Acl]>> {
-        let own = if self.meaning(&own_entry()) == Meaning::Invalid {
-            let entry = acl.iter().find(|entry| entry.perms.contains(Perms::ADMIN) && self.includes_command(entry))?;
-            Acl { perms: entry.perms | Perms::CREATE | Perms::DELETE | Perms::WRITE, id: entry.id.clone() }
+    /// Returns `acl` with one more entry, which lets the command finish writing a node.
+    ///
+    /// If the command has credentials, that entry gives them all permissions. Otherwise, it extends
+    /// an entry that gives the command `ADMIN`: `world:anyone:ra` gets `world:anyone:cdrwa` beside
+    /// it. No client gains from that, because a client with `ADMIN` can give itself any permission.
+    ///
+    /// Returns `None` if the command has neither credentials nor `ADMIN` under `acl`.
+    pub(super) fn with_temporary_entry(&self, acl: &[Acl]) -> Option<Rc<[Acl]>> {
+        let temporary = if self.lacks_credentials() {
+            let admin = acl.iter().find(|entry| entry.perms.contains(Perms::ADMIN) && self.matches_command(entry))?;
+            Acl { perms: admin.perms | Perms::CREATE | Perms::DELETE | Perms::WRITE, id: admin.id.clone() }
         } else {
-            own_entry()
+            auth_entry()
         };
-        Some(acl.iter().cloned().chain([own]).collect())
+        Some(acl.iter().cloned().chain([temporary]).collect())
+    }
+
+    fn matches_command(&self, entry: &Acl) -> bool {
+        has_scheme(entry, "world") || has_scheme(entry, "auth") || self.status(entry) == IdStatus::MatchesCommand
+    }
+
+    /// The server refuses the scheme `auth` from a client that has not authenticated.
+    fn lacks_credentials(&self) -> bool {
+        self.status(&auth_entry()) == IdStatus::Invalid
+    }
+
+    /// The super user passes every ACL, even one that matches no client.
+    fn is_super_user(&self) -> bool {
+        self.status(&unmatchable_entry()) == IdStatus::MatchesCommand
+    }
+
+    fn status(&self, entry: &Acl) -> IdStatus {
+        self.status_by_id.get(&id_key(entry)).copied().unwrap_or(IdStatus::Unknown)
     }
 }
 
-fn invalid(entry: &Acl, why: &str) -> Failure {
-    // The id may be a password that was taken for a hash.
+/// Returns the path of the node that the trials create. Its parent is the nearest node at or above
+/// `root` under which the command may create a child, or `/` if there is none.
+fn find_trial_node(session: &Session, root: &str) -> Result<String, Failure> {
+    let create_child = |parent: &&str| vec![trial::create(&trial::child_of(parent))];
+    let trials = trial::each(session, path::ancestors(root), create_child)?;
+    let parent = trials.iter().find(|(_, refused)| refused.is_none()).map_or("/", |(parent, _)| parent);
+    Ok(trial::child_of(parent))
+}
+
+/// Returns the two operations that test the id of `entry`: a create of `node`, and a write to it.
+fn trial_operations(node: &str, entry: &Acl) -> Vec<Op<'static>> {
+    let mut acl = vec![Acl { perms: Perms::ALL, id: entry.id.clone() }];
+    if has_scheme(entry, "world") {
+        // If the server drops the `world` entry, the write must fail. Without a second entry, the
+        // ACL would be empty then, and ClickHouse Keeper treats an empty ACL as open.
+        acl.push(unmatchable_entry());
+    }
+    let create = Op::Create(Create2 { acl: Some(&acl), ..Create2::new(node, b"") });
+    vec![create.into_owned(), Op::set_data(node, b"", None).into_owned()]
+}
+
+fn invalid_acl(entry: &Acl, why: &str) -> Failure {
+    // The message omits the id, because the user may have typed a password in place of its hash.
     let scheme = entry.id.scheme.as_deref().unwrap_or_default();
     Failure::new(
         Exit::Other,
@@ -154,15 +204,19 @@ fn invalid(entry: &Acl, why: &str) -> Failure {
     )
 }
 
-fn own_entry() -> Acl {
+/// Returns `auth::cdrwa`. The server replaces it by an entry for each of the client's credentials.
+fn auth_entry() -> Acl {
     Acl::new(Perms::ALL, "auth", "")
 }
 
-/// Returns an entry that no password matches.
-fn no_client() -> Acl {
+/// Returns a `digest` entry that matches no client, because no password has the hash `none`.
+fn unmatchable_entry() -> Acl {
     Acl::digest(Perms::ALL, "zk-trial:none")
 }
 
-fn id_of(entry: &Acl) -> String {
-    [&entry.id.scheme, &entry.id.id].map(|part| part.as_deref().unwrap_or_default()).join(":")
+/// Returns `scheme:id`.
+fn id_key(entry: &Acl) -> String {
+    let scheme = entry.id.scheme.as_deref().unwrap_or_default();
+    let id = entry.id.id.as_deref().unwrap_or_default();
+    format!("{scheme}:{id}")
 }

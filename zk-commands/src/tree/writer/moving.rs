@@ -1,7 +1,7 @@
 //! Carries out the plan of `mv`. A source node is deleted only if it is the one that was copied.
 //!
 //! A transaction can check only versions of data. They begin again when a node is created again,
-//! and say nothing of lists and counters. So each `Stat` is read directly before the transaction.
+//! and say nothing of ACLs and counters. So each `Stat` is read directly before the transaction.
 //! The transaction then empties each node before it deletes it, because only that operation returns
 //! a `Stat`: it shows a change that came between the two.
 
@@ -29,7 +29,7 @@ use crate::{
     interrupt,
     runtime::Wait,
     session::Session,
-    tree::{bulk, progress::Progress, reserved::is_keeper, walk::has_same_list, window::pipelined},
+    tree::{bulk, progress::Progress, reserved::is_keeper, walk::has_same_acl, window::pipelined},
 };
 
 const CHANGED_LATE: &str = "another client has replaced the node, changed its list or created a child just before its \
@@ -66,13 +66,13 @@ impl<'a> Move<'a> {
 
     /// Returns whether one transaction can write and delete all nodes.
     pub(crate) fn fits_at_once(&self) -> bool {
-        let Checked { plan, gaps, lists } = self.checked;
+        let Checked { plan, gaps, acls } = self.checked;
         let bytes = (plan.steps.iter().map(|step| request_bytes(step) + LOG_BYTES))
             .chain(plan.deletions.iter().map(deletion_bytes))
             .chain(gaps.iter().map(|(path, numbers)| numbers.len().saturating_mul(advancing::step_bytes(path))));
         let limit = Limits::default().send_frame_bytes.min(plan.max_request_bytes);
-        // No transaction can set a list.
-        lists.before.is_empty() && lists.after.is_empty() && bytes.fold(0, usize::saturating_add) <= limit
+        // No transaction can set an ACL.
+        acls.before.is_empty() && acls.after.is_empty() && bytes.fold(0, usize::saturating_add) <= limit
     }
 
     /// Writes and deletes all nodes in one transaction.
@@ -164,12 +164,12 @@ impl<'a> Move<'a> {
         Ok(())
     }
 
-    /// Returns whether this is the copied node, with the same list and the same counter.
+    /// Returns whether this is the copied node, with the same ACL and the same counter.
     fn is_same_but_for_data(&self, (path, copied): &Copied, now: &Stat) -> bool {
         // Deleting a child leaves this sum as it is, and creating one adds two.
         let sum = |stat: &Stat| stat.cversion.wrapping_add(stat.num_children);
         let own = self.emptied.get(path.as_str()).copied().unwrap_or(0);
-        has_same_list(copied, now) && (0..=own).contains(&sum(now).wrapping_sub(sum(copied)))
+        has_same_acl(copied, now) && (0..=own).contains(&sum(now).wrapping_sub(sum(copied)))
     }
 }
 

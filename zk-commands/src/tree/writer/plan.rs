@@ -23,8 +23,8 @@ use crate::{
     options::Options,
     session::Session,
     tree::{
+        acl_entries::{MASKED_ACL, effective, grants_anyone, has_masked_users, unmasked},
         bulk,
-        lists::{MASKED_ACL, effective, grants_anyone, has_masked_users, unmasked},
         quotas::{Quota, Quotas},
         reserved::Reserved,
         walk::Content,
@@ -35,7 +35,7 @@ use crate::{
 const RESERVED: &str = "not written, because the servers own this node and those below it";
 
 /// What a command wants to write. Nothing changes before [`check`](Self::check) has passed.
-pub(crate) struct Plan<'a> {
+pub(crate) struct WritePlan<'a> {
     pub(super) session: &'a Session,
     pub(super) write: WriteOptions,
     pub(super) max_request_bytes: usize,
@@ -78,7 +78,7 @@ pub(super) enum Data {
 #[derive(Default)]
 pub(super) struct Old {
     pub(super) stat: Stat,
-    /// Empty unless the plan has a list for the node.
+    /// Empty unless the plan has an ACL for the node.
     pub(super) acl: Vec<Acl>,
     has_same_data: bool,
 }
@@ -98,7 +98,7 @@ impl Step {
     }
 }
 
-impl<'a> Plan<'a> {
+impl<'a> WritePlan<'a> {
     /// Begins a plan for the tree at `root`.
     pub(crate) fn new(
         session: &'a Session,
@@ -206,6 +206,11 @@ impl<'a> Plan<'a> {
         self.step(path).is_some_and(|step| step.old.is_none())
     }
 
+    /// Returns whether the plan neither creates the node nor has an ACL for it.
+    pub(super) fn keeps_existing_acl(&self, path: &str) -> bool {
+        self.step(path).is_none_or(|step| step.old.is_some() && step.acl.is_none())
+    }
+
     pub(super) fn refusal(&self, path: &str, exit: Exit, message: impl std::fmt::Display) -> Failure {
         failure_at(self.session, path, Failure::new(exit, message))
     }
@@ -285,7 +290,7 @@ impl<'a> Plan<'a> {
                 format_args!("{MASKED_ACL} (--no-acl copies no lists)"),
             ));
         }
-        // Neighbours mostly have the same list.
+        // Neighbours mostly have the same ACL.
         let previous = self.steps.last().and_then(|step| step.acl.clone());
         let acl = acl.map(|acl| previous.filter(|previous| **previous == *acl).unwrap_or_else(|| acl.into()));
         let data = match node.data {

@@ -1,100 +1,131 @@
-//! Tells whether the command's credentials could advance a counter in a later run, once the nodes
-//! have their final access control lists.
+//! Predicts whether a second `zk import` could advance the counters that the first one skips.
+//!
+//! An import skips a [counter](crate::tree::counters) that needs more steps than
+//! `--max-counter-steps` allows, and advises a second run with a higher limit. But by then, the
+//! nodes have their imported ACLs. If `/queue` has got `world:anyone:r`, the second run may not
+//! create and delete the children that advance its counter.
+//!
+//! This module finds such a node before the first write, so that the import can warn the user and
+//! name the credentials that a second run needs.
 
 use std::collections::{BTreeSet, HashMap};
 
 use zk_proto::{acl::Perms, code::ErrorCode, record::Acl, request::Op};
 
-use super::{Checked, grants::Access, trial};
-use crate::{failure::Failure, tree::lists::has_scheme};
+use super::{Checked, grants::Grants, trial};
+use crate::{failure::Failure, tree::acl_entries::has_scheme};
 
-/// The lists that keep the command's credentials from finishing.
+/// Why a second run with the command's credentials would fail.
 pub(crate) struct Obstacle {
-    /// The first node with such a list, by the client's path.
+    /// The client path of the first node whose ACL would stop the run.
     pub(crate) path: String,
-    /// The credentials that can finish, in words.
+    /// The credentials that would succeed, as text for a message.
     pub(crate) needed_credentials: String,
 }
 
-/// A node as a second run finds it.
-struct FinishedNode<'a> {
+/// A node with its final ACL, as a second run finds it.
+struct ImportedNode<'a> {
     path: &'a str,
     acl: &'a [Acl],
     has_skipped_counter: bool,
 }
 
-impl FinishedNode<'_> {
-    /// Returns whether a second run passes this node, if `grants` tells its permissions.
-    fn is_passable(&self, grants: impl Fn(Perms) -> bool) -> bool {
-        if grants(Perms::ADMIN) {
+impl ImportedNode<'_> {
+    /// Returns whether a second run has the permissions that it needs on this node. `has` tells
+    /// whether the run has the given permissions.
+    fn permits_second_run(&self, has: impl Fn(Perms) -> bool) -> bool {
+        // With `ADMIN`, the run can give itself a temporary entry.
+        if has(Perms::ADMIN) {
             return true;
         }
+        // The run only has to see that the node is up to date.
         if !self.has_skipped_counter {
-            return grants(Perms::READ);
+            return has(Perms::READ);
         }
-        // Without the permission "a", the server hides hashes, so the run would set the list again.
+        // Without `ADMIN`, the server hides password hashes. The ACL then seems to differ from the
+        // file's, so the run would try to set it again, which needs `ADMIN`.
         let has_hashes = self.acl.iter().any(|entry| has_scheme(entry, "digest") || has_scheme(entry, "auth"));
-        grants(Perms::READ | Perms::CREATE | Perms::DELETE) && !has_hashes
+        has(Perms::READ | Perms::CREATE | Perms::DELETE) && !has_hashes
     }
 
-    fn is_passable_for(&self, holder: &Acl) -> bool {
-        let own = self.acl.iter().filter(|entry| entry.id == holder.id || has_scheme(entry, "world"));
-        let granted = own.fold(Perms::NONE, |perms, entry| perms | entry.perms);
-        self.is_passable(|needs| granted.contains(needs))
+    /// Like [`permits_second_run`](Self::permits_second_run), for a client with the id of `user`.
+    fn permits_second_run_by(&self, user: &Acl) -> bool {
+        let matching = self.acl.iter().filter(|entry| entry.id == user.id || has_scheme(entry, "world"));
+        let granted = matching.fold(Perms::NONE, |perms, entry| perms | entry.perms);
+        self.permits_second_run(|needed| granted.contains(needed))
     }
 }
 
 impl Checked<'_> {
-    /// Returns what would stop a second run from advancing the counters of the `skipped` nodes.
+    /// Returns what would stop a second run from advancing the counters of the `skipped` nodes,
+    /// which are given by their client paths.
     pub(crate) fn obstacle_to_second_run<'p>(
         &self,
         skipped: impl Iterator<Item = &'p str>,
     ) -> Result<Option<Obstacle>, Failure> {
-        let session = self.plan.session;
-        let chroot = session.client.root();
+        let chroot = self.plan.session.client.root();
         let skipped: BTreeSet<String> = skipped.map(|path| chroot.to_server(path).into()).collect();
         if skipped.is_empty() {
             return Ok(None);
         }
-        let obstacle = |path: &str, needed_credentials| Obstacle {
-            path: chroot.to_client(path).unwrap_or(path).to_owned(),
-            needed_credentials,
-        };
-        let nodes = self.finished_nodes(&skipped);
-        let access = Access::learn(session, &self.plan.root, nodes.iter().map(|node| node.acl))?;
-        if let Some(node) = nodes.iter().find(|node| !node.is_passable(|needs| access.may_grant(node.acl, needs))) {
-            let able = node.acl.iter().filter(|holder| nodes.iter().all(|node| node.is_passable_for(holder)));
-            let mut names: Vec<_> = able.map(name).collect();
-            names.dedup();
-            names.push("the super user".into());
-            return Ok(Some(obstacle(node.path, format!("the credentials of {}", names.join(" or ")))));
+        if let Some(obstacle) = self.obstacle_in_imported_acls(&skipped)? {
+            return Ok(Some(obstacle));
         }
-        // These nodes exist and keep their lists, so the server can tell.
-        let keeps_list =
-            |path: &&String| !self.plan.is_new(path) && self.plan.step(path).is_none_or(|step| step.acl.is_none());
-        let tried = trial::each(session, skipped.iter().filter(keeps_list), |path| {
-            vec![trial::create(&trial::child_of(path)), Op::delete(trial::child_of(path), None)]
-        })?;
-        let denied = tried.into_iter().find(|(_, refused)| matches!(refused, Some((_, ErrorCode::NoAuth))));
-        Ok(denied.map(|(path, _)| obstacle(path, "credentials with the permissions \"c\" and \"d\" there".into())))
+        self.obstacle_in_existing_acls(&skipped)
     }
 
-    /// Returns the nodes that get a list from the plan. Of equal neighbours, it returns the first.
-    fn finished_nodes(&self, skipped: &BTreeSet<String>) -> Vec<FinishedNode<'_>> {
-        let set_last: HashMap<_, _> = self.lists.after.iter().map(|change| (&change.path, &change.acl)).collect();
-        let nodes = self.plan.steps.iter().filter_map(|step| {
-            let acl = set_last.get(&step.path).copied().or(step.acl.as_ref())?;
-            Some(FinishedNode { path: &step.path, acl, has_skipped_counter: skipped.contains(&*step.path) })
-        });
-        let mut nodes = Vec::from_iter(nodes);
+    /// Checks the nodes that get an ACL from the plan.
+    fn obstacle_in_imported_acls(&self, skipped: &BTreeSet<String>) -> Result<Option<Obstacle>, Failure> {
+        let nodes = self.imported_nodes(skipped);
+        let grants = Grants::probe(self.plan.session, &self.plan.root, nodes.iter().map(|node| node.acl))?;
+        let blocking = nodes.iter().find(|node| !node.permits_second_run(|needed| grants.may_allow(node.acl, needed)));
+        let Some(blocking) = blocking else { return Ok(None) };
+
+        // Suggest those users in the blocking ACL that no other node would stop either.
+        let users = blocking.acl.iter().filter(|user| nodes.iter().all(|node| node.permits_second_run_by(user)));
+        let mut names: Vec<_> = users.map(user_name).collect();
+        names.dedup();
+        names.push("the super user".into());
+        Ok(Some(self.obstacle_at(blocking.path, format!("the credentials of {}", names.join(" or ")))))
+    }
+
+    /// Checks the `skipped` nodes that keep their ACLs. These nodes exist already, so a [`trial`]
+    /// can test one step of each counter.
+    fn obstacle_in_existing_acls(&self, skipped: &BTreeSet<String>) -> Result<Option<Obstacle>, Failure> {
+        let existing = skipped.iter().filter(|path| self.plan.keeps_existing_acl(path));
+        let trials = trial::each(self.plan.session, existing, |path| {
+            let child = trial::child_of(path);
+            vec![trial::create(&child), Op::delete(child, None)]
+        })?;
+        let denied = trials.into_iter().find(|(_, refused)| matches!(refused, Some((_, ErrorCode::NoAuth))));
+        let Some((path, _)) = denied else { return Ok(None) };
+        Ok(Some(self.obstacle_at(path, "credentials with the permissions \"c\" and \"d\" there".into())))
+    }
+
+    /// Returns the nodes that get an ACL from the plan. Of consecutive nodes that differ only in
+    /// their paths, it returns only the first.
+    fn imported_nodes(&self, skipped: &BTreeSet<String>) -> Vec<ImportedNode<'_>> {
+        // The ACL in a step may have a temporary entry. The schedule has the final ACL then.
+        let final_acls: HashMap<_, _> = self.acls.after.iter().map(|set| (&set.path, &set.acl)).collect();
+        let mut nodes = Vec::new();
+        for step in &self.plan.steps {
+            let Some(acl) = final_acls.get(&step.path).copied().or(step.acl.as_ref()) else { continue };
+            nodes.push(ImportedNode { path: &step.path, acl, has_skipped_counter: skipped.contains(&*step.path) });
+        }
         nodes.dedup_by_key(|node| (node.acl, node.has_skipped_counter));
         nodes
     }
+
+    fn obstacle_at(&self, server_path: &str, needed_credentials: String) -> Obstacle {
+        let path = self.plan.session.client.root().to_client(server_path).unwrap_or(server_path);
+        Obstacle { path: path.to_owned(), needed_credentials }
+    }
 }
 
-/// Returns the scheme and the id of an entry, without the hash of a password.
-fn name(entry: &Acl) -> String {
-    let [scheme, id] = [&entry.id.scheme, &entry.id.id].map(|part| part.as_deref().unwrap_or_default());
+/// Returns the scheme and the id of an entry without a password hash, such as `digest:bob`.
+fn user_name(entry: &Acl) -> String {
+    let scheme = entry.id.scheme.as_deref().unwrap_or_default();
+    let id = entry.id.id.as_deref().unwrap_or_default();
     let id = if matches!(scheme, "digest" | "auth") { id.split(':').next().unwrap_or_default() } else { id };
     format!("{scheme}:{id}")
 }

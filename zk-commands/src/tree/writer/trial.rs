@@ -32,13 +32,13 @@ pub(crate) fn child_of(parent: &str) -> String {
     path::join(parent, "zk-trial")
 }
 
-/// Returns the create of a node that its transaction does not leave, whatever the default list is.
+/// Returns the create of a node that its transaction does not leave, whatever the default ACL is.
 pub(crate) fn create(path: &str) -> Op<'static> {
     Op::Create(Create2 { acl: Some(&Acl::open()), ..Create2::new(path, b"") }).into_owned()
 }
 
-/// Returns a version that a list will not reach soon. No transaction can set a list, so this makes
-/// the trial of such a request fail.
+/// Returns an ACL version that the node will not reach soon. A transaction cannot contain `setACL`,
+/// so the trial of a `setACL` is a single request that fails because of this version.
 pub(super) fn wrong_version(version: i32) -> i32 {
     version ^ (1 << 30)
 }

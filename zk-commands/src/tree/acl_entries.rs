@@ -22,7 +22,7 @@ fn parse(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     Acl::parse_list(&arguments.join("\n")).map_err(Failure::usage)
 }
 
-/// As [`parse`], for a list to write. Refuses entries that no client can match. Servers accept
+/// As [`parse`], for an ACL to write. Refuses entries that no client can match. Servers accept
 /// them.
 pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     let acl = parse(arguments)?;
@@ -66,7 +66,7 @@ fn looks_reversed(subject: &str) -> bool {
     keys.skip_while(|key| !matches!(*key, "C" | "DC" | "O")).any(|key| key == "CN")
 }
 
-/// Returns the lists that a searched text may mean: its entries, and the text as one stored entry.
+/// Returns the ACLs that a searched text may mean: its entries, and the text as one stored entry.
 pub(crate) fn parse_searched(text: &str) -> Result<Vec<Vec<Acl>>, Failure> {
     // Servers store no entry of the scheme `auth`.
     let stored = text.trim().parse().ok().filter(|entry| !has_scheme(entry, "auth"));
@@ -80,7 +80,8 @@ pub(crate) fn parse_searched(text: &str) -> Result<Vec<Vec<Acl>>, Failure> {
     }
 }
 
-/// Returns whether the text of an entry reads as a list, as when a program has not split one.
+/// Returns whether the text of an entry parses as several entries. That happens when a program has
+/// stored a whole ACL as one entry, without splitting it.
 pub(crate) fn looks_like_several(entry: &Acl) -> bool {
     matches!(Acl::parse_list(&entry.to_string()).as_deref(), Ok([_, _, ..]) | Err(AclError::Ambiguous))
 }
@@ -95,17 +96,17 @@ pub(crate) fn lines(entry: &Acl) -> Vec<String> {
     vec![format!("'{scheme},'{id}"), format!(": {}", entry.perms)]
 }
 
-/// Returns a list as other servers need it. ClickHouse Keeper has an empty one for an open node.
+/// Returns an ACL as other servers need it. ClickHouse Keeper has an empty one for an open node.
 pub(crate) fn effective(acl: Vec<Acl>) -> Vec<Acl> {
     if acl.is_empty() { Acl::open() } else { acl }
 }
 
-/// Returns whether a list says nothing but that all clients may do everything.
+/// Returns whether an ACL says nothing but that all clients may do everything.
 pub(crate) fn is_open(acl: &[Acl]) -> bool {
     acl.iter().all(|entry| *entry == Acl::anyone(Perms::ALL))
 }
 
-/// Returns whether a list grants these permissions to all clients.
+/// Returns whether an ACL grants these permissions to all clients.
 pub(crate) fn grants_anyone(acl: &[Acl], perms: Perms) -> bool {
     acl.iter().any(|entry| has_scheme(entry, "world") && entry.perms.contains(perms))
 }
@@ -124,13 +125,13 @@ pub(crate) fn reveals_more(acl: &[Acl], other: &[Acl]) -> bool {
         })
 }
 
-/// Returns whether a list contains users without the hashes of their passwords. Servers hide the
+/// Returns whether an ACL contains users without the hashes of their passwords. Servers hide the
 /// hashes from clients without the permission `a`. Such an entry grants nothing.
 pub(crate) fn has_masked_users(acl: &[Acl]) -> bool {
     acl.iter().any(is_masked)
 }
 
-/// Returns whether the server may have hidden hashes in a list that this session has read. If not,
+/// Returns whether the server may have hidden hashes in an ACL that this session has read. If not,
 /// the node really has the entries that look so.
 pub(crate) fn hides_hashes(session: &Session, acl: &[Acl]) -> bool {
     let shows_a_hash = || acl.iter().any(|entry| has_scheme(entry, "digest") && !is_masked(entry));
@@ -141,7 +142,7 @@ pub(crate) fn hides_hashes(session: &Session, acl: &[Acl]) -> bool {
     has_masked_users(acl) && !grants_anyone(acl, Perms::ADMIN) && !shows_a_hash() && !is_super_user()
 }
 
-/// Returns a list in which hidden hashes are replaced by those of the same users in `known`.
+/// Returns an ACL in which hidden hashes are replaced by those of the same users in `known`.
 pub(crate) fn unmasked(acl: &[Acl], known: &[Acl]) -> Vec<Acl> {
     // A user may have several entries, each with another password.
     let mut unused: Vec<_> = known.iter().collect();
@@ -166,7 +167,7 @@ fn user(entry: &Acl) -> Option<&str> {
 mod tests {
     use super::*;
 
-    fn list(text: &str) -> Vec<Acl> {
+    fn parse_acl(text: &str) -> Vec<Acl> {
         text.split(' ').map(|entry| entry.parse().unwrap()).collect()
     }
 
@@ -178,7 +179,7 @@ mod tests {
             ("digest:bob:BB==:r", "digest:bob:AA==:r", "digest:bob:BB==:r"),
             ("digest:b:x:r digest:b:x:w", "digest:b:A:r digest:b:B:w", "digest:b:A:r digest:b:B:w"),
         ] {
-            assert_eq!(unmasked(&list(acl), &list(known)), list(expected), "{acl} {known}");
+            assert_eq!(unmasked(&parse_acl(acl), &parse_acl(known)), parse_acl(expected), "{acl} {known}");
         }
     }
 
@@ -192,7 +193,7 @@ mod tests {
             ("digest:bob:A:r", "digest:eve:A:r", true),
             ("digest:bob:A:r world:anyone:cdw", "digest:bob:A:r", false),
         ] {
-            assert_eq!(reveals_more(&list(acl), &list(other)), expected, "{acl} {other}");
+            assert_eq!(reveals_more(&parse_acl(acl), &parse_acl(other)), expected, "{acl} {other}");
         }
     }
 }

@@ -1,0 +1,297 @@
+//! Decides when each node gets its final ACL: before the command's other writes, or after them.
+//!
+//! Setting an ACL at the wrong time causes two kinds of problems:
+//!
+//! * **The command locks itself out.** If an import creates `/app` with its final ACL
+//!   `world:anyone:r`, it cannot create `/app/db`.
+//! * **Data leaks.** If a public node is overwritten with a secret, the ACL must change before the
+//!   data. If a secret is overwritten with public data, the ACL must change after the data. No
+//!   transaction can change both at once, because a transaction cannot contain `setACL`.
+//!
+//! So while the command writes, each node has its old ACL, its final ACL, or the part of the final
+//! ACL that reveals no more than the old one. If that does not let the command finish, the node
+//! also gets a [temporary entry](Grants::with_temporary_entry) for the command, which the last
+//! writes remove.
+//!
+//! As a result, an interruption is safe at any point. The command's credentials can still finish
+//! every node, and no other client has access that neither ACL gives it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    slice,
+};
+
+use zk_proto::{acl::Perms, client::Error, code::ErrorCode, record::Acl};
+
+use super::{
+    check::Parents, failure_at, grants::Grants, opened_nodes::OpenedNodes, plan::WritePlan, trial::wrong_version,
+};
+use crate::{
+    failure::{Exit, Failure, ReadError},
+    note::note,
+    session::Session,
+    tree::{
+        acl_entries::{effective, grants_anyone, has_masked_users, reveals_more, unmasked},
+        rebase::relative_path,
+        window::pipelined,
+    },
+};
+
+const LOCKED_OUT: &str = "the access control list would keep this command from finishing the node: run it with \
+                          any credentials (--auth), which get an entry until the end";
+
+/// The arguments of one `setACL` request.
+pub(super) struct SetAcl {
+    pub(super) path: Rc<str>,
+    pub(super) acl: Rc<[Acl]>,
+    /// The ACL version that the node must have.
+    pub(super) version: i32,
+}
+
+/// The `setACL` requests of a plan.
+#[derive(Default)]
+pub(super) struct AclSchedule {
+    /// Sent before all other writes.
+    pub(super) before: Vec<SetAcl>,
+    /// Sent after all other writes, children first.
+    pub(super) after: Vec<SetAcl>,
+    /// The number of nodes that have a temporary entry in between.
+    pub(super) temporary_entries: usize,
+}
+
+/// An existing node whose ACL must change, permanently or only while the command writes.
+struct AclUpdate {
+    old_acl: Vec<Acl>,
+    /// The request that sets the final ACL.
+    set_final: SetAcl,
+}
+
+impl WritePlan<'_> {
+    /// Checks the plan's ACLs, and decides when each is set.
+    ///
+    /// `denied` has the existing nodes whose current ACLs forbid a write of the plan.
+    pub(super) fn schedule_acls(
+        &mut self,
+        parents: &Parents,
+        denied: &BTreeSet<String>,
+    ) -> Result<AclSchedule, Failure> {
+        let mut updates = self.updates_of_planned_nodes(denied);
+        updates.extend(self.updates_of_other_nodes(denied)?);
+        let grants = self.check_final_acls(&updates)?;
+        self.skip_finished_nodes(&mut updates, &grants, parents);
+        self.check_admin_permission(&updates)?;
+        self.note_opened_nodes(&updates);
+
+        let mut schedule = AclSchedule::default();
+        self.schedule_new_nodes(&mut schedule, &grants, parents)?;
+        for update in updates {
+            let needed = self.needs(&update.set_final.path, parents);
+            let is_denied = denied.contains(&*update.set_final.path);
+            match update.timing(&grants, needed, is_denied) {
+                Timing::Before => schedule.before.push(update.set_final),
+                Timing::After => schedule.after.push(update.set_final),
+                Timing::AfterInterim(interim) => {
+                    let interim = add_temporary_entry(self.session, &grants, &update.set_final.path, &interim)?;
+                    schedule.push_with_interim(interim, update.set_final);
+                }
+            }
+        }
+        schedule.after.sort_by(|one, other| other.path.cmp(&one.path));
+        Ok(schedule)
+    }
+
+    /// Returns the existing nodes for which the plan has an ACL, if that ACL differs from the
+    /// current one or the current one is in the command's way.
+    fn updates_of_planned_nodes(&self, denied: &BTreeSet<String>) -> Vec<AclUpdate> {
+        let mut updates = Vec::new();
+        for step in &self.steps {
+            let (Some(old), Some(acl)) = (&step.old, &step.acl) else { continue };
+            if **acl != *old.acl || denied.contains(&*step.path) {
+                let set_final = SetAcl { path: step.path.clone(), acl: acl.clone(), version: old.stat.aversion };
+                updates.push(AclUpdate { old_acl: old.acl.clone(), set_final });
+            }
+        }
+        updates
+    }
+
+    /// Returns the `denied` nodes for which the plan has no ACL. Their final ACL is their current
+    /// one.
+    ///
+    /// A node may get a temporary entry only if a second run would remove that entry after an
+    /// interruption. For these nodes, only `mirror` does so. All other commands fail here.
+    fn updates_of_other_nodes(&self, denied: &BTreeSet<String>) -> Result<Vec<AclUpdate>, Failure> {
+        let paths: Vec<_> =
+            denied.iter().filter(|path| self.step(path).is_none_or(|step| step.acl.is_none())).collect();
+        let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
+        let mirrors_acls = self.write.is_mirror && !self.write.no_acl;
+        for path in &paths {
+            let stays_in_tree = relative_path(path, &self.root).is_some() && !deleted.contains(path);
+            if !(mirrors_acls && stays_in_tree) {
+                return Err(failure_at(self.session, path, Error::Server(ErrorCode::NoAuth)));
+            }
+        }
+
+        let Session { without_chroot: client, request_timeout, .. } = self.session;
+        let mut updates = Vec::new();
+        for (path, read) in pipelined(paths, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
+            let (acl, stat) = read.map_err(|error| failure_at(self.session, path, ReadError(error)))?;
+            let acl = effective(acl);
+            let set_final = SetAcl { path: path.as_str().into(), acl: acl.clone().into(), version: stat.aversion };
+            updates.push(AclUpdate { old_acl: acl, set_final });
+        }
+        Ok(updates)
+    }
+
+    /// Fails unless the server would store every final ACL in full. Returns what the final and the
+    /// old ACLs grant to the command.
+    fn check_final_acls(&self, updates: &[AclUpdate]) -> Result<Grants, Failure> {
+        let new_nodes = self.steps.iter().filter(|step| step.old.is_none());
+        let of_new_nodes = new_nodes.filter_map(|step| Some((&*step.path, step.acl.as_deref()?)));
+        let of_existing_nodes = updates.iter().map(|update| (&*update.set_final.path, &*update.set_final.acl));
+        let mut final_acls: Vec<(&str, &[Acl])> = of_new_nodes.chain(of_existing_nodes).collect();
+        // Neighbouring nodes mostly have the same ACL.
+        final_acls.dedup_by_key(|(_, acl)| *acl);
+
+        let old_acls = updates.iter().map(|update| &*update.old_acl);
+        let grants = Grants::probe(self.session, &self.root, final_acls.iter().map(|(_, acl)| *acl).chain(old_acls))?;
+        for (path, acl) in final_acls {
+            grants.check_stored_in_full(acl).map_err(|failure| failure_at(self.session, path, failure))?;
+        }
+        Ok(grants)
+    }
+
+    /// Removes the updates of nodes that an interrupted run seems to have finished.
+    ///
+    /// If the final ACL does not give the command `ADMIN`, the server hides its password hashes. A
+    /// second run then sees `digest:bob:x:r` where it wants `digest:bob:HASH:r`, and may not set
+    /// the ACL again. Such a node counts as finished if the plan has no other write for it.
+    fn skip_finished_nodes(&self, updates: &mut Vec<AclUpdate>, grants: &Grants, parents: &Parents) {
+        let seems_finished = |AclUpdate { old_acl, set_final }: &AclUpdate| {
+            let is_equal_but_for_hashes =
+                has_masked_users(old_acl) && unmasked(old_acl, &set_final.acl) == *set_final.acl;
+            is_equal_but_for_hashes
+                && !grants.allows(&set_final.acl, Perms::ADMIN)
+                && self.needs(&set_final.path, parents) == Perms::NONE
+        };
+        let count_before = updates.len();
+        updates.retain(|update| !seems_finished(update));
+        let kept = count_before - updates.len();
+        if kept > 0 {
+            note(format_args!(
+                "zk: {kept} nodes keep their lists, which have the wanted users and permissions; the server hides the \
+                 hashes of their passwords, so these were not compared"
+            ));
+        }
+    }
+
+    /// Fails if the command may not replace one of the old ACLs.
+    ///
+    /// The test is a `setACL` with a wrong version, which changes nothing. The server checks the
+    /// permission before the version, so `BadVersion` means that the command has the permission.
+    fn check_admin_permission(&self, updates: &[AclUpdate]) -> Result<(), Failure> {
+        // One test for each distinct ACL is enough.
+        let mut first_by_acl = BTreeMap::new();
+        for update in updates.iter().filter(|update| !grants_anyone(&update.old_acl, Perms::ADMIN)) {
+            let entries: Vec<String> = update.old_acl.iter().map(Acl::to_string).collect();
+            first_by_acl.entry(entries).or_insert(update);
+        }
+        let Session { without_chroot: client, request_timeout, .. } = self.session;
+        let send_test = |AclUpdate { old_acl, set_final }: &&AclUpdate| {
+            let version = wrong_version(set_final.version);
+            client.set_acl(&set_final.path, old_acl).version(version).timeout(*request_timeout).send()
+        };
+        for (update, result) in pipelined(first_by_acl.into_values(), send_test) {
+            match result {
+                // `InvalidAcl` rejects the old ACL in the test, and says nothing about permissions.
+                Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::InvalidAcl)) => {}
+                Err(error) => return Err(failure_at(self.session, &update.set_final.path, ReadError(error))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints a note if a final ACL grants all clients more than the old one.
+    fn note_opened_nodes(&self, updates: &[AclUpdate]) {
+        let chroot = self.session.client.root();
+        let mut opened = OpenedNodes::default();
+        for AclUpdate { old_acl, set_final: SetAcl { path, acl, .. } } in updates {
+            opened.add_if_opened(chroot.to_client(path).unwrap_or(path), old_acl, acl);
+        }
+        if let Some(opened) = opened.describe() {
+            note(format_args!("zk: {opened}"));
+        }
+    }
+
+    /// Finds the new nodes whose final ACLs would forbid the plan's writes below them. Each is
+    /// created with a temporary entry, and gets its final ACL at the end.
+    fn schedule_new_nodes(
+        &mut self,
+        schedule: &mut AclSchedule,
+        grants: &Grants,
+        parents: &Parents,
+    ) -> Result<(), Failure> {
+        for step in self.steps.iter_mut().filter(|step| step.old.is_none()) {
+            let Some(final_acl) = step.acl.clone() else { continue };
+            let Some(writes_below) = parents.get(&*step.path) else { continue };
+            if !grants.allows(&final_acl, writes_below.needs()) {
+                step.acl = Some(add_temporary_entry(self.session, grants, &step.path, &final_acl)?);
+                schedule.temporary_entries += 1;
+                // A new node has ACL version 0.
+                schedule.after.push(SetAcl { path: step.path.clone(), acl: final_acl, version: 0 });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// When an existing node gets its final ACL, relative to the command's other writes.
+enum Timing {
+    Before,
+    After,
+    /// After the other writes. During them, the node has these entries and a temporary entry.
+    AfterInterim(Vec<Acl>),
+}
+
+impl AclUpdate {
+    /// Chooses a timing that lets the command write, and shows no client data that it may not see.
+    ///
+    /// `needed` has the permissions that the plan's writes need on the node. `is_denied` tells
+    /// whether the old ACL lacks one of them.
+    fn timing(&self, grants: &Grants, needed: Perms, is_denied: bool) -> Timing {
+        let old_acl = &*self.old_acl;
+        let final_acl = &*self.set_final.acl;
+        let replaces_data = needed.contains(Perms::WRITE);
+        let old_acl_leaks_new_data = replaces_data && reveals_more(old_acl, final_acl);
+        let final_acl_leaks_old_data = replaces_data && reveals_more(final_acl, old_acl);
+
+        if !old_acl_leaks_new_data && !is_denied {
+            return Timing::After;
+        }
+        if !final_acl_leaks_old_data {
+            let is_enough = grants.allows(final_acl, needed);
+            return if is_enough { Timing::Before } else { Timing::AfterInterim(final_acl.to_vec()) };
+        }
+        if !old_acl_leaks_new_data {
+            return Timing::AfterInterim(old_acl.to_vec());
+        }
+        // Each ACL has a reader that the other lacks. Only the readers of both keep their access.
+        let shared = final_acl.iter().filter(|entry| !reveals_more(slice::from_ref(entry), old_acl));
+        Timing::AfterInterim(shared.cloned().collect())
+    }
+}
+
+impl AclSchedule {
+    /// Schedules two requests for an existing node: `interim` first, and the final ACL at the end.
+    fn push_with_interim(&mut self, interim: Rc<[Acl]>, set_final: SetAcl) {
+        let version = set_final.version;
+        self.before.push(SetAcl { path: set_final.path.clone(), acl: interim, version });
+        self.after.push(SetAcl { version: version.wrapping_add(1), ..set_final });
+        self.temporary_entries += 1;
+    }
+}
+
+/// Returns `acl` with a temporary entry for the command. Fails if no such entry is possible.
+fn add_temporary_entry(session: &Session, grants: &Grants, path: &str, acl: &[Acl]) -> Result<Rc<[Acl]>, Failure> {
+    grants.with_temporary_entry(acl).ok_or_else(|| failure_at(session, path, Failure::new(Exit::NoAuth, LOCKED_OUT)))
+}

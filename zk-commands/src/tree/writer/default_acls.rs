@@ -1,0 +1,122 @@
+//! Chooses the ACL of each new node for which the source has none.
+//!
+//! ZooKeeper does not inherit ACLs. So if `zk upload` created `/secrets/key` with the open ACL,
+//! every client could read it, however well `/secrets` is protected. To prevent that, such a node
+//! gets the first of these that applies:
+//!
+//! 1. An ACL for the creator only, if the default ACL is Kafka's and would expose a
+//!    [private node](PrivateNodes).
+//! 2. The default ACL of the settings.
+//! 3. The ACL of the nearest existing ancestor within the target tree. This does not apply with
+//!    `--no-acl`, nor if the source has an ACL for that ancestor or for a node in between.
+//! 4. The open ACL.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    rc::Rc,
+};
+
+use zk_proto::{acl::Perms, client::Error, code::ErrorCode, path, record::Acl};
+
+use super::{
+    check::Parents,
+    failure_at,
+    plan::{Step, WritePlan},
+};
+use crate::{
+    failure::{Exit, Failure, ReadError},
+    note::note,
+    session::Session,
+    tree::{
+        acl_entries::{grants_anyone, hides_hashes},
+        private_nodes::PrivateNodes,
+        rebase::relative_path,
+        window::pipelined,
+    },
+};
+
+/// The ACL that the new children of a node inherit, by the path of that node.
+type InheritableAcls = HashMap<Rc<str>, Rc<[Acl]>>;
+
+impl WritePlan<'_> {
+    /// Fills in the ACLs of new nodes that have none. A node that is left without one is open.
+    pub(super) fn assign_default_acls(&mut self, parents: &Parents) -> Result<(), Failure> {
+        if self.has_acl_of_kafka {
+            self.protect_private_nodes(parents)?;
+        }
+        for step in self.steps.iter_mut().filter(|step| is_new_without_acl(step)) {
+            step.acl.clone_from(&self.default_acl);
+        }
+        if self.write.no_acl {
+            return Ok(());
+        }
+        self.inherit_acls(parents)
+    }
+
+    /// Restricts private new nodes to their creator. Kafka's default ACL lets all clients read.
+    fn protect_private_nodes(&mut self, parents: &Parents) -> Result<(), Failure> {
+        let new_paths = self.steps.iter().filter(|step| step.old.is_none()).map(|step| &*step.path);
+        let new_subtrees = new_paths.filter(|path| !path::parent(path).is_some_and(|parent| self.is_new(parent)));
+        let mut private = PrivateNodes::above(self.session, new_subtrees)?;
+        let creator_only: Rc<[Acl]> = Acl::creator_all().into();
+        for step in &mut self.steps {
+            match &step.acl {
+                // The ACL that a parent is about to get decides whether its children are private.
+                Some(acl) if parents.contains_key(&*step.path) => private.record_acl(&step.path, acl),
+                None if step.old.is_none() && private.includes(&step.path) => step.acl = Some(creator_only.clone()),
+                Some(_) | None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the ACLs of existing parents down to new nodes that have none.
+    fn inherit_acls(&mut self, parents: &Parents) -> Result<(), Failure> {
+        let mut inheritable = self.read_inheritable_acls()?;
+        // Parents come before their children, so one pass reaches all levels.
+        for step in self.steps.iter_mut().filter(|step| is_new_without_acl(step)) {
+            let Some(acl) = path::parent(&step.path).and_then(|parent| inheritable.get(parent)).cloned() else {
+                continue;
+            };
+            if parents.contains_key(&*step.path) {
+                inheritable.insert(step.path.clone(), acl.clone());
+            }
+            step.acl = Some(acl);
+        }
+        Ok(())
+    }
+
+    /// Reads the ACLs of the existing parents of new nodes that have none. Leaves out open ACLs.
+    fn read_inheritable_acls(&self) -> Result<InheritableAcls, Failure> {
+        let children = self.steps.iter().filter(|step| is_new_without_acl(step));
+        let mut parents: BTreeSet<_> = children.filter_map(|step| path::parent(&step.path)).collect();
+        parents.retain(|path| self.keeps_existing_acl(path));
+
+        let Session { without_chroot: client, request_timeout, .. } = self.session;
+        let mut inheritable = InheritableAcls::new();
+        for (path, read) in pipelined(parents, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
+            let is_above_target = relative_path(path, &self.root).is_none();
+            match read {
+                Ok((acl, _)) if acl.is_empty() || grants_anyone(&acl, Perms::ALL) => {}
+                Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) if is_above_target => {
+                    note(format_args!("zk: {path} is protected, but new nodes without a list are open to all clients"));
+                }
+                Ok((acl, _)) if !hides_hashes(self.session, &acl) => {
+                    inheritable.insert(path.into(), acl.into());
+                }
+                // The ACL is unreadable, or lacks the password hashes that a copy of it needs.
+                Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => {
+                    let message = "new nodes get the access control list of this node, and reading all of it needs \
+                                   the permission \"a\": see --acl of upload, and --no-acl of import";
+                    return Err(self.refusal(path, Exit::NoAuth, message));
+                }
+                Err(error) => return Err(failure_at(self.session, path, ReadError(error))),
+            }
+        }
+        Ok(inheritable)
+    }
+}
+
+fn is_new_without_acl(step: &Step) -> bool {
+    step.old.is_none() && step.acl.is_none()
+}

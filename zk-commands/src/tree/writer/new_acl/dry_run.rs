@@ -1,0 +1,102 @@
+//! Predicts what `zk acl set` would change and where it would fail, for `--dry-run`.
+
+use std::collections::HashMap;
+
+use zk_proto::{
+    acl::Perms,
+    client::Error,
+    code::ErrorCode,
+    record::{Acl, Stat},
+};
+
+use super::NewAcl;
+use crate::{
+    failure::{About, Failure, ReadError},
+    note::note,
+    output::{Output, change},
+    runtime::Wait,
+    tree::{
+        acl_entries::{effective, grants_anyone},
+        acl_walk::{NodeAcl, for_each_acl},
+        writer::trial::wrong_version,
+    },
+};
+
+/// The version with which a request applies to any version of the node.
+const ANY_VERSION: i32 = -1;
+
+/// Whether the command has `ADMIN` under an ACL. The key is the ACL's entries, as text.
+type AdminByAcl = HashMap<Vec<String>, bool>;
+
+impl NewAcl<'_> {
+    /// Prints what [`set_root`](Self::set_root) would change, or fails as it would.
+    pub(crate) fn print_root_change(&self, output: &mut Output, version: Option<i32>) -> Result<(), Failure> {
+        let (old_acl, stat) = self.send_get_acl(self.root).wait().map_err(ReadError).about(self.root)?;
+        let old_acl = effective(old_acl);
+        if !self.has_admin(self.root, &old_acl, &stat)? {
+            return Err(Error::Server(ErrorCode::NoAuth)).about(self.root);
+        }
+        if version.is_some_and(|version| version != ANY_VERSION && version != stat.aversion) {
+            return Err(Error::Server(ErrorCode::BadVersion)).about(self.root);
+        }
+        self.print_change(output, self.root, &old_acl)
+    }
+
+    /// Prints what [`set_tree`](Self::set_tree) would change, and reports the nodes that it would
+    /// skip.
+    pub(crate) fn print_tree_changes(&self, output: &mut Output) -> Result<(), Failure> {
+        let mut admin_by_acl = AdminByAcl::new();
+        for_each_acl(self.session, self.root, |path, node| match node {
+            Some(node) if self.would_set(path, &node, &mut admin_by_acl)? => {
+                if node.hides_children() {
+                    note(format_args!(
+                        "zk: {path}: the nodes below would change too, but only the new list shows them"
+                    ));
+                }
+                self.print_change(output, path, &node.acl)
+            }
+            Some(_) | None => {
+                self.session.failures.report(Failure::from(Error::Server(ErrorCode::NoAuth)).about(path));
+                Ok(())
+            }
+        })
+    }
+
+    /// Returns whether [`set_tree`](Self::set_tree) would set the ACL of this node. Asks the server
+    /// only once for each distinct ACL.
+    fn would_set(&self, path: &str, node: &NodeAcl, admin_by_acl: &mut AdminByAcl) -> Result<bool, Failure> {
+        let entries: Vec<String> = node.acl.iter().map(Acl::to_string).collect();
+        let has_admin = match admin_by_acl.get(&entries) {
+            Some(known) => *known,
+            None => {
+                let has_admin = self.has_admin(path, &node.acl, &node.stat)?;
+                admin_by_acl.insert(entries, has_admin);
+                has_admin
+            }
+        };
+        if !has_admin {
+            return Ok(false);
+        }
+        Ok(!node.hides_children() || self.should_set_unreadable(path))
+    }
+
+    /// Returns whether the command may replace the ACL of a node.
+    ///
+    /// The test is a `setACL` with a wrong version, which changes nothing. The server checks the
+    /// permission before the version, so `BadVersion` means that the command has the permission.
+    fn has_admin(&self, path: &str, old_acl: &[Acl], stat: &Stat) -> Result<bool, Failure> {
+        if grants_anyone(old_acl, Perms::ADMIN) {
+            return Ok(true);
+        }
+        match self.send_set_acl(path, Some(wrong_version(stat.aversion))).wait() {
+            Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::NoNode)) => Ok(true),
+            Err(Error::Server(ErrorCode::NoAuth)) => Ok(false),
+            Err(error) => Err(ReadError(error)).about(path),
+        }
+    }
+
+    /// Prints the old and the new ACL of a node, unless they are equal.
+    fn print_change(&self, output: &mut Output, path: &str, old_acl: &[Acl]) -> Result<(), Failure> {
+        if old_acl == self.acl { Ok(()) } else { change::print_acl(output, path, old_acl, self.acl) }
+    }
+}

@@ -1,0 +1,84 @@
+//! Replaces the ACL of a node or of a whole tree, for `zk acl set`.
+//!
+//! A wrong ACL is easy to set and can be hard to undo. For example,
+//! `zk acl set -R /app world:anyone:r` lets every client read nodes that were private. It also
+//! removes the user's `ADMIN` permission, so only the super user can set the old ACLs again.
+//!
+//! The command therefore looks before it writes:
+//!
+//! 1. [`NewAcl::check`] refuses an ACL that the server would refuse.
+//! 2. [`risks`] finds what the user should confirm first.
+//! 3. [`set_tree`] or [`set_node`] writes the ACL. With `--dry-run`, [`dry_run`] prints the changes
+//!    instead.
+//!
+//! These modules rely on the following rules of ZooKeeper. A node's ACL applies only to that node,
+//! not to its descendants.
+//!
+//! | request | needs on the node |
+//! |---|---|
+//! | `setACL` | `ADMIN` |
+//! | `getChildren` | `READ` |
+//! | `getACL` | `READ` or `ADMIN`; without `ADMIN`, the server hides password hashes |
+//!
+//! Unlike in the rest of the writer, paths are client paths: they are relative to the chroot.
+
+mod dry_run;
+mod risks;
+mod set_node;
+mod set_tree;
+
+use zk_proto::{
+    acl::Perms,
+    client::ResponseFuture,
+    record::{Acl, Stat},
+};
+
+pub(crate) use self::{risks::Risks, set_tree::TreeOutcome};
+use super::{grants::Grants, plan::unchanged};
+use crate::{
+    failure::{About, Failure},
+    runtime::Wait,
+    session::Session,
+};
+
+/// An ACL that has passed [`check`](Self::check), and the node or tree that is to get it.
+pub(crate) struct NewAcl<'a> {
+    session: &'a Session,
+    /// The node that the user has named. With `-R`, it is the root of the tree.
+    root: &'a str,
+    acl: &'a [Acl],
+    /// Tells which permissions the command has under `acl`.
+    grants: Grants,
+}
+
+impl<'a> NewAcl<'a> {
+    /// Fails if the current ACL of `root` cannot be read, or if the server would refuse `acl`.
+    pub(crate) fn check(session: &'a Session, root: &'a str, acl: &'a [Acl]) -> Result<Self, Failure> {
+        // `getACL` shows that the node exists, even to a client with `ADMIN` but without `READ`.
+        session.read(session.client.get_acl(root)).about(root)?;
+        let server_root = session.client.root().to_server(root);
+        let grants = Grants::probe(session, &server_root, [acl].into_iter())?;
+        grants.check_accepted(acl).map_err(unchanged).about(root)?;
+        Ok(Self { session, root, acl, grants })
+    }
+
+    /// Returns whether to set the ACL of a node whose children the command may not list now.
+    ///
+    /// The command does so only if no child would be missed: either the new ACL may let it list the
+    /// children afterwards, or the node has none.
+    fn should_set_unreadable(&self, path: &str) -> bool {
+        if self.grants.may_allow(self.acl, Perms::READ) {
+            return true;
+        }
+        self.send_get_acl(path).wait().is_ok_and(|(_, stat)| stat.num_children == 0)
+    }
+
+    fn send_get_acl(&self, path: &str) -> ResponseFuture<(Vec<Acl>, Stat)> {
+        self.session.client.get_acl(path).timeout(self.session.request_timeout).send()
+    }
+
+    /// Sends the new ACL. `version` is the ACL version that the node must have, if any.
+    fn send_set_acl(&self, path: &str, version: Option<i32>) -> ResponseFuture<Stat> {
+        self.session.client.set_acl(path, self.acl).version(version).timeout(self.session.request_timeout).send()
+    }
+}

@@ -1,0 +1,36 @@
+//! Collects the nodes that a change of ACLs would open, for a warning.
+//!
+//! A change *opens* a node if it gives all clients (`world:anyone`) a permission that they lack
+//! now. For example, replacing `world:anyone:r` by `world:anyone:rw` opens the node.
+
+use zk_proto::record::Acl;
+
+use crate::{
+    text::and_others,
+    tree::acl_entries::{grants_anyone, has_scheme},
+};
+
+/// The number of opened nodes, and the path of the first.
+#[derive(Default)]
+pub(super) struct OpenedNodes {
+    first_path: Option<String>,
+    count: usize,
+}
+
+impl OpenedNodes {
+    /// Counts the node if replacing `old_acl` by `new_acl` opens it.
+    pub(super) fn add_if_opened(&mut self, path: &str, old_acl: &[Acl], new_acl: &[Acl]) {
+        if new_acl.iter().any(|entry| has_scheme(entry, "world") && !grants_anyone(old_acl, entry.perms)) {
+            self.first_path.get_or_insert_with(|| path.to_owned());
+            self.count += 1;
+        }
+    }
+
+    /// Returns a message that names the first node and counts the others. `None` if no node is
+    /// opened.
+    pub(super) fn describe(self) -> Option<String> {
+        let path = self.first_path?;
+        let others = and_others(self.count - 1);
+        Some(format!("{path} is protected, but its new list grants more to all clients{others}"))
+    }
+}
