@@ -1,36 +1,49 @@
-//! Passes a lock on in one round trip: from the holder's delete to the next waiter's event. It is
-//! an option, [`Lock::fast_handover`](crate::recipes::Lock::fast_handover).
+//! Waiting for the nodes ahead, and the optional fast handover
+//! ([`Lock::fast_handover`](crate::recipes::Lock::fast_handover)).
 //!
-//! A waiter watches the second node ahead. When that one is deleted, the waiter lists the queue,
-//! and watches its predecessor and its own node, all while the predecessor holds the lock. If the
-//! list shows no other node ahead, the predecessor's deletion makes the waiter the first.
+//! Normally, a waiter lists the queue after its predecessor's node is deleted. The fast handover
+//! moves that round trip earlier. Take a queue of A (the holder), B and C:
 //!
-//! # How far that is safe
+//! 1. C watches A, the second node ahead of it.
+//! 2. A releases the lock. While B holds it, C lists the queue, and watches both B's node and its
+//!    own.
+//! 3. B releases the lock. If C's list showed only B ahead, C holds the lock as soon as the event
+//!    arrives, without another request.
 //!
-//! A contender is the first if no node is ahead, and its own node exists.
+//! # Why this is safe
 //!
-//! **No node is ahead.** A list that shows the waiter's node shows all that are ahead, because
-//! later nodes get later places. So it does not matter whether the predecessor has released,
-//! withdrawn or expired. A [downgrade](crate::recipes::WriteGuard::downgrade) does insert a node
-//! ahead, and a name without a unique part may come back: those queues list again instead.
+//! A contender holds the lock if no node is ahead of it, and its own node exists.
 //!
-//! **Its own node exists.** A read has shown the node and set a watch, and a connection delivers
-//! events in the order of the changes. So the event of a deletion before the predecessor's would
-//! have arrived first. The waiter relies on that only as long as all of the following holds.
-//! Otherwise it asks the server again, which costs a round trip.
+//! **No node is ahead.** New nodes join the queue at the end. So a list that contains the waiter's
+//! node also contains every node that can be ahead of it. It does not matter whether the
+//! predecessor has released the lock, stopped waiting or lost its session. Two kinds of queue break
+//! this rule, and always list again instead: a [downgrade](crate::recipes::WriteGuard::downgrade)
+//! inserts a node ahead, and a name without a unique id can be reused.
 //!
-//! * The connection is that of the read. After a reconnect, events come in any order.
-//! * The client is not closing, and the session cannot have expired yet. The end of a session
-//!   deletes its nodes in any order, and the predecessor may be one of them.
+//! **The waiter's own node exists.** A read has found the node and set a watch on it. A connection
+//! delivers events in the order of the changes. So if the node had been deleted before the
+//! predecessor's, that event would have arrived first. The waiter relies on this only if all of the
+//! following conditions hold. Otherwise it asks the server again, which costs a round trip.
+//!
+//! * The client has not reconnected since the read. After a reconnect, events arrive in any order.
+//! * The client is not closing, and the session cannot have expired yet. The server deletes the
+//!   nodes of an ended session in any order, and the predecessor may belong to the same session.
 //! * The server has not refused the read.
-//! * The read is [recent](TRUSTED_ROUND_TRIPS). A server withholds the event if another client
-//!   first makes the node unreadable and then deletes it.
+//! * The read is [recent](TRUSTED_ROUND_TRIPS). This limits the time in which another client can
+//!   make the node unreadable and then delete it, in which case the server withholds the event.
 //!
-//! Two cases remain: such a deletion after a recent read, and one transaction that deletes the
-//! predecessor and then the waiter's node, whose event is still to come. Only another round trip
-//! would show them. The waiter is then in the position of a holder whose node is deleted a moment
-//! later: its transactions fail, its fencing token is lower than the next holder's, and the event
-//! or a [check](CheckedWatcher) reports the loss.
+//! # The remaining risk
+//!
+//! In two cases, the waiter takes the lock although its node is deleted. Only another round trip
+//! would detect them:
+//!
+//! * The node was made unreadable and deleted after a recent read.
+//! * One transaction deleted the predecessor's node and then the waiter's, and the second event has
+//!   not arrived yet.
+//!
+//! The effect is the same as if a holder's node were deleted just after it got the lock. Its
+//! transactions fail, and its fencing token is lower than the next holder's. The event or a
+//! [periodic check](CheckedWatcher) then reports the loss.
 
 use core::time::Duration;
 
@@ -52,18 +65,20 @@ use crate::{
     session::{State, WatchedEventKind},
 };
 
-/// For how many of its own round trips a read stands in for one at the hand-over. After that,
-/// another read adds less than 5 % to the time for which the lock was held.
+/// How long the waiter trusts the read of its own node, in multiples of that read's round-trip
+/// time. After a longer wait, reading again adds less than 5 % to the time for which the
+/// predecessor held the lock.
 const TRUSTED_ROUND_TRIPS: u32 = 20;
 
-/// The limit of that time, for a slow connection or a process that was paused during the read.
+/// The longest time for which a read is trusted. The measured round trip can be very long on a slow
+/// connection, or if the process was paused during the read.
 const MAX_TRUSTED: Duration = Duration::from_secs(1);
 
-/// A contender's node that has become the first.
+/// A contender's node that has become first in the queue.
 #[derive(Debug)]
 pub(crate) struct Turn {
     pub(crate) own: OwnNode,
-    /// The watch that was set while waiting, which saves the holder a read.
+    /// The watch on that node, if one was set while waiting. It saves the holder a read.
     pub(crate) watch: Option<Box<OwnWatch>>,
 }
 
@@ -79,19 +94,22 @@ impl From<OwnNode> for Turn {
     }
 }
 
-/// A read that has shown a contender's node as one of its session, and the watch that it has set.
+/// A watch on the contender's own node, with the result of the read that set it. That read has
+/// confirmed that the node belongs to the contender's session.
 #[derive(Debug)]
 pub(crate) struct OwnWatch {
     pub(crate) data: Bytes,
     pub(crate) stat: Stat,
     pub(crate) watcher: Watcher,
-    /// The client's states since the read was sent.
+    /// The client's state changes since the read was sent.
     pub(crate) states: States,
+    /// Until when the read counts as recent: see [`TRUSTED_ROUND_TRIPS`].
     trusted_until: Instant,
 }
 
 impl OwnWatch {
-    /// Reads and watches the node. `None` if it is gone, or after any error.
+    /// Reads and watches the node. Returns `None` if the node is gone, the client is not connected
+    /// to a read-write server, or the read fails.
     async fn set(own: &OwnNode) -> Option<Self> {
         let client = own.client();
         let mut states = client.states();
@@ -111,13 +129,15 @@ impl OwnWatch {
         (!has_fired && !has_new_state).then_some(self)
     }
 
+    /// Returns whether the read is still trusted, and the session cannot have expired yet.
     fn is_recent(&self, client: &Client) -> bool {
         let now = client.driver_time();
         now <= self.trusted_until && client.valid_until().is_some_and(|valid_until| now < valid_until)
     }
 }
 
-/// The result of watching a node ahead: `None` if it is gone.
+/// The result of setting a watch on a node ahead. `Ok(None)` means that the node is already
+/// deleted.
 type Watched = Result<Option<CheckedWatcher>, Error>;
 
 /// The watches of a waiter that expects to be the next holder.
@@ -141,8 +161,8 @@ impl ContenderQueue {
         Watches { predecessor: predecessor.to_string(), on_predecessor, on_own }
     }
 
-    /// Waits until the `second` node ahead is gone, and returns whether it is. If the client may
-    /// not read that node, waits for a change of the predecessor instead.
+    /// Waits until `second`, the second node ahead, is deleted, and returns `true`. If the server
+    /// refuses to show that node, waits for a change of `predecessor` instead, and returns `false`.
     pub(super) async fn wait_for_second(&self, own: &OwnNode, predecessor: &str, second: &str) -> Result<bool, Error> {
         let session = own.session();
         match self.wait_until_gone(session, second, self.watch(session, second).await).await {
@@ -154,8 +174,10 @@ impl ContenderQueue {
         }
     }
 
-    /// Waits until the only node ahead is gone. Returns a watch if the contender is the first then,
-    /// and `None` if a list has to tell.
+    /// Waits until `predecessor`, the only node ahead, is deleted.
+    ///
+    /// Returns the watch on the contender's own node if the contender is now known to be first.
+    /// Returns `None` if the caller must list the queue to find out.
     pub(super) async fn wait_as_next(
         &self,
         own: &OwnNode,
@@ -167,16 +189,18 @@ impl ContenderQueue {
             Some(_) | None => self.watch_as_next(own, predecessor).await,
         };
         self.wait_until_gone(own.session(), predecessor, on_predecessor).await?;
-        // After a reconnect, a restore may have put other nodes ahead.
+        // List again if the node has changed or the client has reconnected. A reconnect may follow
+        // a restore, which can put other nodes ahead.
         let Some(earlier) = on_own.and_then(OwnWatch::if_unchanged) else { return Ok(None) };
         if earlier.is_recent(&self.client) {
             return Ok(Some(earlier));
         }
-        // The earlier watch is dropped after this one is set, so the server's is not removed.
+        // The read is too old, so read again. `earlier` is dropped only after the new watch is set,
+        // so that the client does not remove the watch from the server in between.
         Ok(OwnWatch::set(own).await.and_then(OwnWatch::if_unchanged))
     }
 
-    /// Waits until a node is deleted. A change of its data changes no place in the queue.
+    /// Waits until a node is deleted. Ignores changes of its data, which do not affect the queue.
     async fn wait_until_gone(&self, session: SessionId, name: &str, mut watched: Watched) -> Result<(), Error> {
         loop {
             match watched {
@@ -202,9 +226,11 @@ impl ContenderQueue {
         }
     }
 
+    /// Sets a watch on the node `name` in the queue.
     async fn watch(&self, session: SessionId, name: &str) -> Watched {
         let path = child(&self.path, name);
-        // `exists` would leave a watch on a missing node, and its name never comes back.
+        // Not `exists`: on a deleted node, it would leave a watch that never fires, because the
+        // name is not used again.
         match self.client.get_data(&path).watch().in_session(session).resend().await {
             Ok((_, stat, watcher)) => Ok(Some(CheckedWatcher::of_data(&self.client, &path, Some(stat), watcher))),
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),

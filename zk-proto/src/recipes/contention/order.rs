@@ -1,30 +1,32 @@
-//! The order of sequential nodes.
+//! Orders sequential nodes by their sequence numbers.
 //!
-//! The server numbers the children of a node with a 32-bit counter. Its end needs care:
+//! The server numbers the children of a node with a signed 32-bit counter. A plain comparison of
+//! these numbers is wrong in three cases:
 //!
-//! * Before 3.6 it wraps around, so later nodes have negative numbers. Numbers are compared as
-//!   serial numbers, by their distance: the order is right as long as the nodes that exist span
-//!   fewer than 2³¹ numbers.
-//! * Since 3.6 it stays at 2,147,483,647 (ZOOKEEPER-3249), so several nodes can have that number.
-//!   While the server processes several creates at once, it goes on to the negative numbers, and
-//!   returns to the ceiling when they are done: then a later node has a lower number than an
-//!   earlier one. So all numbers at the ceiling or slightly beyond count as equal. Among equals the
-//!   node that was created first comes first, which only the nodes' [`Stat`](crate::record::Stat)s
-//!   tell.
-//! * In a name that a program has chosen, a hyphen before ten digits may be a sign or the end of a
-//!   prefix. Such a number counts as equal to all others.
+//! * Before 3.6, the counter wraps around, so later nodes have negative numbers. Numbers are
+//!   therefore compared by their wrapping difference, as in serial number arithmetic. That order is
+//!   correct as long as the existing nodes span fewer than 2³¹ numbers.
+//! * Since 3.6, the counter stays at `i32::MAX` (ZOOKEEPER-3249), so several nodes can have that
+//!   number. While the server processes several creates at once, it still wraps to negative
+//!   numbers, and returns to `i32::MAX` afterwards. A later node can then seem to precede an
+//!   earlier one. So `i32::MAX` and the numbers just past the wrap all count as equal.
+//! * If the program has chosen the name prefix, a hyphen before ten digits may be a minus sign or
+//!   the end of the prefix. Such a number counts as equal to all others.
+//!
+//! Nodes with equal numbers are ordered by creation. The names do not show that order, so the
+//! caller has to read each node's [`Stat`](crate::record::Stat).
 
 use core::fmt;
 
-/// The number of a sequential node.
+/// The sequence number of a sequential node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Number {
     value: i32,
-    /// Whether the minus sign may be a hyphen.
+    /// Whether the minus sign may instead be a hyphen at the end of the prefix.
     is_ambiguous: bool,
 }
 
-/// How far beyond the ceiling the numbers of concurrent creates can be at most.
+/// An upper bound on how far past the wrap concurrent creates can push an exhausted counter.
 const BEYOND: i32 = 1 << 20;
 
 impl Number {
@@ -32,8 +34,8 @@ impl Number {
         Self { value, is_ambiguous: false }
     }
 
-    /// Parses the end of a name as the server writes it: ten characters, with zeros after the minus
-    /// sign if there is one. Eleven where a negative number needs them.
+    /// Parses a sequence number in the server's format, `%010d`: ten characters, padded with zeros
+    /// after any minus sign. A negative number with ten digits has eleven characters.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix('-').unwrap_or(text);
         let is_filled_up = text.len() == 10 || text.len() == 11 && digits.len() == 10 && !digits.starts_with('0');
@@ -41,24 +43,26 @@ impl Number {
         if is_number { text.parse().ok().map(Self::new) } else { None }
     }
 
-    /// Returns how many nodes can follow this one before the counter is at its end.
+    /// Returns how many nodes can follow this one before the counter is exhausted.
     pub(crate) fn remaining(self) -> u32 {
         i32::MAX.abs_diff(self.rank())
     }
 
-    /// Returns the number for a node that replaces the first one in the queue, which has this
-    /// number. The new node is created later than the waiters' nodes. At the ceiling that would put
-    /// it behind them, so it gets a lower number there.
+    /// Returns the number for a node that replaces the holder's node, which has this number.
+    ///
+    /// That is normally the same number. But at `i32::MAX`, the waiters have that number too, and
+    /// the newer node would be ordered behind them. So it gets a lower number.
     pub(crate) fn for_successor(self) -> Self {
         if self.rank() == i32::MAX { Self::new(i32::MAX - 1) } else { self }
     }
 
-    /// Returns the distance from `other` to this number; negative when this one comes first.
+    /// Returns how far this number is behind `other`: negative if it comes first, and zero if the
+    /// two count as equal.
     pub(crate) fn behind(self, other: Self) -> i32 {
         if self.is_ambiguous || other.is_ambiguous { 0 } else { self.rank().wrapping_sub(other.rank()) }
     }
 
-    /// Returns the number to compare by: the same for all at the ceiling or slightly beyond.
+    /// Returns the value to compare by. Numbers just past the wrap count as `i32::MAX`.
     fn rank(self) -> i32 {
         if self.value < i32::MIN + BEYOND { i32::MAX } else { self.value }
     }
@@ -93,9 +97,9 @@ pub(crate) enum Place<'a> {
     /// The node is not in the queue.
     Missing,
     First,
-    /// Directly behind this node.
+    /// The node is directly behind the named node.
     After(&'a str),
-    /// These nodes have the same number, so the order of creation decides.
+    /// The named nodes have the same number as the node, so the order of creation decides.
     Tied(Vec<&'a str>),
 }
 
@@ -106,17 +110,17 @@ pub(crate) fn place<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a
     let tied: Vec<&str> =
         contenders.filter(|other| other.number.behind(own.number) == 0 && other.name != own.name).map(name).collect();
     match ahead.max_by_key(|other| other.number.behind(own.number)) {
-        // A contender ahead of all equals matters only to the first of them.
+        // With a tie, only the oldest of the tied nodes is directly behind `next`.
         Some(next) if tied.is_empty() => Place::After(next.name),
         None if tied.is_empty() => Place::First,
         Some(_) | None => Place::Tied(tied),
     }
 }
 
-/// The nearest nodes ahead of a waiter.
+/// The nearest nodes ahead of a waiter: its `predecessor`, and the `second` node ahead, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ahead<'a> {
-    /// No other node is ahead.
+    /// This node is the only one ahead.
     Only(&'a str),
     Several {
         predecessor: &'a str,
@@ -124,8 +128,8 @@ pub(crate) enum Ahead<'a> {
     },
 }
 
-/// Finds the nearest nodes ahead of the one called `own`. `None` unless its [`place`] is directly
-/// behind a node.
+/// Finds the nearest nodes ahead of the node named `own`. Returns `None` unless its [`place`] is
+/// [`Place::After`].
 pub(crate) fn ahead<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a>> + Clone) -> Option<Ahead<'a>> {
     let Place::After(predecessor) = place(own, contenders.clone()) else { return None };
     match place(own, contenders.filter(|other| other.name != predecessor)) {
@@ -135,8 +139,9 @@ pub(crate) fn ahead<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a
     }
 }
 
-/// Finds the place among nodes of the same number by the transactions that created them. `behind`
-/// is the next node with a lower number.
+/// Resolves a tie by the order of creation. `own` is the zxid that created the contender's node,
+/// and `equals` has the name and that zxid of each tied node. `behind` is the nearest node with a
+/// lower number, which the oldest of the tied nodes waits for.
 pub(crate) fn place_among_equals<'a>(own: i64, equals: &[(&'a str, i64)], behind: Option<&'a str>) -> Place<'a> {
     let ahead = equals.iter().filter(|(_, created)| *created < own).max_by_key(|(_, created)| *created);
     match (ahead, behind) {
@@ -146,13 +151,13 @@ pub(crate) fn place_among_equals<'a>(own: i64, equals: &[(&'a str, i64)], behind
     }
 }
 
-/// Returns the last node ahead of all that have the number `own`.
+/// Returns the nearest node with a number lower than `own`.
 pub(crate) fn before_equals<'a>(own: Number, contenders: impl Iterator<Item = Contender<'a>>) -> Option<&'a str> {
     contenders.filter(|other| other.number.behind(own) < 0).max_by_key(|other| other.number.behind(own)).map(name)
 }
 
-/// Returns the first node, or several when they have the same number. Empty when there are no
-/// contenders.
+/// Returns the nodes with the lowest number: one, or several if they are tied. The result is empty
+/// if there are no contenders.
 pub(crate) fn head<'a>(contenders: impl Iterator<Item = Contender<'a>> + Clone) -> Vec<&'a str> {
     let numbers = contenders.clone().map(|contender| contender.number);
     let Some(any) = numbers.max_by_key(|number| number.is_ambiguous) else { return Vec::new() };
@@ -160,7 +165,7 @@ pub(crate) fn head<'a>(contenders: impl Iterator<Item = Contender<'a>> + Clone) 
     contenders.filter(|other| Some(other.number.behind(any)) == lowest).map(name).collect()
 }
 
-/// Sorts contenders by their numbers.
+/// Sorts contenders by their sequence numbers.
 pub(crate) fn in_order<'a>(contenders: impl Iterator<Item = Contender<'a>>) -> Vec<Contender<'a>> {
     let mut contenders: Vec<_> = contenders.collect();
     if let Some(any) = contenders.first().map(|contender| contender.number) {

@@ -1,4 +1,4 @@
-//! Reads the data of the contenders' nodes.
+//! Fencing tokens, and the public description of a contender with its node's data.
 
 use core::fmt;
 
@@ -12,12 +12,17 @@ use crate::{
     record::Stat,
 };
 
-/// A number that grows with every holder of a lock, for resources outside of ZooKeeper: they refuse
-/// a token lower than one that they have seen.
+/// A number that increases with each new holder of a lock, to protect resources outside ZooKeeper.
 ///
-/// It is the transaction that created the holder's node, so it keeps growing when the lock's path
-/// is deleted and created again. Concurrent [readers](crate::recipes::RwLock::read) have different
-/// tokens: refuse a reader only if its token is lower than that of a write.
+/// Send the token with each request to such a resource. The resource remembers the highest token
+/// that it has seen, and rejects requests with a lower one. That stops a former holder that has not
+/// yet noticed its loss.
+///
+/// The token is the zxid of the transaction that created the holder's node. So tokens keep
+/// increasing even if the lock's path is deleted and created again.
+///
+/// Concurrent [readers](crate::recipes::RwLock::read) have different tokens. Reject a reader only
+/// if its token is lower than the token of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(pub u64);
 
@@ -27,16 +32,16 @@ impl fmt::Display for FencingToken {
     }
 }
 
-/// A contender for a lock or in an election: the holder or leader, or a waiter.
+/// A contender for a lock or in an election: the holder, the leader, or a waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Participant {
-    /// The data of its node: usually an id, or what the leader has
-    /// [proclaimed](crate::recipes::Candidate::proclaim).
+    /// The data of the participant's node: usually an id, or what the leader has set with
+    /// [`proclaim`](crate::recipes::Candidate::proclaim).
     pub data: Bytes,
-    /// The path of its node.
+    /// The path of the participant's node.
     pub path: String,
-    /// The fencing token with which it holds the lock or leads, or will do so.
+    /// The fencing token that the participant has, or will have, as holder or leader.
     pub token: FencingToken,
 }
 
@@ -45,15 +50,15 @@ impl Participant {
         Self { data, path, token: FencingToken(u64::try_from(stat.czxid.0).unwrap_or(0)) }
     }
 
-    /// Returns the data as text. Invalid UTF-8 is replaced.
+    /// Returns the data as text. Invalid UTF-8 is replaced with U+FFFD.
     pub fn id(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.data)
     }
 }
 
 impl ContenderQueue {
-    /// Reads the nodes of all contenders, first to last. Omits those that leave during the call
-    /// (CURATOR-358). A queue that does not exist has none (CURATOR-436).
+    /// Reads the nodes of all contenders, in queue order. Omits contenders that leave during the
+    /// call (CURATOR-358). Returns an empty list if the queue's path is missing (CURATOR-436).
     pub(crate) async fn participants(&self) -> Result<Vec<Participant>, Error> {
         self.client.limit_call(self.participants_unlimited()).await
     }
@@ -65,8 +70,8 @@ impl ContenderQueue {
         let mut participants = Vec::with_capacity(paths.len());
         for (path, read) in paths.into_iter().zip(reads) {
             let read = match read.await {
-                // The list has more contenders than the client may have requests in flight, or
-                // than the server takes at once.
+                // There were more reads than the client allows in flight, or than the server
+                // accepts at once. Retry this read on its own.
                 Err(Error::Full | Error::Server(ErrorCode::ThrottledOp)) => {
                     self.client.get_data(&path).resend().retry_throttled().await
                 }
@@ -78,7 +83,7 @@ impl ContenderQueue {
                 Err(error) => return Err(error),
             }
         }
-        // Numbers do not always tell the order, but creation does.
+        // Sequence numbers can be tied, but the order of creation is always the queue's order.
         participants.sort_by_key(|participant| participant.token);
         Ok(participants)
     }

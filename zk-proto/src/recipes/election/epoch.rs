@@ -1,8 +1,9 @@
-//! Numbers the terms of an election without gaps.
+//! Epochs: consecutive numbers for the terms of an election.
 //!
-//! [Fencing tokens](Term::fencing_token) grow by leaps. Where consecutive numbers are needed, a
-//! node holds the number and the token of its term: `7 4294967301`. The token shows whether the
-//! number was already increased for this term, so a lost reply does not increase it twice.
+//! [Fencing tokens](Term::fencing_token) increase, but are not consecutive. So a separate node
+//! stores the latest epoch and the token of its term, as text: `7 4294967301`. The token shows
+//! whether the epoch was already incremented for this term. A retry after a lost reply therefore
+//! does not increment it twice.
 
 use super::{Candidate, Term};
 use crate::{
@@ -18,37 +19,37 @@ use crate::{
     request::{Create2, MultiFailure},
 };
 
-/// Why a term has no number.
+/// An error from [`Candidate::epoch`].
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EpochError {
     /// The term is over, or the server returned an error.
     #[error(transparent)]
     Client(#[from] Error),
-    /// The node contains something other than a number.
+    /// The epoch node contains data that is not an epoch.
     #[error("{path} contains no epoch")]
     Foreign {
-        /// The node.
+        /// The path of the epoch node.
         path: String,
     },
-    /// The node contains the highest possible number.
+    /// The epoch node contains `u64::MAX`, which cannot be incremented.
     #[error("{path} contains the last epoch")]
     Exhausted {
-        /// The node.
+        /// The path of the epoch node.
         path: String,
     },
 }
 
-/// The content of the node.
+/// The data of the epoch node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct EpochRecord {
     epoch: u64,
-    /// Zero when another program has written the number without a token.
+    /// The token of the epoch's term. Zero if another program has written an epoch without a token.
     token: FencingToken,
 }
 
 impl EpochRecord {
-    /// Parses the content. An empty node means zero.
+    /// Parses the node's data. Empty data means epoch zero.
     fn parse(data: &[u8]) -> Option<Self> {
         if data.is_empty() {
             return Some(Self { epoch: 0, token: FencingToken(0) });
@@ -65,18 +66,26 @@ impl EpochRecord {
 }
 
 impl Candidate {
-    /// Returns the number of `term`, which the node at `path` keeps: one more than that of the term
-    /// before. The client increases it in one transaction with a [check](Term::check) that the term
-    /// lasts. Further calls in the same term return the same number.
+    /// Returns the epoch of `term`: a number that is one higher than the previous term's. Use it
+    /// where fencing tokens do not suffice because they are not consecutive.
     ///
-    /// Each leader must call this before it does anything else, or the numbers have gaps. The
-    /// client creates the node as a persistent one when it is missing. It must not be below the
-    /// election's node.
+    /// The node at `path` stores the epoch. The first call in a term increments it, in a
+    /// transaction that also [checks](Term::check) that the term is not over. Further calls in the
+    /// same term return the same number.
+    ///
+    /// Each leader must call this before it does anything else. Otherwise the numbering has gaps: a
+    /// term without this call is not counted.
+    ///
+    /// `path` must not be below the election's path. If the node is missing, the client creates it
+    /// as a persistent node.
     ///
     /// # Errors
     ///
-    /// [`EpochError::Client`] with [`NoNode`](ErrorCode::NoNode) of the first operation, or with
-    /// [`Error::SessionChanged`], when the term is over, and with the other errors of the server.
+    /// * [`EpochError::Client`] if the term is over. It contains [`Error::SessionChanged`], or
+    ///   [`NoNode`](ErrorCode::NoNode) for the first operation of the transaction.
+    /// * [`EpochError::Client`] with any other error that the server returns.
+    /// * [`EpochError::Foreign`] or [`EpochError::Exhausted`] if the node's data cannot be
+    ///   incremented.
     pub async fn epoch(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
         self.latch().contenders.client.limit_call(self.epoch_unlimited(term, path)).await
     }
@@ -115,7 +124,7 @@ impl Candidate {
                         ensure_ancestors(client, path, self.latch().contenders.acl.as_deref()).await?;
                     }
                 }
-                // The next read tells whether this write was applied.
+                // If the reply was lost, the next read shows whether this write was applied.
                 Err(error) => recover_in_session(client, error).await?,
             }
         }
@@ -126,7 +135,8 @@ impl Candidate {
     }
 }
 
-/// Returns whether another client has changed the epoch's node since it was read.
+/// Returns whether the write failed because the epoch node has changed since it was read, or its
+/// parent is missing. The write is operation 1; operation 0 checks the term.
 fn is_overtaken(failure: &MultiFailure) -> bool {
     failure.index == 1 && matches!(failure.error, ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NoNode)
 }

@@ -1,4 +1,4 @@
-//! The names of participants, which clients in other languages recognize.
+//! The node names of an election's participants, compatible with Curator or kazoo.
 
 use crate::recipes::{
     contention::{Contender, Names, Number, every_contender},
@@ -6,26 +6,28 @@ use crate::recipes::{
     support::guid::Guid,
 };
 
-/// The names of the nodes below an election.
+/// How the nodes below a [`LeaderLatch`](super::LeaderLatch) are named.
 ///
-/// All participants and observers of an election must use the same layout. `CuratorSelector` and
-/// `Kazoo` also recognize each other's names, as [`LockLayout`] says.
+/// All participants and observers of an election must use the same layout. As an exception,
+/// `CuratorSelector` and `Kazoo` are lock layouts, and recognize each other's names as far as
+/// [`LockLayout`] describes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ElectionLayout {
-    /// `_c_<uuid>-latch-<number>`, as Apache Curator's `LeaderLatch`.
+    /// `_c_<uuid>-latch-<number>`, as in Apache Curator's `LeaderLatch`.
     #[default]
     Curator,
-    /// `_c_<uuid>-lock-<number>`, as Curator's `LeaderSelector`. Its leader holds Curator's
-    /// `InterProcessMutex` of that path, and a [`Lock`](crate::recipes::Lock).
+    /// `_c_<uuid>-lock-<number>`, as in Curator's `LeaderSelector`. These are the names of a lock,
+    /// so the leader also holds Curator's `InterProcessMutex` and a [`Lock`](crate::recipes::Lock)
+    /// at the same path.
     CuratorSelector,
-    /// `<32 digits>__lock__<number>`, as kazoo's `Election`. Its leader holds kazoo's `Lock` of
-    /// that path.
+    /// `<32 hex digits>__lock__<number>`, as in kazoo's `Election`. The leader also holds kazoo's
+    /// `Lock` at the same path.
     Kazoo,
 }
 
 impl ElectionLayout {
-    /// Returns the names of the nodes in this layout.
+    /// Returns the naming rules of this layout.
     pub(super) fn names(self) -> Names {
         match self {
             Self::Curator => {

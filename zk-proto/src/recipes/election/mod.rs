@@ -1,10 +1,11 @@
-//! Leader election, first come, first served.
+//! Leader election: candidates lead one at a time, in order of arrival.
 //!
-//! A [`LeaderLatch`] describes an election, and a [`Candidate`] takes part in it. A
-//! [`LeaderObserver`] shows the leader to other processes.
+//! A [`LeaderLatch`] configures an election, and a [`Candidate`] takes part in it. A
+//! [`LeaderObserver`] shows the current leader to processes that do not take part.
 
-// `campaign` is the background task of a candidate, which waits in the queue of `contention` and
-// guards its node as a lock's. The two share `status`. Begin reading at `campaign`.
+// `campaign` is a candidate's background task. It waits in the queue that `contention` implements,
+// and then tracks its node with a `LockGuard`. The task and the `Candidate` handle share the state
+// in `status`. Begin reading at `campaign`.
 
 mod campaign;
 mod candidate;
@@ -29,10 +30,14 @@ pub use leadership::{Leadership, LeadershipLoss, Term};
 pub use observer::{LeaderObserver, Observation, Observed};
 pub use on_suspend::OnSuspend;
 
-/// An election among clients on any machine. One of them leads at a time, in the order in which
-/// they came, and each learns when its term begins and ends.
+/// A leader election: one candidate leads at a time, in order of arrival.
 ///
-/// [`lead`](Candidate::lead) waits for a term, and runs a job until it is done or the term is lost:
+/// [`campaign`](Self::campaign) enters the election and returns a [`Candidate`], which has an
+/// ephemeral sequential node below the election's path. One period of leadership is called a
+/// [`Term`]. The candidate reports when each of its terms begins and ends.
+///
+/// [`Candidate::lead`] waits for a term, and runs a job until the job completes or leadership is
+/// lost:
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -78,57 +83,60 @@ pub use on_suspend::OnSuspend;
 ///
 /// # What it guarantees
 ///
-/// The leader's node has the lowest number below the election's path, and the server has shown it
-/// as one of this session. A candidate sees gains and losses of leadership in turn. There is a
-/// leader as soon as any candidate can lead. The end of a term wakes one waiting candidate.
+/// The leader's node has the lowest sequence number below the election's path, and the server has
+/// confirmed that the node belongs to the leader's session. For each candidate, gains and losses of
+/// leadership alternate. There is no leader between the end of one term and the start of the next,
+/// but the next term starts as soon as any candidate is able to lead.
 ///
-/// Between the end of one term and the beginning of the next there is no leader. No election can
-/// stop a leader that was paused for longer than its session lived, and that goes on as if it still
-/// led. So:
+/// No election can stop a leader that is paused until its session has expired, and then continues
+/// as if it still led. Protect your work against that:
 ///
-/// * Put writes to ZooKeeper itself into a [`transaction`](Candidate::transaction), which fails as
-///   a whole when the term is over.
-/// * Send the [fencing token](Term::fencing_token) with writes to other systems, which refuse a
-///   token lower than one that they have seen; or the [epoch](Candidate::epoch), where the numbers
-///   must be consecutive.
-/// * Stop all other work by [`valid_until`](Candidate::valid_until), and wait for
-///   [`changed`](Candidate::changed) beside it.
+/// * Make writes to ZooKeeper through [`Candidate::transaction`]. The whole transaction fails if
+///   the term is over.
+/// * Send the [fencing token](Term::fencing_token) with writes to other systems. They must reject a
+///   token that is lower than the highest they have seen. If they need consecutive numbers, send
+///   the [epoch](Candidate::epoch) instead.
+/// * Finish all other work before [`valid_until`](Candidate::valid_until), and wait for
+///   [`changed`](Candidate::changed) concurrently with the work.
 ///
-/// Effects of faults and other events:
+/// # Failures and cancellation
 ///
-/// * **connection lost**
-///   * while waiting: the candidate keeps its place
-///   * while leading: as [`OnSuspend`] says; the node stays, and when the client reconnects in time
-///     the same term goes on, with the same token
-/// * **session expired**
-///   * while waiting: the candidate goes to the end of the queue, in the next session
-///   * while leading: [`LeadershipLoss::SessionOver`], then the same
-/// * **[`Candidate`] is dropped**: its node is deleted in the background, even if its creation is
-///   still under way
-/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and
-///   another client takes over while the blocking work goes on
-/// * **another client deletes the node, or the whole election**
-///   * while waiting: the candidate goes to the end of the queue
-///   * while leading: [`LeadershipLoss::Removed`], then the same
-/// * **[`relinquish`](Candidate::relinquish)**
-///   * while waiting: nothing
-///   * while leading: [`LeadershipLoss::GivenUp`] at once, then the candidate goes to the end of
-///     the queue
-///   * while the term is interrupted: the same, but the state keeps its earlier reason
-/// * **the server [refuses](crate::recipes#when-the-server-refuses)**: [`Leadership::Refused`], and
-///   retries after 0.1 to 10 s; a leader that cannot read its node does as [`OnSuspend`] says
-/// * **the client is closed**: [`Leadership::Over`]
-/// * **the counter of the path is at its end** (2³¹ nodes were created below it)
-///   * while waiting: candidates go in the order of creation
-///   * while leading: nothing
+/// * **The connection is lost.** A waiting candidate keeps its place in the queue. A leader stops
+///   leading when [`OnSuspend`] says so: by default, at once. Its node is not deleted. If the
+///   client reconnects in time, the same term resumes, with the same fencing token.
+/// * **The session expires.** A leader loses its term with [`LeadershipLoss::SessionOver`]. Whether
+///   it was leading or waiting, the candidate rejoins the queue at the end, in the next session.
+/// * **The [`Candidate`] is dropped.** The client deletes its node in the background, even if the
+///   create request is still in flight.
+/// * **The leader calls [`relinquish`](Candidate::relinquish).** It loses its term at once with
+///   [`LeadershipLoss::GivenUp`], and rejoins the queue at the end. An interrupted term ends in the
+///   same way, but the state keeps the reason for the interruption. For a waiting candidate, the
+///   call does nothing.
+/// * **The client is closed.** The state becomes [`Leadership::Over`].
+/// * **The program [blocks](crate::recipes#blocking) the driver.** The session can expire. Another
+///   candidate then leads while the blocking work is still running.
+/// * **Another client deletes the candidate's node, or the whole election.** A leader loses its
+///   term with [`LeadershipLoss::Removed`]. Whether it was leading or waiting, the candidate
+///   rejoins the queue at the end.
+/// * **The server [refuses](crate::recipes#when-the-server-refuses) a request.** The state becomes
+///   [`Leadership::Refused`], and the candidate retries after 0.1 to 10 s. A leader that cannot
+///   read its own node follows [`OnSuspend`], as if it had lost the connection.
+/// * **The path's sequence counter is exhausted**, after 2³¹ nodes were created below it. Waiting
+///   candidates are then ordered by the creation of their nodes, and the leader is not affected.
 ///
-/// The client creates the election's node when it is missing, as a container, which the server
-/// deletes some time after the last participant has left. Put nothing else below it: other clients
-/// may take any node there for a participant.
+/// # Cost
 ///
-/// A participant's node contains its [data](Self::data), usually an id, which Curator's
-/// `LeaderLatch.getParticipants` and kazoo's `Election.contenders` show as text. [`ElectionLayout`]
-/// lists the libraries that can take part.
+/// The end of a term wakes only one waiting candidate.
+///
+/// # Compatibility
+///
+/// Candidates of Curator and kazoo can take part in the same election: see [`ElectionLayout`]. A
+/// participant's node contains its [data](Self::data), usually an id. Curator's
+/// `LeaderLatch.getParticipants` and kazoo's `Election.contenders` show that data as text.
+///
+/// If the election's path is missing, the client creates it as a container node, which the server
+/// deletes some time after the last participant has left. Create no other nodes below the path:
+/// other clients may mistake any node there for a participant.
 #[derive(Clone, Debug)]
 pub struct LeaderLatch {
     contenders: ContenderQueue,
@@ -136,31 +144,33 @@ pub struct LeaderLatch {
 }
 
 impl LeaderLatch {
-    /// Creates an election at `path`. Sends nothing yet.
+    /// Creates an election at `path`, without sending a request.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `path` is not a valid path.
+    /// Returns [`Error::Invalid`] if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         let contenders = ContenderQueue::new(client, path, ElectionLayout::default().names())?;
         Ok(Self { contenders, on_suspend: OnSuspend::default() })
     }
 
-    /// Sets how the nodes are named. Default: as Curator's `LeaderLatch` does.
+    /// Sets how the participants' nodes are named. Default: [`ElectionLayout::Curator`].
     pub fn layout(mut self, layout: ElectionLayout) -> Self {
         self.contenders.set_names(layout.names());
         self
     }
 
-    /// Names the participant's node `prefix` and a number, without a unique part: for elections in
-    /// which other participants expect certain names, as BookKeeper's auditors expect `V_`. Every
-    /// node below the election's path then counts as a participant if its name ends with a number.
-    /// The conditions are those of [`Lock::node_prefix`](super::Lock::node_prefix).
+    /// Names the participant's node `<prefix><number>`, without a unique id. Use this if other
+    /// participants expect particular names; BookKeeper's auditors, for example, expect `V_`. Every
+    /// node below the election's path then counts as a participant if its name ends with a sequence
+    /// number.
+    ///
+    /// The conditions of [`Lock::node_prefix`](super::Lock::node_prefix) apply.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when the prefix is empty, cannot be part of a node's name, or ends with a
-    /// digit or a hyphen, which could be taken for a part of the number.
+    /// Returns [`Error::Invalid`] if the prefix is empty, is not valid in a node name, or ends with
+    /// a digit or a hyphen. Such an ending could be mistaken for a part of the number.
     pub fn node_prefix(mut self, prefix: &str) -> Result<Self, Error> {
         self.contenders.set_prefix(prefix)?;
         Ok(self)
@@ -172,50 +182,50 @@ impl LeaderLatch {
         self
     }
 
-    /// As [`data`](Self::data), for a `&str` or `&String`.
+    /// Like [`data`](Self::data), but takes a string.
     pub fn text(self, text: &str) -> Self {
         self.data(text.as_bytes())
     }
 
-    /// Sets the access control list of the nodes that this client creates, the election's own
-    /// included.
-    /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
+    /// Sets the ACL of the nodes that this latch creates, including the node at its path. Default:
+    /// the client's [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.contenders.acl = Some(acl.into());
         self
     }
 
-    /// Sets when a leader without a connection counts its leadership as lost. Default:
-    /// [at once](OnSuspend::GiveUpNow).
+    /// Sets when a leader stops leading after it has lost its connection. Default: at once
+    /// ([`OnSuspend::GiveUpNow`]).
     pub fn on_suspend(mut self, on_suspend: OnSuspend) -> Self {
         self.on_suspend = on_suspend;
         self
     }
 
-    /// Lets the next term begin one round trip sooner, with the risk that
-    /// [`Lock::fast_handover`](super::Lock::fast_handover) describes.
+    /// Lets a waiting candidate start its term one round trip sooner. See
+    /// [`Lock::fast_handover`](super::Lock::fast_handover) for the risk.
     pub fn fast_handover(mut self) -> Self {
         self.contenders.has_fast_handover = true;
         self
     }
 
-    /// Returns the path.
+    /// Returns the election's path.
     pub fn path(&self) -> &str {
         &self.contenders.path
     }
 
-    /// Begins to contend for leadership, in the background, until the [`Candidate`] is dropped.
-    /// Each call adds another participant.
+    /// Enters the election. The returned [`Candidate`] contends for leadership in the background
+    /// until it is dropped. Each call adds another participant.
     pub fn campaign(&self) -> Candidate {
         Candidate::begin(self.clone())
     }
 
-    /// Lists the participants, the leader first. The list is not a snapshot of one moment: it omits
-    /// participants that leave during the call.
+    /// Returns the participants in queue order, so the leader comes first. The list is not an
+    /// atomic snapshot: it omits participants that leave during the call.
     ///
     /// # Errors
     ///
-    /// Those of the server, except that an election that does not exist has no participants.
+    /// Returns the server's errors. A missing election path is not an error: the list is then
+    /// empty.
     pub async fn participants(&self) -> Result<Vec<Participant>, Error> {
         self.contenders.participants().await
     }

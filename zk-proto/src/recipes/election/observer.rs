@@ -18,7 +18,10 @@ use crate::{
     request::Children,
 };
 
-/// Shows the leader of an election to processes that are not candidates.
+/// Watches the leader of an election, without taking part in it.
+///
+/// [`observe`](Self::observe) returns an [`Observation`], which follows the leader in the
+/// background.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -40,34 +43,37 @@ use crate::{
 /// # What it guarantees
 ///
 /// An observation shows the first participant in the queue as soon as the connected server knows of
-/// it. It shows the latest state, not each one in between. While there are no participants, it
-/// shows [`Observed::Nobody`] and waits for the first one, even if the election has no node yet. It
-/// creates no nodes.
+/// it. It shows the latest state, and may skip states in between. While there are no participants,
+/// it shows [`Observed::Nobody`] and waits for the first one, even if the election's path does not
+/// exist yet. An observer creates no nodes.
 ///
-/// The first participant leads, or will in a moment, or did until a moment ago. Only the leader's
-/// [transactions](super::Candidate::transaction) and [token](Participant::token) prove that it
-/// leads.
+/// The participant that it shows may not have started leading yet, or may just have stopped. Only
+/// the leader's [transactions](super::Candidate::transaction) and its
+/// [fencing token](Participant::token) prove that it leads.
 ///
-/// What the observation shows in each case:
+/// When the leader [changes its data](super::Candidate::proclaim), the observation shows the new
+/// data. When the leader withdraws, or another client deletes its node, the observation shows the
+/// next participant, if there is one.
 ///
-/// * **connection lost**: still the earlier leader ([`Client::state`] shows how old that may be),
-///   and after reconnecting what has changed
-/// * **session expired**: the same
-/// * **the leader [changes its data](super::Candidate::proclaim)**: the leader with the new data
-/// * **the leader withdraws, or another client deletes its node**: the next participant, if there
-///   is one
-/// * **the server [refuses](crate::recipes#when-the-server-refuses)**: [`Observed::Refused`], until
-///   a retry succeeds
-/// * **the [`Observation`] is dropped**: the client removes its watches from the server
-/// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
-///   meanwhile
+/// # Failures and cancellation
 ///
-/// While there is a leader, the only watch is on its node, so other participants that come and go
-/// wake no observer.
+/// * **The connection is lost, or the session expires.** The observation keeps showing the last
+///   known leader, and catches up after the reconnect. Use [`Client::state`] to tell how stale it
+///   may be.
+/// * **The [`Observation`] is dropped.** The client removes its watches from the server.
+/// * **The program [blocks](crate::recipes#blocking) the driver.** The observation is not updated
+///   during that time.
+/// * **The server [refuses](crate::recipes#when-the-server-refuses) a request.** The observation
+///   shows [`Observed::Refused`] until a retry succeeds.
+///
+/// # Cost
+///
+/// While there is a leader, an observer watches only the leader's node. So other participants join
+/// and leave without waking any observer.
 #[derive(Clone, Debug)]
 pub struct LeaderObserver(ContenderQueue);
 
-/// The state that an observation shows.
+/// The state of an election, as an [`Observation`] sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Observed {
@@ -75,9 +81,10 @@ pub enum Observed {
     Unknown,
     /// There are no participants.
     Nobody,
-    /// The first participant.
+    /// The first participant in the queue.
     Leader(Participant),
-    /// The server refuses to show the election: [`NoAuth`](ErrorCode::NoAuth), for instance.
+    /// The server refuses to read the election's nodes, for example with
+    /// [`NoAuth`](ErrorCode::NoAuth).
     Refused(Error),
     /// The client has ended. No other state follows.
     Over,
@@ -93,7 +100,8 @@ impl Observed {
     }
 }
 
-/// Watches the leader until it is dropped. The observation keeps the session open.
+/// A running watch on an election's leader, returned by [`LeaderObserver::observe`]. Dropping it
+/// stops the watch. An observation keeps the session open.
 #[derive(Debug)]
 #[must_use = "dropping it ends the observation"]
 pub struct Observation {
@@ -108,44 +116,45 @@ impl Status for Observed {
 }
 
 impl LeaderObserver {
-    /// Creates an observer of the election at `path`. Sends nothing yet.
+    /// Creates an observer of the election at `path`, without sending a request.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `path` is not a valid path.
+    /// Returns [`Error::Invalid`] if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         ContenderQueue::new(client, path, ElectionLayout::default().names()).map(Self)
     }
 
-    /// Sets how the participants' nodes are named. Default: as Curator's `LeaderLatch` does.
+    /// Sets how the participants' nodes are named. Default: [`ElectionLayout::Curator`].
     pub fn layout(mut self, layout: ElectionLayout) -> Self {
         self.0.set_names(layout.names());
         self
     }
 
-    /// Counts every node as a participant if its name ends with a number, as
-    /// [`LeaderLatch::node_prefix`](super::LeaderLatch::node_prefix) does.
+    /// Counts every node as a participant if its name ends with a sequence number. Use this for
+    /// elections with a [`node_prefix`](super::LeaderLatch::node_prefix).
     pub fn any_names(mut self) -> Self {
         self.0.set_names(Names { contender: sequential, ..self.0.names });
         self
     }
 
-    /// Returns the path.
+    /// Returns the election's path.
     pub fn path(&self) -> &str {
         &self.0.path
     }
 
-    /// Lists the participants, first to last. The list is not a snapshot of one moment: it omits
-    /// participants that leave during the call.
+    /// Returns the participants in queue order, so the leader comes first. The list is not an
+    /// atomic snapshot: it omits participants that leave during the call.
     ///
     /// # Errors
     ///
-    /// Those of the server, except that an election that does not exist has no participants.
+    /// Returns the server's errors. A missing election path is not an error: the list is then
+    /// empty.
     pub async fn participants(&self) -> Result<Vec<Participant>, Error> {
         self.0.participants().await
     }
 
-    /// Begins to watch the leader, in the background.
+    /// Starts watching the leader in the background, until the [`Observation`] is dropped.
     pub fn observe(&self) -> Observation {
         let (publisher, view) = publish(&self.0.client, Observed::Unknown);
         self.0.client.spawn(|client| watch(client, self.0.clone(), publisher));
@@ -159,13 +168,13 @@ impl Observation {
         self.view.get()
     }
 
-    /// Returns the leader, as far as it is known.
+    /// Returns the last known leader, if the state is [`Observed::Leader`].
     pub fn leader(&self) -> Option<Participant> {
         self.now().leader().cloned()
     }
 
-    /// Waits until the state differs from `known`, and returns it. The future may be dropped at any
-    /// moment.
+    /// Waits until the state differs from `known`, and returns the new state. The future may be
+    /// dropped at any moment.
     pub async fn changed(&self, known: &Observed) -> Observed {
         self.view.find(|observed| (observed != known).then(|| observed.clone())).await
     }
@@ -204,8 +213,9 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
                 if let Some(observed) = observed {
                     publisher.publish(observed);
                 }
-                // The event does not say what the state is now, and a watch also ends with its
-                // session. After a reconnect, a restore may have put another node ahead.
+                // Read again after any outcome of the watch: an event does not contain the new
+                // state, and a watch also ends with its session. Read again after a reconnect too,
+                // because a restore may have put another node ahead.
                 if let Some(watcher) = &mut watcher {
                     first! {
                         () = reconnected(&contenders.client, &mut connections) => {},
@@ -229,8 +239,8 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
     }
 }
 
-/// Reads the current state, and sets a watch that reports when it changes. `None` for a state that
-/// has just changed: the caller reads again.
+/// Reads the current state, and sets a watch that fires when the state changes. Returns
+/// `(None, None)` if the state changed between two reads; the caller then reads again.
 async fn read_state(contenders: &ContenderQueue) -> Result<(Option<Observed>, Option<CheckedWatcher>), Error> {
     let client = &contenders.client;
     match client.get_children(&contenders.path).resend().await {
@@ -250,8 +260,8 @@ async fn read_state(contenders: &ContenderQueue) -> Result<(Option<Observed>, Op
         }
         Err(error) => return Err(error),
     }
-    // Only an election without participants needs a watch on its own node. Otherwise the watch on
-    // the leader's node is enough.
+    // Only an election without participants needs a child watch. Otherwise the watch on the
+    // leader's node is enough.
     let (names, stat, watcher) = match client.get_children(&contenders.path).watch().resend().await {
         Err(Error::Server(ErrorCode::NoNode)) => return Ok((None, None)),
         children => children?,
@@ -261,7 +271,8 @@ async fn read_state(contenders: &ContenderQueue) -> Result<(Option<Observed>, Op
     if has_participants { Ok((None, None)) } else { Ok((Some(Observed::Nobody), Some(watcher))) }
 }
 
-/// Reads the first participant, and watches its node. `None` when it has just left.
+/// Reads the first participant, and watches its node. Returns `None` if there is no participant, or
+/// the first one has just left.
 async fn watch_first(
     contenders: &ContenderQueue,
     names: &Children,
@@ -285,7 +296,7 @@ async fn first(client: &Client, contenders: &ContenderQueue, names: &Children) -
     if paths.len() <= 1 {
         return Ok(paths.pop());
     }
-    // Several nodes have the same number because the parent's counter is at its end.
+    // Several nodes are tied, as when the sequence counter is exhausted. The oldest is first.
     let mut created = Vec::with_capacity(paths.len());
     for path in paths {
         if let Some(stat) = client.exists(&path).resend().await? {

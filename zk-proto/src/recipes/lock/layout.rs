@@ -1,37 +1,37 @@
-//! The names of contenders for a lock, which clients in other languages recognize.
+//! The node names of a lock's contenders, compatible with clients in other languages.
 
 use crate::recipes::{
     contention::{Contender, Names, Number, every_contender},
     support::guid::Guid,
 };
 
-/// The names of the nodes below a lock.
+/// How the nodes below a [`Lock`](crate::recipes::Lock) are named.
 ///
-/// Clients wait for each other only when they recognize each other's names. This client recognizes
-/// the names of all these layouts, whichever it uses itself.
+/// A contender waits for another only if it recognizes the other's node name. This crate recognizes
+/// the names of all three layouts, regardless of the layout that it uses for its own nodes.
 ///
-/// | holder | contenders that wait for it |
+/// | the holder uses | these clients wait for it |
 /// |---|---|
-/// | this client, `Curator` or `GoZookeeper` | this client, Curator, go-zookeeper, kazoo* |
-/// | this client, `Kazoo` | this client, kazoo, go-zookeeper |
-/// | Curator, go-zookeeper, kazoo | this client, with any layout |
+/// | this crate, with `Curator` or `GoZookeeper` | this crate, Curator, go-zookeeper, kazoo* |
+/// | this crate, with `Kazoo` | this crate, kazoo, go-zookeeper |
+/// | Curator, go-zookeeper or kazoo | this crate, with any layout |
 ///
-/// \* only with `extra_lock_patterns=["lock-"]`. Curator never waits for kazoo, and kazoo waits for
-/// Curator only with this pattern.
+/// \* Only with `extra_lock_patterns=["lock-"]`. kazoo also needs this setting to wait for Curator.
+/// Curator never waits for kazoo.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LockLayout {
-    /// `_c_<uuid>-lock-<number>`, as Apache Curator's `InterProcessMutex` and `LeaderSelector`.
+    /// `_c_<uuid>-lock-<number>`, as in Apache Curator's `InterProcessMutex` and `LeaderSelector`.
     #[default]
     Curator,
-    /// `<32 digits>__lock__<number>`, as kazoo's `Lock` and `Election`.
+    /// `<32 hex digits>__lock__<number>`, as in kazoo's `Lock` and `Election`.
     Kazoo,
-    /// `_c_<32 digits>-lock-<number>`, as go-zookeeper's `Lock`.
+    /// `_c_<32 hex digits>-lock-<number>`, as in go-zookeeper's `Lock`.
     GoZookeeper,
 }
 
 impl LockLayout {
-    /// Returns the names of the nodes in this layout.
+    /// Returns the naming rules of this layout.
     pub(crate) fn names(self) -> Names {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-lock-", guid.dashed()),

@@ -1,37 +1,38 @@
-//! The names of the nodes of readers and writers, by which Curator or kazoo recognizes them.
+//! The node names of readers and writers, compatible with Curator or kazoo.
 
 use crate::recipes::{
     contention::{Contender, Names, Number, every_contender},
     support::guid::Guid,
 };
 
-/// The names of the nodes below a readers-writer lock.
+/// How the nodes below an [`RwLock`](crate::recipes::RwLock) are named.
 ///
-/// Curator and kazoo do not recognize each other's names. This client recognizes both, whichever it
-/// uses itself.
+/// Curator and kazoo do not recognize each other's node names. This crate recognizes both,
+/// regardless of the layout that it uses for its own nodes.
 ///
-/// | holder | contenders that wait for it |
+/// | the holder uses | these clients wait for it |
 /// |---|---|
-/// | ours, `Curator` | ours, Curator |
-/// | ours, `Kazoo` | ours, kazoo |
-/// | Curator, kazoo | ours, with any layout |
+/// | this crate, with `Curator` | this crate, Curator |
+/// | this crate, with `Kazoo` | this crate, kazoo |
+/// | Curator or kazoo | this crate, with any layout |
 ///
-/// Do not use a plain [`Lock`](crate::recipes::Lock) on the same path. With kazoo's names it counts
-/// as a writer that does not wait for readers. With others it does not count at all.
+/// Do not use a plain [`Lock`](crate::recipes::Lock) on the same path. With kazoo's layout, a
+/// `Lock` acts as a writer that does not wait for readers. With any other layout, readers and
+/// writers ignore it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RwLockLayout {
-    /// `_c_<uuid>-__READ__<number>` and `_c_<uuid>-__WRIT__<number>`, as Apache Curator's
+    /// `_c_<uuid>-__READ__<number>` and `_c_<uuid>-__WRIT__<number>`, as in Apache Curator's
     /// `InterProcessReadWriteLock`.
     #[default]
     Curator,
-    /// `<32 digits>__rlock__<number>` and `<32 digits>__lock__<number>`, as kazoo's `ReadLock` and
-    /// `WriteLock`.
+    /// `<32 hex digits>__rlock__<number>` and `<32 hex digits>__lock__<number>`, as in kazoo's
+    /// `ReadLock` and `WriteLock`.
     Kazoo,
 }
 
 impl RwLockLayout {
-    /// Returns the names of readers' nodes. Readers wait for writers.
+    /// Returns the naming rules for readers, which wait only for writers.
     pub(super) fn readers(self) -> Names {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-__READ__", guid.dashed()),
@@ -40,7 +41,7 @@ impl RwLockLayout {
         Names { prefix, contender, is_awaited: is_writer }
     }
 
-    /// Returns the names of writers' nodes. Writers wait for readers and writers.
+    /// Returns the naming rules for writers, which wait for readers and writers.
     pub(super) fn writers(self) -> Names {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-__WRIT__", guid.dashed()),
@@ -50,14 +51,14 @@ impl RwLockLayout {
     }
 }
 
-/// What a contender wants the lock for.
+/// Whether a contender is a reader or a writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Intent {
     Read,
     Write,
 }
 
-/// What stands in a node's name before its number, and what the contender wants then.
+/// The markers that precede the sequence number in a node name, and what each of them means.
 const MARKS: [(&str, Intent); 4] =
     [("__READ__", Intent::Read), ("__WRIT__", Intent::Write), ("__rlock__", Intent::Read), ("__lock__", Intent::Write)];
 

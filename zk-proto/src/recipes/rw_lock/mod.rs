@@ -1,9 +1,9 @@
-//! Many readers or one writer, first come, first served.
+//! A fair distributed readers-writer lock.
 //!
-//! Readers and writers are contenders in one queue, see [`contention`](super::contention). Only the
-//! names of their nodes, and which names they wait for, differ: [`layout`]. A reader holds a
-//! [`LockGuard`], a writer a [`WriteGuard`], which can become a reader's. Begin reading at
-//! [`RwLock`].
+//! Readers and writers wait in one queue ([`contention`](super::contention)). They differ only in
+//! the names of their nodes, and in which names they wait for ([`layout`]). A reader gets a
+//! [`LockGuard`]. A writer gets a [`WriteGuard`], which it can downgrade to a reader's guard. Begin
+//! reading at [`RwLock`].
 
 mod layout;
 mod write;
@@ -23,7 +23,7 @@ use crate::{
 pub use layout::RwLockLayout;
 pub use write::WriteGuard;
 
-/// A lock that many readers hold at once, or one writer alone.
+/// A distributed readers-writer lock: many readers hold it at once, or one writer alone.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -34,7 +34,7 @@ pub use write::WriteGuard;
 /// let writing = lock.write().await?;
 /// writing.transaction().set_data("/catalogue", b"new", None).await?;
 ///
-/// // No other writer comes in between, but waiting readers do.
+/// // Other writers stay blocked. Readers that waited for this writer now share the lock.
 /// let reading = writing.downgrade().await?;
 /// let (catalogue, _) = client.get_data("/catalogue").await?;
 /// # _ = catalogue;
@@ -46,43 +46,48 @@ pub use write::WriteGuard;
 ///
 /// # What it guarantees
 ///
-/// A writer gets the lock when all contenders that came earlier have left, a reader when every
-/// *writer* that came earlier has. So readers also wait for a writer that waits ahead of them, and
-/// neither kind starves. A release wakes one waiting writer, or the readers that waited for that
-/// writer alone.
+/// Readers and writers wait in one queue, in order of arrival. A writer gets the lock when all
+/// earlier contenders have left. A reader gets it when all earlier *writers* have left, including
+/// writers that are still waiting. So neither readers nor writers starve.
 ///
-/// A holder can lose the lock, and guards against that as with a [`Lock`](super::Lock): see there
-/// and [`LockGuard`]. A writer's [fencing token](LockGuard::fencing_token) is higher than those of
-/// all earlier holders.
+/// A writer's [fencing token](LockGuard::fencing_token) is higher than those of all earlier
+/// holders. Any holder can lose the lock while it works: protect the work as
+/// [`Lock`](super::Lock#what-it-guarantees) describes.
 ///
-/// Effects of faults and other events:
+/// A writer can become a reader, with [`WriteGuard::downgrade`]. A reader cannot upgrade, because
+/// two readers that both tried would wait for each other for ever. If a reader calls
+/// [`write`](Self::write), that call joins the queue like any other, and deadlocks behind the
+/// reader's own guard. So release the read guard first. Once you hold the write guard, read your
+/// data again: another writer may have changed it in between.
 ///
-/// * **connection lost**
-///   * while waiting: the waiter keeps its place
-///   * while held: in doubt, then held again, or [lost](super::Loss)
-/// * **session expired**
-///   * while waiting: the waiter goes to the end of the queue, unless told
-///     [otherwise](Self::stay_in_session)
-///   * while held: [`Loss::SessionOver`](super::Loss)
-/// * **the future, or the guard, is dropped**: the node is deleted in the background
-/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and
-///   another client takes over while the blocking work goes on
-/// * **another client deletes the node**
-///   * while waiting: the waiter goes to the end of the queue
-///   * while held: [`Loss::Removed`](super::Loss)
-/// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails; the client
-///   deletes its node as soon as it may
-/// * **the counter of the path is at its end**
-///   * while waiting: contenders go in the order of creation
-///   * while held: nothing
+/// # Failures and cancellation
 ///
-/// A writer can become a reader: [`WriteGuard::downgrade`]. A reader cannot become a writer: two
-/// that tried would wait for each other for ever, since neither gives up reading first. A reader
-/// that asks to write joins the queue like any other contender, and waits for itself. So release
-/// first, and read again what was read, because another writer may have come in between.
+/// * **The connection is lost.** A waiter keeps its place in the queue. A holder is
+///   [in doubt](super::LockStatus::InDoubt). It holds the lock again if the client reconnects in
+///   time; otherwise the lock is lost. A lost guard's node is not deleted at once: see
+///   [`Loss::Presumed`](super::Loss::Presumed).
+/// * **The session expires.** A waiter rejoins the queue at the end, in the next session, unless
+///   [`stay_in_session`](Self::stay_in_session) is set. A holder loses the lock with
+///   [`Loss::SessionOver`](super::Loss::SessionOver).
+/// * **The future or the guard is dropped.** The client deletes the node in the background.
+/// * **The program [blocks](crate::recipes#blocking) the driver.** The session can expire. Another
+///   client then gets the lock while the blocking work is still running.
+/// * **Another client deletes the node.** A waiter rejoins the queue at the end. A holder loses the
+///   lock with [`Loss::Removed`](super::Loss::Removed).
+/// * **The server [refuses](crate::recipes#when-the-server-refuses) a request.** The call fails.
+///   The client deletes its node as soon as the server allows that.
+/// * **The path's [sequence counter](LockGuard::remaining_sequence) is exhausted.** Waiters are
+///   then ordered by the creation of their nodes, and holders are not affected.
 ///
-/// The nodes are named as Curator does, or as kazoo does: see [`RwLockLayout`]. The client creates
-/// the lock's node when it is missing, as a container. Put nothing else below it.
+/// # Cost
+///
+/// An uncontended acquire costs the same as for a [`Lock`](super::Lock#cost). A release wakes one
+/// waiting writer, or the readers that were waiting only for the released writer.
+///
+/// # Compatibility
+///
+/// The lock can be shared with Curator or kazoo: see [`RwLockLayout`]. If the lock's path is
+/// missing, the client creates it as a container node. Create no other nodes below it.
 #[derive(Clone, Debug)]
 pub struct RwLock {
     contenders: ContenderQueue,
@@ -90,127 +95,128 @@ pub struct RwLock {
 }
 
 impl RwLock {
-    /// Creates a lock at `path`. Sends nothing yet.
+    /// Creates a lock at `path`, without sending a request.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `path` is not a valid path.
+    /// Returns [`Error::Invalid`] if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         let layout = RwLockLayout::default();
         Ok(Self { contenders: ContenderQueue::new(client, path, layout.writers())?, layout })
     }
 
-    /// Sets how the nodes are named. Default: as Curator does.
+    /// Sets how the contenders' nodes are named. Default: [`RwLockLayout::Curator`].
     pub fn layout(mut self, layout: RwLockLayout) -> Self {
         self.layout = layout;
         self
     }
 
-    /// Sets the data of the contender's node, such as a host name, for people to read. Default:
+    /// Sets the data of the contender's node, such as a host name for operators to read. Default:
     /// empty.
     pub fn data(mut self, data: &[u8]) -> Self {
         self.contenders.data = data.into();
         self
     }
 
-    /// As [`data`](Self::data), for a `&str` or `&String`.
+    /// Like [`data`](Self::data), but takes a string.
     pub fn text(self, text: &str) -> Self {
         self.data(text.as_bytes())
     }
 
-    /// Sets the access control list of the nodes that this lock creates, the one at its path
-    /// included.
-    /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
+    /// Sets the ACL of the nodes that this lock creates, including the node at its path. Default:
+    /// the client's [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.contenders.acl = Some(acl.into());
         self
     }
 
-    /// Fails with [`Error::SessionChanged`] when the session expires while waiting, instead of
-    /// going to the end of the queue in the next session.
+    /// Makes a waiting call fail with [`Error::SessionChanged`] if the session expires. By default,
+    /// the call rejoins the queue at the end, in the next session.
     pub fn stay_in_session(mut self) -> Self {
         self.contenders.stays_in_session = true;
         self
     }
 
-    /// Returns the path.
+    /// Returns the lock's path.
     pub fn path(&self) -> &str {
         &self.contenders.path
     }
 
-    /// Waits for the lock as a reader.
+    /// Waits until the lock is acquired for reading, and returns the guard.
     ///
     /// # Errors
     ///
-    /// When the client has ended, or the server returns an error such as
+    /// Fails if the client has ended, or the server returns an error such as
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth).
     pub async fn read(&self) -> Result<LockGuard, Error> {
         LockGuard::acquire(&self.readers()).await
     }
 
-    /// Takes the lock as a reader if no writer holds it or waits for it. `None` otherwise.
+    /// Acquires the lock for reading if no writer holds it or waits for it. Returns `None`
+    /// otherwise. The call still waits for a connection.
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read). It does wait for a connection.
+    /// The same as for [`read`](Self::read).
     pub async fn try_read(&self) -> Result<Option<LockGuard>, Error> {
         LockGuard::try_acquire(&self.readers()).await
     }
 
-    /// Waits for the lock as a reader for at most `limit`. `None` when the time is up.
+    /// Like [`read`](Self::read), but returns `None` if the lock is not acquired within `limit`.
     ///
-    /// The limit includes the call's own requests: one to three round trips, and the server's
-    /// fsync. With a shorter limit, the call never succeeds. Use [`try_read`](Self::try_read) to
-    /// avoid waiting.
+    /// The limit includes the time for the call's [own requests](Self#cost) and the server's fsync.
+    /// With a limit shorter than that, the call never succeeds. To avoid waiting, use
+    /// [`try_read`](Self::try_read).
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read).
+    /// The same as for [`read`](Self::read).
     pub async fn read_timeout(&self, limit: Duration) -> Result<Option<LockGuard>, Error> {
-        // Boxed, because `in_time` takes three times the size of its future.
+        // Boxed, because the future of `in_time` is three times the size of the one that it wraps.
         in_time(&self.contenders.client, limit, Box::pin(self.read())).await
     }
 
-    /// Waits for the lock as a writer.
+    /// Waits until the lock is acquired for writing, and returns the guard.
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read).
+    /// The same as for [`read`](Self::read).
     pub async fn write(&self) -> Result<WriteGuard, Error> {
         let held = LockGuard::acquire(&self.writers()).await?;
         Ok(WriteGuard::new(held, self.readers()))
     }
 
-    /// Takes the lock as a writer if no other contender holds it or waits for it. `None` otherwise.
+    /// Acquires the lock for writing if no other contender holds it or waits for it. Returns `None`
+    /// otherwise. The call still waits for a connection.
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read). It does wait for a connection.
+    /// The same as for [`read`](Self::read).
     pub async fn try_write(&self) -> Result<Option<WriteGuard>, Error> {
         let held = LockGuard::try_acquire(&self.writers()).await?;
         Ok(held.map(|held| WriteGuard::new(held, self.readers())))
     }
 
-    /// Waits for the lock as a writer for at most `limit`. `None` when the time is up.
+    /// Like [`write`](Self::write), but returns `None` if the lock is not acquired within `limit`.
     ///
-    /// The limit includes the call's own requests: one to three round trips, and the server's
-    /// fsync. With a shorter limit, the call never succeeds. Use [`try_write`](Self::try_write) to
-    /// avoid waiting.
+    /// The limit includes the time for the call's [own requests](Self#cost) and the server's fsync.
+    /// With a limit shorter than that, the call never succeeds. To avoid waiting, use
+    /// [`try_write`](Self::try_write).
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read).
+    /// The same as for [`read`](Self::read).
     pub async fn write_timeout(&self, limit: Duration) -> Result<Option<WriteGuard>, Error> {
         // Boxed, as in `read_timeout`.
         in_time(&self.contenders.client, limit, Box::pin(self.write())).await
     }
 
-    /// Lists the names of the nodes of the holders and the waiters by their numbers. That is first
-    /// to last until the [counter ends](LockGuard::remaining_sequence).
+    /// Returns the node names of the holders and the waiters, sorted by sequence number. That is
+    /// the order of the queue, unless the [counter is exhausted](LockGuard::remaining_sequence).
     ///
     /// # Errors
     ///
-    /// Those of the server, except that a lock that does not exist has no contenders.
+    /// Returns the server's errors. A missing lock path is not an error: the list is then empty.
     pub async fn contenders(&self) -> Result<Vec<String>, Error> {
         self.contenders.contenders().await
     }

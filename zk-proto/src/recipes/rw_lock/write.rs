@@ -13,13 +13,13 @@ use crate::{
     request::Create2,
 };
 
-/// A [readers-writer lock](super::RwLock) that is held for writing. It dereferences to
-/// [`LockGuard`], and has all its methods.
+/// The guard of an [`RwLock`](super::RwLock) that is held for writing. It dereferences to
+/// [`LockGuard`], which provides the status, the fencing token and transactions.
 #[derive(Debug)]
 #[must_use = "dropping it releases the lock"]
 pub struct WriteGuard {
     held: LockGuard,
-    /// The lock's queue, with the names that readers give their nodes.
+    /// The lock's queue with the naming rules for readers, for use by a downgrade.
     readers: ContenderQueue,
 }
 
@@ -28,20 +28,23 @@ impl WriteGuard {
         Self { held, readers }
     }
 
-    /// Turns the writer into a reader. No other writer comes in between, and the readers that
-    /// waited for this writer get the lock too.
+    /// Converts the write guard into a read guard, atomically. No other writer can acquire the lock
+    /// in between. Readers that were waiting only for this writer get the lock too.
     ///
-    /// The reader's node replaces the writer's in one transaction, under the writer's number
-    /// (CURATOR-621), and keeps its [fencing token](LockGuard::fencing_token), which is lower than
-    /// that of every waiting writer. An earlier [revocation](LockGuard::revoked) does not carry
-    /// over.
+    /// One transaction replaces the writer's node with a reader's node that has the same sequence
+    /// number (CURATOR-621). The new guard keeps the [fencing token](LockGuard::fencing_token),
+    /// which is lower than that of every waiting writer. An earlier
+    /// [revocation request](LockGuard::revoked) does not carry over to the new guard.
+    ///
+    /// Dropping the future before it completes releases the lock.
     ///
     /// # Errors
     ///
-    /// [`NoNode`](ErrorCode::NoNode) when another client has deleted the writer's node,
-    /// [`Error::SessionChanged`] or [`Error::Ended`] when its session is over, and the other errors
-    /// of the server. An error releases the lock, and so does dropping the future before it is
-    /// done.
+    /// Any error releases the lock:
+    ///
+    /// * [`NoNode`](ErrorCode::NoNode) if another client has deleted the writer's node.
+    /// * [`Error::SessionChanged`] or [`Error::Ended`] if the writer's session has ended.
+    /// * Any other error that the server returns.
     pub async fn downgrade(self) -> Result<LockGuard, Error> {
         let client = self.readers.client.clone();
         client.limit_call(self.downgrade_unlimited()).await
@@ -60,22 +63,23 @@ impl WriteGuard {
             create.acl = readers.acl.as_deref();
             let multi = readers.client.multi().create_with(create).delete(write.path(), None);
             let Err(error) = multi.in_session(write.session()).await else { break };
-            // No other contender uses this name, so an earlier attempt was applied.
+            // The name is unique to this call. If the node exists, an earlier attempt has created
+            // it.
             if error.code() == Some(ErrorCode::NodeExists) {
                 break;
             }
-            // After a lost reply, the next attempt tells whether this one was applied.
+            // If the reply was lost, the next attempt reveals whether this attempt was applied.
             recover_in_session(&readers.client, error).await?;
         }
         write.forget();
         Ok(LockGuard::new(read, readers.names))
     }
 
-    /// Releases the lock, as [`LockGuard::release`] does.
+    /// Releases the lock, like [`LockGuard::release`].
     ///
     /// # Errors
     ///
-    /// As [`LockGuard::release`].
+    /// The same as for [`LockGuard::release`].
     pub async fn release(self) -> Result<(), Error> {
         self.held.release().await
     }

@@ -2,36 +2,36 @@
 
 use crate::client::Error;
 
-/// Why a call returned no lease.
+/// An error from acquiring leases of a [`Semaphore`](super::Semaphore).
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SemaphoreError {
-    /// The client or the server failed, as with any call.
+    /// An ordinary error from the client or the server.
     #[error(transparent)]
     Client(#[from] Error),
-    /// The caller wants more leases than the semaphore has.
+    /// The caller asked for more leases than the fixed maximum allows.
     #[error("{wanted} leases are wanted at once, but the semaphore has {max} in all")]
     TooMany {
-        /// The number of leases that the caller wants.
+        /// The number of leases that the caller asked for.
         wanted: u32,
-        /// The number of leases in all.
+        /// The semaphore's maximum.
         max: u32,
     },
-    /// The semaphore's node states another number of leases than this client, as kazoo's clients
-    /// write it.
+    /// The maximum stored in the semaphore's node differs from this client's. Only
+    /// [kazoo's layout](super::SemaphoreLayout::Kazoo) makes this check.
     #[error("other clients use a maximum of {stored} leases, this one a maximum of {max}")]
     OtherMaximum {
-        /// The number in the node.
+        /// The maximum stored in the node.
         stored: i64,
-        /// The number that this client was given.
+        /// The maximum that this client was given.
         max: u32,
     },
-    /// The node that should contain the number of leases does not contain a count of 4 bytes.
+    /// The data of a [`Maximum::Node`](super::Maximum::Node) is not a 4-byte integer.
     #[error("{path} contains {length} bytes, not the 4 bytes of a count")]
     NotACount {
         /// The path of the node.
         path: String,
-        /// The length of its data.
+        /// The length of its data, in bytes.
         length: usize,
     },
 }

@@ -1,4 +1,4 @@
-//! The nodes of a semaphore, which clients in other languages recognize.
+//! The paths and names of a semaphore's nodes, compatible with Curator or kazoo.
 
 use crate::{
     code::CreateMode,
@@ -9,30 +9,38 @@ use crate::{
     },
 };
 
-/// The nodes of a semaphore. Clients with different layouts do not see each other's leases.
+/// The paths and names of a [`Semaphore`](super::Semaphore)'s nodes. Clients with different layouts
+/// do not see each other's leases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SemaphoreLayout {
-    /// A lock at `<path>/locks` and the leases `<path>/leases/_c_<uuid>-lease-<number>`, as Apache
-    /// Curator's `InterProcessSemaphoreV2`; with one lease in all, as its
-    /// `InterProcessSemaphoreMutex`.
+    /// The layout of Apache Curator's `InterProcessSemaphoreV2`. With a maximum of one, it is also
+    /// that of `InterProcessSemaphoreMutex`.
     ///
-    /// Clients do not check that they agree on the number of leases. The next waiter's nodes are
-    /// among the leases while it waits for the last of them.
+    /// The internal lock is at `<path>/locks`, and the leases are
+    /// `<path>/leases/_c_<uuid>-lease-<number>`.
+    ///
+    /// Clients do not check that they agree on the maximum. The first waiter creates its lease
+    /// nodes in advance, and then waits until the total is within the maximum.
     #[default]
     Curator,
-    /// A lock at `<path>-__lock__`, the leases `<path>/<32 digits>`, and the number of leases as
-    /// the data of the path, in decimal digits, as kazoo's `Semaphore`.
+    /// The layout of kazoo's `Semaphore`.
     ///
-    /// A client with another number of leases gets an [error](super::SemaphoreError::OtherMaximum).
-    /// Data that is not a number is ignored and left in place. The node at the path is persistent.
+    /// The internal lock is at `<path>-__lock__`, and the leases are `<path>/<32 hex digits>`. The
+    /// node at `<path>` is persistent, and stores the maximum as decimal text.
+    ///
+    /// A client with a different maximum gets
+    /// [`OtherMaximum`](super::SemaphoreError::OtherMaximum). If the node's data is not a number,
+    /// the client ignores it and leaves it unchanged.
     Kazoo,
 }
 
 impl SemaphoreLayout {
-    /// Returns the rule by which a lease stays valid that was given under this maximum. A backup
-    /// may have more leases than that only in Curator's layout, where a waiter has its node
-    /// already.
+    /// Returns the rule that decides whether a lease granted under `max` is still valid, for
+    /// example after a restore.
+    ///
+    /// Only Curator's layout needs a rule. There, a waiter creates its lease nodes in advance, so a
+    /// backup can contain more than `max` of them.
     pub(super) fn admission(self, max: u32) -> Option<Admission> {
         fn contender(name: &str) -> Option<Contender<'_>> {
             Some(Contender { name, number: Number::parse(name.rsplit_once("lease-")?.1)? })
@@ -54,7 +62,7 @@ impl SemaphoreLayout {
         }
     }
 
-    /// Returns the parent of the leases.
+    /// Returns the path of the lease nodes' parent.
     pub(super) fn leases_path(self, path: &str) -> String {
         match self {
             Self::Curator => crate::recipes::support::cleanup::child(path, "leases"),
@@ -62,7 +70,8 @@ impl SemaphoreLayout {
         }
     }
 
-    /// Returns the name of a lease, or its prefix, and the mode to create it in.
+    /// Returns the name of a lease node (its prefix, if the node is sequential) and its create
+    /// mode.
     pub(super) fn lease(self, guid: Guid) -> (String, CreateMode) {
         match self {
             Self::Curator => (format!("_c_{}-lease-", guid.dashed()), CreateMode::EphemeralSequential),
@@ -70,7 +79,8 @@ impl SemaphoreLayout {
         }
     }
 
-    /// Returns whether a client may create a lease only when there is room for it.
+    /// Returns whether a client must wait for room before it creates lease nodes. Otherwise it
+    /// creates them first, and then waits.
     pub(super) fn wants_room_first(self) -> bool {
         match self {
             Self::Curator => false,
@@ -79,7 +89,7 @@ impl SemaphoreLayout {
     }
 }
 
-/// Parses the number of leases that kazoo's clients write.
+/// Parses the maximum as kazoo stores it: as decimal text.
 pub(super) fn stored_maximum(data: &[u8]) -> Option<i64> {
     std::str::from_utf8(data).ok()?.trim().parse().ok()
 }

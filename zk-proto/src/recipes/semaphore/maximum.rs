@@ -1,4 +1,4 @@
-//! The number of leases in all.
+//! A semaphore's maximum number of leases, fixed or read from a node.
 
 use std::sync::Arc;
 
@@ -10,17 +10,16 @@ use crate::{
     recipes::support::recheck::CheckedWatcher,
 };
 
-/// The number of leases in all: a constant that all clients must agree on, or the content of a
-/// node.
+/// The maximum number of leases that a [`Semaphore`](super::Semaphore) grants at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Maximum {
-    /// This many.
+    /// A constant. All clients must use the same value.
     Fixed(u32),
-    /// The number in the node at this path: 4 bytes, the most significant first, as Curator's
-    /// `SharedCount`. Zero while the node is missing.
+    /// The number stored in the node at this path, as a 4-byte big-endian integer. That is the
+    /// format of Curator's `SharedCount`. While the node is missing, the maximum is zero.
     ///
-    /// Waiters react to changes. When the number shrinks, holders keep their leases, and no client
-    /// gets another one until enough were given back.
+    /// Waiters notice when the number changes. If it is lowered, holders keep their leases, and no
+    /// new lease is granted until enough of them have been released.
     Node(Arc<str>),
 }
 
@@ -31,7 +30,7 @@ impl From<u32> for Maximum {
 }
 
 impl Maximum {
-    /// Returns the current number.
+    /// Returns the current maximum.
     pub(super) async fn read(&self, client: &Client, session: SessionId) -> Result<u32, SemaphoreError> {
         let path = match self {
             Self::Fixed(max) => return Ok(*max),
@@ -44,7 +43,7 @@ impl Maximum {
         }
     }
 
-    /// Returns the current number, and a watcher that reports changes if it can change.
+    /// Returns the current maximum and, unless it is fixed, a watcher that reports when it changes.
     pub(super) async fn watch(
         &self,
         client: &Client,
@@ -70,7 +69,7 @@ impl Maximum {
     }
 }
 
-/// Parses a count.
+/// Parses the data of Curator's `SharedCount`. A negative count means zero.
 fn count(path: &str, data: &[u8]) -> Result<u32, SemaphoreError> {
     match <[u8; 4]>::try_from(data) {
         Ok(bytes) => Ok(u32::try_from(i32::from_be_bytes(bytes)).unwrap_or(0)),
