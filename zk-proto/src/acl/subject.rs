@@ -1,11 +1,23 @@
-//! The subjects of certificates, in the form that servers compare.
+//! Converts a certificate's subject to the exact spelling that ZooKeeper compares in `x509` ACLs.
 //!
-//! `X509AuthenticationProvider` accepts every spelling of a subject in a list. But it compares that
-//! text with Java's `X500Principal::getName`, which is one spelling of RFC 2253.
+//! # The problem
+//!
+//! One subject has many spellings. `keytool` prints `CN=app, O=Lab`, and OpenSSL up to 3.1 prints
+//! the same subject as `O = Lab, CN = app`. The server's `X509AuthenticationProvider` accepts any
+//! spelling in an ACL. But to authorize a client, it compares the ACL's text with the output of
+//! Java's `X500Principal::getName`, which is `CN=app,O=Lab`. With any other spelling, the ACL entry
+//! matches no client.
+//!
+//! # The approach
+//!
+//! [`normalize`] splits a subject into its `key=value` attributes, decodes each value, and writes
+//! the attributes again in Java's variant of RFC 2253. It gives up if Java's spelling depends on
+//! information that only the certificate contains.
 
 use alloc::{format, string::String, vec::Vec};
 
-/// The attributes that Java writes by name, with their OIDs. It writes the others as `OID=#DER`.
+/// The attributes that Java writes by name, as pairs of name and OID. Java writes every other
+/// attribute as its OID, `=#`, and the hex digits of its DER encoding.
 pub(crate) const NAMED: [(&str, &str); 9] = [
     ("C", "2.5.4.6"),
     ("CN", "2.5.4.3"),
@@ -17,22 +29,27 @@ pub(crate) const NAMED: [(&str, &str); 9] = [
     ("STREET", "2.5.4.9"),
     ("UID", "0.9.2342.19200300.100.1.1"),
 ];
-/// The tags of DER's string types.
+/// The DER tag of `PrintableString`.
 const PRINTABLE_STRING: u8 = 0x13;
+/// The DER tag of `IA5String`.
 const IA5_STRING: u8 = 0x16;
 
-/// Returns a subject as servers spell it. `None` if the text does not determine that.
+/// Returns `subject` in Java's spelling, or `None` if the text is malformed or does not determine
+/// that spelling.
 pub(super) fn normalize(subject: &str) -> Option<String> {
+    // A subject is a list of relative distinguished names, separated by `,` or `;`.
     let mut names = split(subject, &[',', ';']);
-    // OpenSSL prints `O = Lab, CN = app` for `CN=app,O=Lab`.
+    // OpenSSL lists the names in the reverse of Java's order. Up to 3.1, its output can be
+    // recognized by the spaces around each `=`: it prints `O = Lab, CN = app` for `CN=app,O=Lab`.
     if names.iter().all(|name| name.contains(" = ")) {
         names.reverse();
     }
+    // One name can consist of several attributes, joined by `+`, as in `OU=a+OU=b`.
     let name = |name| Some(split(name, &['+']).into_iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
     Some(names.into_iter().map(name).collect::<Option<Vec<_>>>()?.join(","))
 }
 
-/// Splits at the separators that are neither quoted nor escaped.
+/// Splits `text` at each separator that is neither inside double quotes nor escaped by a backslash.
 fn split<'a>(text: &'a str, separators: &[char]) -> Vec<&'a str> {
     let mut is_quoted = false;
     let mut is_escaped = false;
@@ -45,9 +62,12 @@ fn split<'a>(text: &'a str, separators: &[char]) -> Vec<&'a str> {
     text.split(is_separator).collect()
 }
 
+/// Returns one `key=value` attribute in Java's spelling: `cn = app` becomes `CN=app`. Returns
+/// `None` if the attribute is malformed or its encoding is unknown.
 fn attribute(text: &str) -> Option<String> {
     let (key, value) = text.split_once('=')?;
     let key = key.trim().to_ascii_uppercase();
+    // The value is already DER in hex. Java writes its OID without the optional `OID.` prefix.
     if value.starts_with('#') {
         return Some(format!("{}={}", key.trim_start_matches("OID."), value.trim_end()));
     }
@@ -55,15 +75,21 @@ fn attribute(text: &str) -> Option<String> {
     match key.as_str() {
         key if NAMED.iter().any(|(name, _)| *name == key) => Some(format!("{key}={}", escape(&value))),
         "S" => Some(format!("ST={}", escape(&value))),
+        // Java writes these attributes in DER. Each has a fixed string type, so the text is enough
+        // to encode it.
         "EMAILADDRESS" => encoded("1.2.840.113549.1.9.1", IA5_STRING, &value),
         "SERIALNUMBER" => encoded("2.5.4.5", PRINTABLE_STRING, &value),
         "DNQ" | "DNQUALIFIER" => encoded("2.5.4.46", PRINTABLE_STRING, &value),
-        // Only the certificate shows the string type of other attributes.
+        // Java writes all other attributes in DER too, but only the certificate shows which string
+        // type they use.
         _ => None,
     }
 }
 
-/// Removes the spaces around a value, its quotes and its escapes.
+/// Decodes an attribute's value: trims spaces, removes enclosing quotes, and resolves backslash
+/// escapes. For example, `"a,b"`, `a\,b` and `a\2Cb` all become `a,b`.
+///
+/// Returns `None` for a missing closing quote, an invalid hex escape, or invalid UTF-8.
 fn unescape(value: &str) -> Option<String> {
     let value = value.trim_matches(' ');
     let mut rest = value.strip_prefix('"').map_or(Some(value), |quoted| quoted.strip_suffix('"'))?.as_bytes();
@@ -72,11 +98,13 @@ fn unescape(value: &str) -> Option<String> {
     loop {
         let (byte, behind) = match rest {
             [] => return String::from_utf8(bytes).ok(),
-            // The escaped space was trimmed.
+            // The value ended with an escaped space, of which trimming has left only the backslash.
             [b'\\'] => (b' ', &[][..]),
+            // A backslash and two hex digits stand for one byte.
             [b'\\', high, low, behind @ ..] if high.is_ascii_hexdigit() => {
                 (u8::try_from(digit(high)? * 16 + digit(low)?).ok()?, behind)
             }
+            // Any other byte, escaped or not, stands for itself.
             [b'\\', byte, behind @ ..] | [byte, behind @ ..] => (*byte, behind),
         };
         bytes.push(byte);
@@ -84,9 +112,13 @@ fn unescape(value: &str) -> Option<String> {
     }
 }
 
-/// Escapes a value as Java does.
+/// Escapes an attribute's value as Java does: `a,b` becomes `a\,b`.
+///
+/// Puts a backslash before each special character, and before each leading or trailing space or
+/// carriage return. Writes NUL as `\00`.
 pub(crate) fn escape(value: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
+    // The byte range between the leading and the trailing blanks.
     let inner = value.len() - value.trim_start_matches(BLANKS).len()..value.trim_end_matches(BLANKS).len();
     let mut escaped = String::new();
     for (at, character) in value.char_indices() {
@@ -98,7 +130,10 @@ pub(crate) fn escape(value: &str) -> String {
     escaped.replace('\0', "\\00")
 }
 
-/// Returns an attribute in DER, if its length fits into one byte.
+/// Formats an attribute as `oid=#` followed by the value's DER encoding in hex: tag, length, bytes.
+/// For example, the serial number `42` becomes `2.5.4.5=#13023432`.
+///
+/// Returns `None` for a value of more than 127 bytes, whose length needs more than one byte in DER.
 fn encoded(oid: &str, tag: u8, value: &str) -> Option<String> {
     let len = i8::try_from(value.len()).ok()?;
     let digits: Vec<_> = value.bytes().map(|byte| format!("{byte:02x}")).collect();

@@ -17,7 +17,7 @@ use crate::{
     recipes::support::cleanup::child,
 };
 
-/// A local copy of a node's children, kept up to date: their names, data and `Stat`s.
+/// A local copy of a node's children (their names, data and `Stat`s), kept up to date.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -38,26 +38,45 @@ use crate::{
 ///
 /// # What it guarantees
 ///
-/// The same as a [`TreeCache`](super::TreeCache), for one level: also when the connection is lost,
-/// the session expires, the server refuses, or the cache is dropped. The cache does not read the
-/// parent, which need not exist. While the parent is missing, there are no children; when a client
-/// creates it, the cache shows its children. The cache never creates it.
+/// The [guarantees of `TreeCache`](super::TreeCache#what-it-guarantees) apply, for one level of
+/// nodes. In addition:
 ///
-/// A child that is deleted before the cache could read it is never shown (CURATOR-476). A child
-/// that was deleted and created again is a new one, even if its version is the same (CURATOR-391).
-/// If one transaction does both, no view lacks the child.
+/// * The parent need not exist. While it is missing, the cache is empty; once a client creates it,
+///   the cache shows its children. The cache never creates the parent, and does not read the
+///   parent's data.
+/// * A child that is deleted before the cache could read it never appears (CURATOR-476).
+/// * A child that was deleted and recreated counts as a new child, even if its version is the same
+///   (CURATOR-391). If one transaction does both, every view contains either the old or the new
+///   child.
 ///
-/// The cache sets one watch on the list and one on each child. It lists the children when one is
-/// created or deleted, and reads a child when it is new or has changed. After each reconnect, it
-/// compares every child's `Stat`. For more than a hundred children, it sets one recursive watch
-/// instead if the server supports that (3.6 and later), and a new or deleted child then costs no
-/// list. While much more happens below the children than to them, it uses single watches. A
-/// transaction [costs](super::TreeCache#what-it-costs) each cache up to one event for each node.
+/// # Disconnects, expiry and drop
+///
+/// * **Connection lost:** the cache keeps its last view. The view is
+///   [stale](ChildrenView::is_stale) until the cache has checked all children again.
+/// * **Session expired:** the same. The cache reads and watches the children in the next session.
+/// * **Last clone dropped:** the cache removes its watches from the server.
+///
+/// Refused reads and [other failures](super::TreeCache#other-failures) are handled as in
+/// `TreeCache`.
+///
+/// # What it costs
+///
+/// The cache sets one watch on the child list and one on each child. It lists the children whenever
+/// one is created or deleted, and reads each new or changed child. After a reconnect, it compares
+/// every child's `Stat`.
+///
+/// With more than 100 children, the cache switches to one recursive watch if the server supports it
+/// (3.6 and later). It then no longer lists the children when one is created or deleted. A
+/// recursive watch also reports changes to the children's descendants. While those far outnumber
+/// the changes to the children, the cache returns to individual watches.
+///
+/// A transaction sends each cache up to one event for each node that it changes, which [delays the
+/// server's other clients](super::TreeCache#what-it-costs).
 #[must_use = "dropping it ends the watch on the children"]
 #[derive(Clone, Debug)]
 pub struct ChildrenCache(Arc<Handle>);
 
-/// The children of a node at one moment. Cheap to clone.
+/// An immutable snapshot of a [`ChildrenCache`]. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ChildrenView {
     parent: Arc<str>,
@@ -65,20 +84,21 @@ pub struct ChildrenView {
 }
 
 impl ChildrenCache {
-    /// Starts to follow the children of a node, in the background.
+    /// Creates a cache of the children of `parent`, and starts loading it in the background.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when the path is not valid.
+    /// Returns [`Error::Invalid`] if the path is not valid.
     pub fn new(client: &Client, parent: &str) -> Result<Self, Error> {
         Self::start(client, parent, true)
     }
 
-    /// As [`new`](Self::new), but does not read the children's data.
+    /// Like [`new`](Self::new), but caches only the children's names and `Stat`s, and does not read
+    /// their data.
     ///
     /// # Errors
     ///
-    /// As [`new`](Self::new).
+    /// Returns [`Error::Invalid`] if the path is not valid.
     pub fn without_data(client: &Client, parent: &str) -> Result<Self, Error> {
         Self::start(client, parent, false)
     }
@@ -97,54 +117,54 @@ impl ChildrenCache {
         &self.0.root
     }
 
-    /// Returns a child as it was last read.
+    /// Returns the cached child with this name, if there is one.
     pub fn get(&self, name: &str) -> Option<Arc<CachedNode>> {
         self.0.shared.with(|known| known.mirror.get(&child(self.path(), name)).cloned())
     }
 
-    /// Returns the current view. The first call builds a map of all children; later views share
-    /// what has not changed.
+    /// Returns the current view.
+    ///
+    /// The first call builds a map of all children. Later views share the unchanged entries.
     pub fn snapshot(&self) -> ChildrenView {
         self.view(self.0.shared.view())
     }
 
-    /// Waits until all children were read: for the first time, or again after a lost connection.
-    /// Returns the view. The future may be dropped at any moment.
+    /// Waits until the cache has read all children, initially or again after a reconnect, and
+    /// returns the view.
     ///
-    /// The view is a snapshot. Keep this handle to get later ones.
+    /// The view is a snapshot: keep the cache to get later ones. This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// When the client has ended, and while it cannot read the list, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
-    /// [tries again](crate::recipes#when-the-server-refuses).
+    /// Fails if the client has ended, or if it cannot read the child list, for example because of
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). You can call this method again to
+    /// [retry](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<ChildrenView, Error> {
         Ok(self.view(self.0.shared.synced(&self.0.client, &self.0.demand).await?))
     }
 
-    /// Waits until the view differs from `known`, and returns it. A change is a new or deleted
-    /// child, other data, or that the view becomes stale or up to date. The future may be dropped
-    /// at any moment.
+    /// Waits until the view differs from `known`, and returns the new view.
+    ///
+    /// The view changes when a child is created or deleted, when a child's data is set, and when
+    /// the view becomes stale or up to date. This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// When the client has ended, so the view cannot change any more.
+    /// Fails if the client has ended, because the view can no longer change.
     pub async fn changed(&self, known: &ChildrenView) -> Result<ChildrenView, Error> {
         Ok(self.view(self.0.shared.changed(&known.view, &self.0.client).await?))
     }
 
-    /// Waits until no child was created or deleted for the duration `quiet`, and returns the view.
-    /// For programs that react to the set of children, when many change at the same time. The
-    /// future may be dropped at any moment.
+    /// Waits until no child has been created or deleted for the duration `quiet`, and returns the
+    /// view.
     ///
-    /// The duration starts again when the connection is lost.
+    /// Use this to react once when many children are created or deleted in a burst. A disconnect
+    /// restarts the quiet period. This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// When the client has ended, and while it cannot read the list, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
-    /// [tries again](crate::recipes#when-the-server-refuses).
+    /// The same as for [`synced`](Self::synced).
     pub async fn settled(&self, quiet: Duration) -> Result<ChildrenView, Error> {
         loop {
             let view = self.synced().await?;
@@ -180,7 +200,7 @@ impl ChildrenCache {
         Some(paths.iter().map(|path| path::name(path).into()).collect())
     }
 
-    /// Returns a stream of changes, which begins with all current children.
+    /// Returns a stream that reports all current children as added, and then reports changes.
     pub fn events(&self) -> CacheEvents {
         CacheEvents::new(&self.0.shared)
     }
@@ -191,12 +211,12 @@ impl ChildrenCache {
 }
 
 impl ChildrenView {
-    /// Returns a child.
+    /// Returns the child with this name, if the view contains it.
     pub fn get(&self, name: &str) -> Option<&Arc<CachedNode>> {
         self.view.get(&child(&self.parent, name))
     }
 
-    /// Returns all children with their names, sorted by them.
+    /// Returns all children with their names, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<CachedNode>)> {
         self.view.iter().map(|(path, node)| (path::name(path), node))
     }
@@ -206,7 +226,7 @@ impl ChildrenView {
         self.iter().map(|(name, _)| name)
     }
 
-    /// Returns how many children there are.
+    /// Returns the number of children.
     pub fn len(&self) -> usize {
         self.view.len()
     }
@@ -221,22 +241,23 @@ impl ChildrenView {
         self.view.has_root()
     }
 
-    /// Returns whether all children were read at least once.
+    /// Returns whether the cache has finished its initial load of all children.
     pub fn is_initialized(&self) -> bool {
         self.view.is_initialized()
     }
 
-    /// Returns whether the view may be outdated: see [`CacheView::is_stale`].
+    /// Returns whether the view may be out of date. [`CacheView::is_stale`] lists the cases.
     pub fn is_stale(&self) -> bool {
         self.view.is_stale()
     }
 
-    /// Returns the transaction up to which the view is certainly complete. `None` when it is stale.
+    /// Returns a zxid such that the view includes every change up to it, or `None` if the view is
+    /// stale. See [`CacheView::synced`].
     pub fn synced(&self) -> Option<Zxid> {
         self.view.synced()
     }
 
-    /// Returns the paths of children that the client may not read, with the errors.
+    /// Returns the path and error of each child that the client cannot read.
     pub fn errors(&self) -> impl Iterator<Item = (&str, &Error)> {
         self.view.errors().iter().map(|(path, error)| (&**path, error))
     }

@@ -1,4 +1,4 @@
-//! The events of a cache, for one reader.
+//! The stream of a cache's events, for one consumer.
 
 use core::{
     pin::Pin,
@@ -11,18 +11,27 @@ use futures_core::Stream;
 use super::shared::{CacheState, Shared, events::CacheEvent};
 use crate::recipes::support::wakers::Wait;
 
-/// The events of a cache, as a stream: first all current nodes, as [`Added`](CacheEvent::Added),
-/// then all changes.
+/// A stream of a cache's changes.
 ///
-/// Each reader has a stream of its own. A slow reader gets only the latest state of each node, not
-/// every change. Events come in passes over the nodes that have changed, removals first. However
-/// busy other nodes are, the next pass reports a change, and ends with
-/// [`Synced`](CacheEvent::Synced) or [`Stale`](CacheEvent::Stale) if that is news. A node that comes
-/// and goes between two passes has no event, and takes no memory. One that is deleted during a pass
-/// is removed in the next. Between two events of a pass, a reader may lack both an old node and its
-/// successor: use a view where that matters.
+/// The stream first reports every current node as [`Added`](CacheEvent::Added), and then reports
+/// changes. Each call of [`TreeCache::events`](super::TreeCache::events) or
+/// [`ChildrenCache::events`](super::ChildrenCache::events) returns an independent stream. When the
+/// client has ended or the cache was dropped, the stream returns its remaining events and ends.
 ///
-/// The stream ends after the last event when the client has ended or the cache was dropped.
+/// # Slow consumers
+///
+/// The stream does not queue every change. A consumer that falls behind receives only the latest
+/// state of each node.
+///
+/// The stream works in *passes*. A pass reports each node that has changed since the previous pass
+/// began, removals first. The pass ends with [`Synced`](CacheEvent::Synced) or
+/// [`Stale`](CacheEvent::Stale) if that status has changed. As a result:
+///
+/// * The next pass reports a changed node, however often other nodes change.
+/// * A node that is created and deleted between two passes produces no event and uses no memory.
+/// * A node that is deleted during a pass is reported as removed in the next pass.
+/// * In the middle of a pass, a consumer may have seen the removal of an old node but not yet the
+///   addition of its successor. Use a view if you must always see one of the two.
 #[derive(Debug)]
 #[must_use = "streams do nothing unless polled"]
 pub struct CacheEvents {
@@ -37,8 +46,9 @@ impl CacheEvents {
         Self { shared: shared.clone(), reader, wait: shared.wait() }
     }
 
-    /// Waits for the next event. `None` when no more follow. The future may be dropped at any
-    /// moment.
+    /// Waits for the next event. Returns `None` once the stream has ended.
+    ///
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<CacheEvent> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }

@@ -13,7 +13,8 @@ pub(super) const LONG_LIST: usize = 100;
 /// The time in which events are counted.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// How many more events below the children than of them a period may have, besides one for each child.
+/// By how many events per period those from deeper nodes may outnumber those of the children. The
+/// limit increases by one for each child.
 const MAX_FOREIGN_EVENTS: usize = 1_000;
 
 /// The longest time with single watches before the next try.

@@ -1,23 +1,49 @@
-//! Local copies of a node, its children or a tree, which are kept up to date.
+//! Local copies of ZooKeeper nodes that are kept up to date in the background.
 //!
-//! A cache watches and reads nodes in the background. Callers read the copy, without a request to
-//! the server. Each node has a state that the server had at some time; it may skip intermediate
-//! states, and goes back only if the servers do. While there is no connection, and after the client
-//! has ended, the last view stays, marked as stale.
+//! A cache watches nodes and reads them when they change. Reading from a cache sends no request to
+//! the server.
 //!
-//! A node has changed if the transaction that created it or last set its data has changed. Its
-//! version is not enough, because it starts from 0 when the node is deleted and created again
-//! (CURATOR-391).
+//! | cache | contains |
+//! |---|---|
+//! | [`NodeCache`] | one node, which need not exist |
+//! | [`ChildrenCache`] | the children of one node |
+//! | [`TreeCache`] | a node and its descendants |
+//!
+//! Each cache returns *views*: immutable snapshots of its contents. `ChildrenCache` and `TreeCache`
+//! also report their changes as a [stream of events](CacheEvents).
+//!
+//! ```
+//! # use zk_proto::client::{Client, Error};
+//! # use zk_proto::recipes::ChildrenCache;
+//! # async fn example(client: Client) -> Result<(), Error> {
+//! let cache = ChildrenCache::new(&client, "/members")?;
+//!
+//! // Waits for the initial load.
+//! let view = cache.synced().await?;
+//! println!("{} members", view.len());
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # What every cache guarantees
+//!
+//! * Each cached node is in a state that the server had at some time.
+//! * A cache may skip intermediate states. It returns to an older state only if the servers do.
+//! * While the client is disconnected, and after the client has ended, a cache keeps its last view
+//!   and marks it as *stale*, which means possibly out of date.
+//! * A cache detects a change by the zxids that created the node and last set its data. The version
+//!   alone is not enough, because it restarts at 0 when a node is deleted and recreated
+//!   (CURATOR-391).
 
-// `NodeCache` reads a single node. The other two have the same three parts:
+// `NodeCache` is self-contained, in `node`. `ChildrenCache` and `TreeCache` share three parts:
 //
-// * `mirror` is the copy. It applies replies and events, and decides what to read next. It does
-//   no IO. Begin reading there.
-// * `engine` is the background task. It sends the reads, and receives the replies and events.
-//   Its `sweep` looks for changes whose events were withheld, and `list_watch` chooses the
-//   watches of a list. `quarantine` holds back the reads that cost the connection.
-// * `shared` is what the task shares with callers. They get a `view` of all nodes, or the
-//   changes as an `event_stream`.
+// * `mirror` is the in-memory copy of the tree. It applies replies and watch events, and decides
+//   what to read next. It does no IO. Begin reading there.
+// * `engine` is the background task. It sends the reads, and receives the replies and watch events.
+//   It uses `sweep` to find changes whose events the server withheld, `list_watch` to choose the
+//   watches for a child list, and `quarantine` to suspend reads that cause disconnects.
+// * `shared` is the state that the task shares with callers. Callers get a `view` of all nodes, or
+//   the changes as an `event_stream`.
 
 mod children;
 mod decoded;
@@ -42,18 +68,21 @@ pub use shared::events::CacheEvent;
 pub use tree::{TreeCache, TreeCacheBuilder};
 pub use view::CacheView;
 
-/// About the size of an `exists` with its reply.
+/// The approximate size of an `exists` request and its reply.
 const REQUEST_BYTES: usize = 128;
 
-/// Returns how many reads of one cache are in flight at most: more if they share requests. The
-/// session's window alone would let thousands of small parents admit all their large children.
+/// Returns the default limit on a cache's reads in flight, which is higher with batched reads.
+///
+/// The session's window is not enough of a limit. Replies for thousands of small parents would grow
+/// that window, and the cache would then request all their large children at once.
 fn default_window(client: &crate::client::Client) -> usize {
     if client.small_nodes.is_some() { 4096 } else { 512 }
 }
 
-/// Returns up to how many bytes it is cheaper to read a node's data again than to compare its `Stat`
-/// first. `exists` cannot share a request, and a request costs a server more than many kilobytes of
-/// a shared reply.
+/// Returns the data size up to which rereading a node is cheaper than comparing its `Stat` first.
+///
+/// The limit is higher with batched reads: `exists` cannot be batched, and a separate request costs
+/// a server more than many kilobytes in a batched reply.
 fn reread_limit(client: &crate::client::Client) -> usize {
     if client.small_nodes.is_some() { 16 * 1024 } else { REQUEST_BYTES }
 }

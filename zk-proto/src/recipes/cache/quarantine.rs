@@ -1,8 +1,9 @@
-//! Keeps a cache from repeating the reads that cost the connection.
+//! Keeps a cache from retrying reads that cause a disconnect.
 //!
-//! The session finds such a read, and fails it with [`Error::LostRepeatedly`]. Each lost connection
-//! begins a round that would ask for it again. Instead, the cache sends a *probe*, which reads only
-//! the node's `Stat`, until the node has shrunk or a back-off has passed.
+//! The session detects such a read, and fails it with [`Error::LostRepeatedly`]. But after each
+//! disconnect the cache checks every node, which would send the same read again. So the cache sends
+//! a *probe* instead, which reads only the node's `Stat`, until the node has shrunk or a back-off
+//! has passed.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,7 +17,7 @@ use crate::{
     recipes::support::retry::pause::{Backoff, jittered},
 };
 
-/// The reads that have cost connections, by their paths.
+/// The reads that have caused disconnects, by path.
 #[derive(Default)]
 pub(super) struct Quarantine(BTreeMap<Arc<str>, CostlyRead>);
 
@@ -62,8 +63,8 @@ impl Quarantine {
         }
     }
 
-    /// Turns the answer to a probe into that to its read. Returns whether the node has shrunk, so
-    /// that the read is worth another attempt.
+    /// Converts a probe's answer into an answer to the read that the probe replaced. Returns
+    /// whether the node has shrunk, so that the read is worth another attempt.
     pub(super) fn handle_probe(&mut self, path: &str, answer: &mut Answer) -> bool {
         if let Answer::Absent = answer {
             self.0.remove(path);

@@ -1,11 +1,11 @@
-//! What a cache shows at one moment.
+//! Immutable snapshots of a cache.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::mirror::nodes::CachedNode;
 use crate::{Zxid, client::Error, recipes::support::persistent_map::PersistentMap};
 
-/// The nodes of a cache at one moment.
+/// An immutable snapshot of a [`TreeCache`](super::TreeCache). Later changes do not affect it.
 #[derive(Clone, Debug)]
 pub struct CacheView {
     pub(super) nodes: PersistentMap<Arc<CachedNode>>,
@@ -17,7 +17,7 @@ pub struct CacheView {
 }
 
 impl CacheView {
-    /// Returns a node.
+    /// Returns the node at `path`, if the view contains it.
     pub fn get(&self, path: &str) -> Option<&Arc<CachedNode>> {
         self.nodes.get(path)
     }
@@ -27,35 +27,44 @@ impl CacheView {
         self.nodes.iter().map(|(path, node)| (&**path, node))
     }
 
-    /// Returns how many nodes there are.
+    /// Returns the number of nodes in the view.
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Returns whether there are no nodes.
+    /// Returns whether the view contains no nodes.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// Returns whether the root of the cache exists, whether or not the view contains it.
+    /// Returns whether the root of the cache exists, even if the view leaves that node out.
     pub fn has_root(&self) -> bool {
         self.has_root
     }
 
-    /// Returns whether the client has read all nodes at least once.
+    /// Returns whether the cache has finished its initial load of all nodes.
     pub fn is_initialized(&self) -> bool {
         self.is_initialized
     }
 
-    /// Returns whether the view may be outdated: the client has no connection, has not read all
-    /// nodes again since the last one was lost, may not read the root, has to repeat a read that
-    /// the server throttled, or shows a removal ahead of new nodes that are slow to read.
+    /// Returns whether the view may be out of date.
+    ///
+    /// A view is stale in these cases:
+    ///
+    /// * The client is disconnected.
+    /// * The cache has not finished reading all nodes, initially or after a reconnect.
+    /// * The client is not allowed to read the root.
+    /// * The server has throttled a read, which the cache has yet to retry.
+    /// * The view shows a removal while new nodes are still being read, because reading them [took
+    ///   too long](super::TreeCache#order-of-changes).
     pub fn is_stale(&self) -> bool {
         self.sync_state == SyncState::Stale
     }
 
-    /// Returns the transaction up to which the view is certainly complete, except for the nodes in
-    /// [`errors`](Self::errors) and those below them. `None` when it is stale.
+    /// Returns a zxid such that the view includes every change up to it, or `None` if the view is
+    /// stale.
+    ///
+    /// This does not cover the nodes in [`errors`](Self::errors) and their descendants.
     pub fn synced(&self) -> Option<Zxid> {
         match self.sync_state {
             SyncState::Synced(zxid) => Some(zxid),
@@ -68,8 +77,10 @@ impl CacheView {
         self.version > other.version
     }
 
-    /// Returns the paths of nodes that the client may not read, with the errors. The view contains
-    /// the last known state of such a node, or nothing.
+    /// Returns the nodes that the client cannot read, as a map from path to error.
+    ///
+    /// If the cache has read such a node earlier, the view contains its last known state. Otherwise
+    /// the view leaves the node out.
     pub fn errors(&self) -> &BTreeMap<Arc<str>, Error> {
         &self.errors
     }

@@ -13,13 +13,14 @@ use bytes::Bytes;
 
 use crate::{Zxid, path, recipes::support::revision::Revision, record::Stat};
 
-/// A node of a cache, as it was last read.
+/// A cached node: its data and `Stat` as the cache last read them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CachedNode {
-    /// The data, if the cache keeps data. Null is shown as empty.
+    /// The node's data. Empty if the data is null, or if the cache keeps no data.
     pub data: Bytes,
-    /// The `Stat`, as of the last read of the data. New and deleted children do not update it.
+    /// The node's `Stat` at the last read of its data. Creating or deleting a child does not update
+    /// this field.
     pub stat: Stat,
 }
 

@@ -1,10 +1,21 @@
-//! The changes of a cache as events.
+//! Turns the changes of a cache into events, for consumers that may be slow.
 //!
-//! Events are the differences between what a reader has received and what the cache knows now. So
-//! for a slow reader, the cache only records which paths have changed, however often they did.
+//! A queue of all changes would grow without limit behind a slow consumer. If `/a` is set 1,000
+//! times while the consumer is busy, the queue would hold 1,000 events, although one `Updated` with
+//! the newest data brings the consumer up to date.
 //!
-//! A reader gets the differences in passes. A path that changes during a pass waits for the next
-//! one, so busy nodes cannot keep the others from their turn.
+//! So each stream has a [`Reader`], which stores the nodes that its consumer has been given, and
+//! the set of paths that have changed since. When the consumer asks for an event, the `Reader`
+//! compares those paths with the [`Mirror`], the cache's current copy of the tree.
+//!
+//! One such comparison yields a list of events, called a *pass*:
+//!
+//! 1. `Removed` for each deleted or recreated node, children before their parents.
+//! 2. `Added` or `Updated` for each new or changed node, parents before their children.
+//! 3. `Synced` or `Stale`, if the cache's status differs from the last one reported.
+//!
+//! A path that changes during a pass waits for the next pass. A node that changes constantly
+//! therefore cannot starve the others.
 
 use core::ops::Bound;
 use std::{
@@ -27,52 +38,63 @@ use crate::{
     },
 };
 
-/// A change in a cache.
+/// A change in a cache, as reported by [`CacheEvents`](crate::recipes::CacheEvents).
 ///
-/// The events of one path are [`Added`](Self::Added), any number of [`Updated`](Self::Updated),
-/// [`Removed`](Self::Removed), and so on. Parents are added before their children and removed after
-/// them. All events together, applied to an empty map, make the contents of the cache.
+/// For each path, the events are one [`Added`](Self::Added), any number of
+/// [`Updated`](Self::Updated), and one [`Removed`](Self::Removed). The sequence restarts if the
+/// node is recreated. Parents are added before their children, and removed after them.
+///
+/// Applying all events to an empty map reproduces the contents of the cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CacheEvent {
-    /// A new node.
+    /// A node was created, or is reported for the first time.
     Added {
-        /// Its path.
+        /// The node's path.
         path: Arc<str>,
-        /// The node.
+        /// The node's data and `Stat`.
         node: Arc<CachedNode>,
     },
     /// The data of a node was set.
     Updated {
-        /// Its path.
+        /// The node's path.
         path: Arc<str>,
-        /// The node as the last event about it had it.
+        /// The node's state in the previous event for this path.
         old: Arc<CachedNode>,
-        /// The node now.
+        /// The node's new state.
         node: Arc<CachedNode>,
     },
-    /// A node was deleted. If another one has replaced it, [`Added`](Self::Added) follows.
+    /// A node was deleted. If it has been recreated, [`Added`](Self::Added) follows.
     Removed {
-        /// Its path.
+        /// The node's path.
         path: Arc<str>,
-        /// The node as the last event about it had it.
+        /// The node's state in the previous event for this path.
         node: Arc<CachedNode>,
     },
-    /// All nodes were read. The first `Synced` says that the cache is initialised; another one
-    /// follows each [`Stale`](Self::Stale). None comes while the client may not read the root:
-    /// [`synced`](crate::recipes::TreeCache::synced) returns that error.
+    /// The cache has read all nodes and is up to date.
+    ///
+    /// The first `Synced` marks the end of the initial load. Later ones mark the recovery from a
+    /// [`Stale`](Self::Stale). There is no `Synced` while the client is not allowed to read the
+    /// root; [`synced`](crate::recipes::TreeCache::synced) returns that error.
     Synced {
-        /// The events so far show the tree as of this transaction at least, except for nodes that
-        /// the client may not read: see [`CacheView::errors`](crate::recipes::CacheView::errors).
+        /// The events so far include every change up to this zxid, except for nodes that the client
+        /// cannot read. See [`CacheView::errors`](crate::recipes::CacheView::errors).
         zxid: Zxid,
     },
-    /// The connection is lost, events were missed, the server has throttled a read or refuses the
-    /// root, or a removal could not wait for new nodes. The client will read again.
+    /// The cache may be out of date until the next [`Synced`](Self::Synced). It recovers by reading
+    /// again.
+    ///
+    /// The possible causes are:
+    ///
+    /// * The connection was lost, or watch events were missed.
+    /// * The server has throttled a read, or refuses to let the client read the root.
+    /// * The cache has reported a removal while new nodes were still being read, because reading
+    ///   them [took too long](crate::recipes::TreeCache#order-of-changes).
     Stale,
 }
 
 impl CacheEvent {
-    /// Returns the path of the node, if the event is about one.
+    /// Returns the node's path, or `None` for `Synced` and `Stale`.
     pub fn path(&self) -> Option<&str> {
         match self {
             Self::Added { path, .. } | Self::Updated { path, .. } | Self::Removed { path, .. } => Some(path),
@@ -80,59 +102,67 @@ impl CacheEvent {
         }
     }
 
-    /// Returns the name of the node, if the event is about one.
+    /// Returns the last segment of the node's path, or `None` for `Synced` and `Stale`.
     pub fn name(&self) -> Option<&str> {
         self.path().map(path::name)
     }
 }
 
-/// What a reader of events has received, and has yet to.
+/// The state of one event stream: what its consumer has been given, and what it still needs.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
-    /// The rest of the present pass.
+    /// The node events of the current pass that the consumer has not taken yet.
     pass: vec::IntoIter<CacheEvent>,
-    /// The state of the cache when the pass began, until the pass has ended with it.
+    /// The cache's status when the current pass began. `None` once the pass has ended.
     state_of_pass: Option<SyncState>,
-    /// The nodes as the reader has them at the end of the pass.
+    /// The nodes that the consumer will have once it has taken all events of the current pass.
     published: BTreeMap<Arc<str>, Arc<CachedNode>>,
+    /// The last status reported to the consumer. `None` before the first `Synced`.
     sync_state: Option<SyncState>,
-    /// The paths for the next pass. Each is published, or in the cache.
+    /// The paths to compare in the next pass. Each is in `published` or in the mirror.
     changed: BTreeSet<Arc<str>>,
 }
 
 impl Reader {
-    /// Creates a reader that has yet to receive all nodes.
+    /// Creates a reader whose first pass reports every cached node as added.
     pub(crate) fn new(mirror: &Mirror) -> Self {
         Self { changed: mirror.nodes().map(|(path, _)| path.clone()).collect(), ..Self::default() }
     }
 
-    /// Notes that nodes may have changed.
+    /// Schedules the paths in `changed` for the next pass.
     pub(crate) fn note(&mut self, mirror: &Mirror, changed: &[Arc<str>]) {
         for path in changed {
             if self.published.contains_key(path) || mirror.get(path).is_some() {
                 self.changed.insert(path.clone());
             } else {
+                // The node is gone and the consumer never saw it. Forgetting the path keeps
+                // short-lived nodes from accumulating behind a slow consumer.
                 self.changed.remove(path);
             }
         }
     }
 
-    /// Returns the next event, given what the cache knows now.
+    /// Returns the next event, or `None` if the consumer is up to date.
+    ///
+    /// `mirror` and `sync_state` are the cache's current contents and status.
     pub(crate) fn next(&mut self, mirror: &Mirror, sync_state: SyncState) -> Option<CacheEvent> {
+        // When the current pass has no node events left, end it and compute the next one.
         if self.pass.as_slice().is_empty() {
             if let Some(event) = self.end_pass(sync_state) {
                 return Some(event);
             }
             let changed = std::mem::take(&mut self.changed);
             let mut pass = self.publish_removals(mirror, &changed);
-            // Parents sort before their children.
+            // `changed` is sorted by path, so parents are added before their children.
             pass.extend(changed.into_iter().filter_map(|path| self.publish_node(mirror, path)));
             self.state_of_pass = Some(sync_state);
             self.pass = pass.into_iter();
         }
         let Some(mut event) = self.pass.next() else { return self.end_pass(sync_state) };
         if let CacheEvent::Added { path, node } | CacheEvent::Updated { path, node, .. } = &mut event {
-            // The data may have been set again since the pass began.
+            // The node's data may have been set again since the pass began: report the newest data.
+            // A recreated node (another `czxid`) must wait for the next pass, because it needs a
+            // `Removed` first.
             let newest = self.changed.get(path).and_then(|path| mirror.get(path));
             if let Some(newest) = newest.filter(|newest| newest.stat.czxid == node.stat.czxid) {
                 *node = newest.clone();
@@ -142,7 +172,8 @@ impl Reader {
         Some(event)
     }
 
-    /// Returns the events of the nodes that are gone or replaced, the deepest first.
+    /// Removes the deleted and recreated nodes from `published`, and returns their `Removed`
+    /// events, children before their parents.
     fn publish_removals(&mut self, mirror: &Mirror, changed: &BTreeSet<Arc<str>>) -> Vec<CacheEvent> {
         let mut events = Vec::new();
         for path in changed.iter().rev() {
@@ -150,8 +181,9 @@ impl Reader {
             if mirror.get(path).is_some_and(|now| now.stat.czxid == published.stat.czxid) {
                 continue;
             }
-            // A published node below it may belong to the node that has replaced this one. Its path
-            // has changed too, so it is added again.
+            // Children must be removed before their parent, so remove every published descendant
+            // too. If `path` was recreated, such a descendant may belong to the new node. Its path
+            // is then also in `changed`, so this pass adds it again.
             for path in paths_below(&self.published, path).iter().rev().chain([path]) {
                 events.extend(self.published.remove_entry(path).map(|(path, node)| CacheEvent::Removed { path, node }));
             }
@@ -159,6 +191,8 @@ impl Reader {
         events
     }
 
+    /// Copies the node at `path` into `published`, and returns its `Added` or `Updated` event.
+    /// Returns `None` if the node is unchanged or no longer cached.
     fn publish_node(&mut self, mirror: &Mirror, path: Arc<str>) -> Option<CacheEvent> {
         let node = mirror.get(&path)?.clone();
         match self.published.insert(path.clone(), node.clone()) {
@@ -168,12 +202,16 @@ impl Reader {
         }
     }
 
-    /// Returns the event that ends a pass, if it is news. It is `Synced` only if the cache was
-    /// synced when the pass began, and is not stale `now`.
+    /// Ends the current pass, and returns `Synced` or `Stale` if the status differs from the last
+    /// one reported. `now` is the cache's current status.
+    ///
+    /// `Synced` requires that the cache was synced when the pass began, because the pass contains
+    /// only the changes known at that time. It also requires that the cache is not stale now.
     fn end_pass(&mut self, now: SyncState) -> Option<CacheEvent> {
         let at_start = self.state_of_pass.take()?;
         let sync_state = if now == SyncState::Stale { now } else { at_start };
         let is_news = match (self.sync_state, sync_state) {
+            // Every cache is stale during its initial load, which needs no event.
             (None, SyncState::Stale) => false,
             (published, now) => published != Some(now),
         };
