@@ -13,8 +13,8 @@ use crate::{
 /// How often other clients may create nodes below those that are being deleted.
 const MAX_ATTEMPTS: usize = 64;
 
-/// Deletes a node and all nodes below it. Returns how many nodes it has deleted, at least. Succeeds
-/// if there is no such node.
+/// Deletes a node and all nodes below it. Returns a lower bound on the number of deleted nodes.
+/// Succeeds if there is no such node.
 ///
 /// Lists the nodes, and deletes them from the bottom up, up to a thousand in each transaction. This
 /// is not atomic: other clients may see some of the nodes while others are gone. Nodes that other
@@ -29,7 +29,7 @@ const MAX_ATTEMPTS: usize = 64;
 /// * [`BadArguments`](ErrorCode::BadArguments) when it is the server's root, which contains the
 ///   server's own nodes.
 /// * [`NotEmpty`](ErrorCode::NotEmpty) when nodes are created as fast as they are deleted.
-/// * Those of the server, when it [refuses](crate::recipes#when-the-server-refuses).
+/// * The server's error, when it [refuses](crate::recipes#when-the-server-refuses).
 pub async fn delete_recursive(client: &Client, path: &str) -> Result<usize, Error> {
     let mut deleted = 0;
     for attempt in 0..MAX_ATTEMPTS {

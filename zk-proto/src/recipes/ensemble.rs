@@ -20,13 +20,13 @@ impl Client {
     /// Follows the ensemble's configuration: the client uses servers that join the ensemble, and
     /// stops using those that leave it. Returns when the configuration was read, and then follows
     /// it in the background until the program calls [`set_servers`](Self::set_servers). Call this
-    /// once for each list.
+    /// once after connecting, and again after each `set_servers`.
     ///
-    /// A server from the connect string stays in the list unless the configuration has listed the
-    /// same name and port before and no longer does. So the client keeps names that are not in the
-    /// configuration, such as a load balancer's, or those of Kubernetes, where the addresses in the
-    /// configuration may be outdated (CURATOR-578). While the session is presumed lost, the client
-    /// dials all servers of the connect string again, as a new client would.
+    /// A server from the connect string is removed from the client's list only if the configuration
+    /// once listed the same name and port, and no longer does. So the client keeps names that are
+    /// not in the configuration, such as a load balancer's, or those of Kubernetes, where the
+    /// addresses in the configuration may be outdated (CURATOR-578). While the session is presumed
+    /// lost, the client dials all servers of the connect string again, as a new client would.
     ///
     /// Each server shows its own copy of the configuration, and the copies may differ. So servers
     /// leave the list only when the configuration has a new `version`, as after a `reconfig`. A

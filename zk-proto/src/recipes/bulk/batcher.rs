@@ -35,12 +35,13 @@ const HAND_OVER: Duration = Duration::from_millis(2);
 /// # }
 /// ```
 ///
-/// A lone write goes at once. Writes that come while a transaction is in flight share the next one,
-/// so they take up to one round trip more than a single call, if they fit into it. A batcher writes
-/// at most 1,000 operations or 512 KiB in a round trip: send large values, or far more writes to a
-/// distant server, by plain calls. Transactions have the limits of
+/// An idle batcher sends a write at once. Writes that arrive while a transaction is in flight share
+/// the next transaction. If they fit into it, they take at most one round trip more than a plain
+/// call. A batcher writes at most 1,000 operations or 512 KiB per round trip. Use plain calls for
+/// large values, or if a distant server makes that rate too low. Transactions have the limits of
 /// [`BulkWrites`](super::BulkWrites), and the same
-/// [cost](super::BulkWrites#what-it-costs-the-servers): in particular, they can pass a hard quota.
+/// [cost](super::BulkWrites#what-it-costs-the-servers): in particular, they can exceed a hard
+/// quota.
 ///
 /// Writes of one transaction share a zxid, so their `czxid` and `mzxid` neither order them nor tell
 /// them apart. An [`Op::Check`] guards no other write; use [`Client::multi`] for that.
@@ -54,24 +55,26 @@ const HAND_OVER: Duration = Duration::from_millis(2);
 /// Effects of faults and other events:
 ///
 /// * **an operation fails**: its caller gets the error. The transaction is sent again as single
-///   requests, which costs the others one round trip. Writes go singly until four rounds in a row
-///   had no failure
+///   requests, which costs the others one round trip. The batcher then sends one request per write,
+///   until four consecutive batches have had no failure
 /// * **connection lost before the reply**: [`Error::Lost`] for the writes in flight, which are not
-///   sent again; those that wait follow on the next connection, singly for a minute
-/// * **the server throttles**: the writes are sent again after a back-off; single ones
-///   [unless that would reorder a node's writes](super::BulkWrites#what-it-guarantees)
-/// * **session expired**: [`Error::Ended`] for the writes in flight; those that wait follow in the
+///   resent. Queued writes are sent on the next connection, and for a minute the batcher sends one
+///   request per write
+/// * **the server throttles**: the writes are resent after a back-off. A write that was sent as its
+///   own request is resent [unless that would reorder a node's
+///   writes](super::BulkWrites#what-it-guarantees)
+/// * **session expired**: [`Error::Ended`] for the writes in flight; queued writes are sent in the
 ///   next session
-/// * **the future is dropped**: a write that waits is withdrawn; one that is part of a transaction
-///   may still be applied, before any later write
+/// * **the future is dropped**: a queued write is cancelled; one that is part of a transaction may
+///   still be applied, before any later write
 /// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
 ///   expire
 ///
 /// # Memory
 ///
-/// The batcher copies up to 2 MiB of operations that wait, or a single larger one. Further callers
-/// wait for room, in their order. Such a future holds up the later ones as long as it is neither
-/// polled nor dropped.
+/// The batcher copies up to 2 MiB of queued operations, or a single larger one. Further callers
+/// wait for room, in order of arrival. If a waiting future is neither polled nor dropped, it blocks
+/// the later ones.
 #[derive(Clone)]
 pub struct WriteBatcher {
     client: Client,
@@ -88,9 +91,9 @@ impl WriteBatcher {
     ///
     /// # Errors
     ///
-    /// Those of a single call, such as [`Error::Server`]; never [`Error::Multi`]. After the
-    /// client's [`request_timeout`](crate::client::Builder::request_timeout), [`Error::TimedOut`]:
-    /// the write may still be applied.
+    /// The same errors as a plain call, such as [`Error::Server`]; never [`Error::Multi`]. After
+    /// the client's [`request_timeout`](crate::client::Builder::request_timeout),
+    /// [`Error::TimedOut`]: the write may still be applied.
     pub async fn write(&self, op: Op<'_>) -> Result<OpResult, Error> {
         self.client.limit_call(self.write_unlimited(op)).await
     }

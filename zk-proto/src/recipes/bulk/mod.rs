@@ -56,14 +56,15 @@ const OPERATIONS: usize = 1000;
 ///
 /// * **an operation fails**: its transaction is sent again as single requests, all queued
 ///   together. That costs as much as single calls
-/// * **connection lost before the reply**: [`Error::Lost`] for up to 1,000 operations; the rest
-///   follows on the next connection. Because the size may have been the reason, the client sends
-///   single requests for a minute after it has lost a transaction
-/// * **the server throttles**: the operations are sent again after a back-off, until the
-///   [time limit](Self::request_timeout) if there is one. A throttled single request may then
-///   follow later ones, together with those that needed it. If a later one was applied to the same
-///   node or a node above or below it, it fails with `ThrottledOp` instead
-/// * **session expired**: [`Error::Ended`] for the operations in flight; the rest follows in the
+/// * **connection lost before the reply**: [`Error::Lost`] for up to 1,000 operations; the rest are
+///   sent on the next connection. The transaction's size may have caused the disconnect, so the
+///   client sends one request per operation for a minute after it has lost a transaction
+/// * **the server throttles**: the operations are resent after a back-off, until the [time
+///   limit](Self::request_timeout) if there is one. A throttled operation that was sent as its own
+///   request may then be applied after later operations; so may the operations that failed because
+///   they depended on it. But if a later operation was already applied to the same node, an
+///   ancestor or a descendant, the throttled operation fails with `ThrottledOp` instead
+/// * **session expired**: [`Error::Ended`] for the operations in flight; the rest are sent in the
 ///   next session
 /// * **the stream is dropped**: up to 1,000 operations may have been applied without a result
 /// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
@@ -75,19 +76,19 @@ const OPERATIONS: usize = 1000;
 ///
 /// # What it costs the servers
 ///
-/// A transaction takes at most 512 KiB in a server's log, with the chroot and with every id that an
-/// entry of the scheme `auth` stands for. Servers keep their last 500 transactions in memory, so up
-/// to seven tiny ones without effect follow a large one, and the average stays below 64 KiB.
-/// Two weaknesses of the servers remain:
+/// A transaction takes at most 512 KiB in a server's log. That includes the chroot, and every id
+/// that an `auth` ACL entry expands to. Servers keep their last 500 transactions in memory. To keep
+/// the average size below 64 KiB, the client sends up to seven tiny no-op transactions after a
+/// large one. Two weaknesses of the servers remain:
 ///
 /// * **Many ephemeral nodes can break the ensemble.** Since 3.6, the transaction that ends a
 ///   session lists all their paths. Followers leave the quorum if it is above 2 MiB, such as for
 ///   25,000 paths of 90 bytes. Keep [`ephemeral_bytes`](crate::metrics::Metrics::ephemeral_bytes)
 ///   below 512 KiB, where the client warns through `tracing`, and spread more nodes over several
 ///   sessions.
-/// * **A transaction passes a hard quota.** Servers check each operation against the usage before
-///   the transaction, so one of 1,000 creates passes a quota of 10 nodes. Use single calls where a
-///   quota must hold.
+/// * **A transaction can exceed a hard quota.** Servers check each operation against the usage
+///   before the transaction, so a transaction of 1,000 creates succeeds despite a quota of 10
+///   nodes. Use single calls where a quota must hold.
 #[must_use = "streams do nothing unless polled"]
 pub struct BulkWrites<'a, I: Iterator<Item = Op<'a>>> {
     writer: Writer,
@@ -118,15 +119,16 @@ impl<'a, I: Iterator<Item = Op<'a>>> BulkWrites<'a, I> {
     }
 
     /// Limits the time of each request. When one takes longer, its operations fail with
-    /// [`Error::TimedOut`], or with `ThrottledOp` if it was throttled for so long, and the rest
-    /// follows. The time behind earlier requests of the stream does not count.
+    /// [`Error::TimedOut`], or with `ThrottledOp` if it was throttled for so long, and the stream
+    /// continues with the remaining operations. Time spent waiting for the stream's earlier
+    /// requests does not count.
     pub fn request_timeout(mut self, limit: Duration) -> Self {
         self.writer.timeout = Some(limit);
         self
     }
 
-    /// Waits for the result of the next operation. Returns `None` after the last one. The future
-    /// may be dropped at any moment.
+    /// Waits for the result of the next operation. Returns `None` after the last one. This method
+    /// is cancel safe.
     pub async fn next(&mut self) -> Option<Written<'a>> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }

@@ -105,22 +105,21 @@ impl ServiceDirectory {
     }
 
     /// Waits until all instances were read: for the first time, or again after a lost connection.
-    /// Returns the view. The future may be dropped at any moment.
+    /// Returns the view. This method is cancel safe.
     ///
     /// The view is a snapshot. Keep this handle to get later ones.
     ///
     /// # Errors
     ///
-    /// When the client has ended, and while it cannot read the list of instances, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
-    /// [tries again](crate::recipes#when-the-server-refuses).
+    /// When the client has ended, and while it cannot read the instance list, as with
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). You can call this method again to
+    /// [retry](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<ServiceView, Error> {
         Ok(self.view(self.cache.synced().await?))
     }
 
-    /// Waits until the view differs from `known`, and returns it. The future may be dropped at any
-    /// moment.
+    /// Waits until the view differs from `known`, and returns it. This method is cancel safe.
     ///
     /// # Errors
     ///
@@ -192,8 +191,8 @@ impl ServiceView {
         self.children.is_initialized()
     }
 
-    /// Returns whether the view may be outdated: there is no connection, or not all instances were
-    /// read again since the last one was lost.
+    /// Returns whether the view may be outdated: there is no connection, or the client has not read
+    /// all instances again since it reconnected.
     pub fn is_stale(&self) -> bool {
         self.children.is_stale()
     }

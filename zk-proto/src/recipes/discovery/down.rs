@@ -8,12 +8,12 @@ use crate::{Instant, Zxid};
 /// When an instance counts as down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DownPolicy {
-    /// An instance is down after so many errors within the `window`.
+    /// An instance is down after this many errors within the `window`.
     pub errors: usize,
     /// How long an error counts.
     pub window: Duration,
-    /// Whether no instance is picked when all are down. Otherwise, all are picked then as if none
-    /// were down.
+    /// What happens when all instances are down. If true, the provider picks none. If false, it
+    /// picks among all of them, as if none were down.
     pub hides_last: bool,
 }
 

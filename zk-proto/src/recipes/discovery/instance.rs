@@ -18,8 +18,8 @@ use crate::client::Error;
 /// that are not set. The client ignores unknown fields. A field that is missing or `null` has the
 /// value of [`new`](Self::new), but `name` and `id` are required.
 ///
-/// The client also reads what Druid, Spring Cloud and Dubbo write. A negative port is one that is
-/// turned off, and the fields may have the capitalized names of Dubbo for Go.
+/// The client also reads what Druid, Spring Cloud and Dubbo write. A negative port counts as
+/// disabled, and the fields may have the capitalized names of Dubbo for Go.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct ServiceInstance {

@@ -65,7 +65,7 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 /// Effects of faults and other events:
 ///
 /// * **connection lost**
-///   * a registration: goes on, as long as the session does
+///   * a registration: lasts as long as the session
 ///   * a directory: it keeps the last view, marked as [stale](ServiceView::is_stale)
 /// * **session expired**
 ///   * a registration: registered again at once, without a gap if the old node still exists
@@ -78,7 +78,7 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 ///     (CURATOR-164)
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: a registration is
 ///   [`Failed`](super::KeptState::Failed) until a retry succeeds
-/// * **the counter of the service's node is at its end**
+/// * **the sequence counter of the service's node is exhausted**
 ///   * a registration: a sequential instance cannot be registered:
 ///     [`Failed`](super::KeptState::Failed)
 /// * **[`ServiceDirectory`] dropped, with its clones and providers**
@@ -146,8 +146,7 @@ impl Discovery {
         self
     }
 
-    /// Sets the access control list of the instances' nodes, and of the nodes above them that the
-    /// client creates.
+    /// Sets the ACL of the instances' nodes, and of the nodes above them that the client creates.
     /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.acl = Some(acl.into());
@@ -170,8 +169,8 @@ impl Discovery {
         self
     }
 
-    /// Leaves the field `enabled` out of the JSON, on which Curator's clients before 4.0 fail.
-    /// Other clients then take every instance for enabled.
+    /// Leaves the field `enabled` out of the JSON, because Curator's clients before 4.0 fail on
+    /// that field. Other clients then treat every instance as enabled.
     pub fn without_enabled(mut self) -> Self {
         self.format = Format::LegacyFields;
         self

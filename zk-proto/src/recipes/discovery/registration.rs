@@ -102,16 +102,15 @@ impl ServiceRegistration {
         self.kept.state()
     }
 
-    /// Waits until the state differs from `known`, and returns it. The future may be dropped at any
-    /// moment.
+    /// Waits until the state differs from `known`, and returns it. This method is cancel safe.
     pub async fn changed(&self, known: &KeptState) -> KeptState {
         self.kept.changed(known).await
     }
 
     /// Waits until the instance is registered as it was set last. If another process has registered
-    /// the same id, that is [by default](Discovery::on_foreign) after it has left.
+    /// the same id, this [by default](Discovery::on_foreign) waits until that registration is gone.
     ///
-    /// **Keep the registration in a variable:** a [`Presence`] is no guard.
+    /// **Keep the registration in a variable:** a [`Presence`] is not a guard.
     /// `register(..)?.registered().await?;` unregisters a dynamic instance at the semicolon.
     /// Dropping this future only ends the wait.
     ///
@@ -122,14 +121,14 @@ impl ServiceRegistration {
         self.kept.established().await
     }
 
-    /// Tries again now, after a [failure](KeptState::Failed).
+    /// Retries now, after a [failure](KeptState::Failed).
     pub fn retry(&self) {
         self.kept.retry();
     }
 
-    /// Unregisters an instance of any type, and waits until the server has deleted its node, also
-    /// across lost connections. If the client was registering the instance again at that moment, it
-    /// is removed too (CURATOR-164).
+    /// Unregisters an instance of any type, and waits until the server has deleted its node, even
+    /// across reconnects. If the client was registering the instance again at that moment, it is
+    /// removed too (CURATOR-164).
     ///
     /// # Errors
     ///

@@ -19,10 +19,10 @@ pub enum Strategy {
     /// When all weights are 0, all have the same probability. Each pick calls the function for all
     /// instances.
     Weighted(fn(&ServiceInstance) -> u32),
-    /// By the key of [`pick_for`](super::ServiceProvider::pick_for). All clients that see the same
-    /// instances pick the same one for a key. When an instance goes away, only its keys move to
-    /// others. Without a key, a random instance. Each pick for a key calculates a hash for all
-    /// instances.
+    /// An instance chosen by hashing the key passed to
+    /// [`pick_for`](super::ServiceProvider::pick_for). All clients that see the same instances pick
+    /// the same one for a key. When an instance goes away, only its keys move to others. Without a
+    /// key, a random instance. Each pick for a key calculates a hash for all instances.
     RendezvousHash,
 }
 

@@ -22,8 +22,8 @@ pub enum GroupEvent {
     Joined(Member),
     /// A member has changed its payload.
     Updated(Member),
-    /// A member has another node than before: its session has expired and it has a new one, or
-    /// another client had deleted the node. This client did not see it missing.
+    /// A member's node was replaced, and this client never saw the member missing. Either the
+    /// member has a new session after an expiry, or another client had deleted the node.
     Rejoined(Member),
     /// A member has left, or its session has ended. Contains its last known state.
     Left(Member),
@@ -37,7 +37,7 @@ pub enum GroupEvent {
 
 /// The events of a group: first the current members, as [`GroupEvent::Joined`], then all changes.
 ///
-/// A slow reader gets only the latest state of each member, not every change.
+/// A slow consumer gets only the latest state of each member, not every change.
 #[derive(Debug)]
 pub struct GroupEvents {
     members: Members,
@@ -58,8 +58,7 @@ impl GroupEvents {
         Self { members, published: None, is_synced: false, due: VecDeque::new() }
     }
 
-    /// Waits for the next event. `None` when the client has ended. The future may be dropped at any
-    /// moment.
+    /// Waits for the next event. `None` when the client has ended. This method is cancel safe.
     pub async fn next(&mut self) -> Option<GroupEvent> {
         loop {
             if let Some(event) = self.due.pop_front() {

@@ -47,22 +47,21 @@ impl Membership {
         self.kept.state()
     }
 
-    /// Waits until the state differs from `known`, and returns it. The future may be dropped at any
-    /// moment.
+    /// Waits until the state differs from `known`, and returns it. This method is cancel safe.
     pub async fn changed(&self, known: &KeptState) -> KeptState {
         self.kept.changed(known).await
     }
 
     /// Waits until this client is a member with the latest payload. When another process has the
-    /// same id, that is after it has left.
+    /// same id, this waits until that process has left.
     ///
-    /// **Keep the membership in a variable:** a [`Presence`] is no guard.
+    /// **Keep the membership in a variable:** a [`Presence`] is not a guard.
     /// `join(..)?.joined().await?;` leaves the group at the semicolon. Dropping this future only
     /// ends the wait.
     ///
     /// # Errors
     ///
-    /// An error that would come again, or [`Error::Ended`] when the client has ended.
+    /// An error that a retry would not fix, or [`Error::Ended`] when the client has ended.
     pub async fn joined(&self) -> Result<Presence, Error> {
         self.kept.established().await
     }
@@ -77,17 +76,17 @@ impl Membership {
         self.kept.set_data(self.layout.data(&self.id, payload.as_ref()));
     }
 
-    /// Tries again now, after a [failure](KeptState::Failed).
+    /// Retries now, after a [failure](KeptState::Failed).
     pub fn retry(&self) {
         self.kept.retry();
     }
 
-    /// Leaves the group, and waits until the server has deleted the member's node, over lost
-    /// connections too.
+    /// Leaves the group, and waits until the server has deleted the member's node, even across
+    /// reconnects.
     ///
     /// # Errors
     ///
-    /// Those of the server, such as [`NoAuth`](crate::code::ErrorCode::NoAuth). The client then
+    /// The server's errors, such as [`NoAuth`](crate::code::ErrorCode::NoAuth). The client then
     /// retries in the background, until the node is gone or the session ends.
     pub async fn leave(self) -> Result<(), Error> {
         self.kept.remove().await

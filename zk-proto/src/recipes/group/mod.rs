@@ -66,35 +66,32 @@ pub use view::{GroupView, Members};
 /// Effects of faults and other events:
 ///
 /// * **connection lost**
-///   * a membership: it lasts as long as the session
-///   * a client that follows the members: the last view stays, marked as
-///     [stale](GroupView::is_stale)
+///   * [`Membership`]: lasts as long as the session
+///   * [`Members`]: keeps the last view, marked as [stale](GroupView::is_stale)
 /// * **session expired**
-///   * a membership: the client joins again at once, without a gap if the old node is still there
-///   * a client that follows the members: the client reads the members again, and reports only real
-///     changes
-/// * **[`Membership`] dropped**
-///   * a membership: it ends in the background
+///   * [`Membership`]: the client joins again at once, without a gap if the old node is still there
+///   * [`Members`]: reads the members again, and reports only real changes
+/// * **the membership is dropped**
+///   * [`Membership`]: ends in the background
 /// * **another client deletes the node**
-///   * a membership: the client joins again
-///   * a client that follows the members: [`Left`](GroupEvent::Left) and
-///     [`Joined`](GroupEvent::Joined), or [`Rejoined`](GroupEvent::Rejoined)
+///   * [`Membership`]: the client joins again
+///   * [`Members`]: reports [`Left`](GroupEvent::Left) and [`Joined`](GroupEvent::Joined), or
+///     [`Rejoined`](GroupEvent::Rejoined)
 /// * **[`Members`] and its events dropped**
-///   * a client that follows the members: the client stops following the members
+///   * the client stops following the group
 /// * **the program [blocks](crate::recipes#blocking) the driver**: views do not change meanwhile,
 ///   and the session can expire
 /// * **the client may not read a member's node**
-///   * a client that follows the members: [`GroupView::errors`] names the node; the member is not
-///     listed
+///   * [`Members`]: [`GroupView::errors`] names the node; the member is not listed
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: a membership is
 ///   [`Failed`](super::KeptState::Failed) until a retry succeeds
 /// * **another member has the same id**
-///   * a membership: [`Blocked`](super::KeptState::Blocked) until that one has left, with a
-///     [warning](super::OnForeign::Wait) after two session timeouts
-///   * a client that follows the members: one member with that id
+///   * [`Membership`]: [`Blocked`](super::KeptState::Blocked) until the other member has left, with
+///     a [warning](super::OnForeign::Wait) after two session timeouts
+///   * [`Members`]: lists one member with that id
 ///
-/// Other clients cannot tell a member that left from one that was lost with its session. A member
-/// that wants to show the difference writes it into its payload before it leaves.
+/// Other clients cannot tell a member that left from one whose session expired. A member that wants
+/// to show the difference writes it into its payload before it leaves.
 ///
 /// [`GroupLayout`] decides which other libraries see the members. The client creates the group's
 /// node when it is missing, as a container.
@@ -164,9 +161,8 @@ impl Group {
         self
     }
 
-    /// Sets the access control list of the nodes that this client creates, the group's own
-    /// included.
-    /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
+    /// Sets the ACL of the nodes that this client creates, the group's own included. Default: the
+    /// client's [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.acl = Some(acl.into());
         self
@@ -182,9 +178,9 @@ impl Group {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `id` has to be part of the node's name and cannot be;
-    /// [`NodeExists`](ErrorCode::NodeExists) when ids must be unique, and a membership of this
-    /// group, or of one of its clones, already has this one.
+    /// [`Error::Invalid`] when the layout puts `id` in the node's name, and `id` is not valid
+    /// there; [`NodeExists`](ErrorCode::NodeExists) when ids must be unique, and a membership of
+    /// this group, or of one of its clones, already has this id.
     pub fn join(&self, id: &str, payload: impl AsRef<[u8]>) -> Result<Membership, Error> {
         let name = LateName::new(&self.client, id, self.layout.name_format());
         path::validate_name(name.as_str())?;

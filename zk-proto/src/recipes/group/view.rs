@@ -46,23 +46,23 @@ impl Members {
     }
 
     /// Waits until the client has read all members, at the beginning or after a lost connection,
-    /// and returns them. The future may be dropped at any moment.
+    /// and returns them. This method is cancel safe.
     ///
     /// The view is a snapshot. Keep this handle to get later ones.
     ///
     /// # Errors
     ///
-    /// When the client has ended, and while it cannot read the list of members, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
-    /// [tries again](crate::recipes#when-the-server-refuses).
+    /// When the client has ended, and while it cannot read the member list, as with
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). You can call this method again to
+    /// [retry](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<GroupView, Error> {
         Ok(self.view(self.cache.synced().await?))
     }
 
-    /// Waits until the server shows something other than `known`, and returns the new view. A
-    /// refused join of this client changes nothing there: [`joined`](super::Membership::joined)
-    /// reports it. The future may be dropped at any moment.
+    /// Waits until the group on the server differs from `known`, and returns the new view. If the
+    /// server refuses this client's own join, this method does not return;
+    /// [`joined`](super::Membership::joined) reports that error. This method is cancel safe.
     ///
     /// # Errors
     ///
@@ -162,13 +162,14 @@ impl GroupView {
         self.children.is_initialized()
     }
 
-    /// Returns whether the view may be outdated: the client has no connection, or has not read
-    /// everything again since the last one was lost.
+    /// Returns whether the view may be outdated: the client has no connection, or has not read all
+    /// members again since it reconnected.
     pub fn is_stale(&self) -> bool {
         self.children.is_stale()
     }
 
-    /// Returns the transaction up to which the view is certainly complete. `None` when it is stale.
+    /// Returns a zxid such that the view includes every change up to it, or `None` if the view is
+    /// stale.
     pub fn synced(&self) -> Option<Zxid> {
         self.children.synced()
     }

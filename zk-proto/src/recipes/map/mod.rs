@@ -29,8 +29,8 @@ use crate::{
 use view::Published;
 pub use view::{MapEntry, SharedMapView};
 
-/// Values by their keys, such as a directory of settings. Any number of clients follow the map, and
-/// change its entries one by one.
+/// A map from keys to values, such as a directory of settings. Any number of clients follow the
+/// map, and change its entries one by one.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -60,8 +60,8 @@ pub use view::{MapEntry, SharedMapView};
 ///
 /// Each entry gives the guarantees of a [`SharedValue`](super::SharedValue): a view shows a value
 /// that the server has had, and the current one when nothing changes any more and the client has a
-/// connection. Clients set and see entries one by one, so they may see two writes in another order.
-/// [Publish](super::Releases) settings that belong together as one release instead.
+/// connection. Clients set and see entries one by one, so they may see writes to two entries out of
+/// order. [Publish](super::Releases) settings that belong together as one release instead.
 ///
 /// Effects of faults and other events:
 ///
@@ -79,7 +79,7 @@ pub use view::{MapEntry, SharedMapView};
 /// * **the client may not read a node**
 ///   * a view shows: the last known state of the entry, or nothing, and the
 ///     [error](SharedMapView::errors)
-///   * a write: depends on the node's access control list
+///   * a write: depends on the node's ACL
 /// * **the path of the map is missing, or deleted**
 ///   * a view shows: nothing
 ///   * a write: creates it again
@@ -97,18 +97,17 @@ pub use view::{MapEntry, SharedMapView};
 /// # On the server
 ///
 /// The key of an entry is the path of its node relative to the map's; it may have several levels. A
-/// node may be an entry and have other entries below it. A node without data is no entry, only a
-/// parent. So a value that the codec encodes as no bytes does not exist, and setting it removes the
-/// entry. Missing parents are created as persistent nodes, which stay when the entries below them
-/// are removed.
+/// node may be an entry and have other entries below it. A node without data is only a parent, not
+/// an entry. So setting a value that the codec encodes as zero bytes removes the entry. Missing
+/// parents are created as persistent nodes, which stay when the entries below them are removed.
 ///
 /// Each value has up to 1 MB, as any node.
 ///
 /// # What it costs
 ///
-/// What a [`TreeCache`] does, which keeps all nodes in memory. A change costs one read on the
-/// server and one call of the codec, however many entries there are: views share what has not
-/// changed.
+/// The map costs as much as a [`TreeCache`], and keeps all nodes in memory. A change costs one read
+/// on the server and one call of the codec, however many entries there are: views share what has
+/// not changed.
 #[derive(Debug)]
 pub struct SharedMap<C: ValueCodec> {
     client: Client,
@@ -167,8 +166,8 @@ impl<C: ValueCodec> SharedMap<C> {
         self
     }
 
-    /// Sets the access control list of all nodes that this client creates.
-    /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
+    /// Sets the ACL of all nodes that this client creates. Default: the client's
+    /// [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.acl = Some(acl.into());
         self
@@ -190,18 +189,18 @@ impl<C: ValueCodec> SharedMap<C> {
         self.handle.with(|published| published.observed.clone())
     }
 
-    /// Waits until the client has read all entries, and returns the view. It may be older than a
-    /// write of this client that has succeeded already; [`changed`](Self::changed) returns that one
-    /// a moment later. The future may be dropped at any moment.
+    /// Waits until the client has read all entries, and returns the view. The view may not include
+    /// this client's latest successful write yet; [`changed`](Self::changed) reports that write a
+    /// moment later. This method is cancel safe.
     ///
     /// The view is a snapshot. Keep this handle to get later ones.
     ///
     /// # Errors
     ///
     /// When the client has ended, and while it cannot make the first read of the root, as with
-    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). A repeated call
-    /// [tries again](crate::recipes#when-the-server-refuses).
-    /// After the first read, a refusal makes the view stale.
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). You can call this method again to
+    /// [retry](crate::recipes#when-the-server-refuses). After the first read, a refusal makes the
+    /// view stale.
     #[doc(alias = "synced")]
     pub async fn ready(&self) -> Result<SharedMapView<C::Value>, Error> {
         let found = self.demand.result(&self.client, &self.handle, |Published { observed, is_initialized }| {
@@ -215,8 +214,8 @@ impl<C: ValueCodec> SharedMap<C> {
     }
 
     /// Waits until the view differs from `known`, and returns it. Another write of the same value
-    /// counts, and so does a change of [`is_stale`](SharedMapView::is_stale). The future may be
-    /// dropped at any moment.
+    /// counts, and so does a change of [`is_stale`](SharedMapView::is_stale). This method is cancel
+    /// safe.
     ///
     /// # Errors
     ///
@@ -228,12 +227,13 @@ impl<C: ValueCodec> SharedMap<C> {
         found.await.ok_or_else(|| over(&self.client))
     }
 
-    /// Sets an entry if there is none of that key yet. Otherwise the outcome is
+    /// Sets an entry if the key has none yet. Otherwise the outcome is
     /// [`NotApplied`](Outcome::NotApplied).
     ///
-    /// After a lost reply, the client writes again while the entry is missing. So the outcome
-    /// [`Unknown`](Outcome::Unknown) means that it exists, but may be another client's; unless a
-    /// time limit has passed or the server refuses. The call can always be repeated.
+    /// After a lost reply, the client retries as long as the entry is missing. So the outcome
+    /// [`Unknown`](Outcome::Unknown) normally means that the entry exists, but that another client
+    /// may have set it. After a timeout or a refusal by the server, the entry may also be missing.
+    /// The call is always safe to retry.
     ///
     /// # Errors
     ///

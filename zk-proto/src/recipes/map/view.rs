@@ -142,8 +142,8 @@ impl<T> SharedMapView<T> {
         &self.0.errors
     }
 
-    /// Returns whether the view may be outdated: there is no connection, not all nodes were read
-    /// again since the last one was lost, or the client may not read the root.
+    /// Returns whether the view may be outdated: there is no connection, the client has not read
+    /// all nodes again since it reconnected, or the client may not read the root.
     pub fn is_stale(&self) -> bool {
         self.0.is_stale
     }
@@ -182,7 +182,7 @@ impl<T> MapEntry<T> {
         self.rejected.as_ref()
     }
 
-    /// Returns the transaction that last set the node's data.
+    /// Returns the zxid that last set the node's data.
     pub fn set_by(&self) -> Zxid {
         self.revision.set_by()
     }

@@ -5,8 +5,8 @@ use std::{num::NonZeroU32, ops::Range};
 use super::{AtomicNumber, NumberError};
 use crate::recipes::update::Outcome;
 
-/// Unique numbers, without a write for each: it takes blocks from an [`AtomicNumber`] and returns
-/// them from memory, as Curator's `CachedAtomicLong` does.
+/// Allocates unique numbers without a write for each. It takes blocks of numbers from an
+/// [`AtomicNumber`] and returns them from memory, as Curator's `CachedAtomicLong` does.
 ///
 /// ```
 /// use std::num::NonZeroU32;
@@ -27,9 +27,10 @@ use crate::recipes::update::Outcome;
 /// there are gaps, but never the same number twice, as long as every client only adds to the
 /// number. When the server [refuses](crate::recipes#when-the-server-refuses), no block is taken.
 ///
-/// When the number goes back, as after a restore from a backup, the allocator uses up its block and
-/// then [fails](NumberError::WentBack). It notices only a number below its own last block: a new
-/// allocator, or one whose last block is older than the backup, repeats the ids of others.
+/// If the stored number decreases, for example after a restore from a backup, the allocator uses up
+/// its block and then [fails](NumberError::WentBack). It can detect this only if the stored number
+/// is below the end of its own last block. A new allocator, or one whose last block is older than
+/// the backup, returns ids that other allocators have already returned.
 #[derive(Debug)]
 pub struct IdAllocator {
     number: AtomicNumber,
@@ -47,8 +48,9 @@ impl IdAllocator {
 
     /// Returns the next number. The first is the one in the node, or 0 if there is no node yet.
     ///
-    /// Dropping the future loses at most one block. So does each addition with an unknown result,
-    /// after which the call goes on: the policy's deadline limits each addition, not the call.
+    /// Dropping the future loses at most one block. Each addition with an unknown outcome also
+    /// loses at most one block, and the call then retries. The policy's deadline limits each
+    /// addition, not the whole call.
     ///
     /// # Errors
     ///

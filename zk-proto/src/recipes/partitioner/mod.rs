@@ -55,28 +55,29 @@ const DEFAULT_SETTLE: Duration = Duration::from_secs(1);
 ///
 /// # What it guarantees
 ///
-/// A member has a partition under a [lock](super::Lock): one member at a time, as far as locks can
-/// promise it, with [transactions](super::LockGuard::transaction),
+/// Each partition is protected by a [lock](super::Lock), so it has one owner at a time, within the
+/// guarantees of that lock. The owner can use [transactions](super::LockGuard::transaction),
 /// [fencing tokens](super::LockGuard::fencing_token) and the lock's
 /// [status](super::LockGuard::changed). [`Share::next`] returns a partition when this member has
 /// acquired it. [`Partition::ended`] returns when the member should give it back, and says why.
-/// [`Partition::release`] declares that the work on it has stopped. No other member gets the
-/// partition before that, unless this one loses it. This member does not get it again before that
-/// in any case.
+/// [`Partition::release`] declares that the work on it has stopped. Until that release, no other
+/// member gets the partition, unless this member loses the lock. Even after a loss, this member
+/// must release the partition before it can get it again.
 ///
 /// When members have stopped joining and leaving, and all divide the same set, every partition has
 /// an owner, and the sizes of the shares differ by one at most. Shares depend only on the members'
 /// ids: a member that comes back with the same id gets the same partitions. When a member joins or
-/// leaves, the others keep most of theirs: on average 1.2 partitions move for each one that has to.
+/// leaves, the others keep most of theirs: on average 1.2 partitions move for each one that has to
+/// move.
 ///
 /// Effects of faults and other events:
 ///
-/// * **a member joins or leaves**: members compute the shares anew when no other change has
-///   followed for [a while](Self::settle)
+/// * **a member joins or leaves**: members recompute the shares once the membership has been stable
+///   for the [settle time](Self::settle)
 /// * **connection lost**: partitions are [in doubt](super::LockStatus::InDoubt), and kept if the
 ///   session survives
 /// * **session expired**: partitions are [lost](PartitionEnd::Lost); the member joins again, and
-///   gets its share once it has released what it has lost
+///   gets its share once it has released the lost partitions
 /// * **a [`Partition`] is dropped**: it is released in the background
 /// * **a member releases a partition that it should keep**: it gets the partition again
 /// * **the [`Share`] is dropped, or [left](Share::leave)**: the member leaves the group at once; it
@@ -86,14 +87,14 @@ const DEFAULT_SETTLE: Duration = Duration::from_secs(1);
 /// * **a member does not release a partition that it should give back**: the next owner waits
 /// * **another client deletes a lock's node**: the partition is [lost](PartitionEnd::Lost), and
 ///   assigned again once it is released
-/// * **another member has the same id**: this one gets no share until that one has left:
+/// * **another member has the same id**: this member gets no share until the other has left, and
 ///   [`Share::membership`] is [blocked](super::KeptState::Blocked)
 /// * **members divide different sets**: [`ShareState::dissenters`] lists them; each set is divided
 ///   among the members that name it, and a partition of several sets has one owner at a time
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: [`ShareState::refusal`]
 ///   shows it, and the member retries
-/// * **the counter of a lock's path is at its end**: as with [locks](super::Lock): contenders go in
-///   the order of creation
+/// * **the sequence counter of a lock's path is exhausted**: as with other [locks](super::Lock),
+///   contenders are ordered by creation
 ///
 /// # Layout
 ///
@@ -142,7 +143,7 @@ impl Partitioner {
         })
     }
 
-    /// Sets how long no member may have joined or left before the members compute the shares anew.
+    /// Sets how long the membership must be stable before the members recompute the shares.
     /// Default: one second. A longer time saves handing over partitions when many members start or
     /// stop at once.
     pub fn settle(mut self, quiet: Duration) -> Self {
@@ -150,8 +151,8 @@ impl Partitioner {
         self
     }
 
-    /// Sets the access control list of all nodes that this client creates.
-    /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
+    /// Sets the ACL of all nodes that this client creates. Default: the client's
+    /// [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.acl = Some(acl.into());
         self.group = self.group.acl(acl);
@@ -168,8 +169,8 @@ impl Partitioner {
         self.partitions.iter().map(|name| &**name)
     }
 
-    /// Joins the members, in the background. Each member needs its own id. One that stays the same
-    /// when the process restarts, such as a host name, brings back the same share.
+    /// Joins the members, in the background. Each member needs its own id. With an id that survives
+    /// restarts, such as a host name, a restarted process gets the same share again.
     ///
     /// # Errors
     ///

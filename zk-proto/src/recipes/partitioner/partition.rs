@@ -29,7 +29,8 @@ pub struct Partition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum PartitionEnd {
-    /// Another member should have it, and waits. This member still has it until it releases it.
+    /// The partition is assigned to another member, which is waiting for it. This member remains
+    /// the owner until it releases the partition.
     #[error("the partition is assigned to another member")]
     Reassigned,
     /// The member has left its share, or the client has ended.
@@ -55,11 +56,11 @@ impl Partition {
         &self.acquired.held
     }
 
-    /// Waits until the member should release the partition, and returns why. The future may be
-    /// dropped at any moment.
+    /// Waits until the member should release the partition, and returns why. This method is cancel
+    /// safe.
     ///
-    /// The shares may change again before the member has released it, so that it should keep it
-    /// after all. The member still has to release it, and then gets it again. Even a lost
+    /// The shares may change again before the release, and assign the partition back to this
+    /// member. The member must still release the partition, and then acquires it again. Even a lost
     /// partition keeps its node until it is released, if the session has survived.
     pub async fn ended(&self) -> PartitionEnd {
         first! {
@@ -72,8 +73,8 @@ impl Partition {
     }
 
     /// Declares that the work on the partition has stopped, so that another member can have it.
-    /// Waits until the server has released the lock, over lost connections too. Returns as soon as
-    /// the partition is lost.
+    /// Waits until the server has released the lock, even across reconnects. Returns as soon as the
+    /// partition is lost.
     ///
     /// # Errors
     ///

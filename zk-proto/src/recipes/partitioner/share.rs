@@ -9,8 +9,8 @@ use crate::{
     recipes::{Membership, support::session::over},
 };
 
-/// A member's share, until the member [leaves](Self::leave) or the share is dropped. A dropped
-/// share is left in the background.
+/// A member's share, until the member [leaves](Self::leave) or the share is dropped. Dropping the
+/// share leaves the group in the background.
 #[derive(Debug)]
 #[must_use = "dropping it leaves"]
 pub struct Share {
@@ -35,11 +35,10 @@ impl Share {
         Self { status: EndOnDrop(status), membership, client }
     }
 
-    /// Waits for the next partition that the member has acquired. The future may be dropped at any
-    /// moment.
+    /// Waits for the next partition that the member has acquired. This method is cancel safe.
     ///
-    /// **Keep the share in a variable.** A temporary one leaves at the semicolon, and its partition
-    /// has then [ended](Partition::ended).
+    /// **Keep the share in a variable.** A temporary share is dropped at the semicolon, which
+    /// leaves the group, and its partition has then [ended](Partition::ended).
     ///
     /// # Errors
     ///
@@ -57,8 +56,7 @@ impl Share {
         self.status.0.state()
     }
 
-    /// Waits until the state differs from `known`, and returns it. The future may be dropped at any
-    /// moment.
+    /// Waits until the state differs from `known`, and returns it. This method is cancel safe.
     ///
     /// # Errors
     ///
@@ -72,7 +70,7 @@ impl Share {
         &self.membership
     }
 
-    /// Leaves, and waits until the server has deleted the member's node, over lost connections too.
+    /// Leaves, and waits until the server has deleted the member's node, even across reconnects.
     /// The member then has to [give back](super::PartitionEnd::Left) its partitions. Others wait
     /// until it has.
     ///

@@ -105,7 +105,7 @@ impl<C: ReleaseCodec> Follower<C> {
         let mut newest = view.clone();
         loop {
             // If the pointer keeps changing, still finish each read that was started, so that
-            // readers see something.
+            // subscribers see a release.
             first! {
                             followed = &mut following => {
                                 let retry = match followed {

@@ -41,8 +41,8 @@ use view::NamedRelease;
 pub use codec::{RawSettings, ReleaseCodec, Settings};
 pub use view::ReleaseView;
 
-/// Settings that are published together. Readers see a whole release or none of it, and an earlier
-/// release can be restored.
+/// Settings that are published together. Subscribers see a whole release or none of it, and an
+/// earlier release can be restored.
 ///
 /// ```
 /// use bytes::Bytes;
@@ -72,42 +72,43 @@ pub use view::ReleaseView;
 /// # What it guarantees
 ///
 /// A release is first written completely, and then a pointer is set to it by compare-and-set. Its
-/// contents do not change afterwards. Readers follow the pointer, and show a release only if it is
-/// complete: if the number of settings and their checksum are right. They show one release or
-/// another, never parts of both.
+/// contents do not change afterwards. [Subscribers](Self::follow) watch the pointer, and show a
+/// release only if it is complete, which they verify by the number of settings and their checksum.
+/// They never mix the settings of two releases.
 ///
 /// Effects of faults and other events:
 ///
 /// * **another client publishes at the same time**: [`publish`](Self::publish) sets the pointer
-///   after the other client has; a large release is not written again, and keeps the number that it
-///   got when it was begun; [`publish_after`](Self::publish_after) is not applied
-/// * **connection lost before a reply**: the client reads behind a sync whether the write was
-///   applied; if others have set the pointer since, and the release was deleted too, the outcome is
-///   [`Unknown`](Outcome::Unknown)
-/// * **session expired before that is known**: as for an [`Update`](super::Update)
+///   after the other client has set it. A large release is not rewritten, and keeps its original
+///   number. [`publish_after`](Self::publish_after) is not applied
+/// * **connection lost before a reply**: the client sends a `sync` and a read to learn whether the
+///   write was applied. If other clients have set the pointer since, and the release was deleted
+///   too, the outcome is [`Unknown`](Outcome::Unknown)
+/// * **session expired before the outcome is known**: as for an [`Update`](super::Update)
 /// * **session expired while a release is written**: the release is written again; the next
-///   [`prune`](Self::prune) deletes the remains of the first attempt
+///   [`prune`](Self::prune) deletes the nodes of the first attempt
 /// * **the future is dropped**: the release may be current or not; an incomplete one never becomes
 ///   current, and the next [`prune`](Self::prune) deletes it
 /// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
 ///   meanwhile
-/// * **a release is deleted while a client reads it**: the pointer has moved on, and the client
-///   follows it
-/// * **the current release is damaged, or the pointer names none**: readers keep the last release,
-///   and learn [why](ReleaseView::rejected); they read a damaged or missing release again at
-///   growing intervals, up to about a minute
+/// * **a release is deleted while a client reads it**: the pointer names another release by then,
+///   and the client reads that release
+/// * **the current release is damaged, or the pointer names no release**: subscribers keep the last
+///   release, and report the [reason](ReleaseView::rejected). They retry a damaged or missing
+///   release with a back-off of up to about a minute
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails, and its
-///   incomplete release is deleted; readers keep the last release, and retry
-/// * **the pointer is deleted**: readers show nothing; the next release creates it again
+///   incomplete release is deleted; subscribers keep the last release, and retry
+/// * **the pointer is deleted**: subscribers show no release; the next publish recreates the
+///   pointer
 /// * **the pointer is deleted, created again, and set until it has the same version, all between a
-///   client's read and its write**: the client overwrites it without noticing: the server can only
-///   compare versions
+///   client's read and its write**: the client overwrites the pointer without noticing, because the
+///   server can only compare versions
 ///
 /// A release that is current or being written is not deleted. Before a release is deleted, it is
 /// marked in a transaction. That transaction fails if the pointer was set to the release since it
 /// was read, or if a client is writing it. A marked release cannot become current or be written
-/// further. Only a client that sets the pointer by hand, and not by [`switch_to`](Self::switch_to),
-/// can make it name a deleted release.
+/// further. The pointer can name a deleted release only if a client writes it directly instead of
+/// calling [`switch_to`](Self::switch_to).
 ///
 /// # On the server
 ///
@@ -164,15 +165,15 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
         self
     }
 
-    /// Sets how often to try while other clients publish, and for how long in total. Default:
+    /// Sets how often to retry while other clients publish, and for how long in total. Default:
     /// [`RetryPolicy::default`], which never gives up.
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.store.retry = retry;
         self
     }
 
-    /// Sets the access control list of all nodes that this handle creates.
-    /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
+    /// Sets the ACL of all nodes that this handle creates. Default: the client's
+    /// [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.store.acl = Some(acl.into());
         self
@@ -183,8 +184,8 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
         &self.store.paths.root
     }
 
-    /// Publishes a release, whichever is current, and returns its name. Then [deletes](Self::prune)
-    /// old ones in the background.
+    /// Publishes a release, regardless of which one is current, and returns its name. Then
+    /// [deletes](Self::prune) old ones in the background.
     ///
     /// # Errors
     ///
@@ -219,9 +220,9 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
         Ok(outcome)
     }
 
-    /// Makes another release current, earlier or later, whichever is current now. If it does not
-    /// exist or is not complete, the outcome is [`NotApplied`](Outcome::NotApplied)
-    /// ([`Declined`](Reason::Declined)).
+    /// Makes the release `name` current, regardless of which one is current now. It may be an
+    /// earlier or a later release. If it does not exist or is not complete, the outcome is
+    /// [`NotApplied`](Outcome::NotApplied) ([`Declined`](Reason::Declined)).
     ///
     /// # Errors
     ///
@@ -259,11 +260,11 @@ impl<C: ReleaseCodec> ConfigReleases<C> {
         Ok(published.into_iter().map(|(_, name, _)| name).collect())
     }
 
-    /// Deletes all releases except those to [keep](Self::keep), and the remains of incomplete ones.
+    /// Deletes old releases beyond those to [keep](Self::keep), and abandoned incomplete releases.
     /// Returns how many were deleted. Does nothing while no release is current.
     ///
-    /// A publish that is applied does this in the background. Call it before you close the client,
-    /// because closing cuts that work short.
+    /// Every successful publish also prunes, in the background. Closing the client interrupts that
+    /// work, so call this method before you close.
     ///
     /// # Errors
     ///
@@ -309,32 +310,34 @@ impl<T: Send + Sync + 'static> Clone for FollowedRelease<T> {
 }
 
 impl<T: Send + Sync + 'static> FollowedRelease<T> {
-    /// Returns what is known now.
+    /// Returns the current view.
     pub fn current(&self) -> ReleaseView<T> {
         ReleaseView(self.0.published.view())
     }
 
-    /// Waits until the first read is done. Returns the release, or a view without one. Cancel safe.
+    /// Waits until the first read is done. Returns the release, or a view without one. This method
+    /// is cancel safe.
     ///
     /// The view is a snapshot. Keep this handle to get later ones.
     ///
     /// # Errors
     ///
-    /// When the client has ended; [`NoAuth`](crate::code::ErrorCode::NoAuth) while it may not make
-    /// the first read. After that, a refusal makes the view stale.
-    /// A repeated call [tries again](crate::recipes#when-the-server-refuses).
+    /// When the client has ended; [`NoAuth`](crate::code::ErrorCode::NoAuth) while the server
+    /// refuses the first read. After the first read, a refusal makes the view stale. You can call
+    /// this method again to [retry](crate::recipes#when-the-server-refuses).
     #[doc(alias = "synced")]
     pub async fn ready(&self) -> Result<ReleaseView<T>, Error> {
         self.0.published.ready(&self.0.client, &self.0.demand).await.map(ReleaseView)
     }
 
-    /// Waits until there is something other than `known` to show, and returns it: the pointer was
-    /// set, even to the same release; the view has become stale, or is up to date again; or a
-    /// release was rejected. Cancel safe.
+    /// Waits until the view differs from `known`, and returns the new view.
+    ///
+    /// The view changes when the pointer is set (even to the same release), when the view becomes
+    /// stale or up to date, and when a release is rejected. This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// When the client has ended, so that nothing new can come.
+    /// When the client has ended, so the view can no longer change.
     pub async fn changed(&self, known: &ReleaseView<T>) -> Result<ReleaseView<T>, Error> {
         let differs = |published: &Published<_>| !published.observed.is_same_as(&known.0);
         self.0.published.view_when(&self.0.client, differs).await.map(ReleaseView)

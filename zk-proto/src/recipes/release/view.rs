@@ -1,4 +1,4 @@
-//! What the follower of a release shows at one moment.
+//! A subscriber's snapshot of the current release.
 
 use std::sync::Arc;
 
@@ -42,19 +42,19 @@ impl<T> ReleaseView<T> {
     }
 
     /// Returns why the current release could not be read: it does not exist, is not complete, or
-    /// was rejected by the codec. The value is then an older one. The client tries again when the
+    /// was rejected by the codec. The value is then an older one. The client retries when the
     /// pointer is set, and after a reconnect.
     pub fn rejected(&self) -> Option<&CodecError> {
         self.0.rejected()
     }
 
-    /// Returns whether the view may be out of date: there is no connection, or the pointer was not
-    /// read again since there is one.
+    /// Returns whether the view may be out of date: there is no connection, or the client has not
+    /// read the pointer again since it reconnected.
     pub fn is_stale(&self) -> bool {
         self.0.is_stale()
     }
 
-    /// Returns the transaction that has set the pointer, or `None` if there is no pointer.
+    /// Returns the zxid that last set the pointer, or `None` if there is no pointer.
     pub fn set_by(&self) -> Option<Zxid> {
         self.0.set_by()
     }

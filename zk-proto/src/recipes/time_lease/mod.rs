@@ -51,21 +51,21 @@ const HOLDER: &str = "lease_holder";
 /// # What it guarantees
 ///
 /// A client obtains the lease only when it has seen that the lease was free, its own, or expired
-/// **by its own clock**, and no other client obtains it at the same time. The clock is an argument.
-/// A client with a clock that is some seconds ahead takes the lease that much too early, while the
-/// holder still relies on it. A client with a clock that is behind waits longer than necessary. So
-/// clocks must agree as closely as the work requires, and holders must stop early: if clocks differ
-/// by at most some seconds, a holder that stops that long before `until` is alone. Where that is
-/// not enough, use a [`Lock`].
+/// **by its own clock**, and no other client obtains it at the same time. The caller passes that
+/// clock to [`new`](Self::new). A client whose clock is ahead takes the lease too early by that
+/// amount, while the holder still relies on it. A client with a clock that is behind waits longer
+/// than necessary. So clocks must agree as closely as the work requires, and holders must stop
+/// early: if clocks differ by at most 5 s, for example, a holder that stops 5 s before `until`
+/// never overlaps with the next holder. Where that is not enough, use a [`Lock`].
 ///
 /// Effects of faults and other events:
 ///
 /// * **the holder obtains it again**: it is renewed from now on, even if it then ends earlier
 /// * **the session or the process ends**: the holder keeps the lease until its end
-/// * **connection lost before the reply**: the client tries again, and sees whether it already has
-///   the lease
+/// * **connection lost before the reply**: the client retries, and sees whether it already has the
+///   lease
 /// * **the future is dropped**: the client may have the lease or not
-/// * **the program [blocks](crate::recipes#blocking) the driver**: the lease runs out all the same
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the lease still expires on time
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails, unless a
 ///   read shows that the lease is another holder's
 /// * **another client deletes the node**: the lease is free
@@ -143,8 +143,8 @@ impl TimeLease {
         })
     }
 
-    /// Sets the access control list of the nodes.
-    /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
+    /// Sets the ACL of the nodes. Default: the client's
+    /// [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.lock = self.lock.acl(acl);
         self.acl = Some(acl.into());
@@ -238,7 +238,8 @@ impl TimeLease {
         }
     }
 
-    /// Gives up the lease before its end if the caller has it, and returns whether it had.
+    /// Gives up the lease before its end if the caller has it, and returns whether the caller had
+    /// it.
     ///
     /// # Errors
     ///
@@ -279,8 +280,9 @@ impl TimeLease {
     }
 }
 
-/// Several leases below one path, of which a holder takes the first free one: so at most `count`
-/// holders at a time. As kazoo's `MultiNonBlockingLease`, with the names `0`, `1`, and so on.
+/// Several leases below one path, for at most `count` holders at a time. A holder takes the first
+/// free lease. The layout is that of kazoo's `MultiNonBlockingLease`, with the names `0`, `1`, and
+/// so on.
 #[derive(Clone, Debug)]
 pub struct MultiTimeLease(Vec<TimeLease>);
 
@@ -303,8 +305,8 @@ impl MultiTimeLease {
         (0..count).map(lease).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Sets the access control list of the nodes.
-    /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
+    /// Sets the ACL of the nodes. Default: the client's
+    /// [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(self, acl: &[Acl]) -> Self {
         Self(self.0.into_iter().map(|lease| lease.acl(acl)).collect())
     }
@@ -312,8 +314,8 @@ impl MultiTimeLease {
     /// Obtains or renews one of the leases for `duration` from now on, and returns its number and
     /// its end. `None` when others hold all of them.
     ///
-    /// It tries them in order, so a holder of a later one may get an earlier one in addition, as
-    /// with kazoo.
+    /// The call tries the leases in order, as kazoo does. So a client that holds a higher-numbered
+    /// lease may also obtain a lower-numbered one.
     ///
     /// # Errors
     ///

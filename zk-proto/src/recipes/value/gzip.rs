@@ -9,8 +9,8 @@ use super::{CodecError, ValueCodec, codec::is_gzip};
 
 const DEFAULT_MAX_UNPACKED_BYTES: usize = 16 << 20;
 
-/// Compresses the data of another codec with gzip, as Curator's `compressed()` does and its
-/// `decompressed()` expects.
+/// Compresses the data of another codec with gzip, in the format of Curator's `compressed()` and
+/// `decompressed()`.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};

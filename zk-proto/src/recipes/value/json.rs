@@ -13,9 +13,9 @@ use crate::{
     recipes::release::{ReleaseCodec, Settings},
 };
 
-/// Values as JSON, by `serde`. For [`SharedValue`](super::SharedValue),
-/// [`SharedMap`](crate::recipes::SharedMap) and [`ConfigReleases`](crate::recipes::ConfigReleases), and
-/// for data that a program reads and writes itself.
+/// Encodes values as JSON, using `serde`. Use it for [`SharedValue`](super::SharedValue),
+/// [`SharedMap`](crate::recipes::SharedMap) and [`ConfigReleases`](crate::recipes::ConfigReleases),
+/// and for data that a program reads and writes itself.
 ///
 /// It writes UTF-8, and reads UTF-8 and UTF-16, with or without a byte-order mark.
 ///

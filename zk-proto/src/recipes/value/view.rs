@@ -51,7 +51,7 @@ impl<T> SharedView<T> {
         self.is_stale
     }
 
-    /// Returns the transaction that has set the node's data. `None` when there is no node.
+    /// Returns the zxid that last set the node's data. `None` when there is no node.
     pub fn set_by(&self) -> Option<Zxid> {
         self.revision.map(Revision::set_by)
     }

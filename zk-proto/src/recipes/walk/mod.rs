@@ -47,7 +47,7 @@ use crate::{
 /// ```
 ///
 /// Suited to large trees: many reads are in flight at a time, and a node without children costs one
-/// read. With a client for [small nodes](Client::with_small_nodes), the reads share requests.
+/// read. A client from [`Client::with_small_nodes`] batches these reads.
 ///
 /// # Order
 ///
@@ -65,20 +65,20 @@ use crate::{
 /// * **the client may not read a node, or it is larger than
 ///   [`receive_frame_bytes`](crate::Limits::receive_frame_bytes)**: [`WalkedNode::node`] contains
 ///   the error; the walk leaves out the nodes below it, and continues
-/// * **the server throttles a read**: the walk repeats it
+/// * **the server throttles a read**: the walk resends it
 /// * **connection lost**: the walk continues on the next connection
 /// * **session expired**: the walk continues in the next session; if there is none, it ends with
 ///   [`Error::Ended`]
 ///
 /// # Limits
 ///
-/// The walk's reads take turns with others in the [window](crate::Limits::min_in_flight_requests)
-/// of the session.
+/// The walk shares the session's [request window](crate::Limits::min_in_flight_requests) with other
+/// requests.
 ///
 /// The walk reads up to 1,024 nodes ahead. It stops while about 16 MiB of data wait for the caller,
 /// so a slow caller slows down the walk. It also keeps the names of the children of each node on
-/// the path to the current one. Reads in flight count as large as recent nodes, so a run of large
-/// nodes behind small ones can bring up to 1,024 of them at once.
+/// the path to the current one. The walk estimates the size of the reads in flight from recent
+/// nodes. So if many large nodes follow small ones, up to 1,024 large nodes can arrive at once.
 #[must_use = "streams do nothing unless polled"]
 pub struct TreeWalk<N = NodeData> {
     window: Window,
@@ -94,7 +94,8 @@ pub struct WalkedNode<N = NodeData> {
     pub path: String,
     /// How many levels the node is below the first one.
     pub depth: usize,
-    /// Whether the node was the last child of its parent when that was read.
+    /// Whether the node was the last child of its parent when the walk listed the parent's
+    /// children.
     pub is_last: bool,
     /// The contents, or why they cannot be read.
     pub node: Result<N, Error>,
@@ -113,21 +114,22 @@ impl TreeWalk {
         Ok(Self { window: Window::new(path), replies: Replies::new(client), finish })
     }
 
-    /// Also reads the access control list of each node. This costs one more request for each node.
+    /// Also reads the ACL of each node. This costs one more request for each node.
     pub fn with_acl(self) -> TreeWalk<(NodeData, Vec<Acl>)> {
         self.reading(Parts { data: true, stat: false, acl: true }, |contents| {
             (contents.data.expect("the data was requested"), contents.acl)
         })
     }
 
-    /// Reads only the paths, as [`stats_only`](Self::stats_only) reads `Stat`s.
+    /// Returns only the paths. Like [`stats_only`](Self::stats_only), this reads no data unless
+    /// batching makes that cheaper.
     pub fn paths_only(self) -> TreeWalk<()> {
         self.reading(Parts { data: false, stat: false, acl: false }, |_| ())
     }
 
-    /// Reads the `Stat` of each node, and not its data. With a client for
-    /// [nodes of up to 4 KiB](Client::with_small_nodes), the walk reads the data and drops it,
-    /// because only such reads share requests.
+    /// Reads the `Stat` of each node, and not its data. If the client [batches
+    /// reads](Client::with_small_nodes) for nodes of up to 4 KiB, the walk reads the data and
+    /// discards it, because reads of only a `Stat` cannot be batched.
     pub fn stats_only(self) -> TreeWalk<Stat> {
         self.reading(Parts { data: false, stat: true, acl: false }, |contents| {
             contents.stat.expect("the stat was requested")
@@ -141,14 +143,14 @@ impl TreeWalk {
 }
 
 impl<N> TreeWalk<N> {
-    /// Leaves out nodes when the filter returns false for their path, and all nodes below them. The
-    /// walk does not read them. The filter is not called for the first node.
+    /// Skips a node and its descendants, without reading them, if the filter returns false for the
+    /// node's path. The filter is not called for the first node.
     pub fn filter(mut self, keeps: impl FnMut(&str) -> bool + Send + 'static) -> Self {
         self.window.filter = Some(Box::new(keeps));
         self
     }
 
-    /// Limits the walk to so many levels below the first node. With 0, it reads only the first
+    /// Limits the walk to `depth` levels below the first node. With 0, it reads only the first
     /// node.
     pub fn max_depth(mut self, depth: usize) -> Self {
         self.replies.max_depth = depth;
@@ -162,14 +164,13 @@ impl<N> TreeWalk<N> {
     }
 
     /// Limits the time of each read. The walk ends with [`Error::TimedOut`] when one takes longer.
-    /// The time behind earlier reads of the walk does not count.
+    /// Time spent waiting for the walk's earlier reads does not count.
     pub fn request_timeout(mut self, limit: Duration) -> Self {
         self.replies.timeout = Some(limit);
         self
     }
 
-    /// Waits for the next node. Returns `None` after the last one. The future may be dropped at any
-    /// moment.
+    /// Waits for the next node. Returns `None` after the last one. This method is cancel safe.
     ///
     /// # Errors
     ///
