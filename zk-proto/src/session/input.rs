@@ -36,7 +36,7 @@ impl<T, W: Clone> Session<T, W> {
             if input.len() > ready.unparsed_len || ready.backpressured {
                 // The same holds if the process was suspended: bytes that came meanwhile may still
                 // be in the socket.
-                let was_suspended = ready.backpressured || contact.heard().plus_nanos(silence) <= now;
+                let was_suspended = ready.backpressured || contact.last_heard().plus_nanos(silence) <= now;
                 contact.handle_bytes(now);
                 let parts =
                     if ready.skipping.is_none() { parts(input) } else { ready.skip(input, contact, &mut self.stats) };
@@ -171,7 +171,7 @@ impl<T, W: Clone> Session<T, W> {
         self.check_promise(op, promise, len.saturating_sub(ReplyHeader::MIN_BYTES) / reads);
         self.take_reply(&header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {
-            ready.window.handle_reply_bytes(len);
+            ready.window.add_reply_bytes(len);
         }
         Ok(self.begin_skipping(input, len))
     }

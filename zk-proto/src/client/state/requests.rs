@@ -206,7 +206,7 @@ impl ClientState {
         let Some(slot) = self.requests.0.get_mut(key) else { return };
         let watcher = slot.watcher.take();
         if let Some(request) = slot.request {
-            self.session.stop_repeating(request);
+            self.session.stop_resending(request);
         }
         match core::mem::replace(&mut slot.progress, Progress::Orphaned) {
             Progress::Waiting(waker) => wakes.discard(waker),

@@ -10,7 +10,6 @@
 
 pub(super) mod auth;
 mod dial;
-mod fractions;
 pub(super) mod handshake;
 pub(super) mod home;
 mod lifecycle;
@@ -18,4 +17,5 @@ pub(super) mod phase;
 pub(super) mod probe;
 pub(super) mod remainder;
 mod search;
+mod timeout_fractions;
 pub(super) mod timing;

@@ -243,7 +243,7 @@ impl<T> Ready<T> {
     pub(super) fn dissolve_bundles(&mut self) -> bool {
         let has_bundle = self.in_flight.iter().any(|entry| entry.bundled > 1);
         if has_bundle {
-            self.in_flight.iter_mut().for_each(|entry| entry.goes_singly = true);
+            self.in_flight.iter_mut().for_each(|entry| entry.never_bundle = true);
         }
         has_bundle
     }

@@ -10,9 +10,10 @@
 
 use core::time::Duration;
 
-use super::fractions::{
-    FAVOURED_ATTEMPT, LEAST_BUDGET, LONGEST_TICK, ONLY_SERVER, OTHER_ATTEMPTS, PAUSE_AFTER_ROUND, PAUSES_IN_ROUND,
-    QUICK, QUICK_FOR_GUARDS, RESERVE, ROUND_AFTER_EXPIRY, SLOW_LINK, TAKEN_OVER,
+use super::timeout_fractions::{
+    ALL_BACKOFFS_IN_ROUND, ALL_OTHER_ATTEMPTS, BACKOFF_AFTER_SLOW_ROUND, FAVOURED_ATTEMPT,
+    MAX_DIAL_TIME_AFTER_TAKEOVER, MAX_EXTENDED_ATTEMPT, MAX_SERVER_TICK, MIN_DIAL_TIME, MIN_DIAL_TIME_WITH_GUARDS,
+    MIN_ROUND_BUDGET, MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS, ROUND_INTERVAL, SAFETY_RESERVE,
 };
 use crate::{Instant, hosts::between, rng::Rng};
 
@@ -67,7 +68,7 @@ impl Remainder {
         lost: Instant,
         now: Instant,
     ) -> Option<Self> {
-        if now >= lost + timeout + LONGEST_TICK.of(timeout) {
+        if now >= lost + timeout + MAX_SERVER_TICK.of(timeout) {
             return None;
         }
         let end = last_confirmed.unwrap_or(lost) + timeout;
@@ -85,16 +86,16 @@ impl Remainder {
 
     /// Returns the time that can be divided.
     fn budget(&self) -> Duration {
-        self.left.saturating_sub(RESERVE.of(self.timeout))
+        self.left.saturating_sub(SAFETY_RESERVE.of(self.timeout))
     }
 
     /// Returns how long to wait before the next dial: `ordinary`, or less if waiting could cost the
     /// session.
     pub(in crate::session) fn pause(&self, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
         // The longest time between two dials of the same server: half of the time left.
-        let longest_round = (self.budget() / 2).max(QUICK.of(self.timeout)).min(self.longest_wait());
+        let longest_round = (self.budget() / 2).max(MIN_DIAL_TIME.of(self.timeout)).min(self.longest_wait());
         let for_guards =
-            self.guards_left.map_or(Duration::MAX, |left| (left / 2).max(QUICK_FOR_GUARDS.of(self.timeout)));
+            self.guards_left.map_or(Duration::MAX, |left| (left / 2).max(MIN_DIAL_TIME_WITH_GUARDS.of(self.timeout)));
         let longest_round = longest_round.min(for_guards);
         let longest = match round {
             Round::Open { places } => longest_round / 4 / count(places),
@@ -105,13 +106,13 @@ impl Remainder {
 
     /// Returns the longest time for an attempt at the only server, and for a round with its pause.
     fn longest_wait(&self) -> Duration {
-        if self.is_taken_over { TAKEN_OVER.of(self.timeout) } else { Duration::MAX }
+        if self.is_taken_over { MAX_DIAL_TIME_AFTER_TAKEOVER.of(self.timeout) } else { Duration::MAX }
     }
 
     /// Returns the longest pause between two questions to this many servers, one of which can save
     /// the session.
     pub(super) fn pause_of_search(&self, servers: usize) -> Duration {
-        (QUICK.of(self.timeout) / count(servers)).max(SHORTEST_ATTEMPT)
+        (MIN_DIAL_TIME.of(self.timeout) / count(servers)).max(SHORTEST_ATTEMPT)
     }
 
     /// Returns how long an attempt may take, so that time is left for the other servers.
@@ -125,11 +126,11 @@ impl Remainder {
         let Some(left) = self.guards_left else { return for_session };
         // A server may be slow just now, so hurry only where the time has a better use.
         let for_guards = match candidate {
-            Candidate { servers: 1, .. } => {
-                left.saturating_sub(QUICK.of(self.timeout)).max(ONLY_SERVER.of(self.timeout))
-            }
+            Candidate { servers: 1, .. } => left
+                .saturating_sub(MIN_DIAL_TIME.of(self.timeout))
+                .max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)),
             Candidate { is_silent: true, silent, servers } if silent < servers => {
-                (left / count(servers)).max(QUICK_FOR_GUARDS.of(self.timeout))
+                (left / count(servers)).max(MIN_DIAL_TIME_WITH_GUARDS.of(self.timeout))
             }
             Candidate { .. } => return for_session,
         };
@@ -139,14 +140,15 @@ impl Remainder {
     fn attempt_for_session(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
         let Candidate { is_silent, silent, servers } = candidate;
         if servers == 1 {
-            let last_dial = QUICK.of(self.timeout).max((last_connect_time * 2).min(SLOW_LINK.of(self.timeout)));
+            let last_dial =
+                MIN_DIAL_TIME.of(self.timeout).max((last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout)));
             return self.left.saturating_sub(last_dial * 3).max(last_dial).min(self.longest_wait());
         }
-        let left = self.budget().max(LEAST_BUDGET.of(self.timeout));
+        let left = self.budget().max(MIN_ROUND_BUDGET.of(self.timeout));
         let parts = servers.saturating_sub(silent) + usize::from(silent > 0) + 1;
         let part = left / count(parts);
-        let share = if is_silent { part / count(silent) } else { part.max(QUICK.of(self.timeout)) };
-        share.max((last_connect_time * 2).min(SLOW_LINK.of(self.timeout))).max(SHORTEST_ATTEMPT)
+        let share = if is_silent { part / count(silent) } else { part.max(MIN_DIAL_TIME.of(self.timeout)) };
+        share.max((last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout))).max(SHORTEST_ATTEMPT)
     }
 }
 
@@ -156,7 +158,7 @@ pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoure
     let share = if is_favoured {
         FAVOURED_ATTEMPT.of(timeout)
     } else {
-        OTHER_ATTEMPTS.of(timeout) / count(servers.saturating_sub(1))
+        ALL_OTHER_ATTEMPTS.of(timeout) / count(servers.saturating_sub(1))
     };
     share.max(SHORTEST_ATTEMPT)
 }
@@ -165,8 +167,10 @@ pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoure
 /// unless the ensemble was restarted.
 pub(super) fn pause_after_expiry(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
     let longest = match round {
-        Round::Open { places } => PAUSES_IN_ROUND.of(timeout) / count(places),
-        Round::Over { took } => ROUND_AFTER_EXPIRY.of(timeout).saturating_sub(took).max(PAUSE_AFTER_ROUND.of(timeout)),
+        Round::Open { places } => ALL_BACKOFFS_IN_ROUND.of(timeout) / count(places),
+        Round::Over { took } => {
+            ROUND_INTERVAL.of(timeout).saturating_sub(took).max(BACKOFF_AFTER_SLOW_ROUND.of(timeout))
+        }
     };
     cut(ordinary, longest.max(SHORTEST_PAUSE), rng)
 }

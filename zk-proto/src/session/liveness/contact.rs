@@ -1,86 +1,208 @@
-//! What was sent and heard on the connection that serves the session, and what that proves.
+//! Tracks the traffic on the current connection, and decides which replies prove that the session
+//! is alive.
+//!
+//! The holder of a lock has to know until when its session cannot have expired. Normally a reply
+//! shows that: if the server answers a request that was sent at 12:00:00, the session was alive at
+//! that time, and its timeout started again. But only the leader expires sessions, and some servers
+//! answer without the leader. For example, a read-only server keeps answering reads while the rest
+//! of the ensemble expires the session and gives the lock to another client.
+//!
+//! A [`Contact`] holds what the session needs to know about one connection:
+//!
+//! * The [`Proof`] rule says which of this server's replies count. [`Contact::handle_reply`]
+//!   applies it.
+//! * Timestamps say when the client last sent and received something.
+//! * Flags say whether a heartbeat (ping) or a *periodic `sync`* is due. The session sends that
+//!   `sync` while the client holds a lock or another guard. A follower needs its leader to answer a
+//!   `sync`, so the reply shows that the follower is not cut off.
+//!
+//! This file only records. [`Liveness`](super::Liveness) computes all deadlines from these records,
+//! and has the tuned numbers.
 
 use alloc::collections::VecDeque;
 
 use crate::{Instant, code::ErrorCode};
 
-/// Which replies of a server prove that the session is alive.
+/// The rule for which replies of the connected server prove that the session is alive.
+///
+/// The handshake chooses the rule. It changes later only between `Replies` and `Throttled`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Proof {
-    /// All of them.
+    /// Every reply counts. This is the rule for an ordinary ZooKeeper server.
     Replies,
-    /// A follower of ClickHouse Keeper answers reads without telling its leader.
+    /// Only replies to pings and writes count. This is the rule for ClickHouse Keeper, where a
+    /// follower answers reads without telling its leader.
     PingsAndWrites,
-    /// None until a `sync` or a write succeeds: the server has throttled a holder's `sync`, which
-    /// it does without its leader.
+    /// No reply counts until a `sync` or a write succeeds. The server has rejected a periodic
+    /// `sync` as throttled. It does that without asking its leader, so it may be cut off.
     Throttled,
-    /// None: the server is cut off from those that decide whether the session has expired.
+    /// No reply counts. The server is read-only: it is cut off from the quorum, which decides
+    /// whether the session has expired.
     ReadOnly,
-    /// All of them, and there is no leader: only this read-only server knows the session.
+    /// Every reply counts, although the server is read-only. The session is local to this server,
+    /// so no leader can expire it.
     Local,
 }
 
-/// What a server has answered.
+/// The kind of request that a reply answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Message {
     Ping,
     Read,
+    /// A `sync` that a caller has submitted.
     Sync,
-    HoldersSync,
+    /// A `sync` that the session has sent by itself.
+    PeriodicSync,
     Write,
 }
 
+/// The liveness records of the connection that serves the session.
 #[derive(Debug)]
 pub(in crate::session) struct Contact {
     pub(super) proof: Proof,
-    /// Whether the session could go to another address.
-    pub(super) can_move: bool,
+    /// Whether there is another server address that the session could move to.
+    pub(super) has_other_address: bool,
     /// When bytes last arrived.
-    pub(super) heard: Instant,
-    /// When the incomplete frame started, or when its last part was complete.
-    pub(super) frame_since: Option<Instant>,
-    /// Until when the server may be silent because the driver was late with a heartbeat.
-    pub(super) excused_until: Instant,
-    /// When a message that keeps the session alive was last sent.
-    pub(super) sent: Instant,
-    /// When the server last had to ask its leader: for the handshake, or for a holder's `sync`.
-    pub(super) leader_checked: Instant,
+    pub(super) last_heard: Instant,
+    /// While a frame is partly received: when it last made
+    /// [progress](Self::handle_frame_progress). `None` between frames.
+    pub(super) last_frame_progress: Option<Instant>,
+    /// The session does not leave a silent server before this time. It is moved forward when the
+    /// driver sends a heartbeat late, because the server then needs more time to answer.
+    pub(super) grace_until: Instant,
+    /// When the client last sent a message that keeps the session alive. The next heartbeat is
+    /// timed from here.
+    pub(super) last_sent: Instant,
+    /// When the client last made the server contact its leader, with the handshake or a periodic
+    /// `sync`. The next periodic `sync` is timed from here.
+    pub(super) last_leader_check: Instant,
     pub(super) is_ping_due: bool,
     pub(super) is_sync_due: bool,
-    /// When the unanswered pings were sent.
-    pub(super) pings: VecDeque<Instant>,
+    /// The send times of the unanswered pings, oldest first.
+    pub(super) pings_in_flight: VecDeque<Instant>,
 }
 
 impl Contact {
+    /// Creates the records of a connection that has become ready at `now`.
     pub(in crate::session) fn new(proof: Proof, handshake_sent: Instant, now: Instant) -> Self {
         Self {
             proof,
-            can_move: true,
-            heard: now,
-            frame_since: None,
-            excused_until: now,
-            sent: handshake_sent,
-            leader_checked: handshake_sent,
+            has_other_address: true,
+            last_heard: now,
+            last_frame_progress: None,
+            grace_until: now,
+            last_sent: handshake_sent,
+            last_leader_check: handshake_sent,
             is_ping_due: false,
             is_sync_due: false,
-            pings: VecDeque::new(),
+            pings_in_flight: VecDeque::new(),
         }
     }
 
-    /// Says whether the session could go to another address. By default, it could.
-    pub(in crate::session) fn with_alternative(self, can_move: bool) -> Self {
-        Self { can_move, ..self }
+    /// Sets whether there is another server address that the session could move to. Default: true.
+    pub(in crate::session) fn with_other_address(self, has_other_address: bool) -> Self {
+        Self { has_other_address, ..self }
+    }
+
+    /// Applies the [`Proof`] rule to a reply, and changes the rule if throttling begins or ends.
+    ///
+    /// Returns whether the reply proves that the session was alive when the request was sent.
+    #[inline]
+    pub(super) fn handle_reply(&mut self, message: Message, error: ErrorCode) -> bool {
+        if matches!(error, ErrorCode::SessionExpired | ErrorCode::SessionMoved) {
+            return false;
+        }
+        match self.proof {
+            Proof::Replies => {
+                if message == Message::PeriodicSync && matches!(error, ErrorCode::ThrottledOp) {
+                    self.proof = Proof::Throttled;
+                }
+                // The throttled reply itself still counts. It is as reliable as any reply between
+                // two periodic `sync`s, and the validity margin allows for those.
+                true
+            }
+            Proof::Throttled => {
+                let needs_leader = matches!(message, Message::Sync | Message::PeriodicSync | Message::Write);
+                let has_reached_leader = needs_leader && matches!(error, ErrorCode::Ok);
+                if has_reached_leader {
+                    self.proof = Proof::Replies;
+                }
+                has_reached_leader
+            }
+            Proof::PingsAndWrites => matches!(message, Message::Ping | Message::Write),
+            Proof::ReadOnly => false,
+            Proof::Local => true,
+        }
+    }
+}
+
+/// Receiving: how long the server has been silent.
+impl Contact {
+    /// Records that bytes have arrived.
+    #[inline]
+    pub(in crate::session) fn handle_bytes(&mut self, now: Instant) {
+        self.last_heard = now;
+    }
+
+    /// Records that a frame has begun to arrive, or that another sizeable part of it has arrived.
+    /// [`oversize`](crate::session::requests::oversize) defines the size of a part.
+    #[inline]
+    pub(in crate::session) fn handle_frame_progress(&mut self, now: Instant) {
+        self.last_frame_progress = Some(now);
+    }
+
+    /// Records that no frame is partly received any more.
+    #[inline]
+    pub(in crate::session) fn handle_frame_end(&mut self) {
+        self.last_frame_progress = None;
+    }
+
+    /// Counts the server's silence from `now`. Called when the session has not been reading its
+    /// input, so that the earlier silence says nothing about the server.
+    pub(in crate::session) fn restart_silence(&mut self, now: Instant) {
+        self.last_heard = now;
+        if self.is_in_frame() {
+            self.last_frame_progress = Some(now);
+        }
     }
 
     /// Returns when bytes last arrived.
     #[inline]
-    pub(in crate::session) fn heard(&self) -> Instant {
-        self.heard
+    pub(in crate::session) fn last_heard(&self) -> Instant {
+        self.last_heard
     }
 
+    /// Returns whether a frame is partly received.
     #[inline]
     pub(in crate::session) fn is_in_frame(&self) -> bool {
-        self.frame_since.is_some()
+        self.last_frame_progress.is_some()
+    }
+
+    /// Returns since when the server counts as silent.
+    ///
+    /// Within a frame, only progress counts. Otherwise a server that sends one byte at a time could
+    /// keep the session on a useless connection.
+    pub(super) fn silent_since(&self) -> Instant {
+        match self.last_frame_progress {
+            Some(last_progress) => last_progress.min(self.last_heard),
+            None => self.last_heard,
+        }
+    }
+}
+
+/// Sending: heartbeats and the periodic `sync`.
+impl Contact {
+    /// Records that requests were sent, which postpones the next heartbeat. With ClickHouse Keeper
+    /// it does not: reads do not count there, so heartbeats keep a fixed interval.
+    pub(in crate::session) fn handle_requests_sent(&mut self, now: Instant) {
+        if self.proof != Proof::PingsAndWrites {
+            self.last_sent = now;
+        }
+    }
+
+    /// Makes a heartbeat due now.
+    pub(in crate::session) fn request_ping(&mut self) {
+        self.is_ping_due = true;
     }
 
     #[inline]
@@ -88,111 +210,61 @@ impl Contact {
         self.is_ping_due
     }
 
+    /// Returns whether the caller has to send a heartbeat now. If so, records it as sent.
+    pub(in crate::session) fn poll_ping(&mut self, now: Instant) -> bool {
+        if !self.is_ping_due {
+            return false;
+        }
+        self.is_ping_due = false;
+        self.pings_in_flight.push_back(now);
+        self.last_sent = now;
+        true
+    }
+
+    /// Records the reply to the oldest unanswered heartbeat, and returns when that heartbeat was
+    /// sent. Returns `None` if no heartbeat was unanswered.
+    pub(in crate::session) fn handle_pong(&mut self) -> Option<Instant> {
+        let sent = self.pings_in_flight.pop_front();
+        if self.pings_in_flight.is_empty() {
+            // Free the buffer: a process may have a thousand idle sessions.
+            self.pings_in_flight = VecDeque::new();
+        }
+        sent
+    }
+
+    /// Makes the session's own `sync` due now.
+    pub(in crate::session) fn request_sync(&mut self) {
+        self.is_sync_due = true;
+    }
+
     #[inline]
     pub(in crate::session) fn wants_sync(&self) -> bool {
         self.is_sync_due
     }
 
-    pub(in crate::session) fn request_ping(&mut self) {
-        self.is_ping_due = true;
-    }
-
-    pub(in crate::session) fn request_sync(&mut self) {
-        self.is_sync_due = true;
-    }
-
     pub(in crate::session) fn handle_sync_sent(&mut self) {
         self.is_sync_due = false;
     }
+}
 
-    #[inline]
-    pub(in crate::session) fn handle_bytes(&mut self, now: Instant) {
-        self.heard = now;
-    }
-
-    /// Notes that an incomplete frame has begun, or that another part of it is complete.
-    #[inline]
-    pub(in crate::session) fn handle_frame_progress(&mut self, now: Instant) {
-        self.frame_since = Some(now);
-    }
-
-    #[inline]
-    pub(in crate::session) fn handle_frame_end(&mut self) {
-        self.frame_since = None;
-    }
-
-    /// Counts the server's silence from now on, because the session has taken no input.
-    pub(in crate::session) fn excuse_silence(&mut self, now: Instant) {
-        self.heard = now;
-        self.frame_since = self.frame_since.map(|_| now);
-    }
-
-    /// Returns whether no heartbeat and no frame is under way.
-    #[cfg(feature = "test-hooks")]
+/// For tests in virtual time, which skip the heartbeats of an idle connection.
+#[cfg(feature = "test-hooks")]
+impl Contact {
+    /// Returns whether no heartbeat is unanswered and no frame is partly received.
     pub(in crate::session) fn is_idle(&self) -> bool {
-        self.pings.is_empty() && !self.is_in_frame()
+        self.pings_in_flight.is_empty() && !self.is_in_frame()
     }
 
-    /// Counts the heartbeats from `next` to `until` as sent and answered. Returns their number, and
-    /// when the last message was sent.
-    #[cfg(feature = "test-hooks")]
+    /// Records all heartbeats up to `until` as sent and answered. The first is due at `next`.
+    ///
+    /// Returns the number of skipped heartbeats, and when the last message was sent.
     pub(in crate::session) fn skip_heartbeats(&mut self, next: Instant, until: Instant) -> (u64, Instant) {
-        let interval = next.nanos_since(self.sent).max(1);
-        let count = until.nanos_since(self.sent) / interval;
+        let interval = next.nanos_since(self.last_sent).max(1);
+        let count = until.nanos_since(self.last_sent) / interval;
         if count > 0 {
-            self.sent = self.sent.plus_nanos(count * interval);
-            self.heard = self.heard.max(self.sent);
+            self.last_sent = self.last_sent.plus_nanos(count * interval);
+            self.last_heard = self.last_heard.max(self.last_sent);
         }
-        (count, self.sent)
-    }
-
-    /// Returns whether a heartbeat is due, and if so counts it as sent.
-    pub(in crate::session) fn poll_ping(&mut self, now: Instant) -> bool {
-        if self.is_ping_due {
-            self.pings.push_back(now);
-            self.sent = now;
-        }
-        core::mem::take(&mut self.is_ping_due)
-    }
-
-    /// Returns when the heartbeat was sent that a server has answered, if there is one.
-    pub(in crate::session) fn handle_pong(&mut self) -> Option<Instant> {
-        let sent = self.pings.pop_front();
-        if self.pings.is_empty() {
-            // Release the memory: a process may have a thousand sessions that only get heartbeats.
-            self.pings = VecDeque::new();
-        }
-        sent
-    }
-
-    /// Notes that requests were sent. Where reads do not count, heartbeats keep a fixed interval.
-    pub(in crate::session) fn handle_requests_sent(&mut self, now: Instant) {
-        if self.proof != Proof::PingsAndWrites {
-            self.sent = now;
-        }
-    }
-
-    /// Returns whether a reply proves that the session was alive when its request was sent.
-    #[inline]
-    pub(super) fn handle_reply(&mut self, message: Message, error: ErrorCode) -> bool {
-        match (self.proof, message, error) {
-            (_, _, ErrorCode::SessionExpired | ErrorCode::SessionMoved) => false,
-            (Proof::Replies, Message::HoldersSync, ErrorCode::ThrottledOp) => {
-                self.proof = Proof::Throttled;
-                // As any other reply before the first `sync` that a cut-off follower leaves open.
-                true
-            }
-            (Proof::Throttled, Message::Sync | Message::HoldersSync | Message::Write, ErrorCode::Ok) => {
-                self.proof = Proof::Replies;
-                true
-            }
-            (Proof::Replies | Proof::Local, ..) | (Proof::PingsAndWrites, Message::Ping | Message::Write, _) => true,
-            (Proof::PingsAndWrites | Proof::Throttled | Proof::ReadOnly, ..) => false,
-        }
-    }
-
-    /// Returns when the last byte arrived, or an incomplete frame stopped making progress.
-    pub(super) fn silent_since(&self) -> Instant {
-        self.frame_since.map_or(self.heard, |since| since.min(self.heard))
+        (count, self.last_sent)
     }
 }

@@ -146,8 +146,8 @@ impl Liveness {
             return;
         };
         let late = now.saturating_since(ping);
-        if let Some(contact) = self.contact_mut().filter(|contact| late >= LATE && contact.pings.is_empty()) {
-            contact.excused_until = (leave + late).min(now + expiry.saturating_since(now) / 2);
+        if let Some(contact) = self.contact_mut().filter(|contact| late >= LATE && contact.pings_in_flight.is_empty()) {
+            contact.grace_until = (leave + late).min(now + expiry.saturating_since(now) / 2);
         }
     }
 
@@ -158,7 +158,7 @@ impl Liveness {
         contact.is_ping_due |= pings;
         if syncs {
             contact.is_sync_due = true;
-            contact.leader_checked = now;
+            contact.last_leader_check = now;
         }
         pings
     }
@@ -219,7 +219,9 @@ impl Liveness {
     /// Java waits a third, which the default margin would not cover.
     #[inline]
     pub(super) fn ping_at(&self) -> Option<Instant> {
-        self.contact().filter(|contact| !contact.is_ping_due).map(|contact| contact.sent.plus_nanos(self.timeout / 4))
+        self.contact()
+            .filter(|contact| !contact.is_ping_due)
+            .map(|contact| contact.last_sent.plus_nanos(self.timeout / 4))
     }
 
     /// Returns when the next `sync` is due. The default margin covers two intervals: one that the
@@ -232,7 +234,7 @@ impl Liveness {
         }
         let contact = self.contact()?;
         let is_needed = contact.proof == Proof::Throttled || (contact.proof == Proof::Replies && self.has_holders);
-        is_needed.then(|| contact.leader_checked.plus_nanos(self.timeout / 8))
+        is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout / 8))
     }
 
     /// Returns for how long a server may be silent: two thirds of the timeout, and as much less as
@@ -249,11 +251,11 @@ impl Liveness {
         let contact = self.contact()?;
         let since = contact.silent_since();
         let mut at = since.plus_nanos(self.silence_nanos());
-        if let Some(lapse) = (self.has_holders && contact.can_move).then(|| self.lapses_at()).flatten() {
+        if let Some(lapse) = (self.has_holders && contact.has_other_address).then(|| self.lapses_at()).flatten() {
             let for_move = Duration::from_nanos(self.timeout / 6) + self.connect_time() * 2;
             at = at.min((lapse - for_move).max(since.plus_nanos(self.timeout / 3)));
         }
-        Some(at.max(contact.excused_until))
+        Some(at.max(contact.grace_until))
     }
 
     /// Returns the earliest deadline of the connection.

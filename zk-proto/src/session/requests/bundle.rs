@@ -99,7 +99,7 @@ impl<T, W: Clone> Session<T, W> {
         if is_broken(promise) && result_bytes - RESULT_OVERHEAD > *self.bundling.oversized(op) {
             *self.bundling.oversized(op) = result_bytes - RESULT_OVERHEAD;
             for entry in &mut self.send_queue.entries {
-                entry.goes_singly |= entry.op == op && is_broken(entry.promise);
+                entry.never_bundle |= entry.op == op && is_broken(entry.promise);
             }
         }
     }

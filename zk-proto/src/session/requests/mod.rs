@@ -8,7 +8,7 @@
 //!
 //! * [`window`] keeps it in the send queue until the server has answered enough earlier ones, and
 //!   `priority` lets a holder's check overtake it there.
-//! * [`repeats`] limits how often it is sent again, and [`measuring`] checks a large one first.
+//! * [`resend_limits`] limits how often it is resent, and [`measuring`] checks a large one first.
 //! * [`deadlines`] end it when its time limit passes.
 //! * [`bundle`] puts reads of small nodes into one frame, and [`unbundle`] takes their replies
 //!   apart.
@@ -23,8 +23,8 @@ pub(super) mod gate;
 mod measuring;
 pub(super) mod oversize;
 mod priority;
-pub(super) mod repeats;
 mod replies;
+pub(super) mod resend_limits;
 pub(super) mod send_queue;
 pub(super) mod submit;
 mod unbundle;

@@ -122,7 +122,7 @@ impl<T, W: Clone> Session<T, W> {
         }
         for mut read in reads.into_iter().rev() {
             if matches!(read.owner, Owner::Caller { .. }) {
-                read.goes_singly = true;
+                read.never_bundle = true;
                 self.send_queue.put_back(read);
             } else {
                 // The caller no longer waits for it.
