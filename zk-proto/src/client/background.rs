@@ -1,4 +1,4 @@
-//! Background tasks, and the client that they get.
+//! Background tasks, which the driver polls, and the client that they use.
 
 use core::{future::Future, ops::Deref};
 use std::sync::Arc;
@@ -11,13 +11,12 @@ use super::{
     },
 };
 
-/// A [`Client`] for background tasks. It works like any other, but does not keep the session open.
-/// Passed to the closure of [`Client::spawn`].
+/// The [`Client`] that [`Client::spawn`] passes to a background task. It works like any other
+/// client, but does not keep the session open.
 ///
-/// When the user's last client, watcher and unfinished request are gone, the session closes: as
-/// soon as no background task is left, after [`close_timeout`](crate::Config::close_timeout) at the
-/// latest, and at once while there is no connection. Until then, background tasks can make
-/// requests.
+/// The session starts to close when the program has dropped its last client, watcher and unfinished
+/// request. Background tasks then get a short time to finish, in which they can still make
+/// requests: see [`Config::close_timeout`](crate::Config::close_timeout).
 #[derive(Clone, Debug)]
 pub struct Background(pub(super) Client);
 
@@ -39,11 +38,13 @@ impl Deref for Background {
 }
 
 impl Client {
-    /// Runs a future in the background, polled by the driver. `work` gets a client that does not
-    /// keep the session open; see [`Background`]. If the session has ended for good, the future is
-    /// dropped at once.
+    /// Runs a future as a background task, which the client's driver polls.
     ///
-    /// The future must not block or compute for long, because IO waits for it.
+    /// `work` creates the future from a [`Background`] client, which does not keep the session
+    /// open. If the client has ended permanently, the future is dropped at once.
+    ///
+    /// The future must not block or compute for long, because the driver does no IO while it polls
+    /// the future.
     pub fn spawn<F>(&self, work: impl FnOnce(Background) -> F)
     where
         F: Future<Output = ()> + Send + 'static,

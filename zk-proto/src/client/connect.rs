@@ -1,4 +1,4 @@
-//! The builder that makes a client from a connect string or a configuration.
+//! The builder, which creates a client from a connect string or a configuration.
 
 use core::{
     future::poll_fn,
@@ -28,13 +28,13 @@ use crate::{
     tls::{self, Tls},
 };
 
-/// Configures a client.
+/// Configures and creates a [`Client`].
 ///
-/// To make many similar clients, clone one builder: the clients share its configuration, which
-/// saves half a kilobyte each.
+/// An adapter such as `zk-tokio` returns a builder that has a [`Runtime`]. Set options on it, and
+/// finish with [`connect`](Self::connect). Without a runtime, finish with [`build`](Self::build).
 ///
-/// An adapter returns a builder that knows its [`Runtime`] and ends in [`connect`](Self::connect).
-/// Without a runtime, call [`build`](Self::build).
+/// To create many similar clients, clone one builder. The clients then share its configuration,
+/// which saves half a kilobyte for each.
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `connect`"]
 pub struct Builder<R = ()> {
@@ -75,17 +75,17 @@ impl ClientOptions {
 }
 
 impl Builder {
-    /// Starts with the servers and chroot of a connect string, `host:port,host:port/chroot`, and
-    /// defaults for everything else.
+    /// Creates a builder from a connect string, such as `host:port,host:port/chroot`, with defaults
+    /// for all other settings.
     ///
     /// # Errors
     ///
-    /// When the text is not a valid [`ConnectString`].
+    /// Fails if `servers` is not a valid [`ConnectString`].
     pub fn new(servers: &str) -> Result<Self, ConnectStringError> {
         Ok(Self::from_config(servers.parse::<ConnectString>()?.into()))
     }
 
-    /// Starts with a configuration.
+    /// Creates a builder from a configuration.
     pub fn from_config(config: Config) -> Self {
         let options = ClientOptions {
             config: Arc::new(config),
@@ -107,59 +107,61 @@ impl<R> Builder<R> {
         Arc::make_mut(&mut self.options.config)
     }
 
-    /// Sets the session timeout to ask the server for. Default 10 s. See
+    /// Sets the session timeout to request from the server. Default: 10 s. See
     /// [`Config::session_timeout`].
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.config().session_timeout = timeout;
         self
     }
 
-    /// Sets how long [`connect`](Self::connect) may take. Default 30 s. One silent server can use
-    /// up a quarter of the session timeout, so raise this with a long session timeout.
+    /// Sets how long [`connect`](Self::connect) may take. Default: 30 s.
+    ///
+    /// One silent server can use up a quarter of the session timeout, so raise this limit if the
+    /// session timeout is long.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.options.connect_timeout = timeout;
         self
     }
 
-    /// Makes [`connect`](Self::connect) fail after the first round over the servers, instead of
-    /// retrying until the [`connect_timeout`](Self::connect_timeout). For tools and tests.
+    /// Makes [`connect`](Self::connect) fail as soon as each server has failed once, instead of
+    /// retrying until the [`connect_timeout`](Self::connect_timeout). Useful for tools and tests.
     ///
-    /// A server that does not answer takes one [`link_timeout`](Self::link_timeout). The option has
-    /// no effect on [`connect_lazy`](Self::connect_lazy), or on a client that has connected.
+    /// A server that does not answer fails after one [`link_timeout`](Self::link_timeout). The
+    /// option has no effect on [`connect_lazy`](Self::connect_lazy), or after the client has
+    /// connected.
     pub fn fail_fast(mut self) -> Self {
         self.options.fails_fast = true;
         self
     }
 
-    /// Sets the time limit of every call that has no [`timeout`](super::Call::timeout) of its own.
-    /// Default: none, so calls wait through any outage.
+    /// Sets the time limit for every call that has no [`timeout`](super::Call::timeout) of its own.
+    /// Default: no limit, so calls wait through any outage.
     ///
-    /// A call of a recipe fails with [`Error::TimedOut`] when it has taken this long as a whole,
-    /// with these exceptions:
+    /// For a call of a recipe, the limit applies to the whole call, which then fails with
+    /// [`Error::TimedOut`]. The exceptions are:
     ///
-    /// * For `update`, `transact`, and the writes of numbers, values, maps and releases, it is the
-    ///   deadline of a `RetryPolicy` that has none. The outcome is then `GaveUp` or `Unknown`.
-    /// * It limits each request of `TreeWalk`, `BulkWrites` and `delete_recursive`, and a guard's
-    ///   `transaction`.
-    /// * A `put` or `try_take` whose write is in flight returns `Unknown`.
-    /// * After a release has timed out, the client deletes the node in the background.
-    /// * Calls that wait for other clients or for a background task have no limit, such as
-    ///   `acquire`, `take`, `gained`, `synced` and `changed`. Use their `_timeout` forms, or
-    ///   [`Client::timeout`].
+    /// | call | effect of the limit |
+    /// |---|---|
+    /// | `update`, `transact`, and writes of numbers, values, maps and configuration releases | It is the deadline of the `RetryPolicy`, unless that has its own. The outcome is then `GaveUp` or `Unknown`. |
+    /// | `TreeWalk`, `BulkWrites`, `delete_recursive`, a guard's `transaction` | It applies to each request. |
+    /// | `put`, `try_take` | If the write is in flight when time runs out, the call returns `Unknown`. |
+    /// | releasing a guard | After the call has timed out, the client deletes the node in the background. |
+    /// | calls that wait for other clients or a background task, such as `acquire`, `take`, `gained`, `synced` and `changed` | None. Use their `_timeout` variants, or [`Client::timeout`]. |
     ///
-    /// Credentials cannot be withdrawn, so [`add_auth`](Client::add_auth) has no limit either.
+    /// [`add_auth`](Client::add_auth) has no limit either, because credentials cannot be withdrawn.
     pub fn request_timeout(mut self, limit: Duration) -> Self {
         self.options.request_timeout = Some(limit);
         self
     }
 
-    /// Sets the access control list of every node that the client creates without a list of its
-    /// own: in calls, transactions, bulk writes and recipes, missing parents included. Default:
-    /// every client may do everything.
+    /// Sets the ACL for every node that the client creates without an explicit ACL. It applies to
+    /// calls, transactions, bulk writes and recipes, including the missing parents that they
+    /// create. Default: an open ACL, which lets every client do everything.
     ///
-    /// The client uses the list as it is, so it must let the client create children. The server
-    /// refuses each create with [`InvalidAcl`](crate::code::ErrorCode::InvalidAcl) if the list is
-    /// empty, or names the [creator](Acl::creator) and the client has not authenticated.
+    /// The client uses the ACL unchanged, so the ACL must allow this client to create children. The
+    /// server refuses each create with [`InvalidAcl`](crate::code::ErrorCode::InvalidAcl) if the
+    /// ACL is empty, or if it names the [creator](Acl::creator) and the client has not
+    /// authenticated.
     ///
     /// ```
     /// # use zk_proto::{AuthInfo, client::Builder, record::Acl};
@@ -178,13 +180,15 @@ impl<R> Builder<R> {
         self
     }
 
-    /// Chooses the default access control list by a node's path. Where the function returns `None`,
-    /// the [`default_acl`](Self::default_acl) applies. A list that it returns for a missing parent
-    /// also overrides the list of a recipe.
+    /// Sets a function that chooses the default ACL from a node's path. If the function returns
+    /// `None`, the [`default_acl`](Self::default_acl) applies. An ACL that it returns for a missing
+    /// parent also overrides the ACL of a recipe.
     ///
-    /// The path is the server's: it includes the chroot. That of a sequential node lacks the
-    /// number. The function may be called several times for one node, and while the client's lock
-    /// is held, so it must not use the client.
+    /// The path includes the chroot. For a sequential node, it does not include the sequence
+    /// number.
+    ///
+    /// The function may be called several times for one node. It may be called while the client's
+    /// lock is held, so it must not use the client.
     pub fn default_acl_by_path(mut self, choose: impl Fn(&str) -> Option<Vec<Acl>> + Send + Sync + 'static) -> Self {
         self.default_acl_mut().by_path = Some(Arc::new(choose));
         self
@@ -194,23 +198,26 @@ impl<R> Builder<R> {
         Arc::make_mut(self.config().default_acl.get_or_insert_default())
     }
 
-    /// Sets how long one attempt to connect to one server may take. See [`Config::link_timeout`]
+    /// Sets the time limit for one attempt to connect to one server. See [`Config::link_timeout`]
     /// for the default.
     pub fn link_timeout(mut self, timeout: Duration) -> Self {
         self.config().link_timeout = Some(timeout);
         self
     }
 
-    /// Sets how long closing the session may take, and before that the background tasks. By
-    /// default 2 s, and [longer](Config::close_timeout) while it is connected and has writes.
+    /// Sets the time limit for each of the two stages of [`Client::close`]. The default is 2 s,
+    /// extended while there is still work to do; a value that you set is never extended. See
+    /// [`Config::close_timeout`].
     pub fn close_timeout(mut self, timeout: Duration) -> Self {
         self.config().close_timeout = timeout;
         self
     }
 
-    /// Prefers the servers for which the function returns true, such as those nearby, and comes
-    /// back to them after it had to use another one, unless the session is local to that. See
-    /// [`Config::preferred`].
+    /// Prefers the servers for which `is_preferred` returns true, such as those in the same data
+    /// centre.
+    ///
+    /// If the client had to connect to another server, it moves to a preferred one later, unless
+    /// the session is local to the current server. See [`Config::preferred`].
     ///
     /// ```
     /// # use zk_proto::client::Builder;
@@ -226,28 +233,31 @@ impl<R> Builder<R> {
         self
     }
 
-    /// Also accepts a server that is cut off from the quorum, for reads, and keeps looking for a
-    /// writable one. See [`Config::read_only`].
+    /// Allows the client to connect to a read-only server, which is cut off from the quorum. The
+    /// client then keeps looking for a writable server. See [`Config::read_only`].
     pub fn read_only(mut self) -> Self {
         self.config().read_only = true;
         self
     }
 
-    /// Adds credentials, which are presented on every connection.
+    /// Adds credentials, which the client sends on every connection.
     pub fn auth(mut self, auth: AuthInfo) -> Self {
         self.config().auth.push(auth);
         self
     }
 
-    /// Authenticates every connection by SASL. The factory and its mechanisms are called while the
-    /// client's lock is held, so they must not use the client.
+    /// Authenticates every connection with SASL.
+    ///
+    /// The client calls the factory and its mechanisms while it holds its lock, so they must not
+    /// use the client.
     pub fn sasl(mut self, factory: Arc<dyn sasl::Factory>) -> Self {
         self.config().sasl = Some(factory);
         self
     }
 
-    /// Uses TLS with every server that is not marked `tcp://` in the connect string. Without this
-    /// option, the client uses no TLS, and cannot connect to servers marked `tls://`.
+    /// Connects over TLS to every server that is not marked `tcp://` in the connect string.
+    ///
+    /// Without this option, the client uses no TLS, and cannot connect to servers marked `tls://`.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: impl Into<Tls>) -> Self {
         self.options.tls = Some(tls.into());
@@ -257,8 +267,9 @@ impl<R> Builder<R> {
     /// Resumes a session that another client has [detached](Client::detach), instead of starting a
     /// new one.
     ///
-    /// If that session has expired, the client starts a new one all the same, unless
-    /// [`on_expiry`](Self::on_expiry) says otherwise. To find out, compare [`Client::session`].
+    /// If that session has expired, the client starts a new one, unless
+    /// [`on_expiry`](Self::on_expiry) forbids that. To find out which happened, compare
+    /// [`Client::session`] with the id in the ticket.
     pub fn resume(mut self, credentials: SessionTicket) -> Self {
         self.config().credentials = Some(credentials);
         self
@@ -277,13 +288,13 @@ impl<R> Builder<R> {
         self
     }
 
-    /// Treats the session as expired when no server could be reached for this long. Default: never.
-    /// See [`Config::give_up_after`].
+    /// Treats the session as expired when the client has been disconnected for this long. Default:
+    /// never. See [`Config::give_up_after`].
     ///
-    /// The client then starts a new session, for which later calls wait without this limit. To make
-    /// them fail instead, also set [`OnExpiry::End`].
+    /// The client then starts a new session, and later calls wait for that session without this
+    /// limit. To make them fail instead, also set [`OnExpiry::End`].
     ///
-    /// Recipes take the ephemeral nodes of such a session for deleted: a call that releases or
+    /// Recipes treat the ephemeral nodes of the old session as deleted. So a call that releases or
     /// unregisters succeeds, although its node stays until the servers expire the session.
     pub fn give_up_after(mut self, timeout: Duration) -> Self {
         self.config().give_up_after = Some(timeout);
@@ -292,20 +303,20 @@ impl<R> Builder<R> {
 
     /// Sets the safety margin between [`Client::valid_until`] and the time at which the server
     /// could expire the session. Default: a quarter of the negotiated timeout. See
-    /// [`Config::validity_margin`] for what it must cover.
+    /// [`Config::validity_margin`] for when to raise it.
     pub fn validity_margin(mut self, margin: Duration) -> Self {
         self.config().validity_margin = Some(margin);
         self
     }
 
     /// Sets how long a reply may take before it counts as [slow](crate::metrics::Metrics::slow).
-    /// Default 1 s. See [`Config::slow_request`].
+    /// Default: 1 s. See [`Config::slow_request`].
     pub fn slow_request(mut self, limit: Duration) -> Self {
         self.config().slow_request = Some(limit);
         self
     }
 
-    /// Sets the delays between attempts to connect.
+    /// Sets the back-off between attempts to connect.
     pub fn backoff(mut self, backoff: Backoff) -> Self {
         self.config().backoff = backoff;
         self
@@ -317,50 +328,56 @@ impl<R> Builder<R> {
         self
     }
 
-    /// Sets how many unread events a persistent watch may have. Past that, one event of kind
-    /// [`Resync`](crate::session::WatchedEventKind::Resync) replaces them. Default 1,024. Caches
-    /// take their events at once, and have no limit.
+    /// Sets the maximum number of unread events of a persistent watch. Default: 1,024.
+    ///
+    /// If more arrive, one [`Resync`](crate::session::WatchedEventKind::Resync) event replaces the
+    /// unread events. The limit does not apply to caches, which consume their events at once.
     pub fn watcher_queue(mut self, events: usize) -> Self {
         self.options.watcher_queue = events;
         self
     }
 
-    /// Sets how often recipes look for changes whose events a server has withheld; `None` for
-    /// never. By default, the rate follows the heartbeats. See [`Config::recheck_interval`].
+    /// Sets how often recipes check their watched nodes for changes that caused no event, because
+    /// an ACL hid the node. `None` turns the checks off. By default, the rate depends on the
+    /// session timeout. See [`Config::recheck_interval`].
     pub fn recheck_interval(mut self, interval: impl Into<Option<Duration>>) -> Self {
         self.config().recheck_interval = interval.into();
         self
     }
 
-    /// Lets recipes create the missing nodes above their own as containers, which the server
-    /// deletes after their last child. Default: these nodes are persistent.
+    /// Makes recipes create missing ancestors of their nodes as containers. The server deletes a
+    /// container after its last child is deleted. Default: the ancestors are persistent nodes.
     ///
-    /// For programs with generated paths, such as `/orders/<id>/lock`, which would leave a node
-    /// behind for each id. **Store nothing in such a node:** the server deletes a container with
-    /// its data. See [missing nodes](crate::recipes#missing-nodes).
+    /// Use this with generated paths, such as `/orders/<id>/lock`, which would otherwise leave a
+    /// node behind for each id. **Store nothing in these ancestors:** the server deletes a
+    /// container together with its data. See [missing nodes](crate::recipes#missing-nodes).
     #[cfg(feature = "recipes")]
     pub fn container_ancestors(mut self) -> Self {
         self.config().container_ancestors = true;
         self
     }
 
-    /// Sets the seed of every random decision, for tests that must be repeatable. Default: the
-    /// runtime's.
+    /// Sets the seed for all of the client's random decisions, for reproducible tests. Default: a
+    /// seed from the runtime.
     pub fn random_seed(mut self, seed: [u8; 32]) -> Self {
         self.options.seed = Some(seed);
         self
     }
 
-    /// Sets the runtime, or replaces the adapter's. All other settings stay: after
-    /// [`dedicated_thread`](Self::dedicated_thread), the runtime has to
-    /// [provide the thread](Runtime::start_in_own_thread), as all of the adapters' do.
+    /// Sets the runtime, or replaces the adapter's runtime. All other settings are kept.
+    ///
+    /// If [`dedicated_thread`](Self::dedicated_thread) is set, the new runtime has to
+    /// [provide the thread](Runtime::start_in_own_thread). The runtimes of all adapters do.
     pub fn with_runtime<S: Runtime>(self, runtime: S) -> Builder<S> {
         let start: fn(&S, Driver) = S::start_in_own_thread;
         Builder { runtime, start: self.start.map(|_| start), options: self.options }
     }
 
-    /// Makes a client and its driver. Run the driver with [`drive`](super::drive) or in your own
-    /// loop. `seed` is used unless [`random_seed`](Self::random_seed) has set one.
+    /// Creates a client and its driver, without starting the driver. Run it with
+    /// [`drive`](super::drive), or in an event loop of your own.
+    ///
+    /// `seed` seeds the client's random decisions, unless [`random_seed`](Self::random_seed) was
+    /// called.
     pub fn build(self, seed: [u8; 32]) -> (Client, Driver) {
         let options = self.options;
         let root = options.config.root.clone();
@@ -385,22 +402,24 @@ impl<R> Builder<R> {
 }
 
 impl<R: Runtime> Builder<R> {
-    /// Makes a client and waits until a server serves its session.
+    /// Creates a client, and waits until it is connected and has a session.
     ///
     /// # Errors
     ///
-    /// * [`Error::Connect`] with the last cause for each server, when that took too long or, with
-    ///   [`fail_fast`](Self::fail_fast), when each has failed; and at once if every server is
-    ///   marked `tls://` and the client has no TLS configuration, if the system has no thread or
-    ///   file descriptor for the driver, or if the driver stops.
-    /// * [`Error::AuthFailed`] when a server refuses the credentials, SASL fails, or the server
-    ///   requires an authentication that was not configured.
-    /// * [`Error::Ended`] when the session has ended otherwise.
+    /// * [`Error::Connect`], with the last failure of each server, in these cases:
+    ///   * The [`connect_timeout`](Self::connect_timeout) has passed.
+    ///   * [`fail_fast`](Self::fail_fast) is set, and each server has failed.
+    ///   * Every server is marked `tls://`, but the client has no TLS configuration. This case and
+    ///     the next fail at once.
+    ///   * The system has no thread or file descriptor for the driver, or the driver stops.
+    /// * [`Error::AuthFailed`] if a server refuses the credentials, if SASL fails, or if the server
+    ///   requires authentication that was not configured.
+    /// * [`Error::Ended`] if the session has ended for another reason.
     ///
     /// # Panics
     ///
-    /// When it is awaited where the [`Runtime`] cannot start a driver: for tokio, outside a
-    /// runtime.
+    /// Panics if it is awaited where the [`Runtime`] cannot start a driver. For tokio, that is
+    /// outside a runtime.
     pub async fn connect(self) -> Result<Client, Error> {
         #[cfg(feature = "tls")]
         if let Some(failure) = self.options.cannot_connect() {
@@ -433,15 +452,16 @@ impl<R: Runtime> Builder<R> {
         }
     }
 
-    /// Makes a client at once, without waiting for a server. Requests wait until one serves the
-    /// session. See [`Client::connected`].
+    /// Creates a client without waiting for a server. Requests wait until the client is connected.
+    /// To wait for that yourself, call [`Client::connected`].
     ///
-    /// A client that runs in its own thread ends at once if the system has no thread or file
-    /// descriptor for it. `connected` then returns the cause.
+    /// A client with a dedicated thread ends at once if the system has no thread or file descriptor
+    /// for it. `connected` then returns the cause.
     ///
     /// # Panics
     ///
-    /// When it is called where the [`Runtime`] cannot start a driver: for tokio, outside a runtime.
+    /// Panics if it is called where the [`Runtime`] cannot start a driver. For tokio, that is
+    /// outside a runtime.
     pub fn connect_lazy(self) -> Client {
         let Self { runtime, start, options } = self;
         let (client, driver) = Builder { runtime: (), start: None, options }.build(runtime.seed());

@@ -1,5 +1,8 @@
-//! The client as recipes see it: how the builder's defaults apply to them, their counters, the
-//! limits of their batches, and how they learn of its end.
+//! The crate-private methods of [`Client`] that recipes use.
+//!
+//! They give recipes the builder's settings, the session's records of lost writes, the failure
+//! counters, and the state that limits write batches. [`EndHook`] tells a recipe when the client
+//! has ended.
 
 use core::{future::Future, task::Waker, time::Duration};
 use std::sync::Arc;
@@ -21,7 +24,7 @@ use crate::{
     },
 };
 
-/// The failures of a client's recipes, for its [`Metrics`](crate::metrics::Metrics).
+/// Counts the failures of a client's recipes, for its [`Metrics`](crate::metrics::Metrics).
 #[derive(Debug, Default)]
 pub(crate) struct FailureCounts {
     pub(crate) locks_lost: u64,
@@ -30,11 +33,12 @@ pub(crate) struct FailureCounts {
 }
 
 impl Client {
-    /// Returns the client that a recipe keeps and makes its requests with.
+    /// Returns the client that a recipe stores and uses for its requests.
     ///
-    /// These requests have no default time limit. A recipe needs their outcomes to keep its
-    /// guarantees: a waiter that gave up a read would lose its place, and a deletion that was
-    /// withdrawn would leave a lock held for as long as the session lives.
+    /// The builder's request timeout does not apply to these requests, because a recipe needs their
+    /// outcomes to keep its guarantees. For example, a waiter whose read timed out would lose its
+    /// place in the queue. A delete that was withdrawn would leave a lock held until the session
+    /// ends.
     pub(crate) fn for_recipe(&self) -> Self {
         let caller = if self.caller == Caller::User { Caller::Recipe } else { self.caller };
         Self { caller, ..self.clone() }
@@ -53,69 +57,75 @@ impl Client {
         false
     }
 
-    /// Returns the time limit of the user's calls. `None` in the background task of a recipe,
-    /// which must finish its work after any outage.
+    /// Returns the builder's request timeout. Returns `None` in the background task of a recipe,
+    /// which must finish its work however long an outage lasts.
     pub(crate) fn request_timeout(&self) -> Option<Duration> {
         self.session_ref.request_timeout.filter(|_| self.caller != Caller::RecipeTask)
     }
 
-    /// Limits a whole call of a recipe by the [`request_timeout`](Self::request_timeout). Drops the
-    /// future when that passes. For calls that need only the servers, and wait for no other client.
+    /// Applies the [`request_timeout`](Self::request_timeout) to a whole call of a recipe, and
+    /// drops `call` if it times out. Use it only for calls that wait for servers, not for other
+    /// clients.
     pub(crate) async fn limit_call<T, E: From<Error>>(&self, call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         match self.request_timeout() {
-            // Boxed, or the future would be twice as large also without a limit.
+            // Boxed, or the future would be twice as large even without a limit.
             Some(limit) => Box::pin(self.timeout(limit, call)).await?,
             None => call.await,
         }
     }
 
-    /// Returns the default access control list. The session applies it when it encodes a request;
-    /// recipes need it only to choose the list of a parent, and to count bytes.
+    /// Returns the default ACL. The session applies it when it encodes a request, so recipes need
+    /// it only to choose the ACL of a parent node, and to compute the size of a request.
     pub(crate) fn default_acl(&self) -> Option<Arc<DefaultAcl>> {
         self.session_ref.shared.lock().session.config().default_acl.clone()
     }
 
-    /// Returns the mode in which a recipe creates missing nodes above its own.
+    /// Returns the mode in which recipes create the missing ancestors of their nodes.
     pub(crate) fn ancestor_mode(&self) -> CreateMode {
         let are_containers = self.session_ref.shared.lock().session.config().container_ancestors;
         if are_containers { CreateMode::Container } else { CreateMode::Persistent }
     }
 
-    /// Returns how many connections have served the client. What a recipe has read on one of them
-    /// may be wrong on the next without any event, if the servers were restored in between.
+    /// Returns how many connections the client has had.
+    ///
+    /// If the number has changed, data that a recipe read earlier may be out of date without any
+    /// watch event, because the servers may have been restored from a backup in between.
     pub(crate) fn connections(&self) -> u64 {
         self.session_ref.shared.lock().connections
     }
 
-    /// Returns the mark to take before a write. For `lost_write` alone.
+    /// Returns a mark to take before a write, and to pass to [`stall_since`](Self::stall_since) if
+    /// the write is lost. Only the module `lost_write` may use it.
     pub(crate) fn write_mark(&self) -> WriteMark {
         self.session_ref.shared.lock().session.write_mark()
     }
 
-    /// See [`Session::stall_since`](crate::Session::stall_since). For `lost_write` alone.
+    /// See [`Session::stall_since`](crate::Session::stall_since). Only the module `lost_write` may
+    /// use it.
     pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
         self.session_ref.shared.lock().session.stall_since(mark)
     }
 
-    /// Returns whether the create of this ephemeral node has succeeded for any caller, so that it
-    /// was no late one.
+    /// Returns whether any caller got a successful reply to the create of this ephemeral node. If
+    /// so, the node does not come from a late write.
     pub(crate) fn has_created(&self, path: &str, created: crate::Zxid) -> bool {
         self.session_ref.shared.lock().session.has_created(&self.root.to_server(path), created)
     }
 
-    /// Adds one to a counter.
+    /// Increments the counter that `counter` selects.
     pub(crate) fn count_failure(&self, counter: fn(&mut FailureCounts) -> &mut u64) {
         *counter(&mut self.session_ref.shared.lock().recipe_failures) += 1;
     }
 
-    /// Returns whether the program has closed the client. What ends then is no failure.
+    /// Returns whether the program has closed the client. A recipe that ends for that reason has
+    /// not failed.
     pub(crate) fn was_closed(&self) -> bool {
         matches!(self.session_ref.shared.lock().admit(RefKind::User), Err(SubmitErrorKind::Ended(End::Closed)))
     }
 }
 
-/// How long the client combines no writes after such a batch was lost with its connection, because
-/// its size may have been the reason.
+/// How long the client stops combining writes into transactions after such a batch was lost in a
+/// disconnect. The size of the batch may have caused the disconnect.
 const AFTER_LOST_BATCH: Duration = Duration::from_secs(60);
 
 impl Client {
@@ -124,26 +134,27 @@ impl Client {
         self.session_ref.shared.lock().session.write_sizes()
     }
 
-    /// Passes to `change` by how many bytes recent batches have stayed below their budget.
+    /// Lets `change` read and update the write credit: the number of bytes by which recent batches
+    /// have stayed below their budget.
     pub(crate) fn with_write_credit<T>(&self, change: impl FnOnce(&mut u32) -> T) -> T {
         change(&mut self.session_ref.shared.lock().write_credit)
     }
 
-    /// Returns whether a batch may be sent as one transaction.
+    /// Returns whether a batch of writes may be sent as one transaction. See [`AFTER_LOST_BATCH`].
     pub(crate) fn may_combine_writes(&self) -> bool {
         let state = self.session_ref.shared.lock();
         state.batch_lost.is_none_or(|lost| lost + AFTER_LOST_BATCH <= state.now())
     }
 
-    /// Notes that a batch was lost with its connection.
+    /// Records that a batch was lost in a disconnect.
     pub(crate) fn note_lost_batch(&self) {
         let mut state = self.session_ref.shared.lock();
         state.batch_lost = Some(state.now());
     }
 }
 
-/// A waker that is woken when the client ends, whether or not the driver runs again, unless this is
-/// dropped first. Does not keep the session open.
+/// Wakes a waker when the client ends permanently, even if the driver never runs again. Dropping
+/// the hook unregisters the waker. The hook does not keep the session open.
 #[derive(Debug)]
 pub(crate) struct EndHook {
     shared: Arc<Shared>,

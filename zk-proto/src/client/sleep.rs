@@ -15,10 +15,11 @@ use super::{
 };
 use crate::session::Sent;
 
-/// Completes after a duration or at a time. Returned by [`Client::sleep`](super::Client::sleep) and
-/// [`Client::sleep_until`](super::Client::sleep_until).
+/// A future that completes after a duration or at a deadline. Returned by
+/// [`Client::sleep`](super::Client::sleep) and [`Client::sleep_until`](super::Client::sleep_until).
 ///
-/// Fails with [`Error::Ended`] when the session has ended for good, because then the driver stops.
+/// It fails with [`Error::Ended`] if the client has ended permanently, because the driver then
+/// stops.
 #[must_use = "futures do nothing unless awaited"]
 pub struct Sleep {
     shared: Arc<Shared>,

@@ -15,12 +15,14 @@ use futures_core::Stream;
 use super::state::{ClientState, shared::Shared, slots::Key};
 use crate::session::State;
 
-/// A stream of the client's states: the current one first, then each change. Returned by
+/// A stream that yields the client's current state, and then each change. Returned by
 /// [`Client::states`](super::Client::states).
 ///
-/// When a new session replaces an expired one, [`State::Connected`] tells them apart by id. The
-/// stream ends after [`State::Ended`] unless a new session follows. A slow reader misses states in
-/// between, but never the newest. The stream does not keep the session open.
+/// The stream ends after [`State::Ended`], unless a new session follows. To detect a new session,
+/// compare the session id in [`State::Connected`].
+///
+/// A slow reader can miss intermediate states, but never misses the newest. The stream does not
+/// keep the session open.
 #[must_use = "streams do nothing unless polled"]
 pub struct States {
     shared: Arc<Shared>,
@@ -35,19 +37,21 @@ impl States {
         Self { shared: shared.clone(), key, position }
     }
 
-    /// Answers a question about the shared state.
+    /// Calls `question` with the client's state, under the lock.
     pub(super) fn with_state<T>(&self, question: impl FnOnce(&ClientState) -> T) -> T {
         question(&self.shared.lock())
     }
 
-    /// Waits for the next state. Returns `None` when no other will follow. Cancel safe.
+    /// Waits for the next state. Returns `None` when the client has ended permanently and the last
+    /// state was returned.
+    ///
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<State> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// As [`next`](Self::next), but returns `None` as soon as the client is asked to close. For
-    /// background tasks that have nothing left to do then, and that the closing client would
-    /// otherwise wait for.
+    /// Like [`next`](Self::next), but returns `None` as soon as the client starts to close. A
+    /// background task that has no cleanup to do uses this, so that it does not delay closing.
     #[cfg(feature = "recipes")]
     pub(crate) async fn next_while_open(&mut self) -> Option<State> {
         poll_fn(|cx| {

@@ -17,20 +17,21 @@ use super::state::{
 };
 use crate::session::WatchedEvent;
 
-/// A watch that was set on the server. It delivers events until it ends or is dropped. Dropping it
-/// removes the watch from the server, unless another watcher uses it.
+/// Receives the events of a watch. Dropping the watcher removes the watch from the server, unless
+/// another watcher uses the same watch.
 ///
-/// A **one-shot** watch ([`watch`](super::Call::watch) on exists, getData, getChildren and
-/// getConfig) delivers one event: await [`changed`](Self::changed), then read and watch again.
+/// A **one-shot** watch delivers one event. Set it with [`watch`](super::Call::watch) on `exists`,
+/// `get_data`, `get_children` or `get_config`. Await [`changed`](Self::changed), and then read the
+/// node again with a new watch.
 ///
-/// A **persistent** watch ([`add_watch`](super::Client::add_watch)) delivers events until the
-/// session ends: await [`next`](Self::next) in a loop, or use it as a `Stream`. If events may have
-/// been missed, because the connection was lost or the watcher was not read for too long, it
-/// delivers one of kind [`Resync`](crate::session::WatchedEventKind::Resync): read again what
-/// matters; the watch is still set.
+/// A **persistent** watch delivers events until the session ends. Set it with
+/// [`add_watch`](super::Client::add_watch). Await [`next`](Self::next) in a loop, or use the
+/// watcher as a `Stream`. Events can be missed during a disconnect, or if too many are unread. The
+/// watcher then delivers a [`Resync`](crate::session::WatchedEventKind::Resync) event: read the
+/// nodes that you depend on again. The watch itself is still set.
 ///
-/// Both kinds survive a lost connection, and both end with the session: the last item is the
-/// [`WatchEnd`]. The session stays open as long as there is a watcher.
+/// Both kinds survive a disconnect. Both end with the session, and then yield a [`WatchEnd`] as
+/// their last item. A watcher keeps the session open.
 #[must_use = "dropping it removes the watch from the server"]
 pub struct Watcher {
     session_ref: Arc<SessionRef>,
@@ -42,27 +43,33 @@ impl Watcher {
         Self { session_ref, key }
     }
 
-    /// Waits for the next event. On a one-shot watch, a second call fails with [`WatchEnd::Fired`].
+    /// Waits for the next event.
     ///
-    /// Cancel safe: no event is lost.
+    /// This method is cancel safe: no event is lost if the future is dropped.
     ///
     /// # Errors
     ///
-    /// When the watch has ended and all of its events were returned.
+    /// Fails if the watch has ended and all of its events were returned. On a one-shot watch, a
+    /// call after the event fails with [`WatchEnd::Fired`].
     pub async fn changed(&mut self) -> Result<WatchedEvent, WatchEnd> {
         poll_fn(|cx| self.poll_watchers(cx, Watchers::changed)).await
     }
 
     /// Waits for the next event. Returns `None` when the watch has ended.
     ///
-    /// The last item before `None` says why it ended, unless it was a one-shot watch that has
-    /// fired. Cancel safe: no event is lost.
+    /// The last item before `None` is an error that says why the watch ended. A one-shot watch that
+    /// has fired ends without such an error.
+    ///
+    /// This method is cancel safe: no event is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Result<WatchedEvent, WatchEnd>> {
         poll_fn(|cx| self.poll_watchers(cx, Watchers::next)).await
     }
 
-    /// Lets any number of events wait. Only for a background task that takes them all in each turn:
-    /// the driver runs it between its reads, so the queue holds no more than these have brought.
+    /// Removes the limit on unread events.
+    ///
+    /// Use this only in a background task that consumes all events each time that it is polled. The
+    /// driver polls its tasks between reads from the socket, so the queue then holds only the
+    /// events from those reads.
     #[cfg(feature = "recipes")]
     pub(crate) fn lift_limit(&self) {
         self.session_ref.shared.lock().watchers.lift_limit(self.key);

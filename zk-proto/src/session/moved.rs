@@ -1,8 +1,8 @@
-//! Recognizes that the leader takes another server for the owner of the session.
+//! Detects that the leader considers another server the owner of the session.
 //!
-//! That happens when an abandoned handshake reaches the leader late. It then refuses every write of
-//! the current link, until a new handshake. Servers close the connection for that reason, but before
-//! 3.6 not if the write is a multi.
+//! That happens when an abandoned handshake reaches the leader late. The leader then refuses every
+//! write on the current link, until a new handshake. Servers close the connection in that case,
+//! except that servers before 3.6 keep it open if the write is a multi.
 
 use super::error::DisconnectReason;
 use crate::code::{ErrorCode, OpCode};

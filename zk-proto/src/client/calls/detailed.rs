@@ -10,16 +10,20 @@ use crate::{
     request::Request,
 };
 
-/// An [`Error`] with the operation and the path of its call. Returned by [`Call::detailed`].
+/// An [`Error`] together with the operation and the path of its call. Returned by
+/// [`Call::detailed`].
 ///
-/// It prints as `getData "/jobs/7" below the chroot "/app": no such node`, also by `Debug`. If
-/// the call has timed out without a connection, it adds what went wrong with each server.
+/// Both `Display` and `Debug` print a message such as
+/// `getData "/jobs/7" below the chroot "/app": no such node`. If the call timed out while the
+/// client was disconnected, the message also says what went wrong with each server.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CallError {
-    /// The operation; for a multi, the one that the server has refused, if there is one.
+    /// The operation. For a `multi`, this is the operation that the server refused, if there is
+    /// one.
     pub operation: OpCode,
-    /// The path as the caller gave it. `None` if the operation has none, such as a whole multi.
+    /// The path as the caller passed it. `None` if the operation has no path, such as a whole
+    /// `multi`.
     pub path: Option<String>,
     /// The chroot of the client.
     pub root: Chroot,
@@ -55,7 +59,7 @@ impl fmt::Display for CallError {
 
 impl core::error::Error for CallError {}
 
-/// Drops the operation and the path, so that the error matches as that of a plain call does.
+/// Drops the operation and the path, so that you can match on the error as for a plain call.
 impl From<CallError> for Error {
     fn from(detailed: CallError) -> Self {
         detailed.error
@@ -63,8 +67,8 @@ impl From<CallError> for Error {
 }
 
 impl<'a, R: Request, T> Call<'a, R, T> {
-    /// Makes the call so that its error names the operation and the path. Call it last. It costs a
-    /// copy of each path.
+    /// Returns a future of the call whose error names the operation and the path. Call this after
+    /// all other options. It costs one copy of each path.
     ///
     /// In a function that returns [`Error`], `?` drops the operation and the path. To keep them,
     /// return [`CallError`] or a boxed error.
@@ -82,7 +86,8 @@ impl<'a, R: Request, T> Call<'a, R, T> {
     }
 }
 
-/// What a request is about. A copy, because the request is dropped once it is encoded.
+/// The operation and the paths of a request, for an error message. They are copied, because the
+/// request is dropped once it is encoded.
 #[derive(Debug)]
 pub(crate) struct Subject {
     operation: OpCode,
@@ -102,7 +107,7 @@ impl Subject {
         Self { operation, root: root.clone(), nodes: vec![(operation, path.into())] }
     }
 
-    /// Makes a call, and adds the subject to its error.
+    /// Awaits `call`, and adds the operation and the path to its error.
     pub(crate) fn explain<'a, T, C>(
         self,
         client: &'a Client,

@@ -1,8 +1,9 @@
-//! One request, as its caller sees it.
+//! Requests from the caller's point of view.
 //!
-//! [`operations`] are the methods of [`Client`](super::Client) that make a request, and [`multi`]
-//! those for transactions. Each returns a [`call`], which can be configured until it is awaited or
-//! sent. Its [`response`] is the future of the reply.
+//! [`operations`] has the methods of [`Client`](super::Client) for single requests, and [`multi`]
+//! has those for transactions. Each method returns a `Call` ([`call`]), which the caller can
+//! configure and then awaits or sends. [`response`] has the future of the reply, and [`detailed`]
+//! adds the operation and the path to an error.
 
 // Documentation shows the methods of `Client` in the order of these modules.
 mod operations;

@@ -11,9 +11,10 @@ use crate::{
 };
 
 impl Client {
-    /// Starts a list of writes and checks. The server applies all of them or none.
+    /// Starts a transaction: a list of writes and checks. The server applies either all of them or
+    /// none.
     ///
-    /// Fails with [`Error::Multi`], which names the operation that failed.
+    /// If an operation fails, the call returns [`Error::Multi`], which names that operation.
     ///
     /// ```
     /// # use zk_proto::client::{Client, Error};
@@ -27,8 +28,8 @@ impl Client {
         Call::new(self, Multi::default(), |outcome: Outcome<'_>| outcome.reply::<Multi<'_>>()?.map_err(Error::from))
     }
 
-    /// Starts a list of reads that all see the same state of the server. Since 3.6.0. A read that
-    /// fails does not affect the others.
+    /// Starts a list of reads that all see the same state of the server. A read that fails does not
+    /// affect the others. Requires ZooKeeper 3.6.0.
     pub fn multi_read<'a>(&'a self) -> Call<'a, MultiRead<'a>, Vec<ReadResult>> {
         self.request(MultiRead::default())
     }
@@ -44,7 +45,7 @@ impl<'a, T> Call<'a, Multi<'a>, T> {
         self
     }
 
-    /// Adds several operations, for example ones that own their paths.
+    /// Adds several operations. An [`Op`] can own its path, as in this example.
     ///
     /// ```
     /// # use zk_proto::{client::{Client, Error}, request::Op};
@@ -60,11 +61,11 @@ impl<'a, T> Call<'a, Multi<'a>, T> {
         self.fill_acl_from(known)
     }
 
-    /// Sets the access control list of all nodes that have none of their own, whether they were
-    /// added before or are added later. Default: the client's
+    /// Sets the ACL for every create in this transaction that has no ACL of its own, whether it is
+    /// added before or after this call. Default: the client's
     /// [`default_acl`](crate::client::Builder::default_acl).
     ///
-    /// A second call applies only to the nodes that are added after it.
+    /// A second call applies only to the creates that are added after it.
     pub fn acl(mut self, acl: &'a [Acl]) -> Self {
         self.acl = Some(acl);
         self.fill_acl_from(0)
@@ -77,27 +78,28 @@ impl<'a, T> Call<'a, Multi<'a>, T> {
         self
     }
 
-    /// Adds a check that a node has this version, or without a version that it exists.
+    /// Adds a check that the node has this version. With `None`, checks only that the node exists.
     pub fn check(self, path: &'a str, version: impl Into<Version>) -> Self {
         self.op(Op::Check { path, version: version.into() })
     }
 
-    /// Adds the creation of a persistent node, with the multi's access control list.
+    /// Adds a create of a persistent node, with the transaction's ACL.
     pub fn create(self, path: &'a str, data: impl Into<Payload<'a>>) -> Self {
         self.create_with(Create2::new(path, data))
     }
 
-    /// Adds the creation of a node of any kind.
+    /// Adds a create of any kind of node.
     pub fn create_with(self, create: Create2<'a>) -> Self {
         self.op(Op::Create(create))
     }
 
-    /// Adds the replacement of a node's data, provided that the node has this version.
+    /// Adds a write of the node's data, which requires the node to have this version. `None`
+    /// matches any version.
     pub fn set_data(self, path: &'a str, data: impl Into<Payload<'a>>, version: impl Into<Version>) -> Self {
         self.op(Op::SetData(SetData { path, data: data.into(), version: version.into() }))
     }
 
-    /// Adds the deletion of a node, provided that it has this version.
+    /// Adds a delete, which requires the node to have this version. `None` matches any version.
     pub fn delete(self, path: &'a str, version: impl Into<Version>) -> Self {
         self.op(Op::Delete(Delete { path, version: version.into() }))
     }
@@ -110,7 +112,7 @@ impl<'a, T> Call<'a, MultiRead<'a>, T> {
         self
     }
 
-    /// Adds a read of a node's list of children.
+    /// Adds a read of a node's child list.
     pub fn get_children(mut self, path: &'a str) -> Self {
         self.request.ops.push(ReadOp::GetChildren(GetChildren::new(path)));
         self

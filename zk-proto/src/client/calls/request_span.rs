@@ -1,12 +1,12 @@
-//! A span of `tracing` for each request, from the first poll or [`send`](super::call::Call::send)
-//! to the outcome.
+//! A `tracing` span for each request, from the first poll or [`send`](super::call::Call::send) to
+//! the outcome.
 //!
-//! Its parent is the span in which the caller polls or sends. Without a subscriber, it costs some
-//! dozens of instructions, and without the feature `tracing` nothing. It is created and ended
-//! outside the lock, because a subscriber may call the client.
+//! The span's parent is the span in which the caller polls or sends. Without a subscriber it costs
+//! a few dozen instructions, and without the feature `tracing` it costs nothing. The span is
+//! created and ended outside the client's lock, because a subscriber may call the client.
 //!
-//! The failed request of a recipe is an event too, with its path: the recipe's caller knows neither
-//! the operation nor the node.
+//! A failed request of a recipe also emits an event with its path, because the recipe's caller
+//! knows neither the operation nor the node.
 
 #[cfg(not(feature = "tracing"))]
 pub(super) use off::RequestSpan;
@@ -20,7 +20,7 @@ mod off {
         request::Request,
     };
 
-    /// Nothing.
+    /// A stand-in that does nothing, for builds without `tracing`.
     #[derive(Default)]
     pub(in crate::client) struct RequestSpan(());
 
@@ -43,8 +43,8 @@ mod on {
 
     const RECIPES: &str = "zk::recipes";
 
-    /// What a subscriber wants to know of the request, if anything. Boxed, because futures of
-    /// requests are kept by the thousand.
+    /// The span of a request, or `None` if no subscriber is interested. Boxed to keep futures
+    /// small, because a program may hold thousands of them.
     #[derive(Default)]
     pub(in crate::client) struct RequestSpan(Option<Box<Traced>>);
 
@@ -112,7 +112,7 @@ mod on {
         }
     }
 
-    /// Returns whether it takes an operator or a change of the program to mend the error.
+    /// Returns whether only an operator or a change to the program can fix the error.
     fn is_refusal(error: &Error) -> bool {
         use ErrorCode::{InvalidAcl, NoAuth, NoChildrenForEphemerals, QuotaExceeded};
         matches!(error.code(), Some(NoAuth | InvalidAcl | QuotaExceeded | NoChildrenForEphemerals))

@@ -21,8 +21,8 @@ use crate::{
 #[derive(Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum WatchEnd {
-    /// The session has ended, and the watch with it. A later session does not have it: read and
-    /// watch again.
+    /// The session has ended, and the watch with it. A new session does not inherit the watch: read
+    /// the node again and set a new watch.
     #[error("the watch has ended with its session: {0}")]
     Session(End),
     /// The current server cannot set persistent watches: it is older than 3.6.
@@ -178,8 +178,8 @@ impl Watchers {
         if event.kind == WatchedEventKind::Unsupported {
             active.end = Some(WatchEnd::Unsupported);
         } else {
-            // The buffer or the caller may keep the event for long. A shared path would keep a whole
-            // read buffer alive.
+            // The buffer or the caller may keep the event for long. A shared path would keep a
+            // whole read buffer alive.
             let event = WatchedEvent { path: event.path.detach(), ..event };
             match active.events.0.as_deref_mut() {
                 Some(BufferedEvents::Queue(queue)) => queue.push(event, limit),

@@ -36,8 +36,9 @@ impl<T, W: Clone> Session<T, W> {
         self.enter(Phase::Dialing(Box::new(attempt)));
     }
 
-    /// Goes on with a long attempt as soon as short ones have failed to save the session. The silent
-    /// servers may be slow, and a new client would have reached that attempt by now.
+    /// Skips ahead to a round with long attempts once the short ones have failed to save the
+    /// session. The silent servers may only be slow, and a new client would have reached that round
+    /// by now.
     fn skip_short_rounds(&mut self) {
         let could_save = |at| self.liveness.remainder(at).is_some();
         let has_run_out = self.identity.is_some() && could_save(self.round_began) && !could_save(self.now);

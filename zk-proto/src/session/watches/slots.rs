@@ -1,8 +1,8 @@
 //! Watches in numbered slots, and the watches of each path in groups.
 //!
-//! A group has the watches of a path that agree in kind, stage and `carried`. A path has few groups,
-//! however many watches it has. So questions about a path look at one watch of each group, and an
-//! event visits only the watches that get it.
+//! A group has the watches of a path that agree in kind, stage and `carried`. A path has few
+//! groups, however many watches it has. So questions about a path look at one watch of each group,
+//! and an event visits only the watches that get it.
 //!
 //! There may be a hundred thousand watches, so they are small: a watch stores only the length of
 //! its chroot, and a group is a doubly linked list without a record of its own.
