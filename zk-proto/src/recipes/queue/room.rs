@@ -9,7 +9,7 @@ use std::sync::PoisonError;
 
 use super::entries::{
     item::WhenFull,
-    store::{Foreign, NOT_IN_TIME, Store, children, in_one_session, watched},
+    store::{ForeignCount, Store, TIMED_OUT_UNAPPLIED, WatchedChildren, in_one_session, num_children},
 };
 use crate::{
     client::{Error, Watcher},
@@ -31,11 +31,11 @@ const RECOUNT: Duration = Duration::from_secs(60);
 impl Store {
     /// Waits until there is room. Returns false when the queue is full and the caller does not want
     /// to wait.
-    pub(super) async fn make_room(&self) -> Result<bool, Error> {
+    pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
-        let goes_by_stat = when_full == WhenFull::Wait && limit > SHORT_LIST;
+        let counts_by_stat = when_full == WhenFull::Wait && limit > SHORT_LIST;
         let has_room = async {
-            if goes_by_stat {
+            if counts_by_stat {
                 self.shows_room(self.stat().await?, limit).await
             } else {
                 Ok(self.len(limit).await? < limit)
@@ -43,11 +43,11 @@ impl Store {
         };
         match self.client.limit_call(has_room).await {
             Ok(false) if when_full == WhenFull::Wait => {}
-            Err(Error::TimedOut { .. }) => return Err(NOT_IN_TIME),
+            Err(Error::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED),
             has_room => return has_room,
         }
         loop {
-            let watcher = if goes_by_stat { self.watch_children().await? } else { None };
+            let watcher = if counts_by_stat { self.watch_children().await? } else { None };
             let has_room = match watcher {
                 Some(watcher) => self.wait_by_stat(watcher, limit).await?,
                 None => self.wait_by_list(limit).await?,
@@ -92,28 +92,29 @@ impl Store {
 
     /// Returns whether there is room now, or after the next change.
     async fn wait_by_list(&self, limit: usize) -> Result<bool, Error> {
-        let listed = in_one_session(&self.client, |session| watched(self, session, &self.path));
-        let (_, (names, mut watcher)) = listed.await?;
-        if self.count(&names) < limit {
+        let listed = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
+        let (_, WatchedChildren { names, mut watcher }) = listed.await?;
+        if self.count_entries(&names) < limit {
             return Ok(true);
         }
         // The watch also ends with the session.
         _ = watcher.changed().await;
-        Ok(children(self.stat().await?) < limit)
+        Ok(num_children(self.stat().await?) < limit)
     }
 
     /// Returns whether a queue with this `Stat` has fewer entries than `limit`.
     async fn shows_room(&self, stat: Option<Stat>, limit: usize) -> Result<bool, Error> {
-        let children = children(stat);
+        let children = num_children(stat);
         let Some(Stat { pzxid, .. }) = stat.filter(|_| children >= limit) else { return Ok(true) };
-        let remembered = || self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
+        let remembered = || self.foreign_count.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.client.driver_time();
-        let known = remembered().filter(|known| known.pzxid == pzxid || now.saturating_since(known.counted) < RECOUNT);
+        let known =
+            remembered().filter(|known| known.pzxid == pzxid || now.saturating_since(known.counted_at) < RECOUNT);
         if let Some(known) = known {
             return Ok(children.saturating_sub(known.children) < limit);
         }
-        let (entries, foreign) = self.sort_out(children).await?;
-        *remembered() = Some(Foreign { children: foreign, pzxid, counted: now });
-        Ok(entries < limit)
+        let counts = self.count_children(children).await?;
+        *remembered() = Some(ForeignCount { children: counts.foreign, pzxid, counted_at: now });
+        Ok(counts.entries < limit)
     }
 }

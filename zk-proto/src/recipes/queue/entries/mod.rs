@@ -14,5 +14,6 @@ mod lost_puts;
 pub(super) mod name_format;
 pub(super) mod number;
 pub(super) mod protection;
+pub(super) mod random;
 pub(super) mod receipt;
 pub(super) mod store;

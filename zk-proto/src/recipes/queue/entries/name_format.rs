@@ -150,7 +150,7 @@ impl NameFormat {
     pub(crate) fn in_order<'a>(self, names: impl Iterator<Item = &'a str>) -> Vec<Entry<'a>> {
         let mut entries: Vec<_> = names.filter_map(|name| self.entry(name)).collect();
         let reference = entries.first().map(Entry::number);
-        entries.sort_by_key(|entry| entry.place(reference));
+        entries.sort_by_key(|entry| entry.sort_key(reference));
         entries
     }
 }
@@ -164,7 +164,7 @@ impl Entry<'_> {
     /// Returns the key by which entries are sorted: the rank, then the distance from `reference`.
     /// That may be the number of any entry of the queue, but must be the same for all entries that
     /// are compared.
-    pub(crate) fn place(&self, reference: Option<Number>) -> (i64, i32) {
+    pub(crate) fn sort_key(&self, reference: Option<Number>) -> (i64, i32) {
         (self.rank(), reference.map_or(0, |reference| self.number.behind(reference)))
     }
 

@@ -22,7 +22,7 @@ pub(crate) fn pass_over<'a, T>(
 
 /// Returns whether the counter of a node's children is at its end, or will be after `more` further
 /// numbers. Names after the last number are negative, or repeat (ZOOKEEPER-3249).
-pub(crate) fn is_at_its_end(parent: &Stat, more: usize) -> bool {
+pub(crate) fn is_counter_exhausted(parent: &Stat, more: usize) -> bool {
     // The `cversion` that clients see also counts deletions, and wraps.
     let changes = parent.cversion.wrapping_add(parent.num_children);
     let next = u32::from_be_bytes(changes.to_be_bytes()) / 2;
@@ -42,12 +42,12 @@ mod tests {
         for (created, children, most) in
             [(0, 0, usize::MAX >> 1), (5, 3, 16), (1 << 30, 7, 16), (i32::MAX - 3, 0, 2), (i32::MAX - 1, 1, 0)]
         {
-            assert!(!is_at_its_end(&stat(created, children), most.min(1 << 30)), "{created}");
+            assert!(!is_counter_exhausted(&stat(created, children), most.min(1 << 30)), "{created}");
         }
         for (created, children, more) in
             [(i32::MAX - 3, 0, 3), (i32::MAX - 1, 1, 1), (i32::MAX, 0, 0), (i32::MAX, 9, 1)]
         {
-            assert!(is_at_its_end(&stat(created, children), more), "{created}");
+            assert!(is_counter_exhausted(&stat(created, children), more), "{created}");
         }
     }
 }

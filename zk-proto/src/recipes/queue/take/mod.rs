@@ -14,7 +14,8 @@ use super::entries::{
     backlog::Choice,
     item::Taken,
     name_format::{Entry, Label},
-    store::{NOT_IN_TIME, Store, in_one_session, shuffled, watched},
+    random::with_random_start,
+    store::{Store, TIMED_OUT_UNAPPLIED, WatchedChildren, in_one_session},
 };
 use crate::{
     SessionId,
@@ -115,7 +116,7 @@ impl Store {
             None => None,
         };
         let taken = loop {
-            let Some(keeps_list) = wait_limit.wait_for(self.keeps_list()).await? else { return Ok(None) };
+            let Some(keeps_list) = wait_limit.wait_for(self.try_keep_list()).await? else { return Ok(None) };
             if keeps_list? {
                 match self.take_kept(options, &mut wait_limit).await? {
                     Search::Taken(taken) => break taken,
@@ -134,9 +135,9 @@ impl Store {
                 }
                 continue;
             }
-            let list = in_one_session(&self.client, |session| watched(self, session, &self.path));
+            let list = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
             let Some(listed) = wait_limit.wait_for(list).await? else { return Ok(None) };
-            let (session, (names, mut watcher)) = listed?;
+            let (session, WatchedChildren { names, mut watcher }) = listed?;
             let until_due = match self.take_from(session, names.iter(), options, &mut wait_limit).await? {
                 Search::Taken(taken) => break taken,
                 Search::TimedOut => return Ok(None),
@@ -159,11 +160,11 @@ impl Store {
         Box::pin(async move {
             let mut wait_limit = WaitLimit::of_call(&self.client);
             loop {
-                let search = if wait_limit.wait_for(self.keeps_list()).await?.ok_or(NOT_IN_TIME)?? {
+                let search = if wait_limit.wait_for(self.try_keep_list()).await?.ok_or(TIMED_OUT_UNAPPLIED)?? {
                     self.take_kept(options, &mut wait_limit).await?
                 } else {
-                    let list = in_one_session(&self.client, |session| self.names(session, &self.path));
-                    let (session, Some(names)) = wait_limit.wait_for(list).await?.ok_or(NOT_IN_TIME)?? else {
+                    let list = in_one_session(&self.client, |session| self.list_children(session, &self.path));
+                    let (session, Some(names)) = wait_limit.wait_for(list).await?.ok_or(TIMED_OUT_UNAPPLIED)?? else {
                         return Ok(None);
                     };
                     self.take_from(session, names.iter(), options, &mut wait_limit).await?
@@ -172,7 +173,7 @@ impl Store {
                     Search::Taken(taken) => return Ok(Some(taken)),
                     Search::Stale => {}
                     Search::Nothing { .. } => return Ok(None),
-                    Search::TimedOut => return Err(NOT_IN_TIME),
+                    Search::TimedOut => return Err(TIMED_OUT_UNAPPLIED),
                 }
             }
         })
@@ -187,14 +188,14 @@ impl Store {
         wait_limit: &mut WaitLimit,
     ) -> Result<Search, Error> {
         let entries = self.form.in_order(names);
-        self.backlog.note_length(entries.len(), self.long);
+        self.backlog.note_length(entries.len(), self.keep_list_above);
         let Some(first) = entries.first() else { return Ok(Search::Nothing { until_due: None, arrivals: 0 }) };
         let until_due = options.until_due(first);
         if !until_due.is_zero() {
             return Ok(Search::Nothing { until_due: Some(until_due), arrivals: 0 });
         }
         let due = entries.partition_point(|entry| options.until_due(entry).is_zero());
-        for entry in shuffled(&self.client, &entries[..due], options.among) {
+        for entry in with_random_start(&self.client, &entries[..due], options.among) {
             match self.grab(session, entry.name, wait_limit, || false).await {
                 Ok(Some(TakeOutcome::Ours(item))) => return Ok(Search::Taken(Taken::Item(item))),
                 Ok(Some(TakeOutcome::Unknown(item))) => return Ok(Search::Taken(Taken::Unknown(item))),
@@ -217,26 +218,27 @@ impl Store {
         // order does not matter when one of several entries is taken.
         let mut is_up_to_date = options.among > 1;
         loop {
-            let chosen = match self.choose(options.among, |entry| options.until_due(entry)) {
+            let chosen = match self.choose_from_kept_list(options.among, |entry| options.until_due(entry)) {
                 Choice::Entry(chosen) => chosen,
                 Choice::NotDue { until_due, arrivals } => {
                     return Ok(Search::Nothing { until_due: Some(until_due), arrivals });
                 }
                 Choice::NoList => return Ok(Search::Stale),
             };
-            let is_certain = std::mem::replace(&mut is_up_to_date, true);
-            let is_overtaken = || !is_certain && chosen.is_overtaken();
+            let was_up_to_date = is_up_to_date;
+            is_up_to_date = true;
+            let is_overtaken = || !was_up_to_date && chosen.is_overtaken();
             match self.grab(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
                 Ok(Some(TakeOutcome::Ours(item))) => {
-                    chosen.leave();
+                    chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
                 Ok(Some(TakeOutcome::Unknown(item))) => return Ok(Search::Taken(Taken::Unknown(item))),
-                Ok(Some(TakeOutcome::Gone)) => chosen.leave(),
+                Ok(Some(TakeOutcome::Gone)) => chosen.mark_gone(),
                 Ok(Some(TakeOutcome::Overtaken)) => {}
                 Ok(None) => return Ok(Search::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
-                    self.backlog.forget();
+                    self.backlog.drop_kept_list();
                     return Ok(Search::Stale);
                 }
                 Err(error) => return Err(error),

@@ -64,7 +64,7 @@ pub(super) struct ClaimTarget<'a> {
     pub(super) store: &'a Store,
     pub(super) session: SessionId,
     /// The parent of the claims.
-    pub(super) claims: &'a str,
+    pub(super) claims_path: &'a str,
     pub(super) token: String,
     /// The entry as it was read, if claims are counted. Each claim then writes the same data again,
     /// so that the entry's version is the count.
@@ -76,17 +76,17 @@ pub(super) struct ClaimTarget<'a> {
 }
 
 impl<'a> ClaimTarget<'a> {
-    pub(super) fn new(store: &'a Store, session: SessionId, claims: &'a str, name: &str) -> Self {
-        let token = tagged_name(&store.client, session, claims).plain();
+    pub(super) fn new(store: &'a Store, session: SessionId, claims_path: &'a str, name: &str) -> Self {
+        let token = tagged_name(&store.client, session, claims_path).plain();
         Self {
             store,
             session,
-            claims,
+            claims_path,
             token,
             counted: None,
             is_contested: false,
             entry: store.child(name),
-            claim: child(claims, name),
+            claim: child(claims_path, name),
         }
     }
 
@@ -95,7 +95,7 @@ impl<'a> ClaimTarget<'a> {
     }
 
     /// Returns the owner of the claim, which has to exist before the transaction is sent.
-    pub(super) fn owner(&self) -> OwnNode {
+    pub(super) fn guard(&self) -> OwnNode {
         let leftover = Leftover::Shared { path: self.claim.clone(), token: self.token.clone() };
         OwnNode::expected(&self.store.client, self.session, self.claim.clone(), leftover)
     }
@@ -122,8 +122,8 @@ impl<'a> ClaimTarget<'a> {
         let Self { store, session, claim, token, .. } = self;
         let client = &store.client;
         let session = *session;
-        let mut own = self.owner();
-        let ensure = || ensure_path_as(client, self.claims, store.acl(), store.form.parent_mode());
+        let mut own = self.guard();
+        let ensure = || ensure_path_as(client, self.claims_path, store.acl(), store.form.parent_mode());
         let create = || with_parents(ensure, || self.create());
         let find = || async { Ok(search_shared(client, session, claim, token).await?.map(Created::found)) };
         match own.create(create, find).await? {
@@ -192,7 +192,7 @@ impl<'a> ClaimTarget<'a> {
         let (written, shown) = join(self.transaction().into_future(), self.read()).await;
         let results = match written {
             Ok(results) => results,
-            Err(error) => return refusal(&error).map(|claimed| Some(Created::Refused(claimed))).ok_or(error),
+            Err(error) => return why_unclaimable(&error).map(|claimed| Some(Created::Refused(claimed))).ok_or(error),
         };
         Ok(zxid_of(&results).or(shown.created).map(|created| Created::Done(created, shown.item)))
     }
@@ -237,7 +237,7 @@ fn zxid_of(results: &[OpResult]) -> Option<Zxid> {
 }
 
 /// Returns why the entry cannot be claimed, if the error says so.
-pub(super) fn refusal(error: &Error) -> Option<Claimed> {
+pub(super) fn why_unclaimable(error: &Error) -> Option<Claimed> {
     let Error::Multi(failure) = error else { return None };
     match (failure.index, failure.error) {
         (0, ErrorCode::NoNode) => Some(Claimed::Gone),

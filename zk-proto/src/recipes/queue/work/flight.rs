@@ -1,26 +1,42 @@
 //! Claims the first free one of several entries, in one round trip.
 //!
-//! A worker sends a transaction for each entry, in their order and without waiting for replies.
-//! Each creates the entry's claim and the same marker, an ephemeral node beside the claims. So the
-//! first that finds its entry free succeeds, and the later ones fail. The marker is deleted at
-//! once. Other clients only compare the claims' names with those of entries, and no entry has a
-//! marker's name.
+//! When many workers compete, the first entries of a worker's child list are usually claimed by the
+//! time its own claim arrives. Trying them one by one costs a round trip each. Claiming them all at
+//! once could give the worker several items, when it wants one.
+//!
+//! A *flight* solves this. The worker sends one transaction for each entry, in queue order and
+//! without waiting for replies. Each transaction creates the claim of its entry and also the
+//! *marker*, an ephemeral node that has the same path in all transactions of the flight. Only one
+//! transaction can create the marker, so only one succeeds:
+//!
+//! | entry | state | result of its transaction |
+//! |---|---|---|
+//! | A | claimed by another worker | fails, because the claim exists |
+//! | B | free | creates the claim and the marker |
+//! | C | free | fails, because the marker exists |
+//!
+//! The worker then deletes the marker. The marker is a sibling of the claims, but other clients
+//! ignore it, because no entry has its name.
 //!
 //! # Why it is safe
 //!
-//! * **Exclusion.** A claim is the same node as ever, created under the same check of the entry.
-//!   The marker only makes transactions fail.
-//! * **Order.** A claim is used only if the server has said of each earlier entry that it is
-//!   claimed or gone. After any other answer, such as for a throttled request, the claim is given
-//!   back.
-//! * **Lost replies, dropped futures, expiry.** Each possible claim and the marker have an
-//!   [`OwnNode`] before anything is sent, which deletes the node unless a reply rules it out. That
-//!   does not rely on the marker, which an operator may delete. All of them end with the session.
-//! * **Refusals, quotas, ACLs.** A flight never fails a take. The worker goes on with a single
-//!   claim, which needs no marker, and which returns the error if it is refused too.
-//! * **Withheld events.** A flight waits for no event.
+//! * **Exclusion.** A flight creates the same claim node as a single claim, with the same check
+//!   that the entry exists. The marker can only make a transaction fail.
+//! * **Order.** The worker uses a claim only if the server has reported each earlier entry as
+//!   claimed or gone. If A's transaction is throttled, for example, A may still be free, so the
+//!   worker releases its claim of B.
+//! * **Lost replies, dropped futures, session expiry.** Before anything is sent, the marker and
+//!   each possible claim get an [`OwnNode`] guard. The guard deletes its node unless a reply proves
+//!   that the node was not created. This cleanup does not rely on the marker, which an operator may
+//!   delete. All these nodes are ephemeral, so none outlives the session.
+//! * **Refusals, such as by a quota or an ACL.** A refused flight does not fail the take. The
+//!   worker continues with a single claim, which needs no marker. If the server refuses that too,
+//!   the take returns the error.
+//! * **Withheld watch events.** A flight waits for no event.
 
-use super::claim::{ClaimTarget, Claimed, refusal};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use super::claim::{ClaimTarget, Claimed, why_unclaimable};
 use crate::{
     client::Error,
     code::CreateMode,
@@ -29,71 +45,142 @@ use crate::{
         futures::join_all,
         protected::OwnNode,
     },
-    request::Create2,
+    request::{Create2, OpResult},
 };
 
+/// The most entries in a flight. Servers log failed transactions too, so each entry costs a write.
+pub(super) const MAX_FLIGHT_WIDTH: usize = 8;
+
+/// How many entries a worker tries at once: 1, 2, 4 or 8. It starts at 1.
+#[derive(Debug, Default)]
+pub(super) struct FlightWidth {
+    log2: AtomicU32,
+}
+
+impl FlightWidth {
+    pub(super) fn get(&self) -> usize {
+        1 << self.log2.load(Relaxed)
+    }
+
+    pub(super) fn double(&self) {
+        self.set_log2(self.log2.load(Relaxed) + 1);
+    }
+
+    pub(super) fn halve(&self) {
+        self.set_log2(self.log2.load(Relaxed).saturating_sub(1));
+    }
+
+    pub(super) fn reset(&self) {
+        self.set_log2(0);
+    }
+
+    fn set_log2(&self, log2: u32) {
+        self.log2.store(log2.min(MAX_FLIGHT_WIDTH.ilog2()), Relaxed);
+    }
+}
+
 /// The result of a flight.
-pub(super) enum Flight {
-    /// The position of the entry, and what became of its claim.
-    Won(usize, Box<Claimed>),
-    /// All entries were claimed or gone.
+pub(super) enum FlightOutcome {
+    /// The transaction for the entry at `position` succeeded. `claimed` has the claim and the item,
+    /// unless another client has deleted either of them since.
+    Won { position: usize, claimed: Box<Claimed> },
+    /// Every entry was claimed by another worker, or was gone.
     Lost,
-    /// An entry may still be free. The worker has no claim.
+    /// A transaction failed with this error, so its entry may still be free. The worker has no
+    /// claim.
     Interrupted(Error),
 }
 
-/// Claims the first free one of these entries of one queue.
+/// The replies to the transactions of a flight, evaluated in queue order.
+#[derive(Default)]
+struct Evaluation {
+    /// The guards of claims that were, or may have been, created but must not be used.
+    unwanted_claims: Vec<OwnNode>,
+    /// The first transaction that succeeded, unless an interruption came before it.
+    winner: Option<Winner>,
+    /// The first error that leaves open whether its entry is free, unless a winner came before it.
+    interruption: Option<Error>,
+}
+
+/// The transaction whose claim the worker uses.
+struct Winner {
+    position: usize,
+    claim_guard: OwnNode,
+    results: Vec<OpResult>,
+}
+
+/// Claims the first free one of `targets`, which are entries of one queue, in queue order.
 ///
 /// # Errors
 ///
-/// When a claim cannot be given back or read. The client then deletes it in the background.
-pub(super) async fn claim_first(targets: &[ClaimTarget<'_>]) -> Result<Flight, Error> {
-    let Some(ClaimTarget { store, session, claims, token, .. }) = targets.first() else { return Ok(Flight::Lost) };
-    let client = &store.client;
-    let path = child(claims, &format!("marker-{token}"));
-    let marker = OwnNode::expected(client, *session, path.clone(), Leftover::Node { path: path.clone() });
-    let owners: Vec<_> = targets.iter().map(ClaimTarget::owner).collect();
-    let create_marker = Create2 { acl: store.acl(), ..Create2::new(&path, b"").mode(CreateMode::Ephemeral) };
-    let attempts: Vec<_> =
-        targets.iter().map(|target| target.transaction().create_with(create_marker.clone()).into_future()).collect();
-    let replies = join_all(attempts).await;
+/// When the claim that was won cannot be read, or an unwanted claim cannot be deleted. The client
+/// then deletes that claim in the background.
+pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<FlightOutcome, Error> {
+    let Some(ClaimTarget { store, session, claims_path, token, .. }) = targets.first() else {
+        return Ok(FlightOutcome::Lost);
+    };
+    let marker_path = child(claims_path, &format!("marker-{token}"));
+    let marker_leftover = Leftover::Node { path: marker_path.clone() };
+    let marker_guard = OwnNode::expected(&store.client, *session, marker_path.clone(), marker_leftover);
+    let claim_guards: Vec<_> = targets.iter().map(ClaimTarget::guard).collect();
 
-    let mut won = None;
-    let mut interruption = None;
-    let mut unwanted = Vec::new();
-    for (position, (own, reply)) in owners.into_iter().zip(replies).enumerate() {
-        let is_open = won.is_none() && interruption.is_none();
-        let error = match reply {
-            Ok(results) if is_open => {
-                won = Some((position, own, results));
-                continue;
-            }
-            Ok(_) => {
-                unwanted.push(own);
-                continue;
-            }
-            Err(error) => error,
-        };
-        if error.is_certainly_not_applied() {
-            own.forget();
-        } else {
-            unwanted.push(own);
-        }
-        match refusal(&error) {
-            Some(Claimed::Gone) => store.backlog.remove(targets[position].name()),
-            None if is_open => interruption = Some(error),
-            Some(_) | None => {}
-        }
-    }
-    if won.is_none() && unwanted.is_empty() {
-        marker.forget();
+    let mut create_marker = Create2::new(&marker_path, b"").mode(CreateMode::Ephemeral);
+    create_marker.acl = store.acl();
+    let transactions: Vec<_> =
+        targets.iter().map(|target| target.transaction().create_with(create_marker.clone()).into_future()).collect();
+    let replies = join_all(transactions).await;
+
+    let Evaluation { unwanted_claims, winner, interruption } = evaluate(targets, claim_guards, replies);
+    let marker_may_exist = winner.is_some() || !unwanted_claims.is_empty();
+    if marker_may_exist {
+        // Dropping the guard deletes the marker in the background.
+        drop(marker_guard);
     } else {
-        drop(marker);
+        marker_guard.forget();
     }
-    if let Some((position, own, results)) = won {
-        return Ok(Flight::Won(position, Box::new(targets[position].adopt(own, &results).await?)));
+
+    if let Some(Winner { position, claim_guard, results }) = winner {
+        let claimed = targets[position].adopt(claim_guard, &results).await?;
+        // Any unwanted claims are deleted in the background, when their guards are dropped here.
+        return Ok(FlightOutcome::Won { position, claimed: Box::new(claimed) });
     }
-    // Otherwise the next list would show these entries as claimed, and the worker would skip them.
-    join_all(unwanted.into_iter().map(OwnNode::delete)).await.into_iter().collect::<Result<(), _>>()?;
-    Ok(interruption.map_or(Flight::Lost, Flight::Interrupted))
+    // The worker lists the claims next. Wait until the unwanted ones are deleted, or else it would
+    // see their entries as claimed and skip them.
+    for deleted in join_all(unwanted_claims.into_iter().map(OwnNode::delete)).await {
+        deleted?;
+    }
+    Ok(interruption.map_or(FlightOutcome::Lost, FlightOutcome::Interrupted))
+}
+
+/// Decides which claim the worker may use, and which claims it must delete. The three arguments
+/// have one element for each entry of the flight.
+fn evaluate(
+    targets: &[ClaimTarget<'_>],
+    claim_guards: Vec<OwnNode>,
+    replies: Vec<Result<Vec<OpResult>, Error>>,
+) -> Evaluation {
+    let mut evaluation = Evaluation::default();
+    for (position, (claim_guard, reply)) in claim_guards.into_iter().zip(replies).enumerate() {
+        // True while the server has reported every earlier entry as claimed or gone.
+        let is_undecided = evaluation.winner.is_none() && evaluation.interruption.is_none();
+        match reply {
+            Ok(results) if is_undecided => evaluation.winner = Some(Winner { position, claim_guard, results }),
+            Ok(_) => evaluation.unwanted_claims.push(claim_guard),
+            Err(error) => {
+                if error.is_certainly_not_applied() {
+                    claim_guard.forget();
+                } else {
+                    evaluation.unwanted_claims.push(claim_guard);
+                }
+                let target = &targets[position];
+                match why_unclaimable(&error) {
+                    // Keep the deleted entry out of the cached child list.
+                    Some(Claimed::Gone) => target.store.backlog.remove_entry(target.name()),
+                    None if is_undecided => evaluation.interruption = Some(error),
+                    Some(_) | None => {}
+                }
+            }
+        }
+    }
+    evaluation
 }

@@ -1,4 +1,18 @@
-//! Begins to keep the list of a long queue, and chooses entries from it.
+//! Starts the kept list of a long queue, chooses entries from it, and drops it when it is unused.
+//!
+//! A consumer that drains 10,000 items, and lists the queue before each take, receives 50 million
+//! names. So the client lists a long queue once, and keeps that child list up to date with a
+//! recursive watch. This cache is the *kept list*; the [parent module](super) applies the watch
+//! events to it.
+//!
+//! With the default threshold of 100 entries:
+//!
+//! 1. A take lists the queue, and notes that it has more than 100 entries.
+//! 2. The next take sets the watch, lists the queue once more, and keeps the result.
+//! 3. Later takes choose their entries from the kept list.
+//! 4. The client drops the list and its watch when at most 50 entries are left, or when no take has
+//!    used it for [`IDLE_TIMEOUT`]. Stopping at half the threshold keeps a queue of about 100
+//!    entries from starting and dropping a list all the time.
 
 use core::{pin::pin, time::Duration};
 use std::{
@@ -6,15 +20,16 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use super::{Backlog, Choice, Chosen, KEEP, List, Place};
+use super::{Backlog, Choice, Chosen, EntryKey, KeptList};
 use crate::{
     SessionId,
-    client::{Background, Error},
+    client::{Background, Error, Watcher},
     code::{AddWatchMode, ErrorCode},
     recipes::{
         queue::entries::{
             name_format::Entry,
-            store::{Store, in_one_session, random_below},
+            random::random_below,
+            store::{Store, in_one_session},
         },
         support::{
             futures::{BoxFuture, first, join},
@@ -22,150 +37,232 @@ use crate::{
             session::{ErrorClass, is_refusal, recover_in_session, wait_for_close},
         },
     },
+    request::Children,
 };
 
+/// The interval at which a background task drops the kept list if no take has used it since the
+/// previous check. It is longer than the time between two takes of a busy consumer, and short
+/// enough that an idle consumer soon stops receiving an event for each change.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The first entries of the kept list.
+pub(crate) struct ListHead {
+    /// The session of the kept list. The names must be used only in this session.
+    pub(crate) session: SessionId,
+    /// The entries' names, in queue order.
+    pub(crate) names: Vec<Arc<str>>,
+}
+
+/// What the server returns to start a kept list.
+struct InitialListing {
+    /// The recursive watch on the queue's node.
+    watcher: Watcher,
+    names: Children,
+    /// The `cversion` of the queue's node when it was listed.
+    cversion: i32,
+}
+
 impl Store {
-    /// Returns whether a list is kept. Begins to keep one if the queue was long the last time.
+    /// Returns whether a take can use the kept list. If not, the take must list the queue itself.
+    ///
+    /// Drops a kept list that has become short. Starts one if the queue was long when it was last
+    /// listed.
     ///
     /// # Errors
     ///
-    /// When the client has ended, or the server refuses.
-    pub(crate) async fn keeps_list(&self) -> Result<bool, Error> {
-        if self.backlog.with_list(|list| list.entries.len()).is_some_and(|entries| entries > self.long / 2) {
+    /// When the client has ended, or the server refuses to list the queue.
+    pub(crate) async fn try_keep_list(&self) -> Result<bool, Error> {
+        let kept_entries = self.backlog.with_list(|list| list.entries.len());
+        if kept_entries.is_some_and(|entries| self.is_worth_keeping(entries)) {
             return Ok(true);
         }
-        self.backlog.forget();
-        if !self.backlog.lock().is_long {
+        self.backlog.drop_kept_list();
+        if !self.backlog.lock().was_long {
             return Ok(false);
         }
-        in_one_session(&self.client, |session| self.keep_list(session)).await.map(|(_, is_kept)| is_kept)
+        let (_, is_kept) = in_one_session(&self.client, |session| self.start_kept_list(session)).await?;
+        Ok(is_kept)
     }
 
-    fn keep_list(&self, session: SessionId) -> BoxFuture<'_, Result<bool, Error>> {
+    fn is_worth_keeping(&self, entries: usize) -> bool {
+        entries > self.keep_list_above / 2
+    }
+
+    /// Watches and lists the queue, and keeps the list. Returns false if the queue cannot be
+    /// watched, or is no longer long enough.
+    fn start_kept_list(&self, session: SessionId) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
-            if self.backlog.lock().unsupported == Some(session) {
+            if self.backlog.lock().session_without_recursive_watches == Some(session) {
                 return Ok(false);
             }
-            let (watcher, names, stat) = loop {
-                // The watch first, so that no entry is missed between the two.
-                let watch = self.client.add_watch(&self.path, AddWatchMode::PersistentRecursive).in_session(session);
-                let list = self.client.get_children(&self.path).in_session(session);
-                match join(watch.into_future(), list.into_future()).await {
-                    (Ok(watcher), Ok((names, stat))) => break (watcher, names, stat),
-                    (_, Err(Error::Server(ErrorCode::NoNode))) => {
-                        self.backlog.note_length(0, self.long);
-                        return Ok(false);
-                    }
-                    // The next take asks again.
-                    (Err(error), _) if is_refusal(&error) => return Ok(false),
-                    (Err(error @ Error::Server(_)), _) if ErrorClass::of(&error) == ErrorClass::Definite => {
-                        self.backlog.lock().unsupported = Some(session);
-                        return Ok(false);
-                    }
-                    (Err(error), _) | (_, Err(error)) => recover_in_session(&self.client, error).await?,
-                }
-            };
-            let mut list = List {
-                id: 0,
-                session,
-                watcher,
-                path: self.path.clone(),
-                form: self.form,
-                reference: None,
-                entries: BTreeSet::new(),
-                by_id: BTreeSet::new(),
-                arrivals: 0,
-                reported_cversion: stat.cversion,
-                is_used: true,
-            };
-            let entries = || names.iter().filter_map(|name| self.form.entry(name));
-            list.reference = entries().next().map(|entry| entry.number());
-            for entry in entries() {
-                let place = list.place(&entry);
-                list.insert(place);
-            }
-            let is_long = list.entries.len() > self.long / 2;
-            self.backlog.note_length(list.entries.len(), self.long);
-            if !is_long {
+            let Some(listing) = self.watch_recursively_and_list(session).await? else { return Ok(false) };
+            let list = self.build_kept_list(session, listing);
+            self.backlog.note_length(list.entries.len(), self.keep_list_above);
+            if !self.is_worth_keeping(list.entries.len()) {
                 return Ok(false);
             }
-            let (former, is_supervised) = {
-                let mut state = self.backlog.lock();
-                state.lists += 1;
-                list.id = state.lists;
-                (state.list.replace(list), std::mem::replace(&mut state.is_supervised, true))
-            };
-            self.backlog.discard(former);
-            // The events that have arrived so far may be older than the list, so they do not count.
-            self.backlog.with_list(|list| list.reported_cversion = stat.cversion);
-            if !is_supervised {
-                let backlog = Arc::downgrade(&self.backlog);
-                let path = self.path.clone();
-                self.client.spawn(|client| async move {
-                    first! {
-                        () = forget_when_unused(&client, &backlog) => {},
-                        () = check(&client, &backlog, &path) => {},
-                    }
-                });
-            }
+            self.install_kept_list(list);
             Ok(true)
         })
     }
 
-    /// Chooses the entry to take next from the kept list: a random one of the first `among` that
-    /// are due.
-    pub(crate) fn choose(&self, among: usize, until_due: impl Fn(&Entry<'_>) -> Duration) -> Choice {
-        let random = random_below(&self.client, among);
-        let choice = self.backlog.with_list(|list| {
-            let until_due =
-                |place: &Place| self.form.entry(&place.name).map_or(Duration::ZERO, |entry| until_due(&entry));
-            let first = list.entries.first()?;
-            let until_first = until_due(first);
-            if !until_first.is_zero() {
-                return Some(Choice::NotDue { until_due: until_first, arrivals: list.arrivals });
+    /// Sets the recursive watch and lists the queue, in one round trip. Returns `None` if the
+    /// queue's node is missing, or the server does not set the watch.
+    async fn watch_recursively_and_list(&self, session: SessionId) -> Result<Option<InitialListing>, Error> {
+        loop {
+            // The watch goes first, so that an entry that is created between the two is not missed.
+            let watch = self.client.add_watch(&self.path, AddWatchMode::PersistentRecursive).in_session(session);
+            let list = self.client.get_children(&self.path).in_session(session);
+            match join(watch.into_future(), list.into_future()).await {
+                (Ok(watcher), Ok((names, stat))) => {
+                    return Ok(Some(InitialListing { watcher, names, cversion: stat.cversion }));
+                }
+                (_, Err(Error::Server(ErrorCode::NoNode))) => {
+                    self.backlog.note_length(0, self.keep_list_above);
+                    return Ok(None);
+                }
+                // A refusal, such as by an ACL, may be temporary. The next take tries again.
+                (Err(error), _) if is_refusal(&error) => return Ok(None),
+                // Any other final error of the watch counts as a server without recursive watches.
+                (Err(error @ Error::Server(_)), _) if ErrorClass::of(&error) == ErrorClass::Definite => {
+                    self.backlog.lock().session_without_recursive_watches = Some(session);
+                    return Ok(None);
+                }
+                // Retries after a connection loss or throttling, and returns any other error.
+                (Err(error), _) | (_, Err(error)) => recover_in_session(&self.client, error).await?,
             }
-            let due = || list.entries.iter().take(among.max(1)).take_while(|place| until_due(place).is_zero());
-            let place = due().nth(random % due().count().max(1))?.clone();
-            list.remove(&place);
-            let backlog = self.backlog.clone();
-            Some(Choice::Entry(Chosen { backlog, list: list.id, session: list.session, place: Some(place) }))
+        }
+    }
+
+    /// Sorts the listed entries into a kept list. Leaves out children that are not entries.
+    fn build_kept_list(&self, session: SessionId, listing: InitialListing) -> KeptList {
+        let InitialListing { watcher, names, cversion } = listing;
+        let entries = || names.iter().filter_map(|name| self.form.entry(name));
+        let mut list = KeptList {
+            // `install_kept_list` assigns the generation.
+            generation: 0,
+            session,
+            watcher,
+            path: self.path.clone(),
+            form: self.form,
+            reference_number: entries().next().map(|entry| entry.number()),
+            entries: BTreeSet::new(),
+            by_id: BTreeSet::new(),
+            arrivals: 0,
+            reported_cversion: cversion,
+            is_used: true,
+        };
+        for entry in entries() {
+            let key = list.key_of(&entry);
+            list.insert(key);
+        }
+        list
+    }
+
+    /// Makes `list` the kept list of this queue and its clones, and starts the background task
+    /// unless it is running.
+    fn install_kept_list(&self, mut list: KeptList) {
+        let listed_cversion = list.reported_cversion;
+
+        let mut state = self.backlog.lock();
+        state.last_generation += 1;
+        list.generation = state.last_generation;
+        // A concurrent take may have installed a list meanwhile.
+        let previous_list = state.list.replace(list);
+        let needs_task = !state.has_background_task;
+        state.has_background_task = true;
+        drop(state);
+        self.backlog.discard(previous_list);
+
+        // `with_list` applies the events that have arrived so far, and adds them to
+        // `reported_cversion`. The listed `cversion` may include them already, so undo that
+        // addition.
+        self.backlog.with_list(|list| list.reported_cversion = listed_cversion);
+        if needs_task {
+            self.spawn_background_task();
+        }
+    }
+
+    /// Spawns the task that drops the kept list when it is unused or has missed an event.
+    fn spawn_background_task(&self) {
+        let backlog = Arc::downgrade(&self.backlog);
+        let path = self.path.clone();
+        self.client.spawn(|client| async move {
+            first! {
+                () = drop_list_when_unused(&client, &backlog) => {},
+                () = check_for_missed_events(&client, &backlog, &path) => {},
+            }
         });
+    }
+
+    /// Chooses the entry to take next from the kept list: a random one of the first `among` entries
+    /// that are due. `until_due` returns an entry's remaining delay, which is always zero except in
+    /// a delay queue.
+    ///
+    /// Removes the chosen entry from the list, so that other tasks of this client choose other
+    /// entries. Dropping the [`Chosen`] inserts it again.
+    pub(crate) fn choose_from_kept_list(&self, among: usize, until_due: impl Fn(&Entry<'_>) -> Duration) -> Choice {
+        // Drawn before `with_list`, which holds the list's lock.
+        let random = random_below(&self.client, among);
+        let delay_of = |key: &EntryKey| self.form.entry(&key.name).map_or(Duration::ZERO, |entry| until_due(&entry));
+        let choice = self.backlog.with_list(|list| {
+            let first_delay = delay_of(list.entries.first()?);
+            if !first_delay.is_zero() {
+                return Some(Choice::NotDue { until_due: first_delay, arrivals: list.arrivals });
+            }
+            let candidates = || list.entries.iter().take(among.max(1)).take_while(|key| delay_of(key).is_zero());
+            let index = random % candidates().count().max(1);
+            let key = candidates().nth(index)?.clone();
+            list.remove(&key);
+            Some(Choice::Entry(Chosen {
+                backlog: self.backlog.clone(),
+                generation: list.generation,
+                session: list.session,
+                key: Some(key),
+            }))
+        });
+        // An empty kept list is treated like a missing one.
         choice.flatten().unwrap_or(Choice::NoList)
     }
 
-    /// Returns the session of the kept list, and its first `few` entries that are not excluded.
-    /// Returns `None` when no list is kept.
-    pub(crate) fn first_kept(
-        &self,
-        few: usize,
-        is_excluded: impl Fn(&str) -> bool,
-    ) -> Option<(SessionId, Vec<Arc<str>>)> {
+    /// Returns the first `count` entries of the kept list whose names are not excluded. Returns
+    /// `None` if there is no kept list.
+    pub(crate) fn head_of_kept_list(&self, count: usize, is_excluded: impl Fn(&str) -> bool) -> Option<ListHead> {
         self.backlog.with_list(|list| {
-            let free = list.entries.iter().filter(|place| !is_excluded(&place.name));
-            (list.session, free.take(few).map(|place| place.name.clone()).collect())
+            let included = list.entries.iter().filter(|key| !is_excluded(&key.name));
+            let names = included.take(count).map(|key| key.name.clone()).collect();
+            ListHead { session: list.session, names }
         })
     }
 }
 
-/// Stops keeping a list that is no longer used. Otherwise the server would go on sending events.
-async fn forget_when_unused(client: &Background, backlog: &Weak<Backlog>) {
+/// Waits until the kept list is unused, and drops it, so that the server stops sending events. Also
+/// returns when the client closes, or the queue and all its clones are dropped.
+async fn drop_list_when_unused(client: &Background, backlog: &Weak<Backlog>) {
     let mut closing = pin!(wait_for_close(client));
     loop {
-        let has_ended = first! {
+        let has_client_ended = first! {
             () = &mut closing => true,
-            slept = client.sleep(KEEP) => slept.is_err(),
+            slept = client.sleep(IDLE_TIMEOUT) => slept.is_err(),
         };
-        if has_ended || !backlog.upgrade().is_some_and(|backlog| backlog.is_still_used()) {
+        if has_client_ended {
+            return;
+        }
+        let Some(backlog) = backlog.upgrade() else { return };
+        let is_still_kept = backlog.keep_only_if_used();
+        if !is_still_kept {
             return;
         }
     }
 }
 
-/// Compares the kept list with the queue's node from time to time, for ever.
-async fn check(client: &Background, backlog: &Weak<Backlog>, path: &str) {
+/// Periodically reads the `Stat` of the queue's node, and drops the kept list if it has missed a
+/// change. Servers withhold the events of entries that the client may not read. Never returns.
+async fn check_for_missed_events(client: &Background, backlog: &Weak<Backlog>, path: &str) {
     loop {
-        if let (Ok(now), Some(backlog)) = (next_check(client, path).await, backlog.upgrade()) {
-            backlog.check(now);
+        let Ok(stat) = next_check(client, path).await else { continue };
+        if let Some(backlog) = backlog.upgrade() {
+            backlog.drop_list_if_outdated(stat);
         }
     }
 }

@@ -35,11 +35,7 @@ use crate::{
 };
 
 /// The client keeps a list of more entries than this, unless the caller sets another limit.
-pub(crate) const LONG_LIST: usize = 100;
-
-/// How long a list is kept after the last take. Longer than the pause between two takes of a busy
-/// consumer, and short enough that an idle consumer stops receiving an event for each change.
-const KEEP: Duration = Duration::from_secs(10);
+pub(crate) const DEFAULT_KEEP_LIST_ABOVE: usize = 100;
 
 /// The kept list of a queue's entries, if there is one. Clones of a queue share it.
 #[derive(Debug, Default)]
@@ -52,41 +48,41 @@ pub(crate) struct Backlog {
 #[derive(Debug, Default)]
 struct State {
     /// Whether the queue was long when it was last listed.
-    is_long: bool,
+    was_long: bool,
     /// The session, if its server has no recursive watches.
-    unsupported: Option<SessionId>,
-    list: Option<List>,
+    session_without_recursive_watches: Option<SessionId>,
+    list: Option<KeptList>,
     /// How many lists were kept so far.
-    lists: u64,
+    last_generation: u64,
     /// Whether a background task runs that drops the list when it is unused.
-    is_supervised: bool,
+    has_background_task: bool,
 }
 
 #[derive(Debug)]
-struct List {
+struct KeptList {
     /// Distinguishes this list from earlier ones, which compare places with another number.
-    id: u64,
+    generation: u64,
     session: SessionId,
     /// Reports the entries that are added and removed.
     watcher: Watcher,
     path: Arc<str>,
     form: NameFormat,
     /// The number that the others are compared with.
-    reference: Option<Number>,
-    entries: BTreeSet<Place>,
+    reference_number: Option<Number>,
+    entries: BTreeSet<EntryKey>,
     /// The same entries by their ids, if the names contain ids.
-    by_id: BTreeSet<(Arc<str>, Place)>,
+    by_id: BTreeSet<(Arc<str>, EntryKey)>,
     /// How often an entry was added.
     arrivals: u64,
     /// The `cversion` that the queue's node has at least, by the events since it was listed.
     reported_cversion: i32,
-    /// Whether the list was used since [`Backlog::is_still_used`] was last called.
+    /// Whether the list was used since [`Backlog::keep_only_if_used`] was last called.
     is_used: bool,
 }
 
 /// An entry, in the order in which entries are taken.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct EntryKey {
     rank: i64,
     behind: i32,
     name: Arc<str>,
@@ -106,13 +102,13 @@ pub(crate) enum Choice {
 }
 
 /// An entry that a task is about to take. Other tasks of this client do not choose it meanwhile.
-/// Dropping this offers the entry again, unless it has [left the queue](Self::leave).
+/// Dropping this offers the entry again, unless it has [left the queue](Self::mark_gone).
 #[derive(Debug)]
 pub(crate) struct Chosen {
     backlog: Arc<Backlog>,
-    list: u64,
+    generation: u64,
     session: SessionId,
-    place: Option<Place>,
+    key: Option<EntryKey>,
 }
 
 impl Chosen {
@@ -121,58 +117,59 @@ impl Chosen {
     }
 
     pub(crate) fn name(&self) -> &str {
-        self.place.as_ref().map_or("", |place| &place.name)
+        self.key.as_ref().map_or("", |key| &key.name)
     }
 
     /// Returns whether another entry now comes before this one.
     pub(crate) fn is_overtaken(&self) -> bool {
-        let is_overtaken = |list: &mut List| list.id != self.list || list.entries.first() < self.place.as_ref();
+        let is_overtaken =
+            |list: &mut KeptList| list.generation != self.generation || list.entries.first() < self.key.as_ref();
         self.backlog.with_list(is_overtaken).unwrap_or(true)
     }
 
     /// Notes that the entry has left the queue, so it is not offered again.
-    pub(crate) fn leave(mut self) {
-        self.place = None;
+    pub(crate) fn mark_gone(mut self) {
+        self.key = None;
     }
 }
 
 impl Drop for Chosen {
     fn drop(&mut self) {
-        let Some(place) = self.place.take() else { return };
+        let Some(key) = self.key.take() else { return };
         {
             let mut state = self.backlog.lock();
             // A newer list contains the entry if it is still in the queue.
-            let Some(list) = state.list.as_mut().filter(|list| list.id == self.list) else { return };
-            list.insert(place);
+            let Some(list) = state.list.as_mut().filter(|list| list.generation == self.generation) else { return };
+            list.insert(key);
             list.arrivals += 1;
         }
         self.backlog.waiters.wake_by_ref();
     }
 }
 
-impl List {
-    fn place(&self, entry: &Entry<'_>) -> Place {
-        let (rank, behind) = entry.place(self.reference);
-        Place { rank, behind, name: entry.name.into() }
+impl KeptList {
+    fn key_of(&self, entry: &Entry<'_>) -> EntryKey {
+        let (rank, behind) = entry.sort_key(self.reference_number);
+        EntryKey { rank, behind, name: entry.name.into() }
     }
 
     /// Adds an entry, and returns whether it is new.
-    fn insert(&mut self, place: Place) -> bool {
-        if let Some(id) = self.id(&place) {
-            self.by_id.insert((id, place.clone()));
+    fn insert(&mut self, key: EntryKey) -> bool {
+        if let Some(id) = self.id(&key) {
+            self.by_id.insert((id, key.clone()));
         }
-        self.entries.insert(place)
+        self.entries.insert(key)
     }
 
-    fn remove(&mut self, place: &Place) {
-        if let Some(id) = self.id(place) {
-            self.by_id.remove(&(id, place.clone()));
+    fn remove(&mut self, key: &EntryKey) {
+        if let Some(id) = self.id(key) {
+            self.by_id.remove(&(id, key.clone()));
         }
-        self.entries.remove(place);
+        self.entries.remove(key);
     }
 
-    fn id(&self, place: &Place) -> Option<Arc<str>> {
-        match self.form.entry(&place.name)?.label {
+    fn id(&self, key: &EntryKey) -> Option<Arc<str>> {
+        match self.form.entry(&key.name)?.label {
             Label::Id(id) => Some(id.into()),
             Label::Nothing | Label::Rank(_) => None,
         }
@@ -180,9 +177,9 @@ impl List {
 
     /// Returns the names of the entries with an id, in the order in which they are taken.
     fn with_id(&self, id: &str) -> Vec<Arc<str>> {
-        let first = Place { rank: i64::MIN, behind: i32::MIN, name: "".into() };
+        let first = EntryKey { rank: i64::MIN, behind: i32::MIN, name: "".into() };
         let from_first = self.by_id.range((id.into(), first)..);
-        from_first.take_while(|(found, _)| **found == *id).map(|(_, place)| place.name.clone()).collect()
+        from_first.take_while(|(found, _)| **found == *id).map(|(_, key)| key.name.clone()).collect()
     }
 
     /// Applies an event, and returns whether the list is still complete.
@@ -198,11 +195,11 @@ impl List {
                 }
                 self.reported_cversion = self.reported_cversion.wrapping_add(1);
                 let Some(entry) = self.form.entry(path::name(&event.path)) else { return true };
-                let place = self.place(&entry);
+                let key = self.key_of(&entry);
                 if event.kind == WatchedEventKind::NodeCreated {
-                    self.arrivals += u64::from(self.insert(place));
+                    self.arrivals += u64::from(self.insert(key));
                 } else {
-                    self.remove(&place);
+                    self.remove(&key);
                 }
                 true
             }
@@ -219,18 +216,18 @@ impl Backlog {
     }
 
     /// Notes how long the queue is.
-    pub(crate) fn note_length(&self, entries: usize, long: usize) {
-        self.lock().is_long = entries > long;
+    pub(crate) fn note_length(&self, entries: usize, keep_list_above: usize) {
+        self.lock().was_long = entries > keep_list_above;
     }
 
     /// Returns whether the next take in this session begins to keep a list.
     pub(crate) fn wants_list(&self, session: SessionId) -> bool {
         let state = self.lock();
-        state.is_long && state.unsupported != Some(session)
+        state.was_long && state.session_without_recursive_watches != Some(session)
     }
 
     /// Updates the list and passes it to `look`. Returns `None` when no list is kept.
-    fn with_list<T>(&self, look: impl FnOnce(&mut List) -> T) -> Option<T> {
+    fn with_list<T>(&self, look: impl FnOnce(&mut KeptList) -> T) -> Option<T> {
         let (result, outdated) = {
             let mut state = self.lock();
             let list = state.list.as_mut()?;
@@ -251,7 +248,7 @@ impl Backlog {
                 }
                 Some(end) => {
                     if end == Some(WatchEnd::Unsupported) {
-                        state.unsupported = Some(list.session);
+                        state.session_without_recursive_watches = Some(list.session);
                     }
                     (None, state.list.take())
                 }
@@ -265,22 +262,22 @@ impl Backlog {
 
     /// Drops a list. The caller has released the lock, because dropping the watcher calls the
     /// client.
-    fn discard(&self, list: Option<List>) {
+    fn discard(&self, list: Option<KeptList>) {
         drop(list);
         self.waiters.wake_by_ref();
     }
 
     /// Stops keeping the list.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn drop_kept_list(&self) {
         let list = self.lock().list.take();
         self.discard(list);
     }
 
     /// Removes an entry that has left the queue.
-    pub(crate) fn remove(&self, name: &str) {
+    pub(crate) fn remove_entry(&self, name: &str) {
         self.with_list(|list| {
-            if let Some(place) = list.form.entry(name).map(|entry| list.place(&entry)) {
-                list.remove(&place);
+            if let Some(key) = list.form.entry(name).map(|entry| list.key_of(&entry)) {
+                list.remove(&key);
             }
         });
     }
@@ -306,26 +303,26 @@ impl Backlog {
 
     /// Stops keeping the list if the queue's node shows changes of which no event has told: servers
     /// withhold the events of entries that the client may not read.
-    fn check(&self, now: Option<Stat>) {
+    fn drop_list_if_outdated(&self, now: Option<Stat>) {
         let Some(was_used) = self.lock().list.as_ref().map(|list| list.is_used) else { return };
         let is_complete = self.with_list(|list| {
             list.is_used = was_used;
             now.is_some_and(|now| now.cversion.wrapping_sub(list.reported_cversion) <= 0)
         });
         if is_complete == Some(false) {
-            self.forget();
+            self.drop_kept_list();
         }
     }
 
     /// Stops keeping the list if it was not used since the last call. Returns whether it is still
     /// kept.
-    fn is_still_used(&self) -> bool {
+    fn keep_only_if_used(&self) -> bool {
         let unused = {
             let mut state = self.lock();
             if state.list.as_mut().is_some_and(|list| std::mem::take(&mut list.is_used)) {
                 return true;
             }
-            state.is_supervised = false;
+            state.has_background_task = false;
             state.list.take()
         };
         self.discard(unused);

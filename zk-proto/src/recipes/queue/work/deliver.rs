@@ -1,0 +1,90 @@
+//! Claims a given entry, and turns the claim into a [`Delivery`].
+//!
+//! [`claim`](super::claim) has the requests that create a claim. This module applies the queue's
+//! [`divert_after`](WorkQueue::divert_after) setting to them. With `divert_after(3)`, for example,
+//! each claim increments the entry's version, and the worker that makes the fourth claim moves the
+//! item to the dead letters instead of delivering it.
+
+use super::{
+    Delivery, WorkQueue,
+    claim::{ClaimTarget, Claimed},
+    finish::Disposition,
+};
+use crate::{SessionId, client::Error, recipes::lock::LockGuard};
+
+impl WorkQueue {
+    /// Claims the entry `name`. Returns `None` if another worker was faster, or the entry is gone.
+    pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
+        let mut target = self.claim_target(session, name);
+        if self.counts_claims() {
+            // The claim increments the version by writing the entry's data again, so read that
+            // first.
+            let Some(item) = self.store.read(session, name).await? else {
+                return Ok(self.delivery_for(name, Claimed::Gone));
+            };
+            target.counted = Some(item);
+        }
+        Ok(self.delivery_for(name, target.claim().await?))
+    }
+
+    /// Like [`claim`](Self::claim), for an entry that many workers are claiming at the same moment.
+    /// Only the winner reads the entry's data and counts the claim.
+    ///
+    /// If the item was claimed too often, moves it to the dead letters and returns `None`.
+    pub(super) async fn claim_contested(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
+        let mut target = self.claim_target(session, name);
+        target.is_contested = true;
+        let claimed = match target.claim().await? {
+            Claimed::Ours(own, item) if self.counts_claims() => target.count(own, *item).await?,
+            claimed => claimed,
+        };
+        let Some(delivery) = self.delivery_for(name, claimed) else { return Ok(None) };
+        if self.exceeds_max_claims(&delivery) {
+            self.move_to_dead_letters(delivery).await?;
+            return Ok(None);
+        }
+        Ok(Some(delivery))
+    }
+
+    /// Prepares a claim of the entry `name`. Sends nothing.
+    pub(super) fn claim_target(&self, session: SessionId, name: &str) -> ClaimTarget<'_> {
+        ClaimTarget::new(&self.store, session, &self.claims_path, name)
+    }
+
+    /// Returns the delivery if this worker has won the claim. If the entry `name` turned out to be
+    /// gone, removes it from the kept list (the cached child list of a long queue).
+    pub(super) fn delivery_for(&self, name: &str, claimed: Claimed) -> Option<Delivery> {
+        match claimed {
+            Claimed::Ours(own, item) => {
+                let guard = LockGuard::without_number(own, None);
+                let offers = self.worker.offers.clone();
+                Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offers))
+            }
+            Claimed::Gone => {
+                // The event may never come: servers withhold it if the client may not read the
+                // node.
+                self.store.backlog.remove_entry(name);
+                None
+            }
+            Claimed::Theirs | Claimed::Changed => None,
+        }
+    }
+
+    /// Returns whether each claim increments the version of its entry.
+    pub(super) fn counts_claims(&self) -> bool {
+        self.max_claims.is_some()
+    }
+
+    /// Returns whether the item was claimed more often than `divert_after` allows.
+    pub(super) fn exceeds_max_claims(&self, delivery: &Delivery) -> bool {
+        match (self.max_claims, delivery.count()) {
+            (Some(max_claims), Some(claims)) => claims > max_claims,
+            (None, _) | (_, None) => false,
+        }
+    }
+
+    pub(super) async fn move_to_dead_letters(&self, delivery: Delivery) -> Result<(), Error> {
+        // The `Settled` value does not matter: in each case, the claim or the item is gone.
+        delivery.finish(Disposition::Move { to: &self.dead_letters().store.path }).await.map(drop)
+    }
+}
