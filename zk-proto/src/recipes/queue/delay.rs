@@ -1,4 +1,4 @@
-//! Queues with a time for each item, before which it cannot be taken.
+//! Queues whose items cannot be taken before their due time.
 
 use std::{sync::Arc, time::SystemTime};
 
@@ -14,7 +14,8 @@ use super::{
 };
 use crate::client::{Client, Error};
 
-/// A queue with a time for each item. Items can be taken from their time on, the earliest first.
+/// A queue in which each item has a due time. An item can be taken once it is due, and the earliest
+/// item is taken first.
 ///
 /// ```
 /// use std::time::{Duration, SystemTime};
@@ -32,16 +33,20 @@ use crate::client::{Client, Error};
 ///
 /// # What it guarantees
 ///
-/// The same as a [`Queue`](super::Queue), with the same limits. The producer's wall clock
-/// determines when an item is due, and the consumer's wall clock when that time has come. A waiting
-/// consumer is woken when an item is put that is due earlier. It also reads the clock at least once
-/// a minute, because clocks can be set.
+/// The same as for a [`Queue`](super::Queue), including its behaviour after
+/// [failures](super::Queue#failures) and its [limits](super::Queue#limits). A call fails when the
+/// server [refuses](crate::recipes#when-the-server-refuses) a request.
 ///
-/// When the server [refuses](crate::recipes#when-the-server-refuses), the call fails.
+/// The producer sets the due time by its own wall clock, and the consumer compares it with the
+/// consumer's wall clock. A waiting consumer wakes up when an item with an earlier due time is put.
+/// It also reads its clock at least once a minute, because the clock may have been adjusted.
 ///
-/// Times are in milliseconds since 1970; earlier ones are due at once. The names are those of
-/// Curator's `DistributedDelayQueue` without a lock path,
-/// `queue-|<hexadecimal milliseconds>|<number>`, with the data in frames.
+/// Due times are stored as milliseconds since 1970. An item with an earlier time is due at once.
+///
+/// # Compatibility
+///
+/// The queue is compatible with Curator's `DistributedDelayQueue` without a lock path. Entries are
+/// named `queue-|<hexadecimal milliseconds>|<number>`, and their data is in Curator's item format.
 #[derive(Clone, Debug)]
 pub struct DelayQueue {
     store: Store,
@@ -49,11 +54,12 @@ pub struct DelayQueue {
 }
 
 impl DelayQueue {
-    /// Creates a queue at `path`. `clock` returns the current time. Sends nothing yet.
+    /// Creates a handle for the queue at `path`. Sends no request. `clock` returns the current
+    /// wall-clock time, and is usually `SystemTime::now`.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `path` is not a valid path.
+    /// [`Error::Invalid`] if `path` is not a valid path.
     pub fn new(
         client: &Client,
         path: &str,
@@ -63,7 +69,7 @@ impl DelayQueue {
         Ok(Self { store: Store::new(client, path, NameFormat::Delay)?, options })
     }
 
-    /// Puts an item into the queue that cannot be taken before `due`.
+    /// Puts an item into the queue. Consumers cannot take it before `due`.
     ///
     /// # Errors
     ///

@@ -12,8 +12,8 @@ use crate::{
     record::Acl,
 };
 
-/// A [`WorkQueue`] with an id for each item. An item can be removed by its id until a worker claims
-/// it.
+/// A [`WorkQueue`] in which each item has an id. An item can be removed by its id until a worker
+/// claims it.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -28,82 +28,85 @@ use crate::{
 ///
 /// # What it guarantees
 ///
-/// The same as a [`WorkQueue`]. Several items may have one id, and an item that is
-/// [requeued](Delivery::requeue_at_tail) keeps its own (CURATOR-224).
+/// The same as for a [`WorkQueue`], including its behaviour after [failures](WorkQueue#failures). A
+/// call fails when the server [refuses](crate::recipes#when-the-server-refuses) a request.
 ///
-/// When the server [refuses](crate::recipes#when-the-server-refuses), the call fails.
+/// Several items may have the same id. A [requeued](Delivery::requeue_at_tail) item keeps its id
+/// (CURATOR-224).
 ///
-/// The names are those of Curator's `DistributedIdQueue` with a lock path: `queue-|<id>|<number>`,
-/// with the data in frames. A slash or a bar in an id is written as an underscore, so two ids that
-/// differ only in these characters are the same.
+/// # Compatibility
+///
+/// The queue is compatible with Curator's `DistributedIdQueue` with a lock path. Entries are named
+/// `queue-|<id>|<number>`, and their data is in Curator's item format. Each `/` or `|` in an id is
+/// stored as `_`, so `a/b`, `a|b` and `a_b` are the same id.
 #[derive(Clone, Debug)]
 pub struct IdQueue(WorkQueue);
 
 impl IdQueue {
-    /// Creates a queue at `path`. Sends nothing yet.
+    /// Creates a handle for the queue at `path`. Sends no request.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `path` is not a valid path.
+    /// [`Error::Invalid`] if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         WorkQueue::of_ids(client, path).map(Self)
     }
 
-    /// As [`WorkQueue::claims_below`].
+    /// Sets the parent of the claims: see [`WorkQueue::claims_below`].
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `path` is not a valid path.
+    /// [`Error::Invalid`] if `path` is not a valid path.
     pub fn claims_below(self, path: &str) -> Result<Self, Error> {
         self.0.claims_below(path).map(Self)
     }
 
-    /// As [`WorkQueue::acl`].
+    /// Sets the ACL of the nodes that the queue creates: see [`WorkQueue::acl`].
     pub fn acl(self, acl: &[Acl]) -> Self {
         Self(self.0.acl(acl))
     }
 
-    /// As [`WorkQueue::exact`].
+    /// Lets a put find out its result after a lost reply: see [`WorkQueue::exact`].
     pub fn exact(self) -> Self {
         Self(self.0.exact())
     }
 
-    /// As [`WorkQueue::put_again`].
+    /// Retries a put whose result is unknown: see [`WorkQueue::put_again`].
     pub fn put_again(self) -> Self {
         Self(self.0.put_again())
     }
 
-    /// As [`WorkQueue::limit`].
+    /// Limits the number of entries: see [`WorkQueue::limit`].
     pub fn limit(self, entries: usize, when_full: WhenFull) -> Self {
         Self(self.0.limit(entries, when_full))
     }
 
-    /// As [`WorkQueue::keep_list_above`].
+    /// Sets the length above which the child list is cached: see [`WorkQueue::keep_list_above`].
     pub fn keep_list_above(self, entries: usize) -> Self {
         Self(self.0.keep_list_above(entries))
     }
 
-    /// As [`WorkQueue::among`].
+    /// Takes a random one of the first items: see [`WorkQueue::among`].
     pub fn among(self, first: usize) -> Self {
         Self(self.0.among(first))
     }
 
-    /// As [`WorkQueue::divert_after`].
+    /// Limits how often an item is delivered: see [`WorkQueue::divert_after`].
     pub fn divert_after(self, claims: u32) -> Self {
         Self(self.0.divert_after(claims))
     }
 
-    /// As [`WorkQueue::dead_letters`].
+    /// Returns the queue of items that were claimed too often: see [`WorkQueue::dead_letters`].
     pub fn dead_letters(&self) -> Self {
         Self(self.0.dead_letters())
     }
 
-    /// Returns the path.
+    /// Returns the queue's path.
     pub fn path(&self) -> &str {
         self.0.path()
     }
 
-    /// Puts an item at the end of the queue.
+    /// Puts an item with this id at the end of the queue.
     ///
     /// # Errors
     ///
@@ -116,12 +119,14 @@ impl IdQueue {
     ///
     /// # Errors
     ///
-    /// When the client has ended, or the server refuses. Some items may have been removed by then.
+    /// When the client has ended, or the server refuses a request. Some items may have been removed
+    /// by then.
     pub async fn remove(&self, id: &str) -> Result<usize, Error> {
         self.0.remove(&as_written(id)).await
     }
 
-    /// As [`WorkQueue::take`]. The id is the item's [`key`](super::Item::key).
+    /// Waits for a free item and claims it: see [`WorkQueue::take`].
+    /// [`Item::key`](super::Item::key) returns the id with which the item was put.
     ///
     /// # Errors
     ///
@@ -130,7 +135,7 @@ impl IdQueue {
         self.0.take().await
     }
 
-    /// As [`WorkQueue::take_timeout`].
+    /// Waits up to `limit` for an item: see [`WorkQueue::take_timeout`].
     ///
     /// # Errors
     ///
@@ -139,7 +144,7 @@ impl IdQueue {
         self.0.take_timeout(limit).await
     }
 
-    /// As [`WorkQueue::try_take`].
+    /// Takes an item only if one is free: see [`WorkQueue::try_take`].
     ///
     /// # Errors
     ///
@@ -148,7 +153,7 @@ impl IdQueue {
         self.0.try_take().await
     }
 
-    /// As [`WorkQueue::len`].
+    /// Returns the number of entries: see [`WorkQueue::len`].
     ///
     /// # Errors
     ///
@@ -157,7 +162,7 @@ impl IdQueue {
         self.0.len().await
     }
 
-    /// As [`WorkQueue::is_empty`].
+    /// Returns whether the queue has no entries: see [`WorkQueue::is_empty`].
     ///
     /// # Errors
     ///

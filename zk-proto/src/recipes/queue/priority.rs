@@ -29,45 +29,54 @@ use crate::client::{Client, Error};
 ///
 /// # What it guarantees
 ///
-/// The same as a [`Queue`](super::Queue), with the same limits. Each take chooses an item from a
-/// new list, and lists again when another consumer was faster. So a less urgent item is taken
-/// before a more urgent one only if it was chosen before the consumer's server had that one. Less
-/// urgent items may wait for ever while more urgent ones are put.
+/// The same as for a [`Queue`](super::Queue), including its behaviour after
+/// [failures](super::Queue#failures) and its [limits](super::Queue#limits). A call fails when the
+/// server [refuses](crate::recipes#when-the-server-refuses) a request.
 ///
-/// When the server [refuses](crate::recipes#when-the-server-refuses), the call fails.
+/// Each take chooses from an up-to-date child list, and chooses again if another consumer was
+/// faster. So a consumer takes a less urgent item first only if it chose that item before its
+/// server had the more urgent one.
+///
+/// Less urgent items can starve while producers keep putting more urgent ones.
+///
+/// # Compatibility
+///
+/// To share a queue with Curator or kazoo, choose their [`PriorityLayout`].
 #[derive(Clone, Debug)]
 pub struct PriorityQueue {
     store: Store,
     options: TakeOptions,
 }
 
-/// The names of the entries of a [`PriorityQueue`].
+/// The names of a [`PriorityQueue`]'s entries, which decide what other libraries can share the
+/// queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum PriorityLayout {
-    /// `e-<priority>-<uuid>-<number>`, with priorities as Curator writes them. Other libraries do
-    /// not know it.
+    /// `e-<priority>-<uuid>-<number>`, with the priority in Curator's notation. Other libraries
+    /// cannot use this layout.
     #[default]
     Native,
-    /// `queue-<priority><number>`, with the data in frames, as Curator's `DistributedPriorityQueue`
-    /// without a lock path.
+    /// `queue-<priority><number>`, with the data in Curator's item format. Compatible with
+    /// Curator's `DistributedPriorityQueue` without a lock path.
     Curator,
-    /// `entry-<priority>-<number>`, as kazoo's `Queue`. Priorities are 0 to 999; others are
-    /// replaced by the nearest of these.
+    /// `entry-<priority>-<number>`. Compatible with kazoo's `Queue`. Priorities are clamped to the
+    /// range 0 to 999.
     Kazoo,
 }
 
 impl PriorityQueue {
-    /// Creates a queue at `path`. Sends nothing yet.
+    /// Creates a handle for the queue at `path`. Sends no request.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `path` is not a valid path.
+    /// [`Error::Invalid`] if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         Ok(Self { store: Store::new(client, path, NameFormat::NativePriority)?, options: TakeOptions::new() })
     }
 
-    /// Sets how items' nodes are named. The queue ignores nodes of other names.
+    /// Sets the layout, which determines the names of the nodes. The queue ignores nodes whose
+    /// names do not match the layout.
     pub fn layout(mut self, layout: PriorityLayout) -> Self {
         let form = match layout {
             PriorityLayout::Native => NameFormat::NativePriority,

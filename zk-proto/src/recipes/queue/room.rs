@@ -1,8 +1,9 @@
-//! Keeps a producer within the limit of a queue.
+//! Makes a producer respect the size limit of a queue.
 //!
-//! At the limit, every taken item wakes every waiting producer. So these read the number of
-//! children from the parent's `Stat`, and watch it without a list. They need a list only to leave
-//! out the children that are no entries, which rarely change.
+//! When the queue is full, each take wakes every waiting producer. If they all listed the queue
+//! again, that would be expensive. So they set a persistent watch, which needs no child list, and
+//! read the number of children from the `Stat` of the queue's node. They list the queue only to
+//! count its *foreign* children, those that are not entries, which rarely change.
 
 use core::time::Duration;
 use std::sync::PoisonError;
@@ -22,10 +23,11 @@ use crate::{
     record::Stat,
 };
 
-/// Up to this limit, a producer lists the queue after each change: about a kilobyte.
+/// With a limit up to this, a waiting producer simply lists the queue after each change. Such a
+/// list has about a kilobyte.
 const SHORT_LIST: usize = 20;
 
-/// For how long a producer relies on its count of foreign children while the queue changes.
+/// How long a producer reuses its count of foreign children while the queue changes.
 const RECOUNT: Duration = Duration::from_secs(60);
 
 impl Store {
@@ -58,7 +60,8 @@ impl Store {
         }
     }
 
-    /// Sets a persistent watch. Returns `None` when the server has none, or refuses this one.
+    /// Sets a persistent watch on the queue's node. Returns `None` if the server does not support
+    /// such watches, or refuses this one.
     async fn watch_children(&self) -> Result<Option<Watcher>, Error> {
         let client = &self.client;
         let watch = |session| {
@@ -71,7 +74,8 @@ impl Store {
         }
     }
 
-    /// Returns true when there is room, and false when the watch has ended.
+    /// Reads the `Stat` after each change. Returns true when there is room, and false when the
+    /// watch has ended.
     async fn wait_by_stat(&self, mut watcher: Watcher, limit: usize) -> Result<bool, Error> {
         let mut stat = self.stat().await?;
         while !self.shows_room(stat, limit).await? {
@@ -80,7 +84,7 @@ impl Store {
                     if event.is_err() {
                         return Ok(false);
                     }
-                    // One read answers all events that have arrived.
+                    // Skip the other events that have arrived: one read covers all of them.
                     while let Some(Ok(_)) = now_or_never(watcher.changed()) {}
                     self.stat().await?
                 },
@@ -90,7 +94,8 @@ impl Store {
         Ok(true)
     }
 
-    /// Returns whether there is room now, or after the next change.
+    /// Lists and watches the queue. If it is full, waits for the next change. Returns whether there
+    /// is room then.
     async fn wait_by_list(&self, limit: usize) -> Result<bool, Error> {
         let listed = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
         let (_, WatchedChildren { names, mut watcher }) = listed.await?;

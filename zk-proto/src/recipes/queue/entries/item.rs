@@ -1,4 +1,4 @@
-//! Items of queues, Curator's frames around them, and the results of putting and taking them.
+//! The items of queues, the results of puts and takes, and Curator's format for item data.
 
 use bytes::{Buf, Bytes};
 
@@ -24,29 +24,34 @@ impl Item {
         Self { path, form, raw, parts, created: stat.czxid, version: stat.version }
     }
 
-    /// Returns the data. If the item has several [parts](Self::parts), returns the first.
+    /// Returns the item's data. If the item has several [parts](Self::parts), returns the first.
     ///
-    /// The parts of an item share its memory.
+    /// The data is not copied: all parts share the item's buffer.
     pub fn data(&self) -> Bytes {
         self.parts.first().cloned().unwrap_or_default()
     }
 
-    /// Returns all data. In Curator's layouts, one node can contain several items, which are taken
-    /// together. Data that is not in Curator's format is returned as one part.
+    /// Returns all parts of the item's data.
+    ///
+    /// Most items have one part. In Curator's layouts, one node can contain several items, which
+    /// are taken together as its parts. Data that is not in Curator's format is returned unchanged,
+    /// as one part.
     pub fn parts(&self) -> &[Bytes] {
         &self.parts
     }
 
-    /// Returns the path of the item's node, which may be deleted by now.
+    /// Returns the path of the item's node. The node may have been deleted since.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// Returns the transaction that has created the item. Together with the [path](Self::path), it
-    /// identifies the item for ever: a worker that must not do the same work twice can store both.
-    /// Items that were put [together](crate::recipes::WorkQueue::put_all) have the same
-    /// transaction. An item that was [put back](crate::recipes::Queue::exact) or
-    /// [requeued](crate::recipes::Delivery::requeue_at_tail) gets another one.
+    /// Returns the zxid of the transaction that created the item's node.
+    ///
+    /// The id and the [path](Self::path) together identify the item permanently. A worker that must
+    /// not do the same work twice can store both. The id alone is not enough, because items that
+    /// were put [together](crate::recipes::WorkQueue::put_all) have the same id. An item gets a new
+    /// id when it is [put back](crate::recipes::Queue::exact) or
+    /// [requeued](crate::recipes::Delivery::requeue_at_tail).
     pub fn id(&self) -> Zxid {
         self.created
     }
@@ -61,8 +66,8 @@ impl Item {
         }
     }
 
-    /// Returns the id that the item was put with, as it is written in the node's name. Only the
-    /// items of an [`IdQueue`](crate::recipes::IdQueue) have one.
+    /// Returns the id with which the item was put into an [`IdQueue`](crate::recipes::IdQueue), as
+    /// it is stored in the node's name. Returns `None` for the items of other queues.
     pub fn key(&self) -> Option<&str> {
         match self.label() {
             Label::Id(id) => Some(id),
@@ -84,14 +89,15 @@ impl Item {
         self
     }
 
-    /// Returns how often the data was set.
+    /// Returns how often the data was written since the node was created.
     pub(crate) fn changes(&self) -> i32 {
         self.version
     }
 
     /// Returns the version that the node had when it was read.
     pub(crate) fn version(&self) -> Version {
-        // Servers take −1 for any version (ZOOKEEPER-4743).
+        // Servers treat −1 as "any version", even if the counter has wrapped to it
+        // (ZOOKEEPER-4743).
         if self.version == -1 { Version::Any } else { Version::Exactly(self.version) }
     }
 }
@@ -103,10 +109,11 @@ impl Item {
 pub enum Put {
     /// The item was put.
     Done,
-    /// The connection broke, or the time was up, before the reply. The client could not find out
-    /// whether the item was put.
+    /// The item may or may not have been put. The connection was lost or the call timed out before
+    /// the reply, and the client could not find out the result. See
+    /// [`exact`](crate::recipes::Queue::exact) and [`put_again`](crate::recipes::Queue::put_again).
     Unknown,
-    /// The queue is [full](WhenFull::Refuse). The item was not put.
+    /// The item was not put, because the queue is at its limit and has [`WhenFull::Refuse`].
     Full,
 }
 
@@ -125,8 +132,8 @@ pub enum WhenFull {
 pub enum Taken {
     /// The item was taken, and no other consumer gets it.
     Item(Item),
-    /// The connection broke, or the time was up, while the item was being taken. Either this client
-    /// or another consumer has taken it, and the client could not find out which.
+    /// Another consumer may have this item too. The connection was lost or the call timed out while
+    /// the item was being deleted, and the client could not find out which consumer has taken it.
     Unknown(Item),
 }
 
@@ -144,8 +151,11 @@ impl Taken {
     }
 }
 
-// Curator's frames around items: the data of an entry of its `DistributedQueue` is a version of
-// four bytes, then for each item a one, its length in four bytes and the item, then a two.
+// The format of an entry's data in Curator's `DistributedQueue`, called "frames" here:
+//
+// 1. `VERSION`, in four bytes.
+// 2. For each item: the byte `ITEM`, the item's length in four bytes, and the item.
+// 3. The byte `END`.
 const VERSION: u32 = 0x0001_0001;
 const ITEM: u8 = 1;
 const END: u8 = 2;

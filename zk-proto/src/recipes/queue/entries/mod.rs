@@ -1,12 +1,17 @@
-//! What all queues share: the nodes of a queue's items, called entries.
+//! What all queues share: the nodes that hold a queue's items, called *entries*.
 //!
-//! [`store`] is the node above the entries, with the operations on it. [`name_format`] knows the
-//! names that each library gives entries. An [`item`] is an entry that was read. [`backlog`] keeps
-//! the list of a long queue from one take to the next.
+//! * [`store`] represents the parent of the entries, and reads from it.
+//! * [`name_format`] writes and parses the entry names of each library.
+//! * [`item`] is an entry that was read, with its data.
+//! * [`backlog`] caches the child list of a long queue from one take to the next.
+//! * [`random`] spreads competing consumers over the first entries.
 //!
-//! Four modules help to write: a [`receipt`] proves that a transaction was applied, [`lost_puts`]
-//! looks for entries without one, [`number`] skips sequence numbers that are in use, and
-//! [`protection`] chooses the ACL of a moved item.
+//! Four modules support writes:
+//!
+//! * A [`receipt`] proves that a transaction was applied.
+//! * [`lost_puts`] looks for the entry of a put that has neither a reply nor a receipt.
+//! * [`number`] skips sequence numbers that are in use.
+//! * [`protection`] chooses the ACL of an item that is moved or put back.
 
 pub(super) mod backlog;
 pub(super) mod item;

@@ -52,7 +52,7 @@ impl Label<'_> {
     }
 }
 
-/// The parts of a name.
+/// The parsed name of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry<'a> {
     pub(crate) name: &'a str,
@@ -87,10 +87,12 @@ impl NameFormat {
         }
     }
 
-    /// Returns the mode of the nodes above entries and claims. Unless names are unique, these nodes
-    /// must stay when they are empty. If the server deleted them, numbers would start from zero
-    /// again, and a consumer that is about to take an entry could take another one of the same
-    /// name. Kazoo's workers also fail when the node that they wait at is deleted.
+    /// Returns the mode of the parents of the entries and of the claims.
+    ///
+    /// Unless names are unique, an empty parent must not be deleted, so it cannot be a container.
+    /// Its sequence numbers would restart at zero, and a consumer that is about to take an entry
+    /// could take a new entry with the same name. Kazoo's workers also fail when the node that they
+    /// watch is deleted.
     pub(crate) fn parent_mode(self) -> CreateMode {
         if self.is_unique() { CreateMode::Container } else { CreateMode::Persistent }
     }
@@ -103,7 +105,7 @@ impl NameFormat {
         }
     }
 
-    /// Returns whether the data is in Curator's frames.
+    /// Returns whether the data is in Curator's item format, which can hold several items.
     pub(crate) fn is_framed(self) -> bool {
         match self {
             Self::Curator | Self::CuratorPriority | Self::Delay | Self::Id => true,
@@ -145,7 +147,7 @@ impl NameFormat {
     /// Parses names and sorts them in the order in which the entries are taken. Leaves out names in
     /// other formats.
     ///
-    /// When the counter is stuck at its end (ZOOKEEPER-3249), entries with the same number have no
+    /// When the counter is exhausted (ZOOKEEPER-3249), entries with the same number have no
     /// order.
     pub(crate) fn in_order<'a>(self, names: impl Iterator<Item = &'a str>) -> Vec<Entry<'a>> {
         let mut entries: Vec<_> = names.filter_map(|name| self.entry(name)).collect();
@@ -161,9 +163,9 @@ impl Entry<'_> {
         self.number
     }
 
-    /// Returns the key by which entries are sorted: the rank, then the distance from `reference`.
-    /// That may be the number of any entry of the queue, but must be the same for all entries that
-    /// are compared.
+    /// Returns the key by which entries are sorted: the rank, then the distance of the sequence
+    /// number from `reference`. `reference` may be the number of any entry of the queue, but must
+    /// be the same for all entries that are compared.
     pub(crate) fn sort_key(&self, reference: Option<Number>) -> (i64, i32) {
         (self.rank(), reference.map_or(0, |reference| self.number.behind(reference)))
     }
@@ -185,7 +187,7 @@ fn written(priority: i64) -> String {
     format!("{}{priority:08X}", u8::from(priority >= 0))
 }
 
-/// Reads what [`written`] writes.
+/// Parses a priority in the notation of [`written`].
 fn read(text: &str) -> Option<i64> {
     let (sign, digits) = text.split_at_checked(1)?;
     let number = u32::try_from(read_hex(digits)?).ok().filter(|_| digits.len() == PRIORITY_LENGTH - 1)?;

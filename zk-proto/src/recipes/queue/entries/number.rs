@@ -1,8 +1,9 @@
 //! Skips sequence numbers that are in use.
 //!
-//! When a queue's node is deleted and created again, the server counts from zero. An entry that is
-//! put back keeps the number that it had before. When the counter reaches that number, no entry can
-//! be created until a consumer takes the old one. So the client makes the counter skip it.
+//! An entry that is put back keeps its old name, such as `qn-0000000007`. If the queue's node was
+//! deleted and created again meanwhile, its sequence counter has restarted at zero. When the
+//! counter reaches 7, every put would fail with `NodeExists` until a consumer takes the old entry.
+//! So the client advances the counter past that number.
 
 use crate::{
     client::Call,
@@ -10,8 +11,8 @@ use crate::{
     request::{Create2, Multi},
 };
 
-/// Makes the server's counter skip so many `numbers` before the transaction's other operations: the
-/// transaction creates and deletes a placeholder, which no client ever sees.
+/// Adds operations to `multi` that advance the sequence counter by `numbers`. For each number, they
+/// create and delete the node `placeholder`, which no client ever sees.
 pub(crate) fn pass_over<'a, T>(
     multi: Call<'a, Multi<'a>, T>,
     placeholder: &'a str,
@@ -20,8 +21,8 @@ pub(crate) fn pass_over<'a, T>(
     (0..numbers).fold(multi, |multi, _| multi.create_with(Create2::new(placeholder, b"")).delete(placeholder, None))
 }
 
-/// Returns whether the counter of a node's children is at its end, or will be after `more` further
-/// numbers. Names after the last number are negative, or repeat (ZOOKEEPER-3249).
+/// Returns whether the sequence counter of `parent` is exhausted, or will be after `more` further
+/// numbers. After the last number, the server's numbers are negative or repeat (ZOOKEEPER-3249).
 pub(crate) fn is_counter_exhausted(parent: &Stat, more: usize) -> bool {
     // The `cversion` that clients see also counts deletions, and wraps.
     let changes = parent.cversion.wrapping_add(parent.num_children);

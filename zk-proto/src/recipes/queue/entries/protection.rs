@@ -1,4 +1,5 @@
-//! Keeps an item protected when a consumer creates it again.
+//! Preserves an item's ACL when a consumer creates the item's node again, to move it or put it
+//! back.
 
 use std::sync::Arc;
 
@@ -11,13 +12,15 @@ use crate::{
     record::Acl,
 };
 
-/// Returns the access control list for the node `new`, of a consumer whose queue has none. That is
-/// the list of `old`, unless all clients may change that list, or the client has a default for
-/// `new`.
+/// Returns the ACL that the node `new` must take over from the node `old`. It is for a consumer
+/// whose queue has no ACL of its own.
+///
+/// Returns `None` if there is nothing to preserve: the client has a default ACL for `new`, `old` is
+/// gone, or the ACL of `old` allows all clients to change it.
 ///
 /// # Errors
 ///
-/// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the list.
+/// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the ACL.
 pub(crate) async fn list_to_keep(
     client: &Client,
     session: SessionId,
@@ -37,7 +40,8 @@ pub(crate) async fn list_to_keep(
     Ok(Some(acl.into()))
 }
 
-/// Returns whether the server has replaced a hash by `x`, as for a client without `ADMIN`.
+/// Returns whether the server has replaced this entry's digest by `x`. It does that for a client
+/// without the `ADMIN` permission.
 pub(crate) fn is_hidden(entry: &Acl) -> bool {
     has_scheme(entry, "digest") && entry.id.id.as_ref().is_some_and(|id| id.ends_with(":x"))
 }

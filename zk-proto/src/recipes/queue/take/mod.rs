@@ -1,4 +1,5 @@
-//! Finds an entry to take, waits for one, and [takes it out](grab) of the queue.
+//! Takes an item from a queue without claims: chooses an entry, waits for one if necessary, and
+//! [deletes](grab) it.
 
 mod grab;
 mod wait_limit;
@@ -50,7 +51,7 @@ impl fmt::Debug for WallClock {
 pub(super) struct TakeOptions {
     /// The consumer picks at random among this many entries at the head of the queue.
     pub(super) among: usize,
-    /// The lock at which waiting consumers queue, if they do.
+    /// The lock through which waiting consumers take turns, if `in_turn` is set.
     pub(super) consumer_lock: Option<Lock>,
     /// The clock that decides which entries are due, in a delay queue.
     pub(super) clock: Option<WallClock>,
@@ -107,8 +108,8 @@ impl Store {
     async fn take_or_wait(&self, options: &TakeOptions, mut wait_limit: WaitLimit) -> Result<Option<Taken>, Error> {
         let consumer_lock = match &options.consumer_lock {
             Some(lock) => match wait_limit.wait_for(lock.acquire()).await? {
-                // Only taking makes room below a quota, and waiting needs no write. The lock just
-                // spares the other consumers a wake-up.
+                // Continue without the lock, which only spares other consumers a wake-up. A queue
+                // at its quota shrinks only if consumers take from it, and waiting needs no write.
                 Some(Err(Error::Server(ErrorCode::QuotaExceeded | ErrorCode::NotReadOnly))) => None,
                 Some(held) => Some(held?),
                 None => return Ok(None),
@@ -150,7 +151,7 @@ impl Store {
                 None => return Ok(None),
             }
         };
-        // Releases the lock in the background, so that the next consumer can go on.
+        // Releases the lock in the background, so that the next consumer gets its turn.
         drop(consumer_lock);
         Ok(Some(taken))
     }
@@ -201,7 +202,8 @@ impl Store {
                 Ok(Some(TakeOutcome::Unknown(item))) => return Ok(Search::Taken(Taken::Unknown(item))),
                 // The queue has changed, so a more urgent entry may have been put.
                 Ok(Some(TakeOutcome::Gone)) if self.form.is_ranked() => return Ok(Search::Stale),
-                // On its way through this list, the consumer would never catch up with the others.
+                // Switch to a kept list. Working through this outdated list, the consumer would
+                // never catch up with the other consumers.
                 Ok(Some(TakeOutcome::Gone)) if self.backlog.wants_list(session) => return Ok(Search::Stale),
                 Ok(Some(TakeOutcome::Gone | TakeOutcome::Overtaken)) => {}
                 Ok(None) => return Ok(Search::TimedOut),
@@ -214,8 +216,9 @@ impl Store {
 
     /// Takes an entry from the kept list: the client's cached list of a long queue.
     async fn take_kept(&self, options: &TakeOptions, wait_limit: &mut WaitLimit) -> Result<Search, Error> {
-        // After the first reply, the kept list is as new as a list that is read for this take. The
-        // order does not matter when one of several entries is taken.
+        // The kept list may lack an entry that was put just before this take. It is up to date
+        // after the take's first reply, so the first choice is checked again then. With `among`,
+        // the order is approximate, and no check is needed.
         let mut is_up_to_date = options.among > 1;
         loop {
             let chosen = match self.choose_from_kept_list(options.among, |entry| options.until_due(entry)) {

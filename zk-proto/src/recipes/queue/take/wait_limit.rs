@@ -21,7 +21,7 @@ impl WaitLimit {
         Self(Some(client.sleep(limit)))
     }
 
-    /// Returns the limit of a call that waits for no other client.
+    /// Returns the client's request timeout, which limits a call that does not wait for an item.
     pub(super) fn of_call(client: &Client) -> Self {
         Self(client.request_timeout().map(|limit| client.sleep(limit)))
     }

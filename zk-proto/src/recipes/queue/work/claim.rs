@@ -1,8 +1,9 @@
-//! Claims: the worker that has created the ephemeral node with an entry's name works on that entry.
+//! Creates a *claim*: an ephemeral node with the name of an entry, which reserves that entry for
+//! one worker.
 //!
-//! All workers use the same name, so only one can create the node. Its data is a unique token of
-//! the worker. The node's session does not tell which worker has created it, because several
-//! workers may share a client.
+//! All workers use the same name, so only one of them can create the node. The claim's data is a
+//! unique token, by which a worker recognizes its own claim after a lost reply. The node's session
+//! is not enough for that, because several workers may share a client.
 
 use crate::{
     SessionId, Zxid,
@@ -27,7 +28,7 @@ use crate::{
 /// The result of claiming an entry.
 #[derive(Debug)]
 pub(super) enum Claimed {
-    /// The claim, and the entry as it is under the claim.
+    /// This worker has claimed it. Holds the guard of the claim, and the item as of that claim.
     Ours(OwnNode, Box<Item>),
     /// Another worker has claimed it.
     Theirs,
@@ -39,7 +40,8 @@ pub(super) enum Claimed {
 
 /// The result of the transaction that creates a claim.
 enum Created {
-    /// This transaction has created it. With the entry, if that was read afterwards.
+    /// The transaction with this zxid has created the claim. Also holds the item, if it was read
+    /// afterwards.
     Done(Zxid, Option<Item>),
     Refused(Claimed),
 }
@@ -50,7 +52,7 @@ impl Created {
     }
 }
 
-/// What the reads after a claim have shown. A read that fails shows nothing.
+/// What the reads that follow a claim have returned. A failed read leaves its field `None`.
 #[derive(Default)]
 struct Shown {
     /// The transaction that created the claim, if it is this worker's.
@@ -94,14 +96,15 @@ impl<'a> ClaimTarget<'a> {
         path::name(&self.entry)
     }
 
-    /// Returns the owner of the claim, which has to exist before the transaction is sent.
+    /// Returns the guard that deletes the claim when it is dropped. Create it before sending the
+    /// transaction.
     pub(super) fn guard(&self) -> OwnNode {
         let leftover = Leftover::Shared { path: self.claim.clone(), token: self.token.clone() };
         OwnNode::expected(&self.store.client, self.session, self.claim.clone(), leftover)
     }
 
-    /// Returns the transaction that creates the claim. Its first operation fails when the entry is
-    /// gone, and counts the claim.
+    /// Returns the transaction that creates the claim. Its first operation fails if the entry is
+    /// gone. If claims are counted, that operation also increments the count.
     pub(super) fn transaction(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
         let condition = match &self.counted {
             Some(item) => Op::SetData(SetData { path: &self.entry, data: item.raw().into(), version: item.version() }),
@@ -112,8 +115,9 @@ impl<'a> ClaimTarget<'a> {
         self.store.client.multi().op(condition).create_with(create).in_session(self.session)
     }
 
-    /// Claims the entry, unless another worker has. Unless it is contested, the read of the entry
-    /// goes out behind the claim. That saves a round trip, and is wasted if the claim fails.
+    /// Claims the entry, unless another worker has claimed it. If the entry is not contested, its
+    /// read is pipelined behind the claim. That saves a round trip, but the read is wasted if the
+    /// claim fails.
     ///
     /// # Errors
     ///
@@ -153,8 +157,8 @@ impl<'a> ClaimTarget<'a> {
         }
     }
 
-    /// Counts a contested claim after it was won. As part of the claim, counting would make every
-    /// rival read and send the data.
+    /// Counts a contested claim after this worker has won it. If counting were part of the claim,
+    /// every competing worker would have to read and send the item's data.
     ///
     /// # Errors
     ///
@@ -173,7 +177,7 @@ impl<'a> ClaimTarget<'a> {
         };
         let counted = match join(retry_in_session(client, set), has_lasted()).await {
             (Ok(_), has_lasted) => has_lasted?.then(|| item.set_again()),
-            // The reply to an earlier write was lost.
+            // An earlier attempt of this write may have been applied, and its reply lost.
             (Err(Error::Server(ErrorCode::BadVersion)), _) => {
                 let now = self.store.read(session, self.name()).await?.filter(|now| now.id() == item.id());
                 if has_lasted().await? { now } else { None }
@@ -212,7 +216,7 @@ impl<'a> ClaimTarget<'a> {
         Shown { created: own.map(|(_, stat)| stat.czxid), item }
     }
 
-    /// Reads the claimed entry if that is still to do.
+    /// Finishes a successful claim: reads the entry, unless the item is known already.
     async fn complete(&self, mut own: OwnNode, created: Zxid, item: Option<Item>) -> Result<Claimed, Error> {
         own.was_created(created);
         let item = match item.or_else(|| self.counted.clone().map(Item::set_again)) {
@@ -221,7 +225,7 @@ impl<'a> ClaimTarget<'a> {
         };
         match item {
             Some(item) => Ok(Claimed::Ours(own, Box::new(item))),
-            // With the claim, no worker could claim the next entry of that name.
+            // Delete the claim, or it would block a future entry with the same name.
             None => own.delete().await.map(|()| Claimed::Gone),
         }
     }
@@ -236,7 +240,7 @@ fn zxid_of(results: &[OpResult]) -> Option<Zxid> {
     })
 }
 
-/// Returns why the entry cannot be claimed, if the error says so.
+/// Returns why the entry cannot be claimed, if this error of a claim's transaction gives a reason.
 pub(super) fn why_unclaimable(error: &Error) -> Option<Claimed> {
     let Error::Multi(failure) = error else { return None };
     match (failure.index, failure.error) {

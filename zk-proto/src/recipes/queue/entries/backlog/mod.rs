@@ -1,12 +1,15 @@
-//! Keeps the list of a long queue from one take to the next.
+//! Caches the child list of a long queue from one take to the next. This cache is the *kept list*.
 //!
-//! Listing a queue costs the server and the client more the longer the queue is. A client that
-//! takes several times from a long queue therefore lists it once, and a recursive watch names each
-//! entry that comes or goes. The server sends an event before any reply that shows the change. So
-//! after a reply, the kept list is as new as a list that was requested together with it.
+//! The longer a queue is, the more each listing costs the server and the client. So a client that
+//! takes repeatedly from a long queue lists it once, and a recursive watch reports each entry that
+//! is added or removed. The server sends an event before any reply that shows the change. After a
+//! reply, the kept list is therefore as current as a child list that was requested at the same
+//! time.
 //!
-//! Short queues are listed for each take: that is cheap, and needs no watch events. Queues on
-//! servers before 3.6 are too, because these servers have no recursive watches.
+//! A short queue is listed for each take, which is cheap and needs no watch events. So is any queue
+//! on a server before 3.6, which has no recursive watches.
+//!
+//! This module holds the list and applies events to it. [`keep`] starts and drops it.
 
 mod keep;
 
@@ -34,14 +37,15 @@ use crate::{
     session::{WatchedEvent, WatchedEventKind},
 };
 
-/// The client keeps a list of more entries than this, unless the caller sets another limit.
+/// The default of `keep_list_above`: the client keeps the list of a queue with more entries.
 pub(crate) const DEFAULT_KEEP_LIST_ABOVE: usize = 100;
 
 /// The kept list of a queue's entries, if there is one. Clones of a queue share it.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     state: Mutex<State>,
-    /// The tasks that wait for a new entry: a watcher has only one waker.
+    /// The tasks that wait for a new entry. A watcher has only one waker, so this one wakes them
+    /// all.
     waiters: Arc<Wakers>,
 }
 
@@ -49,38 +53,41 @@ pub(crate) struct Backlog {
 struct State {
     /// Whether the queue was long when it was last listed.
     was_long: bool,
-    /// The session, if its server has no recursive watches.
+    /// The session whose server has turned out not to support recursive watches.
     session_without_recursive_watches: Option<SessionId>,
     list: Option<KeptList>,
-    /// How many lists were kept so far.
+    /// The generation of the newest kept list.
     last_generation: u64,
-    /// Whether a background task runs that drops the list when it is unused.
+    /// Whether the background task that drops an unused list is running.
     has_background_task: bool,
 }
 
+/// The cached entries of a queue, and the watch that keeps them current.
 #[derive(Debug)]
 struct KeptList {
-    /// Distinguishes this list from earlier ones, which compare places with another number.
+    /// Distinguishes this list from earlier ones. Their keys are not valid in this list, because
+    /// they have another reference number.
     generation: u64,
     session: SessionId,
     /// Reports the entries that are added and removed.
     watcher: Watcher,
     path: Arc<str>,
     form: NameFormat,
-    /// The number that the others are compared with.
+    /// Entries are sorted by the distance of their sequence numbers from this one.
     reference_number: Option<Number>,
     entries: BTreeSet<EntryKey>,
     /// The same entries by their ids, if the names contain ids.
     by_id: BTreeSet<(Arc<str>, EntryKey)>,
     /// How often an entry was added.
     arrivals: u64,
-    /// The `cversion` that the queue's node has at least, by the events since it was listed.
+    /// The `cversion` of the queue's node when it was listed, plus one for each event about a child
+    /// since. A higher `cversion` on the server means that an event is missing.
     reported_cversion: i32,
     /// Whether the list was used since [`Backlog::keep_only_if_used`] was last called.
     is_used: bool,
 }
 
-/// An entry, in the order in which entries are taken.
+/// An entry's name with its sort key. Keys sort in the order in which entries are taken.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct EntryKey {
     rank: i64,
@@ -88,10 +95,10 @@ struct EntryKey {
     name: Arc<str>,
 }
 
-/// What the kept list offers.
+/// The result of choosing an entry from the kept list.
 #[derive(Debug)]
 pub(crate) enum Choice {
-    /// No list is kept: the queue is to be listed.
+    /// There is no kept list, so the caller must list the queue.
     NoList,
     /// No entry is due yet.
     NotDue {
@@ -101,8 +108,9 @@ pub(crate) enum Choice {
     Entry(Chosen),
 }
 
-/// An entry that a task is about to take. Other tasks of this client do not choose it meanwhile.
-/// Dropping this offers the entry again, unless it has [left the queue](Self::mark_gone).
+/// An entry that a task is about to take. It is removed from the kept list meanwhile, so other
+/// tasks of this client do not choose it. Dropping this inserts the entry again, unless it is
+/// [marked as gone](Self::mark_gone).
 #[derive(Debug)]
 pub(crate) struct Chosen {
     backlog: Arc<Backlog>,
@@ -127,7 +135,7 @@ impl Chosen {
         self.backlog.with_list(is_overtaken).unwrap_or(true)
     }
 
-    /// Notes that the entry has left the queue, so it is not offered again.
+    /// Notes that the entry has left the queue, so that it is not inserted into the list again.
     pub(crate) fn mark_gone(mut self) {
         self.key = None;
     }
@@ -187,7 +195,7 @@ impl KeptList {
         let is_the_queue = *event.path == *self.path;
         match event.kind {
             WatchedEventKind::Resync => false,
-            // The numbers start from zero, so names repeat.
+            // The sequence numbers restart at zero, so names may repeat.
             WatchedEventKind::NodeDeleted if is_the_queue => false,
             WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted => {
                 if path::parent(&event.path) != Some(&*self.path) {
@@ -215,7 +223,7 @@ impl Backlog {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes how long the queue is.
+    /// Records whether the queue, which was just listed, is long enough for a kept list.
     pub(crate) fn note_length(&self, entries: usize, keep_list_above: usize) {
         self.lock().was_long = entries > keep_list_above;
     }
@@ -226,7 +234,8 @@ impl Backlog {
         state.was_long && state.session_without_recursive_watches != Some(session)
     }
 
-    /// Updates the list and passes it to `look`. Returns `None` when no list is kept.
+    /// Applies all pending events to the kept list, and passes the list to `look`. Returns `None`
+    /// if there is no kept list, or if an event has invalidated it.
     fn with_list<T>(&self, look: impl FnOnce(&mut KeptList) -> T) -> Option<T> {
         let (result, outdated) = {
             let mut state = self.lock();
@@ -260,14 +269,14 @@ impl Backlog {
         result
     }
 
-    /// Drops a list. The caller has released the lock, because dropping the watcher calls the
-    /// client.
+    /// Drops a list, and wakes the waiting tasks. The caller must have released the lock, because
+    /// dropping the watcher calls the client.
     fn discard(&self, list: Option<KeptList>) {
         drop(list);
         self.waiters.wake_by_ref();
     }
 
-    /// Stops keeping the list.
+    /// Drops the kept list and its watch, if there is one.
     pub(crate) fn drop_kept_list(&self) {
         let list = self.lock().list.take();
         self.discard(list);
@@ -288,7 +297,8 @@ impl Backlog {
         self.with_list(|list| (list.session, list.with_id(id)))
     }
 
-    /// Waits until an entry is added after the first `arrivals`, or no list is kept any more.
+    /// Waits until the list's count of added entries differs from `arrivals`, or the list is
+    /// dropped.
     pub(crate) async fn changed(&self, arrivals: u64) {
         let mut wait = self.waiters.wait();
         poll_fn(|cx| {
@@ -301,8 +311,8 @@ impl Backlog {
         .await;
     }
 
-    /// Stops keeping the list if the queue's node shows changes of which no event has told: servers
-    /// withhold the events of entries that the client may not read.
+    /// Drops the kept list if `now`, the `Stat` of the queue's node, shows changes that no event
+    /// has reported. Servers withhold the events of entries that the client may not read.
     fn drop_list_if_outdated(&self, now: Option<Stat>) {
         let Some(was_used) = self.lock().list.as_ref().map(|list| list.is_used) else { return };
         let is_complete = self.with_list(|list| {
