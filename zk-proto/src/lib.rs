@@ -23,10 +23,13 @@
 //! | [`session`], [`Machine`] | the session, and how a loop drives it |
 #![cfg_attr(
     feature = "client",
-    doc = "| [`client`] | `Client`, watchers and the driver: the half that callers see, for every runtime |"
+    doc = "| [`client`] | `Client`, watchers and the driver: the async API, for every runtime |"
 )]
-#![cfg_attr(feature = "recipes", doc = "| [`recipes`] | locks, and what else processes coordinate by |")]
-#![cfg_attr(feature = "tls", doc = "| [`tls`] | TLS as a layer around any machine |")]
+#![cfg_attr(
+    feature = "recipes",
+    doc = "| [`recipes`] | locks, elections, caches, queues and other coordination recipes |"
+)]
+#![cfg_attr(feature = "tls", doc = "| [`tls`] | a TLS layer that wraps any state machine |")]
 #![cfg_attr(feature = "storage", doc = "| [`storage`] | what servers keep on disk: transaction logs and snapshots |")]
 //! | [`Config`], [`ConnectString`] | configuration |
 //! | [`metrics`] | counters and latencies of a session |

@@ -38,8 +38,8 @@ macro_rules! adapter_exports {
 
         /// Recipes: locks, elections, queues and other ways to coordinate processes with ZooKeeper.
         ///
-        /// Each recipe is in a family, with the types that it takes and returns. All of them also
-        /// have a flat path: `recipes::Lock` is [`recipes::locks::Lock`].
+        /// Related recipes share a module, together with the types that they take and return. These
+        /// items are also re-exported here: `recipes::Lock` is [`recipes::locks::Lock`].
         ///
         /// [`zk_proto::recipes`] has a table of all recipes, and says what holds for each of them
         /// when it is dropped, when replies are lost, and when the server refuses a request.

@@ -210,12 +210,12 @@ impl Reader {
     fn end_pass(&mut self, now: SyncState) -> Option<CacheEvent> {
         let at_start = self.state_of_pass.take()?;
         let sync_state = if now == SyncState::Stale { now } else { at_start };
-        let is_news = match (self.sync_state, sync_state) {
+        let has_changed = match (self.sync_state, sync_state) {
             // Every cache is stale during its initial load, which needs no event.
             (None, SyncState::Stale) => false,
             (published, now) => published != Some(now),
         };
-        if !is_news {
+        if !has_changed {
             return None;
         }
         self.sync_state = Some(sync_state);
