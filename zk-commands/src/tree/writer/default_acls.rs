@@ -9,7 +9,7 @@
 //! 2. The default ACL of the settings.
 //! 3. The ACL of the nearest existing ancestor within the target tree. This does not apply with
 //!    `--no-acl`, nor if the source has an ACL for that ancestor or for a node in between.
-//! 4. The open ACL.
+//! 4. The open ACL. The command warns if the node's parent is protected.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -50,7 +50,19 @@ impl WritePlan<'_> {
         if self.write.no_acl {
             return Ok(());
         }
-        self.inherit_acls(parents)
+        self.inherit_acls(parents)?;
+        self.warn_of_open_children();
+        Ok(())
+    }
+
+    /// Warns about the first new node that stays open although the source protects its parent.
+    fn warn_of_open_children(&self) {
+        let is_protected = |parent: &&Step| parent.acl.as_ref().is_some_and(|acl| !grants_anyone(acl, Perms::ALL));
+        let open_nodes = self.steps.iter().filter(|step| is_new_without_acl(step));
+        let mut parents = open_nodes.filter_map(|step| self.step(path::parent(&step.path)?));
+        if let Some(parent) = parents.find(is_protected) {
+            warn_of_open_nodes_below(&parent.path);
+        }
     }
 
     /// Restricts private new nodes to their creator. Kafka's default ACL lets all clients read.
@@ -99,7 +111,7 @@ impl WritePlan<'_> {
             match read {
                 Ok((acl, _)) if acl.is_empty() || grants_anyone(&acl, Perms::ALL) => {}
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) if is_above_target => {
-                    note(format_args!("zk: {path} is protected, but new nodes without a list are open to all clients"));
+                    warn_of_open_nodes_below(path);
                 }
                 Ok((acl, _)) if !hides_hashes(self.session, &acl) => {
                     inheritable.insert(path.into(), acl.into());
@@ -119,4 +131,8 @@ impl WritePlan<'_> {
 
 fn is_new_without_acl(step: &Step) -> bool {
     step.old.is_none() && step.acl.is_none()
+}
+
+fn warn_of_open_nodes_below(path: &str) {
+    note(format_args!("zk: {path} is protected, but new nodes without a list are open to all clients"));
 }

@@ -187,3 +187,31 @@ fn a_command_that_opens_a_protected_node_says_so() {
         assert!(said.contains("/prod is protected, but its new list grants more to all clients"), "{said}");
     }
 }
+
+#[test]
+fn an_import_says_that_a_node_without_an_acl_is_open_below_one_that_the_file_protects() {
+    for exists in [false, true] {
+        let (server, zk) = strict_server();
+        if exists {
+            zk.ok(&format!("create /t old --acl {}", owned_by("bob")));
+        }
+        let export = json!([secret("/"), { "path": "/a" }, { "path": "/b" }]).to_string();
+
+        let said = notes(zk.run_with(&format!("{BOB} import --overwrite /t"), export));
+
+        assert_eq!(list_of(&server, "/t/a"), ["world:anyone:cdrwa"]);
+        assert_eq!(said.matches("/t is protected, but new nodes without a list are open").count(), 1, "{said}");
+    }
+}
+
+#[test]
+fn an_import_whose_new_nodes_are_as_protected_as_their_parents_does_not_warn() {
+    let open = json!({ "path": "/", "acl": ["world:anyone:cdrwa"] });
+    for export in [secrets(&["/", "/a"]), json!([open, { "path": "/a" }]).to_string()] {
+        let (_server, zk) = strict_server();
+
+        let said = notes(zk.run_with(&format!("{BOB} import /t"), export));
+
+        assert!(!said.contains("is protected"), "{said}");
+    }
+}
