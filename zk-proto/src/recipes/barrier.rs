@@ -7,7 +7,7 @@ use crate::{
     code::{CreateMode, ErrorCode},
     path,
     recipes::support::{
-        lost_write::Write,
+        lost_write::{Write, with_remedy},
         parents::{ensure_ancestors, with_parents},
         recheck::CheckedWatcher,
         retry::pause::Backoff,
@@ -17,7 +17,7 @@ use crate::{
     session::State,
 };
 
-/// A node that other processes wait for: they go on when it is gone.
+/// A node that blocks other processes: they wait until it is deleted.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -33,30 +33,31 @@ use crate::{
 ///
 /// # What it guarantees
 ///
-/// A waiter goes on when it has seen that there is no barrier, at some moment after it began to
-/// wait: it reads behind a sync, and again after each event. All waiters wake up together.
+/// `wait` returns only if there was no barrier at some moment after the call began. It reads the
+/// node after a `sync`, and again after each watch event. All waiters wake up together.
 ///
 /// Effects of faults and other events:
 ///
 /// * **connection lost**
-///   * while waiting: the client reads again over the next connection
-///   * while setting or removing: the client tries again until the change is applied; it does not
-///     remove a barrier that another client has set anew, but may set one again that another client
-///     has removed meanwhile; if a stalled server may still deliver the lost write, the call takes
-///     up to [12 s](crate::Config::late_write_wait) longer
+///   * while waiting: the client reads again on the next connection
+///   * while setting or removing: the client retries until the change is applied. It does not
+///     remove a new barrier that another client has set meanwhile. But it may set a barrier again
+///     that another client has removed meanwhile. If a stalled server may still deliver the lost
+///     write, the call takes up to [12 s](crate::Config::late_write_wait) longer
 /// * **session expired**
 ///   * while waiting: the client reads again in the next session
-///   * while setting or removing: the same; an [ephemeral](Self::ephemeral) barrier is gone
+///   * while setting or removing: the client retries in the next session. The server deletes an
+///     [ephemeral](Self::ephemeral) barrier of the old session
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: the call fails, but a waiter
 ///   waits while the server is read-only
 /// * **the future is dropped**
 ///   * while waiting: nothing is left behind
-///   * while setting or removing: the change may be applied or not
+///   * while setting or removing: the change may or may not be applied
 /// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
 ///   expire
 /// * **another client deletes the node**
-///   * while waiting: the waiter goes on
-///   * while setting or removing: nothing
+///   * while waiting: `wait` returns
+///   * while setting or removing: no effect on the call
 ///
 /// Curator's `DistributedBarrier` and kazoo's `Barrier` use the same node, and ignore its data.
 /// (kazoo's `wait` may hang after a lost connection.)
@@ -79,14 +80,13 @@ impl Barrier {
         Ok(Self { client: client.for_recipe(), path: path.into(), mode: CreateMode::Persistent, acl: None })
     }
 
-    /// Makes the barrier ephemeral: it vanishes with the session that sets it.
+    /// Makes the barrier ephemeral: the server deletes it when the session that set it ends.
     pub fn ephemeral(mut self) -> Self {
         self.mode = CreateMode::Ephemeral;
         self
     }
 
-    /// Sets the access control list of the barrier's node, and of those above it that this client
-    /// creates.
+    /// Sets the ACL of the barrier's node, and of the ancestors that this client creates.
     /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.acl = Some(acl.into());
@@ -98,9 +98,9 @@ impl Barrier {
         &self.path
     }
 
-    /// Sets the barrier, and creates the nodes above it. Succeeds when the barrier is set already,
-    /// by this client or another. Such a barrier stays as it is: an ephemeral one still ends with
-    /// its session.
+    /// Sets the barrier, and creates missing ancestors. Also succeeds if this client or another has
+    /// already set the barrier. The existing node then stays unchanged: if it is ephemeral, it is
+    /// still deleted with its own session.
     ///
     /// # Errors
     ///
@@ -110,18 +110,21 @@ impl Barrier {
         let acl = self.acl.as_deref();
         let ensure = || ensure_ancestors(client, &self.path, acl);
         let create = || client.create(&self.path, b"").mode(self.mode).optional_acl(acl);
-        let write = Write::begin(client);
+        let send = || retry_in_any_session(client, || with_parents(ensure, create));
+        // The answer is stored here, so that it still counts if the call times out during the wait.
         let mut answer = None;
-        let set = async {
-            answer = Some(retry_in_any_session(client, || with_parents(ensure, create)).await);
-            // Whatever the answer, a lost create must not land after the removal that follows.
-            write.wait(client).await;
-            Ok(())
-        };
+        let set = with_remedy(client, send, |write, created| {
+            answer = Some(created);
+            // Wait after an error too: a lost create must not land after a later `remove`.
+            async move {
+                write.wait(client).await;
+                Ok(())
+            }
+        });
         let waited = client.limit_call(set).await;
         match answer.map_or(waited, |answer| answer.map(drop)) {
             Ok(()) | Err(Error::Server(ErrorCode::NodeExists)) => Ok(()),
-            // Servers check the rights on the parent before they look whether the node exists.
+            // Servers check the parent's ACL first, so the barrier may exist in spite of `NoAuth`.
             Err(Error::Server(ErrorCode::NoAuth)) if matches!(client.limit_call(self.find()).await, Ok(Some(_))) => {
                 Ok(())
             }
@@ -140,23 +143,28 @@ impl Barrier {
 
     async fn remove_unlimited(&self) -> Result<bool, Error> {
         let Some(found) = self.find().await? else { return Ok(false) };
-        let write = Write::begin(&self.client);
-        loop {
-            match self.client.delete(&self.path).await {
-                Ok(()) => return Ok(true),
-                Err(Error::Server(ErrorCode::NoNode)) => return Ok(true),
-                Err(error) => recover(&self.client, error).await?,
-            }
-            // The barrier may be gone by now, and another client may have set a new one, which must
-            // stay.
+        let remedy = |write: Write, first_attempt: Result<bool, Error>| async move {
+            // After a failed attempt, the barrier may be gone, and another client may have set a
+            // new one, which must stay.
             let find = || async { Ok(self.find().await?.filter(|now| now.czxid == found.czxid)) };
-            if write.wait_to_delete(&self.client, find).await?.is_none() {
-                return Ok(true);
+            let mut is_gone = first_attempt?;
+            while !is_gone && write.wait_to_delete(&self.client, find).await?.is_some() {
+                is_gone = self.try_delete().await?;
             }
+            Ok(true)
+        };
+        with_remedy(&self.client, || self.try_delete(), remedy).await
+    }
+
+    /// Sends one delete. Returns true if the node is gone, and false when the caller can retry.
+    async fn try_delete(&self) -> Result<bool, Error> {
+        match self.client.delete(&self.path).await {
+            Ok(()) | Err(Error::Server(ErrorCode::NoNode)) => Ok(true),
+            Err(error) => recover(&self.client, error).await.map(|()| false),
         }
     }
 
-    /// Returns whether the barrier is set. A read-only server answers with what it has.
+    /// Returns whether the barrier is set. The answer of a read-only server may be out of date.
     ///
     /// # Errors
     ///
@@ -175,7 +183,7 @@ impl Barrier {
     ///
     /// When the client has ended, or the server returns an error.
     pub async fn wait(&self) -> Result<(), Error> {
-        // Reads without a watch first and last: a watch on a missing node would be left behind.
+        // The first and last reads set no watch: a watch on a missing node would be left behind.
         while self.find_with_quorum().await?.is_some() {
             match self.client.exists(&self.path).watch().resend().await {
                 Ok((None, _)) => return Ok(()),
@@ -198,7 +206,7 @@ impl Barrier {
                 Err(Error::Server(ErrorCode::NotReadOnly)) => {}
                 found => return found,
             }
-            // In any case, back off: a server may refuse without having called itself read-only.
+            // Always back off: a server may refuse without having announced that it is read-only.
             backoff.wait(&self.client).await?;
             let mut states = self.client.states();
             while let State::Connected { read_only: true, .. } =
@@ -207,7 +215,7 @@ impl Barrier {
         }
     }
 
-    /// Reads the barrier's node behind a sync.
+    /// Reads the barrier's node after a `sync`.
     async fn find(&self) -> Result<Option<Stat>, Error> {
         let client = &self.client;
         let path = &*self.path;

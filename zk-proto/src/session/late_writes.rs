@@ -1,10 +1,15 @@
-//! Knows whether a write that was lost with its link can still be applied.
+//! Detects when a write that was lost with its link can still be applied.
 //!
-//! The leader refuses the writes of a server that no longer owns the session. So a `sync` on the
-//! next link settles a lost write, with one exception. If the server has stalled, and the client has
-//! abandoned a handshake there, that handshake makes it the owner again when the stall ends. The
-//! leader handles it before the writes that it has queued. Behind a balancer, any address may be
-//! that server.
+//! The leader refuses writes from a server that no longer owns the session. So after a `sync` on
+//! the next link, a lost write normally has either been applied, or never will be.
+//!
+//! There is one exception: the old server has stalled, and the client has since abandoned a
+//! handshake with it. When the stall ends, that handshake makes the old server the owner again. The
+//! leader handles the handshake before the writes that it has queued, and so accepts the lost
+//! write. Behind a balancer, any address may lead to the old server, so every abandoned handshake
+//! counts.
+//!
+//! `recipes::support::lost_write` has a step-by-step example, and the remedies.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -12,22 +17,24 @@ use core::time::Duration;
 use super::{Session, error::DisconnectReason, link::phase::Phase};
 use crate::Instant;
 
-/// For so long at least, a lost write is taken to be able to land. A leader drops a follower that
-/// stalls for `syncLimit` ticks, which servers do not tell. This is four times the usual value.
+/// The minimum time for which the background clean-up assumes that a lost write can land.
+///
+/// A leader drops a follower that stalls for `syncLimit` ticks, but servers do not report that
+/// setting. This is four times its usual value.
 const LONGEST_STALL: Duration = Duration::from_secs(40);
 
-/// A connection that the other end closes sooner was turned away, as by a server without a leader.
-/// A later close may be the timeout of a balancer.
+/// If the peer closes the connection this soon after a handshake, it has rejected the handshake, as
+/// a server without a leader does. A later close may be the timeout of a balancer.
 const TURNED_AWAY_WITHIN: Duration = Duration::from_secs(1);
 
 /// A point in the life of a client: the number of links that it had lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WriteMark(u64);
 
-/// When the stall of a server ends that may have a lost write.
+/// Two estimates of when a stalled server can no longer deliver a lost write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stall {
-    /// For callers that wait. Other clients may wait with them, so it has little reserve.
+    /// For callers that wait. Other clients may wait with them, so it has little margin.
     pub(crate) usual_end: Instant,
     /// For the clean-up in the background.
     pub(crate) latest_end: Instant,
@@ -37,7 +44,7 @@ pub(crate) struct Stall {
 #[derive(Debug)]
 pub(super) struct LateWrites {
     last: LostLink,
-    /// The last one that an abandoned handshake has followed.
+    /// The last such link after which the client has abandoned a handshake.
     unsettled: Option<LostLink>,
 }
 
@@ -53,7 +60,8 @@ impl<T, W: Clone> Session<T, W> {
         WriteMark(self.stats.links_lost)
     }
 
-    /// Returns the last stall by which a write since `mark` could land in spite of a `sync`.
+    /// Returns the latest stall through which a write that was submitted since `mark` could be
+    /// applied even after a `sync`. The stall may be over by now.
     pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
         let lost = self.late_writes.as_ref()?.unsettled.filter(|lost| lost.mark >= mark)?;
         Some(Stall { usual_end: lost.at + self.config.late_write_wait, latest_end: lost.at + self.longest_stall() })

@@ -1,6 +1,10 @@
-//! Plain writes that go on after a lost reply.
+//! `create`, `set_data` and `delete` calls that retry after a lost reply.
+//!
+//! This file has the public API. [`retry`] runs a call, and [`check`] decides from the node whether
+//! a lost attempt was applied.
 
-mod plan;
+mod check;
+mod retry;
 
 use core::{fmt, future::ready, pin::Pin};
 
@@ -12,16 +16,20 @@ use crate::{
     record::Stat,
     request::{Create2, Delete, InvalidRequest, Request, SetData},
 };
-use plan::{Origin, Plan, Repeat};
+use retry::{LostAttempt, Resend, RetriedWrite};
 
 type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// A write that goes on after a lost reply, instead of failing with [`Error::Lost`]. Returned by
-/// `idempotent` of a [`Call`]; await it.
+/// A write that is retried after a lost reply, instead of failing with [`Error::Lost`]. Returned by
+/// the `idempotent` method of a [`Call`]. Await it to run it.
 ///
-/// **`Ok` means that the node reached the requested state, not that this call put it there.** Use
-/// it where one writer owns the node, or where the data is unique to the writer. Never use it to
-/// pick a winner or to release a lock. For a node that clients contend for, use
+/// **`Ok` means that the node reached the requested state, not that this call put it there.** At
+/// some moment during the call, the node existed with this data (`create`, `set_data`), or did not
+/// exist (`delete`). After a lost reply, the client cannot distinguish its own write from an equal
+/// write of another client, so both callers can get `Ok`.
+///
+/// Use it if only one writer changes the node, or if the data is unique to the writer. Never use it
+/// to pick a winner or to release a lock. If clients contend for the node, use
 /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
 /// [`Lock`](super::Lock).
 ///
@@ -36,75 +44,88 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// # }
 /// ```
 ///
-/// A first attempt that is answered has the result of a plain call, and sends nothing more: a
-/// `create` of a node that an earlier run has left fails with `NodeExists`. After a lost reply, the
-/// client writes again. If the server refuses that, the node decides:
+/// # How it retries
 ///
-/// | call | after a lost reply |
+/// If the first attempt gets a reply, the call behaves like a plain call, and sends nothing more.
+/// For example, a `create` fails with `NodeExists` if an earlier run of the program left the node.
+///
+/// If the reply is lost, the client resends the write. The resend can fail just because the lost
+/// attempt was applied. So if the server refuses the resend, the client checks the node:
+///
+/// | call | after a lost reply, returns `Ok` if the resend succeeds, or if |
 /// |---|---|
-/// | `set_data` without a version | writes again |
-/// | `set_data` with a version | succeeds if the node has the next version and this data |
-/// | `create` | succeeds if the node has this data, version 0 and, if ephemeral, this session |
-/// | `delete` | succeeds if the node is gone |
+/// | `create` | the node has this data and version 0, and belongs to this session if it is ephemeral |
+/// | `set_data` with a version | the node has this data and the next version |
+/// | `set_data` without a version | (no check: the resend writes the data again) |
+/// | `delete` | the node does not exist |
 ///
-/// # What it cannot tell apart
+/// # With several writers
 ///
-/// * Another writer's equal write can count as this one, even one from long before the call. So two
-///   clients that both raise a counter from 5 to 6 can both succeed, and so can two creates of one
-///   node. Tasks of one client are different writers too.
-/// * A write that another client has undone counts as not applied. The retry then overwrites that
-///   client's data, creates the node again, or deletes the new node of that name, such as the lock
-///   node of a successor. A `set_data` whose node is gone fails with `NoNode`.
+/// These cases need a lost reply. Two tasks of one client count as two writers.
+///
+/// * **Another writer's equal write can count as this call's,** even if it was made long before the
+///   call. Two clients that both raise a counter from 5 to 6 can both get `Ok`. So can two clients
+///   that create the same node.
+/// * **If another client has undone the lost write, the resend applies it again.** It overwrites
+///   that client's data, creates the node again, or deletes a new node with the same name, such as
+///   the lock node of the next holder. A `set_data` whose node was deleted fails with `NoNode`.
 ///
 /// # Order
 ///
-/// A repeat goes to the end of the send queue, so there is no `send`. Await the call before you
-/// begin a write that must follow it. If a stalled server may still deliver the lost write, the call
-/// [waits](crate::client::Builder::late_write_wait) for up to 12 s by default, so that it cannot
-/// undo your next one. A `set_data` with a version does not wait if it has landed. One without a
-/// version can be applied twice, so it reads the node after the wait, and returns that `Stat` if it
-/// arrives within a second.
+/// A resend goes to the end of the send queue, so later requests can overtake it. That is why this
+/// type has no `send` method. Await the call before you begin a write that must follow it.
+///
+/// If a stalled server may still deliver the lost write, the call
+/// [waits](crate::client::Builder::late_write_wait) for up to 12 s by default, so that the late
+/// write cannot undo your next one. For `set_data`:
+///
+/// * With a version, the call does not wait if its only lost attempt is known to have been applied.
+/// * Without a version, the write can be applied twice. So the call reads the node after the wait,
+///   and returns that `Stat` if it arrives within a second.
 ///
 /// # Errors
 ///
 /// Those of a plain call. After these four, the write may have been applied:
 ///
-/// * [`Error::Lost`]: other clients have changed the node since, so that it does not tell, or the
-///   server refuses the read or the repeat. That includes a `delete` whose retry fails at a node
-///   that may be a new one, because it is newer than the client's last reply before the call. For
-///   a session's first call, that is any node.
-/// * [`Error::LostRepeatedly`]: the write was lost with four connections, the last time alone. A
-///   repeat that was only queued when its connection was lost does not count.
-/// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) covers all attempts, and the wait.
-/// * [`Error::Ended`]: no repeat is sent in another session. ClickHouse Keeper resumes no session,
-///   so each lost reply ends the call there.
+/// * [`Error::Lost`]: the client cannot find out what happened. Other clients have changed the node
+///   since, or the server refuses the read or the resend. This includes a `delete` whose resend
+///   fails while the node exists, if that node may be a new one. A node may be new if it was
+///   created after the last reply that the client received before the call. In a session's first
+///   call, that applies to every node.
+/// * [`Error::LostRepeatedly`]: four connections were lost while the write was in flight, and the
+///   last of them carried only this write. A resend that was still queued when its connection was
+///   lost does not count.
+/// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) has passed. It covers all attempts
+///   and the wait.
+/// * [`Error::Ended`]: the session has ended, and the client never resends in another session.
+///   ClickHouse Keeper does not resume sessions, so there every lost reply ends the call.
 #[must_use = "a call does nothing until `.await` or `.wait()`"]
 pub struct IdempotentCall<'a, T> {
-    plan: Plan<'a>,
+    write: RetriedWrite<'a>,
     outcome: Outcome<'a, T>,
 }
 
 impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
-    /// `send` makes the write, or a repeat. `look` says what the node shows after a failed repeat.
-    /// `refresh` updates the result of a successful repeat, after the wait for a stalled server.
-    fn new<S, L, R>(
-        plan: Plan<'a>,
-        send: impl Fn(Option<Repeat>) -> S + Send + Sync + 'a,
-        look: impl Fn(Origin, Option<ErrorCode>) -> L + Send + Sync + 'a,
-        refresh: impl FnOnce(Origin, T) -> R + Send + 'a,
+    /// See [`RetriedWrite::run`] for the three functions.
+    fn new<S, C, R>(
+        write: RetriedWrite<'a>,
+        send: impl Fn(Option<Resend>) -> S + Send + Sync + 'a,
+        check: impl Fn(LostAttempt, Option<ErrorCode>) -> C + Send + Sync + 'a,
+        refresh: impl FnOnce(LostAttempt, T) -> R + Send + 'a,
     ) -> Self
     where
         T: Clone,
         S: Future<Output = Result<T, Error>> + Send + 'a,
-        L: Future<Output = Result<Verdict<T>, Error>> + Send + 'a,
+        C: Future<Output = Result<Verdict<T>, Error>> + Send + 'a,
         R: Future<Output = T> + Send + 'a,
     {
-        Self { plan, outcome: Box::pin(plan.run(send, look, refresh)) }
+        Self { write, outcome: Box::pin(write.run(send, check, refresh)) }
     }
 
     /// As [`Call::detailed`].
     pub fn detailed(self) -> impl Future<Output = Result<T, CallError>> + use<'a, T> {
-        Subject::of_node(self.plan.op, self.plan.path, self.plan.client.root()).explain(self.plan.client, self)
+        let RetriedWrite { client, op, path, .. } = self.write;
+        Subject::of_node(op, path, client.root()).explain(client, self)
     }
 }
 
@@ -120,59 +141,59 @@ impl<'a, T> IntoFuture for IdempotentCall<'a, T> {
 impl<T> fmt::Debug for IdempotentCall<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("IdempotentCall")
-            .field("op", &self.plan.op)
-            .field("path", &self.plan.path)
+            .field("op", &self.write.op)
+            .field("path", &self.write.path)
             .finish_non_exhaustive()
     }
 }
 
 impl<'a> Call<'a, SetData<'a>, Stat> {
-    /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
+    /// Retries the write after a lost reply: see [`IdempotentCall`]. Set all other options first.
     ///
     /// **`Ok` means that the node reached the requested state, not that this call put it there.**
-    /// Use it where one writer owns the node, or where the data is unique to the writer. Never use
-    /// it to pick a winner or to release a lock. For a contended node, use
+    /// Use it if only one writer changes the node, or if the data is unique to the writer. Never
+    /// use it to pick a winner or to release a lock. If clients contend for the node, use
     /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
     /// [`Lock`](super::Lock).
     pub fn idempotent(self) -> IdempotentCall<'a, Stat> {
         let SetData { path, data, version } = self.parts().1.clone();
-        let plan = Plan::new(&self, path);
+        let write = RetriedWrite::new(&self, path);
         let written = data.clone();
-        let refresh = move |origin, stat| plan.refresh_stat(origin, version, written, stat);
-        let look = move |origin, _| plan.look_for_data(origin, version, data.clone());
-        IdempotentCall::new(plan, move |repeat| self.attempt(repeat).into_future(), look, refresh)
+        let refresh = move |lost, stat| write.refresh_stat(lost, version, written, stat);
+        let check = move |lost, _| write.check_set_data(lost, version, data.clone());
+        IdempotentCall::new(write, move |resend| self.attempt(resend).into_future(), check, refresh)
     }
 }
 
 impl<'a> Call<'a, Delete<'a>, ()> {
-    /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
+    /// Retries the write after a lost reply: see [`IdempotentCall`]. Set all other options first.
     ///
     /// **`Ok` means that the node reached the requested state, not that this call put it there.**
-    /// Use it where one writer owns the node, or where the data is unique to the writer. Never use
-    /// it to pick a winner or to release a lock. For a contended node, use
+    /// Use it if only one writer changes the node, or if the data is unique to the writer. Never
+    /// use it to pick a winner or to release a lock. If clients contend for the node, use
     /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
     /// [`Lock`](super::Lock).
     pub fn idempotent(self) -> IdempotentCall<'a, ()> {
-        let plan = Plan::new(&self, self.parts().1.path);
+        let write = RetriedWrite::new(&self, self.parts().1.path);
         IdempotentCall::new(
-            plan,
-            move |repeat| self.attempt(repeat).into_future(),
-            move |origin, refusal| plan.look_for_absence(origin, refusal),
+            write,
+            move |resend| self.attempt(resend).into_future(),
+            move |lost, refusal| write.check_delete(lost, refusal),
             |_, ()| ready(()),
         )
     }
 }
 
 impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
-    /// Goes on after a lost reply: see [`IdempotentCall`]. Call it after the other options.
+    /// Retries the write after a lost reply: see [`IdempotentCall`]. Set all other options first.
     ///
     /// **`Ok` means that the node reached the requested state, not that this call put it there.**
-    /// Use it where one writer owns the node, or where the data is unique to the writer. Never use
-    /// it to pick a winner or to release a lock. For a contended node, use
+    /// Use it if only one writer changes the node, or if the data is unique to the writer. Never
+    /// use it to pick a winner or to release a lock. If clients contend for the node, use
     /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
     /// [`Lock`](super::Lock).
     ///
-    /// A sequential create fails with [`Error::Invalid`] before it is sent, because each repeat
+    /// A sequential create fails with [`Error::Invalid`] before it is sent, because each resend
     /// would create another node. Use [`protected`](Self::protected) for that.
     pub fn idempotent(self) -> IdempotentCall<'a, (String, Stat)> {
         self.create_idempotently(Self::into_future)
@@ -189,18 +210,18 @@ impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
         if create.mode.is_sequential() {
             self.fail_with(Error::Invalid(Box::new(InvalidRequest::SequentialNotIdempotent)));
         }
-        let plan = Plan::new(&self, create.path);
-        let look = move |origin, refusal| plan.look_for_node(origin, refusal, create.clone());
-        IdempotentCall::new(plan, move |repeat| send(self.attempt(repeat)), look, |_, created| ready(created))
+        let write = RetriedWrite::new(&self, create.path);
+        let check = move |lost, refusal| write.check_create(lost, refusal, create.clone());
+        IdempotentCall::new(write, move |resend| send(self.attempt(resend)), check, |_, created| ready(created))
     }
 }
 
 impl<'a> CreateWithParents<'a, (String, Stat)> {
-    /// Goes on after a lost reply, as a create without parents does: see [`IdempotentCall`].
+    /// Retries the create after a lost reply, as without parents: see [`IdempotentCall`].
     ///
     /// **`Ok` means that the node reached the requested state, not that this call put it there.**
-    /// Use it where one writer owns the node, or where the data is unique to the writer. Never use
-    /// it to pick a winner or to release a lock. For a contended node, use
+    /// Use it if only one writer changes the node, or if the data is unique to the writer. Never
+    /// use it to pick a winner or to release a lock. If clients contend for the node, use
     /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
     /// [`Lock`](super::Lock).
     pub fn idempotent(self) -> IdempotentCall<'a, (String, Stat)> {
@@ -210,10 +231,12 @@ impl<'a> CreateWithParents<'a, (String, Stat)> {
 }
 
 impl<R: Request + Clone, T> Call<'_, R, T> {
-    fn attempt(&self, repeat: Option<Repeat>) -> Self {
-        match repeat {
+    /// Returns a copy of the call for one attempt. A resend is bound to the first attempt's
+    /// session.
+    fn attempt(&self, resend: Option<Resend>) -> Self {
+        match resend {
             None => self.again(),
-            Some(Repeat { session, losses }) => self.again().in_session(session).after_losses(losses),
+            Some(Resend { session, losses }) => self.again().in_session(session).after_losses(losses),
         }
     }
 }

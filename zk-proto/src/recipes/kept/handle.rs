@@ -80,7 +80,7 @@ impl Kept {
         &self.client
     }
 
-    /// Returns the path and the creation of the node. `None` when it is not known to exist.
+    /// Returns the node's path and creation zxid, or `None` if the node is not known to exist.
     pub fn presence(&self) -> Option<Presence> {
         match self.state() {
             KeptState::Present(presence) => Some(presence),
@@ -88,25 +88,26 @@ impl Kept {
         }
     }
 
-    /// Waits until the state differs from `known`, and returns it. The future may be dropped at any
-    /// moment.
+    /// Waits until the state differs from `known`, and returns the new state. Cancel safe.
     pub async fn changed(&self, known: &KeptState) -> KeptState {
         self.status.find(|status| (status.state != *known).then(|| status.state.clone())).await
     }
 
-    /// Waits until the node exists with the latest data. The future may be dropped at any moment.
+    /// Waits until the node exists with the latest data. Cancel safe.
     ///
-    /// The result is what this client knows: when the server has just deleted the node, this may
-    /// still return the earlier presence. To wait for the next one, compare [`Presence::created`],
-    /// and use [`changed`](Self::changed).
+    /// The result reflects what this client knows. If the server has just deleted the node, this
+    /// may still return the old [`Presence`]. To wait for the next node, call
+    /// [`changed`](Self::changed) until [`Presence::created`] differs.
     ///
-    /// **Keep this handle in a variable:** a [`Presence`] is no guard.
-    /// `keep().established().await?;` deletes an ephemeral node at the semicolon.
+    /// **Keep this handle in a variable:** a [`Presence`] is not a guard.
+    /// `keep().established().await?;` drops the handle at the semicolon, which deletes an ephemeral
+    /// node.
     ///
     /// # Errors
     ///
-    /// A [failure](KeptState::Failed) that needs an operator or another program, such as `NoAuth`,
-    /// though the client may go on trying; and [`Error::Ended`] when the client has ended.
+    /// * A [failure](KeptState::Failed) that an operator or another program has to fix, such as
+    ///   `NoAuth`. The client may keep retrying in the background.
+    /// * [`Error::Ended`] when the client has ended.
     pub async fn established(&self) -> Result<Presence, Error> {
         let settled = |status: &SharedStatus| match &status.state {
             KeptState::Present(presence) if presence.is_current => Some(Ok(presence.clone())),
@@ -121,7 +122,7 @@ impl Kept {
     }
 
     /// Returns the data that the node should have: what the caller set last, or what the client
-    /// [accepted](super::OnChange::Accept) from another.
+    /// [accepted](super::OnChange::Accept) from another client.
     pub fn data(&self) -> Bytes {
         self.status.get().data
     }
@@ -133,7 +134,7 @@ impl Kept {
         self.status.update(|status| status.set_data(data));
     }
 
-    /// Tries again now after a [failure](KeptState::Failed), for instance when missing permissions
+    /// Retries now after a [failure](KeptState::Failed), for instance when missing permissions
     /// were granted.
     pub fn retry(&self) {
         self.status.update(|status| {
@@ -143,19 +144,22 @@ impl Kept {
         });
     }
 
-    /// Deletes the node, and stops keeping it. Cancels any change that is under way, and waits
-    /// until the server has deleted the node, over lost connections too.
+    /// Deletes the node, and stops keeping it. Cancels any pending change, and waits until the
+    /// server has deleted the node. Retries after a lost connection.
     ///
     /// An ephemeral node is deleted only if this session owns it; another session's node stays. A
-    /// persistent node is deleted whichever client created it. If a stalled server may still
+    /// persistent node is deleted even if another client created it. If a stalled server may still
     /// deliver a lost write, the deletion waits for up to [12 s](crate::Config::late_write_wait).
     ///
     /// # Errors
     ///
-    /// Those of the server, such as [`NoAuth`](crate::code::ErrorCode::NoAuth);
-    /// [`Error::TimedOut`] after the [`request_timeout`](crate::client::Builder::request_timeout);
-    /// [`Error::Ended`] when the client had already ended. The client goes on deleting an ephemeral
-    /// node in the background, until its session ends. A persistent node stays after a refusal.
+    /// * Server errors, such as [`NoAuth`](crate::code::ErrorCode::NoAuth).
+    /// * [`Error::TimedOut`] after the
+    ///   [`request_timeout`](crate::client::Builder::request_timeout).
+    /// * [`Error::Ended`] if the client had already ended.
+    ///
+    /// After an error, the client keeps trying to delete an ephemeral node in the background, until
+    /// its session ends. A persistent node stays if the server has refused the delete.
     pub async fn remove(self) -> Result<(), Error> {
         let sent = if self.state() == KeptState::Ended { Sent::No } else { Sent::Perhaps };
         self.end(EndReason::Remove);
@@ -166,7 +170,8 @@ impl Kept {
         self.client.limit_call(self.status.find(ended)).await
     }
 
-    /// Stops keeping the node, and leaves it as it is. An ephemeral node vanishes with its session.
+    /// Stops keeping the node, and leaves it as it is. The server deletes an ephemeral node when
+    /// its session ends.
     pub fn leave(self) {
         self.end(EndReason::Leave);
     }

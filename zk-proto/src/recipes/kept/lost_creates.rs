@@ -1,6 +1,15 @@
-//! Removes the ephemeral node of a [late](crate::recipes::support::lost_write) create: the twin of a sequential
-//! node, or a node that the client no longer keeps. It must have the data of that create. A node
-//! stays if the client keeps it, or has seen its create succeed.
+//! Deletes the ephemeral node that a lost create of a kept node leaves if it
+//! [lands late](crate::recipes::support::lost_write).
+//!
+//! Such a node is unwanted in two cases:
+//!
+//! * The kept node is sequential. A resend has created `worker-0000000007`, and the late create
+//!   adds the duplicate `worker-0000000008`.
+//! * The program has removed the kept node, and the late create brings it back.
+//!
+//! So the client remembers each create that got no reply, and looks for its node for as long as it
+//! can land. The name alone does not identify that node, since the program may have created a node
+//! with the same name on purpose. [`LateNode::remove_if_late`] has the exact conditions.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -23,14 +32,21 @@ use crate::{
     },
 };
 
-/// So many creates without a reply are remembered. Each has cost a connection.
-const REMEMBERED: usize = 4;
+/// How many lost creates are remembered. Few are needed, as each one means a disconnect.
+const MAX_REMEMBERED: usize = 4;
 
-/// The latest creates of a kept node that have got no reply, with their data.
+/// A create that is in flight, or whose reply was lost.
+#[derive(Clone, Debug)]
+struct LostCreate {
+    write: Write,
+    data: Bytes,
+}
+
+/// The latest creates of one kept node that got no reply, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct LostCreates(Mutex<Vec<(Write, Bytes)>>);
+pub(super) struct LostCreates(Mutex<Vec<LostCreate>>);
 
-/// A copy of a plan is for another node.
+/// A clone starts empty, because a cloned [`KeptNode`](super::KeptNode) keeps a node of its own.
 impl Clone for LostCreates {
     fn clone(&self) -> Self {
         Self::default()
@@ -38,72 +54,83 @@ impl Clone for LostCreates {
 }
 
 impl LostCreates {
-    /// Returns the oldest create.
+    /// Returns the oldest lost create. Its handle covers the later ones too.
     pub(super) fn oldest(&self) -> Option<Write> {
-        self.lock().first().map(|(write, _)| *write)
+        self.lock().first().map(|create| create.write)
     }
 
+    /// Returns whether one of the lost creates has this data.
     pub(super) fn has_data(&self, data: &Bytes) -> bool {
-        self.lock().iter().any(|(_, written)| written == data)
+        self.lock().iter().any(|create| create.data == *data)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<(Write, Bytes)>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<LostCreate>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl StepContext {
-    /// Waits for a create, and remembers it unless it gets a reply.
-    pub(super) async fn noting_loss<T>(
+    /// Awaits `create`, whose data is `data`, and remembers it if its outcome stays unknown.
+    pub(super) async fn track_create<T>(
         &self,
         data: &Bytes,
         create: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
+        // No `with_remedy`: the remedy runs in a later step. The create is recorded before it is
+        // sent, so that it is also remembered if this future is dropped.
         let write = Write::begin(&self.client);
-        self.spec.lost_creates.lock().push((write, data.clone()));
-        let created = create.await;
+        self.spec.lost_creates.lock().push(LostCreate { write, data: data.clone() });
+        let result = create.await;
+
+        let is_outcome_known = match &result {
+            Ok(_) => true,
+            Err(error) => error.is_certainly_not_applied(),
+        };
         let mut lost = self.spec.lost_creates.lock();
-        if created.as_ref().err().is_none_or(Error::is_certainly_not_applied) {
+        if is_outcome_known {
             lost.pop();
         }
-        let excess = lost.len().saturating_sub(REMEMBERED);
+        let excess = lost.len().saturating_sub(MAX_REMEMBERED);
         lost.drain(..excess);
-        created
+        result
     }
 
-    /// Removes the node whenever one of the lost creates lands.
+    /// Starts a [sweep](Write::sweep) for each lost create, which deletes its node if it appears.
     pub(super) fn remove_late_nodes(&self, naming: Naming) {
         let lost = match naming {
-            // Once that node and its parent are gone, a late create can get the same number.
+            // This sweep skips the path of the kept node. Once that node and its parent are
+            // deleted, the numbers restart, and a late create can get exactly that path. So keep
+            // the creates for another sweep when the node is removed.
             Naming::Numbered { kept: Some(_) } => self.spec.lost_creates.lock().clone(),
             Naming::Numbered { kept: None } | Naming::Fixed => std::mem::take(&mut *self.spec.lost_creates.lock()),
         };
-        for (write, data) in lost {
-            write.sweep(
-                &self.client,
-                self.session,
-                &LateNode { path: self.path.clone(), naming: naming.clone(), data },
-            );
+        for LostCreate { write, data } in lost {
+            let node = LateNode { path: self.path.clone(), naming: naming.clone(), data };
+            write.sweep(&self.client, self.session, &node);
         }
     }
 }
 
-/// Marks the path of a node that the client keeps, in a [`Registry`].
+/// A [`Registry`] entry under the path of each node that the client currently keeps.
 #[derive(Clone)]
 pub(super) struct KeptPath;
 
-/// How a create names its node.
+/// Which paths a late create can have used.
 #[derive(Clone)]
 pub(super) enum Naming {
+    /// Exactly the path in the request.
     Fixed,
-    /// The server adds a number. The node at `kept` is wanted.
+    /// The path in the request, followed by any sequence number.
     Numbered {
+        /// The path of the node that is being kept, which must stay.
         kept: Option<String>,
     },
 }
 
+/// The node that one lost create would leave.
 #[derive(Clone)]
 struct LateNode {
+    /// The path in the request.
     path: Arc<str>,
     naming: Naming,
     data: Bytes,
@@ -115,38 +142,50 @@ impl Removable for LateNode {
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        let Naming::Numbered { kept } = &self.naming else {
-            return self.remove_if_late(client, session, &self.path).await;
-        };
-        let parent = path::parent(&self.path).unwrap_or("/");
-        let prefix = path::name(&self.path);
-        let mut checked = Vec::from_iter(kept.clone());
-        loop {
-            let is_suspect = |number: &str| {
-                let path = [&self.path, number].concat();
-                Number::parse(number).is_some() && !checked.contains(&path) && !is_kept(client, &path)
-            };
-            let Some(path) = search_for(client, session, parent, prefix, &is_suspect).await? else { return Ok(()) };
-            self.remove_if_late(client, session, &path).await?;
-            checked.push(path);
+        match &self.naming {
+            Naming::Fixed => self.remove_if_late(client, session, &self.path).await,
+            Naming::Numbered { kept } => self.remove_numbered(client, session, kept.as_deref()).await,
         }
     }
 }
 
 impl LateNode {
+    /// Checks each node of the session that has this path and a sequence number, except `kept`.
+    async fn remove_numbered(&self, client: &Client, session: SessionId, kept: Option<&str>) -> Result<(), Error> {
+        let parent = path::parent(&self.path).unwrap_or("/");
+        let prefix = path::name(&self.path);
+        let mut skipped = Vec::from_iter(kept.map(str::to_owned));
+        loop {
+            let needs_check = |number: &str| {
+                let path = [&self.path, number].concat();
+                Number::parse(number).is_some() && !skipped.contains(&path) && !is_kept(client, &path)
+            };
+            let Some(path) = search_for(client, session, parent, prefix, &needs_check).await? else { return Ok(()) };
+            self.remove_if_late(client, session, &path).await?;
+            skipped.push(path);
+        }
+    }
+
+    /// Deletes the node at `path` if all of these hold:
+    ///
+    /// * The node belongs to `session`, and has the data of the lost create.
+    /// * No caller of this client has received a successful reply for creating it.
+    /// * The client does not currently keep a node at this path.
     async fn remove_if_late(&self, client: &Client, session: SessionId, path: &str) -> Result<(), Error> {
         let (data, stat) = match client.get_data(path).in_session(session).await {
             Err(Error::Server(ErrorCode::NoNode)) => return Ok(()),
             read => read?,
         };
+        let matches_create = stat.ephemeral_owner == session && data == self.data;
         let is_wanted = client.has_created(path, stat.czxid) || is_kept(client, path);
-        if stat.ephemeral_owner != session || data != self.data || is_wanted {
+        if !matches_create || is_wanted {
             return Ok(());
         }
         Leftover::Node { path: path.to_owned() }.try_remove(client, session).await
     }
 }
 
+/// Returns whether any kept node of this client currently has this path.
 fn is_kept(client: &Client, path: &str) -> bool {
     Registry::<KeptPath>::at(client, path).next().is_some()
 }

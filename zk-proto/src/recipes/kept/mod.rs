@@ -1,9 +1,10 @@
 //! Keeps a node in place. Registrations, groups and services are built on this.
 //!
-//! The caller's [`Kept`] states what the node should be. A background task, [`reconciler`],
-//! compares that with what the server shows after every event, and takes the one step that comes
-//! next: [`action`] decides which, [`steps`] carries it out. An event only leads to a new check of
-//! the node; the task infers nothing from it. Begin reading at [`KeptNode`], then [`action`].
+//! The caller's [`Kept`] handle holds the desired state of the node. After every event, a
+//! background task, the [`reconciler`], compares that with the node on the server, and takes the
+//! next step. [`action`] chooses the step, and [`steps`] carries it out. An event only triggers a
+//! new check of the node: the task infers nothing from the event itself. Begin reading at
+//! [`KeptNode`], then [`action`].
 
 mod action;
 mod handle;
@@ -35,8 +36,8 @@ pub use status::{KeptState, Presence};
 /// `PersistentTtlNode`.
 const TOUCH: &str = "touch";
 
-/// A node that exists, with the right data, whenever this client has a session: how a process
-/// registers itself.
+/// Keeps a node in existence, with the right data, whenever this client has a session. A process
+/// typically uses it to register itself.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -55,53 +56,55 @@ const TOUCH: &str = "touch";
 ///
 /// # What it guarantees
 ///
-/// The client creates the node again whenever it finds it missing, and the node ends up with the
-/// latest data that the caller has set. A connection that breaks and comes back within the session
-/// costs one read and changes nothing, so other clients do not see the node vanish. When a new
-/// session still finds the node of the earlier one, it replaces it in one transaction, so that
-/// every list of the parent's children contains the node.
+/// The client creates the node again whenever it finds it missing, and eventually writes the latest
+/// data that the caller has set. A reconnect within the same session causes one read and no write,
+/// so other clients do not see the node disappear. If a new session still finds the node of the old
+/// session, the client replaces that node in one transaction. So every child list of the parent
+/// contains the node.
 ///
 /// Effects of faults and other events:
 ///
 /// * **connection lost**: still reports [`Present`](KeptState::Present), and checks the node after
-///   reconnecting; reports [`Pending`](KeptState::Pending) once the session may be over
+///   reconnecting; reports [`Pending`](KeptState::Pending) once the session may have expired
 /// * **session expired**: creates the node in the next session, at once; a sequential node keeps
 ///   its number
 /// * **[`Kept`] dropped, or the future of [`Kept::remove`]**: deletes an ephemeral node of this
-///   session in the background, even if its creation is still under way; other nodes stay
-/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and its
-///   ephemeral node with it
-/// * **another client deletes the node**: creates it again, after a growing delay if that goes on
-/// * **another client writes to the node**: overwrites the data, or accepts it: [`OnChange`]
-/// * **another client's node is there**: waits, replaces it, or fails: [`OnForeign`]
+///   session in the background, even if its create is still in flight; other nodes stay
+/// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and the
+///   server then deletes its ephemeral node
+/// * **another client deletes the node**: creates it again, with a growing back-off if that keeps
+///   happening
+/// * **another client writes to the node**: overwrites the data, or accepts it: see [`OnChange`]
+/// * **another client's node is at the path**: waits, replaces it, or fails: see [`OnForeign`]
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: reports
 ///   [`Failed`](KeptState::Failed), and retries after 0.1 to 10 s
-/// * **the node cannot exist, as below an ephemeral parent**: reports `Failed`, until
+/// * **the node cannot exist, for example below an ephemeral parent**: reports `Failed` until
 ///   [`Kept::retry`], new data or a new connection
-/// * **reply lost**: checks the node, and repeats the write only if it had no effect
-/// * **the counter of the parent is at its end**: cannot create a sequential node: reports `Failed`
-///   with `NodeExists`
+/// * **reply lost**: checks the node, and resends the write only if it had no effect
+/// * **the parent's sequence counter is exhausted**: cannot create a sequential node, and reports
+///   `Failed` with `NodeExists`
 /// * **the parent of a sequential node is deleted**: creates both again, and the node keeps its
 ///   number. When the new counter reaches that number, further nodes of the same name fail with
 ///   `NodeExists`, unless they are [`protected`](Self::protected)
 ///
 /// # Limits
 ///
-/// The server tells which session owns a node, but not which part of a program created it. So two
-/// `KeptNode`s of one client on the same path both take the node for theirs. Sequential nodes with
-/// the same name can be confused in the same way after a lost reply: use
-/// [`protected`](Self::protected) for these. For the same reason a sequential node that is dropped
-/// before the client has learned its number is first created and then deleted, unless it is
-/// protected.
+/// The server records which session owns a node, but not which part of a program created it. So:
 ///
-/// Between the client's check of a node and its deletion, another client may delete the node and
-/// create one with the same name and version. That one would then be deleted. ZooKeeper has no
-/// deletion that depends on the creating transaction.
+/// * Two `KeptNode`s of one client with the same path both treat the node as their own.
+/// * After a lost reply, the client can confuse sequential nodes with the same name. Use
+///   [`protected`](Self::protected) for these.
+/// * If you drop the handle of a sequential node before the client has learned its number, the
+///   client first finishes the create and then deletes the node, unless the node is protected.
+///
+/// ZooKeeper has no delete that is conditional on a node's `czxid`. So there is a race between the
+/// client's check of a node and its delete. If another client replaces the node in that moment, by
+/// a node with the same name and version, this client deletes the new node.
 ///
 /// # Layout
 ///
-/// The node at the path itself, or at `_c_<uuid>-name` when protected, followed by ten digits when
-/// sequential: as Curator's `PersistentNode`.
+/// As in Curator's `PersistentNode`, the node is at the given path. A protected node is named
+/// `_c_<uuid>-name`. The name of a sequential node ends with ten digits.
 #[derive(Clone, Debug)]
 #[must_use = "nothing is kept before `keep`"]
 pub struct KeptNode {
@@ -141,12 +144,12 @@ pub enum KeptMode {
     EphemeralSequential,
     /// The node stays when the session ends, and when it is no longer kept.
     Persistent,
-    /// The node stays when the session ends. The server deletes it this long after it is no longer
-    /// kept: see [`KeptNode::ttl`].
+    /// The node stays when the session ends. The server deletes it when no process has kept it for
+    /// this long: see [`KeptNode::ttl`].
     Ttl(Duration),
 }
 
-/// What to do about a node at the path that another session owns, or that is of another kind.
+/// What to do if the path is taken by a node of another session, or by another kind of node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum OnForeign {
     /// Wait until it is gone: [`KeptState::Blocked`]. After two session timeouts, the client logs a
@@ -165,11 +168,11 @@ pub enum OnForeign {
 /// What to do when another client writes to the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum OnChange {
-    /// Write the caller's data over it.
+    /// Overwrite the change with the caller's data.
     #[default]
     Restore,
-    /// Accept the data, also for when the node has to be created again. Data that the caller has
-    /// [set](Kept::set_data) and that is not yet written takes precedence.
+    /// Accept the new data, and also use it if the node has to be created again. Data that the
+    /// caller has [set](Kept::set_data), and that is not yet written, takes precedence.
     Accept,
 }
 
@@ -214,10 +217,11 @@ impl KeptNode {
     /// it for `ttl`: between 1 ms and 34 years. Needs a server of 3.5.3 or later with extended
     /// types enabled.
     ///
-    /// The client writes to a child called `touch` at every half of that time, as Curator's
-    /// `PersistentTtlNode` does, so that watches on the node and its parent do not fire. It creates
-    /// both nodes in one transaction: after a crash in between, a node without a child would stay
-    /// for ever (ZOOKEEPER-3546). The server looks for expired nodes once a minute.
+    /// To keep the node alive, the client writes to a child called `touch` every `ttl / 2`, as
+    /// Curator's `PersistentTtlNode` does. Writing to a child does not fire the watches on the node
+    /// and its parent. The client creates both nodes in one transaction, because a crash between
+    /// two creates would leave a childless node for ever (ZOOKEEPER-3546). The server checks for
+    /// expired nodes once a minute.
     pub fn ttl(self, ttl: Duration) -> Self {
         self.mode(KeptMode::Ttl(ttl))
     }
@@ -240,7 +244,7 @@ impl KeptNode {
         self.data(text.as_bytes())
     }
 
-    /// Sets the access control list of the node, and of those above it that this client creates.
+    /// Sets the ACL of the node, and of the ancestors that this client creates.
     /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.spec.acl = Some(acl.into());
@@ -266,8 +270,8 @@ impl KeptNode {
         self
     }
 
-    /// Names an earlier session of this process. This client replaces its node like one of its own.
-    /// For a process that knows that this session will not come back, but has no
+    /// Names an earlier session of this process. The client replaces a node of that session as if
+    /// it were its own. Use this if you know that the session will not be used again, but have no
     /// [ticket](crate::client::Builder::resume) to resume it.
     pub fn replaces_session(mut self, session: SessionId) -> Self {
         self.spec.former.push(session);

@@ -27,7 +27,7 @@ struct Unkept {
     is_numbered: bool,
     /// The last transaction that the client had seen when it stopped keeping the node.
     until: Zxid,
-    /// All deletions.
+    /// Covers every attempt to delete the node.
     write: Write,
 }
 
@@ -69,16 +69,19 @@ impl StepContext {
     ///
     /// # Errors
     ///
-    /// Those of the server, except that the session may be over. The client goes on deleting an
+    /// Those of the server, except that the session may be over. The client keeps deleting an
     /// ephemeral node then. A persistent one stays, because any client may rely on it later.
     pub(super) async fn remove(self, is_numbered: bool) -> Result<(), Error> {
         let client = self.client.clone();
         if self.spec.mode.is_ephemeral() {
             let session = self.session;
             let until = client.last_zxid();
-            let unkept = Unkept { context: self, is_numbered, until, write: Write::begin(&client) };
+            // No `with_remedy`: a background task may take over, and needs the handle too.
+            let write = Write::begin(&client);
+            let unkept = Unkept { context: self, is_numbered, until, write };
             return cleanup::remove(&client, session, unkept).await;
         }
+        // No `with_remedy`: the handle must also cover the lost creates of earlier steps.
         let write = self.spec.lost_creates.oldest().unwrap_or_else(|| Write::begin(&client));
         let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(write).await };
         retry_in_any_session(&client, remove).await?;
@@ -92,8 +95,8 @@ impl StepContext {
         Ok(())
     }
 
-    /// Keeps the node while `write` can land late. That write would create the node
-    /// again, or delete the next one.
+    /// Deletes the node, but first waits while `write` can land late. A late create would bring the
+    /// node back, and a late delete would remove the next node at this path.
     async fn try_to_remove(&self, write: Write) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { SessionId(0) };
         let find = || async {

@@ -93,30 +93,30 @@ pub enum KeptState {
     Pending,
     /// The node existed at the last check, and no event has reported a change since.
     Present(Presence),
-    /// Another client's node is in its place, and this client [waits](super::OnForeign::Wait) until
+    /// Another client's node is at the path, and this client [waits](super::OnForeign::Wait) until
     /// it is gone.
     Blocked {
-        /// The session that owns that node; zero for none.
+        /// The session that owns that node, or zero if the node is not ephemeral.
         owner: SessionId,
     },
     /// The server refuses the node.
     ///
-    /// After an error that concerns the node itself, such as an ephemeral parent, the client tries
-    /// again only on [`Kept::retry`](super::Kept::retry), for new data, or over a new connection.
-    /// After any other, such as [`NoAuth`](crate::code::ErrorCode::NoAuth) or a quota, it also
-    /// tries again by itself.
+    /// If the error concerns the node itself, such as an ephemeral parent, the client retries only
+    /// after [`Kept::retry`](super::Kept::retry), new data or a new connection. After any other
+    /// error, such as [`NoAuth`](crate::code::ErrorCode::NoAuth) or an exceeded quota, it also
+    /// retries by itself.
     Failed(Error),
     /// The node is no longer kept: the caller removed or left it, or the client has ended.
     Ended,
 }
 
-/// A node that exists.
+/// Describes a kept node that exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Presence {
     /// The path, with the number of a sequential node.
     pub path: Arc<str>,
-    /// The transaction that created the node.
+    /// The zxid of the transaction that created the node.
     pub created: Zxid,
     /// Whether the node has the latest data that the caller has set.
     pub is_current: bool,

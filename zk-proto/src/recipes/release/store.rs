@@ -19,7 +19,7 @@ use crate::{
             guid::Guid,
             lost_write::{
                 Verdict,
-                conditional::{self, Repeat, Transmission},
+                conditional::{self, ResendEffect, Transmission},
             },
             parents::ensure_container,
             retry::{
@@ -183,7 +183,7 @@ impl Store {
             }
         };
         loop {
-            match conditional::write(&self.client, Repeat::Lasts, send, check).await? {
+            match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
                 WriteAttempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
                 attempt => return Ok(attempt),
             }
@@ -256,7 +256,7 @@ impl Store {
             PriorState::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
             PriorState::Present { .. } => None,
         };
-        let node = current.as_ref().map(|current| (current.stat.czxid, current.stat.version, &*current.data));
+        let node = current.as_ref().map(evidence::NodeState::of);
         let now = CurrentState { node, parent: parent.as_ref().map(Children::of) };
         Ok(evidence::verdict(switch.before, Some(pointer), Content::Unique, now))
     }

@@ -73,11 +73,13 @@ pub enum Effect {
     /// Once or twice: the client writes again. Curator's and kazoo's counters always do that.
     AtLeastOnce,
     /// Exactly once. The same transaction also creates an ephemeral marker node with a unique name
-    /// below `<path>-ops`, so that the client can look for it, and a background task deletes it.
-    /// This costs two more writes for each change. The outcome can be [`Unknown`](Outcome::Unknown)
-    /// only when the session ends before the client could look, or the server refuses to show or
-    /// create the marker after a lost reply.
-    /// A client that may not delete its markers gets `NoAuth` after the first refused deletion.
+    /// below `<path>-ops`. After a lost reply, the marker shows whether the write was applied. A
+    /// background task deletes it. This costs two more writes for each change.
+    ///
+    /// The outcome can be [`Unknown`](Outcome::Unknown) only if the session ends before the client
+    /// could check the marker, or the server refuses to show or create the marker after a lost
+    /// reply. A client without permission to delete its markers gets `NoAuth` from the first
+    /// refused delete on.
     ExactlyOnce,
 }
 
@@ -89,8 +91,9 @@ pub enum Outcome<T> {
     Applied(T),
     /// The write was not applied, and will not be.
     NotApplied(Reason),
-    /// The write may or may not have been applied: the reply was lost, and others have written
-    /// since, there was no time to find out, or a stalled server may still deliver the write.
+    /// The write may or may not have been applied: the reply was lost, and the client could not
+    /// find out. Other clients have written since, the time limit has passed, or a stalled server
+    /// may still deliver the write.
     Unknown,
 }
 

@@ -1,25 +1,40 @@
-//! Decides from the current state of a node whether a write was applied after its reply was lost.
+//! Decides whether a conditional write was applied after its reply was lost.
 //!
-//! The current state was read behind a sync. [`lost_write`](crate::recipes::support::lost_write) knows
-//! whether a write that it does not show can still land.
+//! It compares the node's state before the write with its current state, which the caller has read
+//! after a `sync`. Suppose that a `set_data` expected version 3:
+//!
+//! | the node now has | verdict |
+//! |---|---|
+//! | version 3 | not applied: the node was not written |
+//! | version 4, other data | not applied: another client's write came first |
+//! | version 4, this data | applied, unless another client may write the same data |
+//! | version 5 or later | unknown: version 4 may have been this write |
+//! | been deleted or replaced | unknown |
+//!
+//! Here, `NotApplied` only means "not so far". [`lost_write`](crate::recipes::support::lost_write)
+//! decides whether the write can still land late.
 
-use crate::{Zxid, recipes::support::lost_write::Verdict, record::Stat};
+use crate::{
+    Zxid,
+    recipes::support::{lost_write::Verdict, outcome::Found},
+    record::Stat,
+};
 
 /// The state of the node before the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::recipes) enum PriorState {
-    /// The node did not exist. Its parent's list of children was in this state.
+    /// The node did not exist, and its parent's child list was in this state.
     Absent(Children),
-    Present {
-        created: Zxid,
-        version: i32,
-    },
+    /// The node existed, with this `czxid` and this data version.
+    Present { created: Zxid, version: i32 },
 }
 
-/// Changes whenever a child of the node is created or deleted.
+/// Identifies one state of a node's child list. It changes whenever a child is created or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::recipes) struct Children {
+    /// The parent's `czxid`.
     created: Zxid,
+    /// The parent's `pzxid`.
     changed: Zxid,
 }
 
@@ -29,11 +44,27 @@ impl Children {
     }
 }
 
-/// The current state.
+/// The state of the node after the reply was lost.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::recipes) struct CurrentState<'a> {
-    pub(in crate::recipes) node: Option<(Zxid, i32, &'a [u8])>,
+    /// `None` if the node does not exist.
+    pub(in crate::recipes) node: Option<NodeState<'a>>,
+    /// The parent's child list, or `None` if there is no parent. Only needed after a create.
     pub(in crate::recipes) parent: Option<Children>,
+}
+
+/// The parts of an existing node that the verdict depends on.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::recipes) struct NodeState<'a> {
+    created: Zxid,
+    version: i32,
+    data: &'a [u8],
+}
+
+impl<'a> NodeState<'a> {
+    pub(in crate::recipes) fn of(found: &'a Found) -> Self {
+        Self { created: found.stat.czxid, version: found.stat.version, data: &found.data }
+    }
 }
 
 /// Whether the written bytes identify their writer.
@@ -41,14 +72,15 @@ pub(in crate::recipes) struct CurrentState<'a> {
 pub(in crate::recipes) enum Content {
     /// No other client writes the same bytes.
     Unique,
-    /// Another client may write the same bytes.
+    /// Another client may write the same bytes. For example, two clients may both raise a counter
+    /// from 5 to 6.
     Shared,
 }
 
 impl Content {
-    /// Returns the verdict if the node contains the written bytes and has the version that the
-    /// write would have given it.
-    fn same(self) -> Verdict {
+    /// Returns the verdict for a node that has exactly the data and the version that the write
+    /// would have given it.
+    fn verdict_on_match(self) -> Verdict {
         match self {
             Self::Unique => Verdict::Applied(()),
             Self::Shared => Verdict::Unknown,
@@ -56,41 +88,55 @@ impl Content {
     }
 }
 
-/// Decides whether a write was applied. `wrote` is its data, or `None` for a deletion.
+/// Decides whether a write was applied. `written` is its data, or `None` for a delete.
 pub(in crate::recipes) fn verdict(
     before: PriorState,
-    wrote: Option<&[u8]>,
+    written: Option<&[u8]>,
     content: Content,
     now: CurrentState<'_>,
 ) -> Verdict {
-    match (before, now.node) {
-        // No child was created or deleted since.
-        (PriorState::Absent(children), None) if now.parent == Some(children) => Verdict::NotApplied,
-        (PriorState::Absent(children), Some((_, 0, data))) if now.parent != Some(children) && wrote == Some(data) => {
-            content.same()
+    let (created, version) = match before {
+        PriorState::Absent(children) => return verdict_on_create(children, written, content, now),
+        PriorState::Present { created, version } => (created, version),
+    };
+    let Some(node) = now.node.filter(|node| node.created == created) else {
+        // The node was deleted, and perhaps created again. Any client may have done that, before or
+        // after this write.
+        return Verdict::Unknown;
+    };
+    match written {
+        Some(written) => verdict_on_set_data(version, written, content, node),
+        // The node that the write would have deleted still exists.
+        None => Verdict::NotApplied,
+    }
+}
+
+fn verdict_on_create(
+    children_before: Children,
+    written: Option<&[u8]>,
+    content: Content,
+    now: CurrentState<'_>,
+) -> Verdict {
+    let is_child_list_unchanged = now.parent == Some(children_before);
+    match now.node {
+        None if is_child_list_unchanged => Verdict::NotApplied,
+        Some(node) if !is_child_list_unchanged && node.version == 0 && written == Some(node.data) => {
+            content.verdict_on_match()
         }
-        // The node may have been created, and then changed or deleted by another client.
-        (PriorState::Absent(_), _) => Verdict::Unknown,
-        (PriorState::Present { created, version }, Some((now_created, now_version, data)))
-            if created == now_created =>
-        {
-            match wrote {
-                // A deleted node does not come back.
-                None => Verdict::NotApplied,
-                Some(_) if now_version == version => Verdict::NotApplied,
-                Some(wrote) if now_version == version.wrapping_add(1) => {
-                    if data == wrote {
-                        content.same()
-                    } else {
-                        Verdict::NotApplied
-                    }
-                }
-                // Other clients have written since, perhaps after this write.
-                Some(_) => Verdict::Unknown,
-            }
-        }
-        // The node is gone, or another node has its name.
-        (PriorState::Present { .. }, _) => Verdict::Unknown,
+        // The write may have created the node, and another client changed or deleted it afterwards.
+        Some(_) | None => Verdict::Unknown,
+    }
+}
+
+fn verdict_on_set_data(expected_version: i32, written: &[u8], content: Content, node: NodeState<'_>) -> Verdict {
+    let writes_since = node.version.wrapping_sub(expected_version);
+    match writes_since {
+        0 => Verdict::NotApplied,
+        1 if node.data == written => content.verdict_on_match(),
+        // Another client's write came first.
+        1 => Verdict::NotApplied,
+        // The first of these writes may have been this one.
+        _ => Verdict::Unknown,
     }
 }
 
@@ -100,10 +146,10 @@ mod tests {
 
     const PARENT: Children = Children { created: Zxid(1), changed: Zxid(5) };
     const CHANGED: Children = Children { changed: Zxid(9), ..PARENT };
-    const THERE: PriorState = PriorState::Present { created: Zxid(7), version: 3 };
+    const PRESENT: PriorState = PriorState::Present { created: Zxid(7), version: 3 };
 
     fn judge(before: PriorState, wrote: Option<&[u8]>, node: Option<(i64, i32, &[u8])>, parent: Children) -> Verdict {
-        let node = node.map(|(created, version, data)| (Zxid(created), version, data));
+        let node = node.map(|(created, version, data)| NodeState { created: Zxid(created), version, data });
         let now = CurrentState { node, parent: Some(parent) };
         let shared = verdict(before, wrote, Content::Shared, now);
         let unique = verdict(before, wrote, Content::Unique, now);
@@ -116,12 +162,12 @@ mod tests {
 
     #[test]
     fn a_set_is_judged_by_the_version_and_the_bytes() {
-        let set = |node| judge(THERE, Some(b"ours"), node, PARENT);
-        assert_eq!(set(Some((7, 3, b"old"))), Verdict::NotApplied, "nobody has written");
-        assert_eq!(set(Some((7, 4, b"theirs"))), Verdict::NotApplied, "somebody else was faster");
-        assert_eq!(set(Some((7, 4, b"ours"))), Verdict::Applied(()), "where the bytes tell who wrote them");
+        let set = |node| judge(PRESENT, Some(b"ours"), node, PARENT);
+        assert_eq!(set(Some((7, 3, b"old"))), Verdict::NotApplied, "the node was not written");
+        assert_eq!(set(Some((7, 4, b"theirs"))), Verdict::NotApplied, "another client wrote first");
+        assert_eq!(set(Some((7, 4, b"ours"))), Verdict::Applied(()), "if the bytes identify the writer");
         assert_eq!(set(Some((7, 5, b"theirs"))), Verdict::Unknown, "one of two writes may be ours");
-        assert_eq!(set(Some((8, 3, b"old"))), Verdict::Unknown, "it was deleted and made anew");
+        assert_eq!(set(Some((8, 3, b"old"))), Verdict::Unknown, "it was deleted and created again");
         assert_eq!(set(None), Verdict::Unknown);
         let last = PriorState::Present { created: Zxid(7), version: i32::MAX };
         assert_eq!(judge(last, Some(b"ours"), Some((7, i32::MIN, b"ours")), PARENT), Verdict::Applied(()));
@@ -129,8 +175,9 @@ mod tests {
 
     #[test]
     fn bytes_that_other_clients_may_write_prove_nothing() {
-        let now = CurrentState { node: Some((Zxid(7), 4, b"6")), parent: Some(PARENT) };
-        assert_eq!(verdict(THERE, Some(b"6"), Content::Shared, now), Verdict::Unknown);
+        let node = NodeState { created: Zxid(7), version: 4, data: b"6" };
+        let now = CurrentState { node: Some(node), parent: Some(PARENT) };
+        assert_eq!(verdict(PRESENT, Some(b"6"), Content::Shared, now), Verdict::Unknown);
     }
 
     #[test]
@@ -145,10 +192,10 @@ mod tests {
 
     #[test]
     fn a_deletion_has_not_happened_while_the_very_node_is_there() {
-        let delete = |node| judge(THERE, None, node, PARENT);
+        let delete = |node| judge(PRESENT, None, node, PARENT);
         assert_eq!(delete(Some((7, 3, b"old"))), Verdict::NotApplied);
         assert_eq!(delete(Some((7, 9, b"new"))), Verdict::NotApplied);
         assert_eq!(delete(Some((8, 0, b"new"))), Verdict::Unknown);
-        assert_eq!(delete(None), Verdict::Unknown, "anybody may have done it");
+        assert_eq!(delete(None), Verdict::Unknown, "any client may have deleted it");
     }
 }

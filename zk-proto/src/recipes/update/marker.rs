@@ -4,12 +4,15 @@
 use crate::{
     SessionId,
     client::{Client, Error},
-    code::CreateMode,
+    code::{CreateMode, ErrorCode},
+    path,
     recipes::support::{
         cleanup::{Leftover, child},
+        lost_write::{Verdict, Write},
         orphans::tagged_name,
-        parents::ensure_container,
+        parents::{ensure_container, with_parents},
         protected::OwnNode,
+        session::{exists_now, retry_in_session},
     },
     record::Acl,
     request::{Create2, Op},
@@ -21,12 +24,41 @@ pub(super) fn marker(client: &Client, session: SessionId, target: &str) -> OwnNo
     let parent = parent(target);
     let name = tagged_name(client, session, &parent).plain();
     let path = child(&parent, &name);
-    OwnNode::expected(client, session, path, Leftover::Perhaps { parent, prefix: name })
+    OwnNode::expected(client, session, path, Leftover::MaybeCreated { parent, prefix: name })
 }
 
 /// Returns the operation that creates a marker.
 pub(super) fn create<'a>(marker: &'a OwnNode, acl: Option<&'a [Acl]>) -> Op<'a> {
     Op::Create(Create2 { mode: CreateMode::Ephemeral, acl, ..Create2::new(marker.path(), b"") })
+}
+
+/// Makes a lost transaction fail if it lands late, by creating its marker first. The marker then
+/// stays until the transaction can no longer land.
+///
+/// This marker has data, and the marker of the transaction has none. So if the marker already
+/// exists, its data shows whether the transaction has landed.
+///
+/// # Errors
+///
+/// When the session has ended, and server errors.
+pub(super) async fn block_late_write(marker: OwnNode, write: Write, acl: Option<&[Acl]>) -> Result<Verdict, Error> {
+    let client = marker.client();
+    let session = marker.session();
+    let path = marker.path();
+    let ensure = || ensure_container(client, path::parent(path).unwrap_or("/"), acl);
+    let create = || client.create(path, b"void").mode(CreateMode::Ephemeral).optional_acl(acl).in_session(session);
+    match retry_in_session(client, || with_parents(ensure, create)).await {
+        Ok(_) => {}
+        Err(Error::Server(ErrorCode::NodeExists)) => match exists_now(client, session, path).await? {
+            // An earlier attempt of this function has created the marker.
+            Some(stat) if stat.data_length > 0 => {}
+            Some(_) => return Ok(Verdict::Applied(())),
+            None => return Ok(Verdict::Unknown),
+        },
+        Err(error) => return Err(error),
+    }
+    marker.delete_when_settled(write);
+    Ok(Verdict::NotApplied)
 }
 
 /// Creates the parent of a node's markers.

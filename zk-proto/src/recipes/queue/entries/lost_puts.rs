@@ -1,7 +1,10 @@
-//! Looks for the entries of puts whose replies were lost.
+//! Looks for the entry of a put whose reply was lost.
 //!
-//! Any child list that was requested after the loss shows them. So the puts that one connection has
-//! lost share one list, instead of each reading the whole queue just when the ensemble recovers.
+//! The put searches the queue's child list for its unique name prefix. One disconnect can lose many
+//! puts, and if each of them listed a long queue, they would overload the ensemble just as it
+//! recovers. But any list that was requested after the disconnect is recent enough for all of them.
+//! So the first put requests the list, and the others find that request in a [`Registry`], and
+//! share its result.
 
 use std::sync::Arc;
 
@@ -18,53 +21,63 @@ use crate::{
     request::Children,
 };
 
-/// A child list that is being read. Each put that waits for it keeps it in the [`Registry`].
+/// A request for the queue's child list, which several lost puts share.
 #[derive(Clone)]
 struct SharedList {
     /// The client's session when the list was requested.
     session: Option<SessionId>,
-    /// Changes with each lost connection, so an equal mark means that none was lost since.
-    mark: Write,
-    names: Arc<Subscription<Names>>,
+    /// Changes with each disconnect. If a new mark equals this one, no connection was lost since
+    /// the list was requested, so the list is newer than every lost put.
+    disconnect_mark: Write,
+    /// When the last put drops this, the request is cancelled.
+    children: Arc<Subscription<ListResult>>,
 }
 
-/// `None` until the list has arrived, and if it cannot be read.
-struct Names(Option<Arc<Children>>);
+/// The child list. It is `None` until the reply arrives, and stays `None` if the request fails.
+struct ListResult(Option<Arc<Children>>);
 
-impl Status for Names {
+impl Status for ListResult {
+    /// The list stays valid when the task that read it has ended.
     fn end(&mut self) {}
 }
 
 impl Store {
-    /// Returns whether the queue has an entry whose name begins with `prefix`, after its put was
-    /// lost. Also returns false if the queue cannot be listed.
+    /// Returns whether the queue has an entry whose name begins with `prefix`. Call it after the
+    /// put of that entry was lost.
+    ///
+    /// False proves nothing: a consumer may have taken the entry, or listing the queue has failed.
     pub(crate) async fn has_lost_put(&self, prefix: &str) -> bool {
-        let list = self.list_since_last_loss();
+        let list = self.list_since_last_disconnect();
+        // Other puts can find the request for as long as any put waits for it.
         let _registered = Registry::add(&self.client, &self.path, list.clone());
-        let names = list.names.find_or_end(|names| names.0.clone()).await;
+        let names = list.children.find_or_end(|result| result.0.clone()).await;
         names.is_some_and(|names| names.iter().any(|name| name.starts_with(prefix)))
     }
 
-    /// Returns the list that another put has requested since the last loss, or else a new one.
-    fn list_since_last_loss(&self) -> SharedList {
+    /// Returns the request that another put has made since the last disconnect, or starts one.
+    fn list_since_last_disconnect(&self) -> SharedList {
         let session = self.client.session();
-        let mark = Write::begin(&self.client);
+        // No `with_remedy`: nothing is written here. The handle is only compared.
+        let disconnect_mark = Write::begin(&self.client);
         Registry::<SharedList>::at(&self.client, &self.path)
-            .find(|list| list.session == session && list.mark == mark)
-            .unwrap_or_else(|| SharedList { session, mark, names: Arc::new(self.spawn_list()) })
+            .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)
+            .unwrap_or_else(|| SharedList { session, disconnect_mark, children: Arc::new(self.spawn_list()) })
     }
 
-    /// Lists the entries behind a `sync`. A task does that, because any put may stop being polled.
-    fn spawn_list(&self) -> Subscription<Names> {
-        let (publisher, subscription) = publish(&self.client, Names(None));
+    /// Lists the entries after a `sync`, in a background task. If one of the puts made the request
+    /// itself, the others would hang whenever its caller stopped polling it.
+    fn spawn_list(&self) -> Subscription<ListResult> {
+        let (publisher, subscription) = publish(&self.client, ListResult(None));
         let path = self.path.clone();
         self.client.spawn(|client| async move {
             let listed = first! {
                 () = publisher.unwanted() => return,
-                listed = retry_in_any_session(&client, || behind_sync(client.sync(&path), client.get_children(&path))) => listed,
+                listed = retry_in_any_session(&client, || {
+                    behind_sync(client.sync(&path), client.get_children(&path))
+                }) => listed,
             };
             if let Ok((children, _)) = listed {
-                publisher.with(|names| names.0 = Some(Arc::new(children)));
+                publisher.with(|result| result.0 = Some(Arc::new(children)));
             }
             // Dropping the publisher wakes the puts.
         });

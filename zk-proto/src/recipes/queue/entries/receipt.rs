@@ -20,7 +20,8 @@ use crate::{
     path,
     recipes::support::{
         cleanup::{Leftover, Removable, child, clean_up, create_removable},
-        lost_write::{AlsoLate, Write},
+        late_nodes::RemoveThenSweep,
+        lost_write::Write,
         parents::ensure_path_as,
         session::{exists_behind_sync, exists_now},
     },
@@ -70,7 +71,10 @@ pub(crate) struct Receipt {
 impl Receipt {
     /// Prepares a receipt. Sends nothing.
     pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, on_drop: OnDrop) -> Self {
-        Self { client: client.clone(), session, path: child(parent, guid), write: Write::begin(client), on_drop }
+        // No `with_remedy`: the receipt's `Drop` needs the handle, also if the caller's future is
+        // dropped while the transaction is in flight.
+        let write = Write::begin(client);
+        Self { client: client.clone(), session, path: child(parent, guid), write, on_drop }
     }
 
     pub(crate) fn session(&self) -> SessionId {
@@ -82,18 +86,23 @@ impl Receipt {
         create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))
     }
 
-    /// Returns whether a lost transaction with this receipt is applied: see [`Write::repeat`].
+    /// Returns whether a lost transaction with this receipt was applied. May resend it: see
+    /// [`Write::resend_with_receipt`].
     ///
     /// # Errors
     ///
     /// When the session has ended, or the server refuses.
-    pub(crate) async fn settle<S, P>(&self, send: impl Fn() -> S, prepare: impl Fn(Error) -> P) -> Result<bool, Error>
+    pub(crate) async fn settle<S, P>(
+        &self,
+        resend: impl Fn() -> S,
+        fix_failure: impl Fn(Error) -> P,
+    ) -> Result<bool, Error>
     where
         S: Future<Output = Result<(), Error>>,
         P: Future<Output = Result<bool, Error>>,
     {
         let is_there = || async { Ok(exists_now(&self.client, self.session, &self.path).await?.is_some()) };
-        Box::pin(self.write.repeat(&self.client, is_there, send, prepare)).await
+        Box::pin(self.write.resend_with_receipt(&self.client, is_there, resend, fix_failure)).await
     }
 }
 
@@ -105,11 +114,11 @@ impl Drop for Receipt {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
                 let receipt = Leftover::Node { path: std::mem::take(&mut self.path) };
-                self.write.remove_when_settled(client, session, AlsoLate::new(receipt, self.write));
+                self.write.remove_when_settled(client, session, RemoveThenSweep::new(receipt, self.write));
             }
             OnDrop::PutBack(entry) => {
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
-                clean_up(client, session, AlsoLate::new(put_back, self.write));
+                clean_up(client, session, RemoveThenSweep::new(put_back, self.write));
             }
         }
     }

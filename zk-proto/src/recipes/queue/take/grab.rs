@@ -1,4 +1,10 @@
-//! Takes an entry out of a queue: the consumer that deletes its node has it.
+//! Takes one entry out of a queue: reads it, and then deletes it.
+//!
+//! Several consumers may read the same entry. The consumer whose delete succeeds gets the item.
+//!
+//! If the reply to the delete is lost and the entry is gone, any consumer may have deleted it. A
+//! plain queue then reports [`TakeOutcome::Unknown`]. A queue with [receipts](receipt) creates a
+//! receipt node in the same transaction as the delete, and that node shows which consumer won.
 
 use std::{pin::pin, sync::Arc};
 
@@ -17,7 +23,7 @@ use crate::{
         support::{
             futures::{first, join},
             guid::Guid,
-            lost_write::Write,
+            lost_write::{Verdict, Write, with_remedy},
             retry::pause::after_throttling,
             session::{is_refusal, recover_in_session},
         },
@@ -25,39 +31,49 @@ use crate::{
     record::Acl,
 };
 
+/// The positions of the operations in [`Store::send_delete_with_receipt`].
+const DELETE_ENTRY: usize = 0;
+const CREATE_RECEIPT: usize = 1;
+
 /// The result of [`Store::grab`].
 #[derive(Debug)]
 pub(super) enum TakeOutcome {
+    /// This consumer has deleted the entry, so it gets the item.
     Ours(Item),
-    /// Another client has deleted it.
+    /// Another client has deleted the entry.
     Gone,
-    /// It was deleted, by this client or another. It cannot be found out by which.
+    /// The client cannot find out whether this consumer or another has deleted the entry.
     Unknown(Item),
-    /// Another entry comes first. This one is still there.
+    /// Another entry must be taken first. This entry is still in the queue.
     Overtaken,
 }
 
-/// The result of deleting an entry.
+/// The result of one attempt to delete an entry.
 enum Deleted {
+    /// This consumer has deleted the entry.
     Done,
+    /// Another client has deleted the entry.
     Gone,
-    /// It was not deleted. The caller has to read it again, because its data may have changed, or
-    /// another entry may have its name by now.
-    NotYet,
-    /// As `NotYet`, after a back-off.
+    /// The delete was not applied. Read the entry again before the next attempt: its data may have
+    /// changed, or another entry may have its name by now.
+    Retry,
+    /// As `Retry`, but back off first.
     Throttled,
+    /// The delete may or may not have been applied.
     Unknown,
 }
 
 impl Store {
-    /// Takes an entry. Returns `None` when the time is up, and the entry is still in the queue.
+    /// Takes the entry `name`, which the caller has found in a child list of `session`. Returns
+    /// `None` if `wait_limit` passes while the entry is still in the queue.
     ///
-    /// Calls `is_overtaken` after the read, and does not take the entry if that returns true.
+    /// Calls `is_overtaken` between the read and the delete. If that returns true, the entry stays.
     ///
     /// # Errors
     ///
-    /// [`ErrorClass::SessionOver`](crate::recipes::support::session::ErrorClass::SessionOver) when the
-    /// session of the list ended before the entry was touched, and the server's errors.
+    /// Server errors, and a
+    /// [`SessionOver`](crate::recipes::support::session::ErrorClass::SessionOver) error if
+    /// `session` ended before the entry was touched.
     pub(super) async fn grab(
         &self,
         session: SessionId,
@@ -66,9 +82,10 @@ impl Store {
         is_overtaken: impl Fn() -> bool,
     ) -> Result<Option<TakeOutcome>, Error> {
         loop {
-            // In layouts other than native, names repeat when the queue's node is created again. So
-            // the entry is deleted right after it was read, in the same session, or read again.
-            let reads = join(self.list_to_put_back(session, name), self.read(session, name));
+            // Except in the native layout, names are reused if the queue's node is created again.
+            // So every attempt reads the entry, and deletes it right afterwards in the same
+            // session.
+            let reads = join(self.acl_for_put_back(session, name), self.read(session, name));
             let Some((acl, read)) = wait_limit.wait_for(reads).await? else { return Ok(None) };
             let Some(item) = read? else { return Ok(Some(TakeOutcome::Gone)) };
             if is_overtaken() {
@@ -77,9 +94,9 @@ impl Store {
             match self.delete_in_time(session, &item, acl?, wait_limit).await? {
                 Deleted::Done => return Ok(Some(TakeOutcome::Ours(item))),
                 Deleted::Gone => return Ok(Some(TakeOutcome::Gone)),
-                Deleted::NotYet => {}
+                Deleted::Retry => {}
                 Deleted::Throttled => match wait_limit.wait_for(after_throttling(&self.client)).await? {
-                    Some(waited) => waited?,
+                    Some(backed_off) => backed_off?,
                     None => return Ok(None),
                 },
                 Deleted::Unknown => return Ok(Some(TakeOutcome::Unknown(item))),
@@ -87,8 +104,8 @@ impl Store {
         }
     }
 
-    /// Returns the access control list that an entry gets if it is put back.
-    async fn list_to_put_back(&self, session: SessionId, name: &str) -> Result<Option<Arc<[Acl]>>, Error> {
+    /// Returns the ACL to create the entry with if it has to be [put back](OnDrop::PutBack).
+    async fn acl_for_put_back(&self, session: SessionId, name: &str) -> Result<Option<Arc<[Acl]>>, Error> {
         if self.receipts.is_none() || self.acl.is_some() {
             return Ok(self.acl.clone());
         }
@@ -96,7 +113,10 @@ impl Store {
         list_to_keep(&self.client, session, &path, &path).await
     }
 
-    /// Deletes an entry that was read.
+    /// Deletes an entry that was just read.
+    ///
+    /// Without receipts, the result is `Unknown` as soon as `limit` passes. With receipts, the call
+    /// keeps waiting beyond `limit`, until the session may have expired.
     async fn delete_in_time(
         &self,
         session: SessionId,
@@ -105,58 +125,55 @@ impl Store {
         limit: &mut WaitLimit,
     ) -> Result<Deleted, Error> {
         let Some(receipts) = &self.receipts else {
-            let deleted = limit.wait_for(self.delete(session, item)).await;
-            return deleted.ok().flatten().unwrap_or(Ok(Deleted::Unknown));
+            return match limit.wait_for(self.delete_without_receipt(session, item)).await {
+                Ok(Some(deleted)) => deleted,
+                // The time is up, or the driver is gone.
+                Ok(None) | Err(_) => Ok(Deleted::Unknown),
+            };
         };
-        let mut deleting = pin!(self.delete_against_receipt(session, item, acl, receipts));
+        let mut deleting = pin!(self.delete_with_receipt(session, item, acl, receipts));
         if let Ok(Some(deleted)) = limit.wait_for(&mut deleting).await {
             return deleted;
         }
-        // The receipt's drop would put the entry back, but only if the session lasts.
+        // Do not give up yet. Dropping the receipt would put the entry back, but only if the
+        // session survives. Otherwise the item could be lost without notice.
         first! {
             deleted = deleting => deleted,
             _ = self.client.sleep_until_lapse() => Ok(Deleted::Unknown),
         }
     }
 
-    async fn delete(&self, session: SessionId, item: &Item) -> Result<Deleted, Error> {
-        let write = Write::begin(&self.client);
-        let deleted = self.client.delete(item.path()).version(item.version()).in_session(session).await;
-        let Err(error) = deleted else { return Ok(Deleted::Done) };
-        match error.code() {
-            Some(ErrorCode::NoNode) => return Ok(Deleted::Gone),
-            Some(ErrorCode::BadVersion) => return Ok(Deleted::NotYet),
-            Some(ErrorCode::ThrottledOp) => return Ok(Deleted::Throttled),
-            _ => {}
-        }
-        if error.is_certainly_not_applied() {
-            return Err(error);
-        }
-        self.after_lost_reply(session, write, item).await
+    /// Deletes an entry with a plain `delete`.
+    async fn delete_without_receipt(&self, session: SessionId, item: &Item) -> Result<Deleted, Error> {
+        let send = || self.client.delete(item.path()).version(item.version()).in_session(session);
+        with_remedy(&self.client, send, |write, result| async move {
+            let Err(error) = result else { return Ok(Deleted::Done) };
+            match error.code() {
+                Some(ErrorCode::NoNode) => return Ok(Deleted::Gone),
+                Some(ErrorCode::BadVersion) => return Ok(Deleted::Retry),
+                Some(ErrorCode::ThrottledOp) => return Ok(Deleted::Throttled),
+                _ => {}
+            }
+            if error.is_certainly_not_applied() {
+                return Err(error);
+            }
+            self.resolve_by_entry(session, write, item).await
+        })
+        .await
     }
 
-    /// Finds out what a deletion without a reply has done. An entry that still exists proves that
-    /// it was not applied, but only while its session lasts, and unless it may land late.
-    async fn after_lost_reply(&self, session: SessionId, write: Write, item: &Item) -> Result<Deleted, Error> {
-        while matches!(self.is_there(item).await, Ok(true)) {
-            if self.client.session() == Some(session) && write.unsettled(&self.client).is_none() {
-                return Ok(Deleted::NotYet);
-            }
-            // The first deletion may still arrive: late, with local sessions, or on Keeper. So if
-            // this one finds no entry, that need not be the work of another consumer.
-            match self.client.delete(item.path()).version(item.version()).retry_throttled().await {
-                Ok(()) => return Ok(Deleted::Done),
-                Err(Error::Server(ErrorCode::NoNode)) => break,
-                Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Deleted::NotYet),
-                Err(error) if error.code().is_some() && write.unsettled(&self.client).is_some() => break,
-                Err(error) if error.code().is_some() => return Err(error),
-                Err(_) => {}
-            }
-        }
-        Ok(Deleted::Unknown)
+    /// Decides the result of a lost delete by whether the entry still exists.
+    async fn resolve_by_entry(&self, session: SessionId, write: Write, item: &Item) -> Result<Deleted, Error> {
+        let exists = || self.is_there(item);
+        Ok(match write.resend_delete(&self.client, session, item.path(), item.version(), exists).await? {
+            Verdict::Applied(()) => Deleted::Done,
+            Verdict::NotApplied => Deleted::Retry,
+            Verdict::MayLand(_) | Verdict::Unknown => Deleted::Unknown,
+        })
     }
 
-    async fn delete_against_receipt(
+    /// Deletes an entry, and creates a receipt below the node `receipts`, in one transaction.
+    async fn delete_with_receipt(
         &self,
         session: SessionId,
         item: &Item,
@@ -172,59 +189,91 @@ impl Store {
             data: item.raw().clone(),
             acl,
         };
-        let mut receipt = Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
-        let write = Write::begin(&self.client);
-        let Err(error) = self.delete_with(&receipt, item).await else {
-            receipt.on_drop = OnDrop::Delete;
-            return Ok(Deleted::Done);
+        // If this future is dropped before the result is known, the receipt puts the entry back.
+        let receipt = &mut Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
+        let send = || async move {
+            let result = self.send_delete_with_receipt(receipt, item).await;
+            (receipt, result)
         };
-        if let Error::Multi(failure) = &error {
-            receipt.on_drop = OnDrop::Nothing;
-            return match (failure.index, failure.error) {
-                (0, ErrorCode::NoNode) => Ok(Deleted::Gone),
-                (0, ErrorCode::BadVersion) => Ok(Deleted::NotYet),
-                (1, ErrorCode::NoNode) => self.ensure(receipts).await.map(|()| Deleted::NotYet),
-                _ => Err(error),
-            };
-        }
-        if error.is_certainly_not_applied() {
-            receipt.on_drop = OnDrop::Nothing;
-            if error.code() == Some(ErrorCode::ThrottledOp) {
-                return Ok(Deleted::Throttled);
+        with_remedy(&self.client, send, |write, (receipt, result)| async move {
+            match result {
+                Ok(()) => {
+                    receipt.on_drop = OnDrop::Delete;
+                    Ok(Deleted::Done)
+                }
+                Err(error) if error.is_certainly_not_applied() => {
+                    receipt.on_drop = OnDrop::Nothing;
+                    self.handle_failed_transaction(error, receipts).await
+                }
+                Err(_) => self.resolve_by_receipt(write, receipt, item, receipts).await,
             }
-            return Err(error);
-        }
-        match receipt.settle(|| self.delete_with(&receipt, item), |error| self.prepare_deletion(error, receipts)).await
-        {
-            Ok(true) => {
-                receipt.on_drop = OnDrop::Delete;
-                return Ok(Deleted::Done);
-            }
-            Ok(false) => {
-                receipt.on_drop = OnDrop::Nothing;
-                return Ok(Deleted::NotYet);
-            }
-            // The receipt's drop finds out later, and puts the entry back if it was deleted.
-            Err(error) if is_refusal(&error) => return Err(error),
-            Err(_) => receipt.on_drop = OnDrop::Nothing,
-        }
-        // The server has deleted the receipt with the session.
-        self.after_lost_reply(session, write, item).await
+        })
+        .await
     }
 
-    async fn delete_with(&self, receipt: &Receipt, item: &Item) -> Result<(), Error> {
+    async fn send_delete_with_receipt(&self, receipt: &Receipt, item: &Item) -> Result<(), Error> {
         let multi = self.client.multi().delete(item.path(), item.version()).ops(receipt.ops());
         multi.in_session(receipt.session()).await.map(|_| ())
     }
 
-    /// Removes the cause of a failed deletion. Returns false if the entry is gone or has changed.
-    async fn prepare_deletion(&self, error: Error, receipts: &str) -> Result<bool, Error> {
-        let failure = if let Error::Multi(failure) = &error { Some((failure.index, failure.error)) } else { None };
-        match failure {
-            Some((0, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(false),
-            Some((1, ErrorCode::NoNode)) => self.ensure(receipts).await?,
+    /// Handles an error after which the transaction was certainly not applied.
+    async fn handle_failed_transaction(&self, error: Error, receipts: &str) -> Result<Deleted, Error> {
+        match failed_operation(&error) {
+            Some((DELETE_ENTRY, ErrorCode::NoNode)) => Ok(Deleted::Gone),
+            Some((DELETE_ENTRY, ErrorCode::BadVersion)) => Ok(Deleted::Retry),
+            // The parent of the receipts is missing.
+            Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure(receipts).await.map(|()| Deleted::Retry),
+            None if error.code() == Some(ErrorCode::ThrottledOp) => Ok(Deleted::Throttled),
+            Some(_) | None => Err(error),
+        }
+    }
+
+    /// Decides the result of a lost transaction by whether its receipt exists.
+    async fn resolve_by_receipt(
+        &self,
+        write: Write,
+        receipt: &mut Receipt,
+        item: &Item,
+        receipts: &str,
+    ) -> Result<Deleted, Error> {
+        let resend = || self.send_delete_with_receipt(receipt, item);
+        let fix_failure = |error| self.fix_failed_resend(error, receipts);
+        match receipt.settle(resend, fix_failure).await {
+            Ok(true) => {
+                receipt.on_drop = OnDrop::Delete;
+                Ok(Deleted::Done)
+            }
+            Ok(false) => {
+                receipt.on_drop = OnDrop::Nothing;
+                Ok(Deleted::Retry)
+            }
+            // `on_drop` stays `PutBack`: a background task finds out later, and puts the entry back
+            // if it was deleted.
+            Err(error) if is_refusal(&error) => Err(error),
+            // The session has ended, and the server has deleted any receipt with it.
+            Err(_) => {
+                receipt.on_drop = OnDrop::Nothing;
+                self.resolve_by_entry(receipt.session(), write, item).await
+            }
+        }
+    }
+
+    /// Prepares the next resend after one has failed. Returns false if the entry is gone or has
+    /// changed, so that no copy of the transaction can succeed.
+    async fn fix_failed_resend(&self, error: Error, receipts: &str) -> Result<bool, Error> {
+        match failed_operation(&error) {
+            Some((DELETE_ENTRY, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(false),
+            Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure(receipts).await?,
             _ => recover_in_session(&self.client, error).await?,
         }
         Ok(true)
+    }
+}
+
+/// Returns the position and the error of the operation that made a transaction fail.
+fn failed_operation(error: &Error) -> Option<(usize, ErrorCode)> {
+    match error {
+        Error::Multi(failure) => Some((failure.index, failure.error)),
+        _ => None,
     }
 }

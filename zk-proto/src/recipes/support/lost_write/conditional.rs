@@ -1,10 +1,14 @@
-//! Sends a conditional write until its effect is as certain as it can be.
+//! Sends a conditional write, such as a `set_data` with a version, and resolves a lost reply.
 //!
-//! A session that the client could not resume may live on: one of ClickHouse Keeper, or one that is
-//! local to its server, which no client can tell from a global one. A write of that session may
-//! still arrive, so an unchanged node proves nothing. The client then repeats the write with the
-//! same conditions, which only one of the two can meet. It does the same for a write that may land
-//! late, if the [`Repeat`] makes that one fail for good.
+//! After a lost reply, the client reads the nodes. Unchanged nodes prove nothing if the lost write
+//! may still arrive, which can happen in two cases:
+//!
+//! * The write is not [settled](super).
+//! * The client could not resume its session, but that session lives on. Sessions of ClickHouse
+//!   Keeper can. So can local sessions, which a client cannot distinguish from global ones.
+//!
+//! The client then resends the write with the same conditions. For example, if both copies expect
+//! version 3, the first to arrive raises the version to 4, and the other fails.
 
 use core::future::Future;
 
@@ -15,37 +19,45 @@ use crate::{
     request::Op,
 };
 
-/// Whether an earlier transmission of a write may still arrive.
+/// Which copy of a write is being sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::recipes) enum Transmission {
     First,
-    Repeated,
+    /// An earlier copy was lost, and may still arrive.
+    Resend,
 }
 
-/// For how long a successful repeat makes the first transmission fail.
+/// Whether a successful resend makes the lost copy fail for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::recipes) enum Repeat {
-    /// It raises a version, or creates a node that stays.
-    Lasts,
-    /// It only creates or deletes nodes, which the next write may undo.
-    MayBeUndone,
+pub(in crate::recipes) enum ResendEffect {
+    /// The write raises a version, or creates a node that is never deleted.
+    Permanent,
+    /// The write only creates or deletes nodes. Once another write has undone that, a late copy
+    /// succeeds again.
+    Reversible,
 }
 
-impl Repeat {
+impl ResendEffect {
     pub(in crate::recipes) fn of(ops: &[Op<'_>]) -> Self {
-        if ops.iter().any(|op| matches!(op, Op::SetData(_))) { Self::Lasts } else { Self::MayBeUndone }
+        if ops.iter().any(|op| matches!(op, Op::SetData(_))) { Self::Permanent } else { Self::Reversible }
     }
 }
 
-/// Writes by `send`, which returns [`WriteAttempt::Unknown`] if it gets no reply. `check` then reads the
-/// nodes behind a sync, and returns [`WriteAttempt::Retry`] if they show that the write is not applied.
+/// Sends a conditional write, and resends it while a lost copy may still arrive.
+///
+/// * `send` sends one copy. It returns [`WriteAttempt::Unknown`] if it gets no reply.
+/// * `check` reads the nodes after a `sync`. It returns [`WriteAttempt::Retry`] if they show that
+///   the write was not applied.
+///
+/// A [reversible](ResendEffect::Reversible) write is not resent while it can land late, because a
+/// resend would not stop the late copy. Its result is then `Unknown`.
 ///
 /// # Errors
 ///
-/// Those of the first transmission.
+/// Those of the first copy.
 pub(in crate::recipes) async fn write<T, S, C>(
     client: &Client,
-    repeat: Repeat,
+    resend_effect: ResendEffect,
     send: impl Fn(Transmission) -> S,
     check: impl Fn() -> C,
 ) -> Result<WriteAttempt<T>, Error>
@@ -55,25 +67,33 @@ where
 {
     let session = client.session();
     let write = Write::begin(client);
-    let can_still_arrive = || session.is_none() || client.session() != session || write.unsettled(client).is_some();
-    let is_unsettled = || write.lands_until(client).is_some_and(|until| client.driver_time() < until);
+    let may_have_left_session = || session.is_none() || client.session() != session;
+    let can_land_now = || write.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline);
     let mut transmission = Transmission::First;
     loop {
-        let can_still_apply = match send(transmission).await {
+        let conditions_may_hold = match send(transmission).await {
             Ok(WriteAttempt::Unknown) => true,
-            attempt if transmission == Transmission::First => return attempt,
+            answered if transmission == Transmission::First => return answered,
+            // The remaining arms handle the result of a resend.
             applied @ Ok(WriteAttempt::Applied(_)) => return applied,
             Ok(WriteAttempt::Retry) => continue,
-            // The conflict may be with the first transmission.
+            // The lost copy may have caused this conflict, so the nodes have to decide.
             Ok(WriteAttempt::Conflict) => false,
             Ok(WriteAttempt::TimedOut) | Err(_) => return Ok(WriteAttempt::Unknown),
         };
-        match check().await {
-            WriteAttempt::Retry if repeat == Repeat::MayBeUndone && is_unsettled() => return Ok(WriteAttempt::Unknown),
-            WriteAttempt::Retry if can_still_apply && can_still_arrive() => {
-                transmission = Transmission::Repeated;
-            }
-            attempt => return Ok(attempt),
+
+        let shown = check().await;
+        if !matches!(shown, WriteAttempt::Retry) {
+            return Ok(shown);
         }
+        // No copy was applied so far.
+        if resend_effect == ResendEffect::Reversible && can_land_now() {
+            return Ok(WriteAttempt::Unknown);
+        }
+        let can_still_be_applied = conditions_may_hold && (may_have_left_session() || write.is_unsettled(client));
+        if !can_still_be_applied {
+            return Ok(WriteAttempt::Retry);
+        }
+        transmission = Transmission::Resend;
     }
 }

@@ -1,24 +1,59 @@
-//! Decides whether a write was applied whose reply was lost.
+//! Handles writes whose reply never arrived.
 //!
-//! The leader refuses the writes of a connection that the session has left. So a read behind a
-//! `sync` shows for good what a lost write has done, unless a stalled server delivers it
-//! [late](crate::session::late_writes). Only this module knows when that can happen.
+//! # A lost write
 //!
-//! [`send`] makes a write, and returns its [`Verdict`]. Code that can be dropped in between, or that
-//! answers for several writes, begins a [`Write`] first and keeps it. A write that may still land
-//! needs one of four remedies, or else its outcome is unknown:
+//! A write is *lost* if the connection breaks before its reply arrives. Normally, a `sync` and a
+//! read show what happened:
 //!
-//! | remedy | for a write that | price |
+//! 1. The client sends `create /a` to server A. The connection breaks.
+//! 2. The client resumes its session on server B. From now on, the leader refuses every write of
+//!    this session that comes from A.
+//! 3. The client sends `sync` and `exists /a` to B. If `/a` is missing, the create was not applied
+//!    and never will be.
+//!
+//! # A late write
+//!
+//! A lost write *lands late* if the servers apply it after that check:
+//!
+//! 1. The client sends `create /a` to server A, which has stalled. The client drops the connection.
+//! 2. The client dials A again and sends a handshake. It gets no answer, and abandons that too.
+//! 3. The client resumes its session on server B, and sends `sync` and `exists /a`. `/a` is
+//!    missing.
+//! 4. A recovers, and delivers the abandoned handshake, which moves the session back to A. So the
+//!    leader accepts the old create, and `/a` appears.
+//!
+//! The session [detects](crate::session::late_writes) step 2, and only this module asks it. A write
+//! is *settled* when it cannot land late. Without step 2, a lost write is settled at once.
+//!
+//! # Sending a write
+//!
+//! Send it through [`with_remedy`], together with a *remedy*: the code that makes a late write
+//! harmless. The remedy gets a [`Write`], and calls the method that fits:
+//!
+//! | remedy | for | cost |
 //! |---|---|---|
-//! | [`repeat`] | fails once it has succeeded | none |
-//! | [`void`] | also creates a marker | two writes |
-//! | [`sweep`] | creates a node that the client can recognize | a read every 2 s |
-//! | [`wait`] | has none of these | the caller waits, and other clients may too |
+//! | [`Write::resend_with_receipt`], [`Write::resend_delete`] | a write that can succeed only once | none |
+//! | [`Write::sweep`] | a create of a node that the client can recognize | a read every 2 s |
+//! | [`Write::wait`], [`Write::wait_to_delete`] | any other write | the caller waits, and other clients may too |
+//! | [`Write::confirm_not_applied`] | a call that can report an unknown outcome | the caller may get that outcome |
+//!
+//! These helpers cover common cases from start to end:
+//!
+//! * [`write_once`] creates a node, and searches for it after a lost reply.
+//! * [`conditional::write`] resends a write with the same expected versions.
+//! * [`send_and_check`] returns a [`Verdict`]. If the write may still land, `update` blocks it by
+//!   creating its marker node first, which costs two writes.
+//! * [`WriteSequence`] keeps a late write from overwriting the next one.
+//!
+//! If the remedy must also run when the future is dropped, or must cover the writes of several
+//! calls, store the result of [`Write::begin`] instead, for example in a guard.
+//!
+//! This module deletes no nodes in the background. [`cleanup`](super::cleanup) builds on it, and
+//! [`late_nodes`](super::late_nodes), which defines `Write::sweep`, builds on both.
 
+mod background;
 pub(crate) mod conditional;
-mod repeat;
-mod sweep;
-mod void;
+mod resend;
 mod wait;
 
 use super::retry::attempts::WriteAttempt;
@@ -28,27 +63,78 @@ use crate::{
     session::{End, Sent, late_writes::WriteMark},
 };
 
-pub(crate) use repeat::{WriteError, write_once};
-pub(crate) use sweep::AlsoLate;
+pub(super) use background::PeriodicCheck;
+pub(crate) use resend::{WriteError, write_once};
+pub(crate) use wait::WriteSequence;
 
-/// A write that was lost so often is probably the cause, as one that is too large for the server.
-/// The session sends the last attempt alone, so that no other write is to blame.
+/// How many connections one write may lose before the client stops resending it.
+///
+/// By then the write is probably the cause, for example because it is too large for the server. The
+/// session sends the last attempt alone, so that no other write can be the cause.
 pub(crate) const MAX_LOSSES: u8 = 4;
 
-/// What has become of a write.
+/// Runs a write, and then its remedy. Returns the result of the remedy.
+///
+/// `remedy` gets whatever `send` returned, including an error, so a `?` in `send` cannot skip it.
+/// Its [`Write`] covers every request that `send` and `remedy` make. If the future is dropped, the
+/// remedy does not run, or stops where it is.
+pub(crate) async fn with_remedy<S: IntoFuture, R: Future>(
+    client: &Client,
+    send: impl FnOnce() -> S,
+    remedy: impl FnOnce(Write, S::Output) -> R,
+) -> R::Output {
+    let write = Write::begin(client);
+    let result = send().await;
+    remedy(write, result).await
+}
+
+/// Sends a write once, and returns what is known about its effect.
+///
+/// If the write gets no reply, `check` must read the nodes after a `sync`, and return what they
+/// show. Its `NotApplied` becomes [`Verdict::MayLand`] if the write is not settled.
+///
+/// # Errors
+///
+/// Only errors after which the write was certainly not applied.
+pub(crate) async fn send_and_check<T, S, C>(
+    client: &Client,
+    send: impl FnOnce() -> S,
+    check: impl FnOnce() -> C,
+) -> Result<Verdict<T>, Error>
+where
+    S: Future<Output = Result<T, Error>>,
+    C: Future<Output = Verdict<T>>,
+{
+    with_remedy(client, send, |write, result| async move {
+        match result {
+            Ok(applied) => return Ok(Verdict::Applied(applied)),
+            Err(error) if error.is_certainly_not_applied() => return Err(error),
+            Err(_) => {}
+        }
+        match check().await {
+            Verdict::NotApplied if write.is_unsettled(client) => Ok(Verdict::MayLand(write)),
+            verdict => Ok(verdict),
+        }
+    })
+    .await
+}
+
+/// What is known about the effect of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(crate) enum Verdict<T = ()> {
+    /// The write was applied, with this result.
     Applied(T),
-    /// It was not applied, and will not be.
+    /// The write was not applied, and never will be.
     NotApplied,
-    /// It was not applied so far, but a stalled server may have it.
+    /// The write was not applied so far, but may land late. It needs a remedy.
     MayLand(Write),
-    /// The nodes do not tell, or cannot be read.
+    /// The nodes do not show whether the write was applied, or cannot be read.
     Unknown,
 }
 
 impl<T> Verdict<T> {
+    /// Converts the verdict for a retry loop. `applied` replaces the result of an applied write.
     pub(crate) fn into_attempt<U>(self, applied: U) -> WriteAttempt<U> {
         match self {
             Self::Applied(_) => WriteAttempt::Applied(applied),
@@ -58,25 +144,10 @@ impl<T> Verdict<T> {
     }
 }
 
-/// Makes a write. If it gets no reply, `look` reads behind a `sync`, and says what the nodes show.
+/// Converts an error that followed a lost write into one that says "may have been applied".
 ///
-/// # Errors
-///
-/// Those after which the write was certainly not applied.
-pub(crate) async fn send<T, L: Future<Output = Verdict<T>>>(
-    client: &Client,
-    request: impl IntoFuture<Output = Result<T, Error>>,
-    look: impl FnOnce() -> L,
-) -> Result<Verdict<T>, Error> {
-    let write = Write::begin(client);
-    match request.await {
-        Ok(applied) => Ok(Verdict::Applied(applied)),
-        Err(error) if error.is_certainly_not_applied() => Err(error),
-        Err(_) => Ok(write.judge(client, look().await)),
-    }
-}
-
-/// Returns the error of a later request so that it does not deny the lost write.
+/// For example, the resend of a lost write may time out before it is sent. Its error then says
+/// [`Sent::No`], which is true of the resend, but not of the call as a whole.
 pub(crate) fn in_doubt(error: Error) -> Error {
     match error {
         Error::Ended { end, .. } => Error::Ended { end, sent: Sent::Perhaps },
@@ -87,32 +158,51 @@ pub(crate) fn in_doubt(error: Error) -> Error {
     }
 }
 
-/// Stands for a write and its repeats, and offers the remedies. These do nothing unless the write
-/// can land late.
+/// A handle for a write and its resends. Its methods are the remedies for a late write.
+///
+/// It records only how many connections the client had lost when the write began. So it covers
+/// every write that the client queues from then on, and two handles are equal if no connection was
+/// lost between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Write(WriteMark);
 
 impl Write {
-    /// Call it before the write is queued.
+    /// Returns the handle for a write that the caller is about to queue.
+    ///
+    /// Prefer [`with_remedy`]. Where that does not fit, say why in a comment.
     pub(crate) fn begin(client: &Client) -> Self {
         Self(client.write_mark())
     }
 
-    /// Returns the verdict that follows from what the nodes have `shown` behind a `sync`.
-    pub(crate) fn judge<T>(self, client: &Client, shown: Verdict<T>) -> Verdict<T> {
-        match shown {
-            Verdict::NotApplied => self.unsettled(client).map_or(Verdict::NotApplied, Verdict::MayLand),
-            shown => shown,
+    /// Decides whether a call may report failure, after a lost write whose retry did not succeed.
+    ///
+    /// Returns `NotApplied` if the write is settled. Otherwise the write may still land, or may
+    /// have landed and made the retry fail. The verdict is then `Unknown`, unless `is_ruled_out`
+    /// shows by a read that the write was not applied and must fail if it arrives.
+    pub(crate) async fn confirm_not_applied<F>(self, client: &Client, is_ruled_out: impl FnOnce() -> F) -> Verdict
+    where
+        F: Future<Output = bool>,
+    {
+        if !self.is_unsettled(client) || is_ruled_out().await { Verdict::NotApplied } else { Verdict::Unknown }
+    }
+
+    /// Drops a safeguard against a late write, such as a watch, if the write is settled.
+    pub(crate) fn drop_safeguard_if_settled<T>(self, client: &Client, safeguard: &mut Option<T>) {
+        if !self.is_unsettled(client) {
+            *safeguard = None;
         }
     }
 
-    /// Returns the write if it may land late, or may have. Ask after the reply to a repeat.
-    pub(crate) fn unsettled(self, client: &Client) -> Option<Self> {
-        self.lands_until(client).map(|_| self)
+    /// Returns whether the write may land late, or may already have done so.
+    ///
+    /// Call this only after a reply on a later connection. Until then, the client may still abandon
+    /// a handshake, which changes the answer.
+    fn is_unsettled(self, client: &Client) -> bool {
+        self.landing_deadline(client).is_some()
     }
 
-    /// Returns the time after which it cannot land, if it can land late at all.
-    fn lands_until(self, client: &Client) -> Option<Instant> {
+    /// Returns the time after which the write cannot land. `None` if it never could land late.
+    fn landing_deadline(self, client: &Client) -> Option<Instant> {
         client.stall_since(self.0).map(|stall| stall.latest_end)
     }
 }

@@ -1,7 +1,12 @@
 //! Waits until a stalled server can no longer deliver a write.
 //!
-//! This is the last resort, for a write that no repeat can make fail. No condition tells a node
-//! from a later one of the same name, so that node must not appear while the write can land.
+//! This is the last resort, for a write that no resend can make fail. A delete is an example: no
+//! condition distinguishes a node from a later node with the same name, so a late delete would
+//! remove that later node. The client therefore keeps the first node until the wait is over.
+//!
+//! The wait ends [`late_write_wait`](crate::Config::late_write_wait) after the connection was lost.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::Write;
 use crate::{
@@ -11,8 +16,9 @@ use crate::{
 };
 
 impl Write {
-    /// Waits if the write can land late, but not once the client is asked to close. Returns whether
-    /// it has waited, so that earlier reads are out of date.
+    /// Waits while the write can land late. Stops early when the client is asked to close.
+    ///
+    /// Returns whether it has waited. If so, what the caller read before may be out of date.
     pub(crate) async fn wait(self, client: &Client) -> bool {
         let Some(stall) = client.stall_since(self.0) else { return false };
         let left = stall.usual_end.saturating_since(client.driver_time());
@@ -23,8 +29,10 @@ impl Write {
         true
     }
 
-    /// Returns a node as soon as the caller may delete it, or `None` if it is gone. `find` reads it
-    /// behind a `sync`, and returns it if it is the caller's.
+    /// Waits until the caller may delete a node, and returns its `Stat`. Returns `None` if the node
+    /// is gone, or was replaced during the wait.
+    ///
+    /// `find` must read the node after a `sync`, and return it only if it is the caller's.
     ///
     /// # Errors
     ///
@@ -38,5 +46,58 @@ impl Write {
             return Ok(Some(before));
         }
         Ok(find().await?.filter(|now| now.czxid == before.czxid))
+    }
+}
+
+/// Keeps successive writes to one node in order, so that a late write cannot overwrite a newer one.
+///
+/// Call [`wait_for_previous`](Self::wait_for_previous), and then [`send`](Self::send). The wait
+/// delays the next call, and not the call whose write was lost.
+#[derive(Debug, Default)]
+pub(crate) struct WriteSequence {
+    /// The latest write, unless it has succeeded and is settled.
+    previous: Mutex<Option<Write>>,
+}
+
+impl WriteSequence {
+    /// Waits while the previous write can land late, unless `is_needed` returns false.
+    ///
+    /// # Errors
+    ///
+    /// When the client has ended.
+    pub(crate) async fn wait_for_previous(
+        &self,
+        client: &Client,
+        is_needed: impl FnOnce() -> bool,
+    ) -> Result<(), Error> {
+        let Some(previous) = *self.lock() else { return Ok(()) };
+        if is_needed() {
+            // While the client reconnects, it is not yet known whether the write can land late.
+            client.connected().await?;
+            previous.wait(client).await;
+        }
+        Ok(())
+    }
+
+    /// Runs a write, and remembers it for the next call.
+    ///
+    /// # Errors
+    ///
+    /// Those of `send`.
+    pub(crate) async fn send<T, S>(&self, client: &Client, send: impl FnOnce() -> S) -> Result<T, Error>
+    where
+        S: Future<Output = Result<T, Error>>,
+    {
+        let write = Write::begin(client);
+        // Store the write first, so that it is remembered after an error or a dropped future too.
+        *self.lock() = Some(write);
+        let applied = send().await?;
+        let unsettled = write.is_unsettled(client).then_some(write);
+        *self.lock() = unsettled;
+        Ok(applied)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Write>> {
+        self.previous.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

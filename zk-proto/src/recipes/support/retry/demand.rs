@@ -1,7 +1,20 @@
-//! Calls that return the error of a background task, such as `synced`.
+//! Lets a caller make a background task retry now, instead of after its back-off.
 //!
-//! A program repeats such a call until the error passes. If the call returned the stored error at
-//! once, that loop would never let the driver run.
+//! Calls such as a cache's `synced` return the error that a background task has stored. Returning
+//! that error at once would have two drawbacks:
+//!
+//! * A program that retries the call in a loop would never yield, so the driver could not run.
+//! * The error may be out of date. An operator may have fixed the ACL while the task backs off.
+//!
+//! So a call that finds a stored error waits before it returns the error. After `NoAuth`, it also
+//! asks the task to read again, and waits for the result:
+//!
+//! | step | the caller, in [`Demand::result`] | the task |
+//! |---|---|---|
+//! | 1 | finds `NoAuth`, and requests a retry | backs off, and also waits in [`Demand::next_attempt`] |
+//! | 2 | waits | reads again |
+//! | 3 | | publishes the data, or calls [`Demand::note_failure`] |
+//! | 4 | returns the data, or the error | |
 
 use core::{future::poll_fn, task::Poll, time::Duration};
 use std::{
@@ -16,118 +29,137 @@ use crate::{
     recipes::support::{futures::first, observable::Observable, session::over, wakers::Wakers},
 };
 
-/// The error that callers may have retried. Other attempts can cost a connection.
+/// The only error for which a caller triggers a retry. After other errors, a retry can cause a
+/// disconnect.
 pub(crate) const DENIED: Error = Error::Server(ErrorCode::NoAuth);
 
-/// The least time between the attempts that the callers of one view cause.
-const INTERVAL: Duration = Duration::from_millis(500);
+/// The minimum time between two retries that the callers of one task trigger.
+const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a call waits for its attempt, so that it still fails during an outage.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a call waits for the retry that it has requested. Without a limit, the call would hang
+/// during an outage.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a call waits for an error to pass if it causes no attempt.
+/// How long a call that triggers no retry waits before it returns a stored error.
 const ERROR_DELAY: Duration = Duration::from_millis(100);
 
-/// Delays a stored error, unless it has `passed` before.
-pub(crate) async fn delay_error(client: &Client, passed: impl Future) {
-    _ = client.timeout(ERROR_DELAY, passed).await;
+/// Waits for [`ERROR_DELAY`], or until `error_cleared` completes. For calls that return a stored
+/// error, and have no [`Demand`].
+pub(crate) async fn delay_error(client: &Client, error_cleared: impl Future) {
+    _ = client.timeout(ERROR_DELAY, error_cleared).await;
 }
 
-/// Lets callers and new credentials end the back-off of a task whose read was [denied](DENIED).
+/// Retry requests for a task whose read was [denied](DENIED). The task and its callers share it.
 #[derive(Debug)]
 pub(crate) struct Demand {
-    attempts: Mutex<Attempts>,
+    retries: Mutex<Retries>,
+    /// The task and the callers that wait for `retries` to change.
     waiters: Arc<Wakers>,
 }
 
-/// The attempts that were made on demand.
+/// The retries that callers or new credentials have triggered. They are numbered from 1.
 #[derive(Debug, Default)]
-struct Attempts {
-    is_wanted: bool,
-    begun: u64,
+struct Retries {
+    /// Whether a caller waits for a retry that has not started yet.
+    is_requested: bool,
+    /// The number of the latest retry.
+    started: u64,
+    /// The number of the latest retry that has failed.
     failed: u64,
-    last_begun: Option<Instant>,
-    /// The client's [count](Client::auth_count) at the last attempt.
-    credentials: u32,
+    /// When the latest retry started.
+    started_at: Option<Instant>,
+    /// The client's [`auth_count`](Client::auth_count) at the latest retry.
+    auth_count: u32,
 }
 
 impl Demand {
     pub(crate) fn new(client: &Client) -> Arc<Self> {
-        let attempts = Attempts { credentials: client.auth_count(), ..Attempts::default() };
-        Arc::new(Self { attempts: Mutex::new(attempts), waiters: Arc::default() })
+        let retries = Retries { auth_count: client.auth_count(), ..Retries::default() };
+        Arc::new(Self { retries: Mutex::new(retries), waiters: Arc::default() })
     }
 
-    /// Waits until `look` finds a result in the task's status. An error that is there already counts
-    /// only after a new attempt, or a delay.
+    /// Waits until `extract` finds a result in the task's status, and returns that result. For
+    /// callers.
+    ///
+    /// An error that was stored before this call is returned only after a retry or a delay.
     pub(crate) async fn result<S, T>(
         &self,
         client: &Client,
         status: &Observable<S>,
-        look: impl Fn(&mut S) -> Option<Result<T, Error>>,
+        extract: impl Fn(&mut S) -> Option<Result<T, Error>>,
     ) -> Result<T, Error> {
-        let error = |status: &mut S| look(status).and_then(Result::err);
-        if let Some(stored) = status.with(error) {
+        let stored_error = |status: &mut S| extract(status).and_then(Result::err);
+        if let Some(error) = status.with(stored_error) {
             first! {
-                passed = status.find_or_end(|status| error(status).is_none().then_some(())) => {
-                    passed.ok_or_else(|| over(client))?;
+                cleared = status.find_or_end(|status| stored_error(status).is_none().then_some(())) => {
+                    // `None` means that the task has ended.
+                    cleared.ok_or_else(|| over(client))?;
                 },
-                // Boxed, so that a call which finds no error does not carry this state.
-                () = Box::pin(self.confirm(client, stored)) => {},
+                // Boxed, so that a call that finds no error does not carry this state.
+                () = Box::pin(self.retry_or_delay(client, error)) => {},
             }
         }
-        status.find_or_end(&look).await.ok_or_else(|| over(client))?
+        status.find_or_end(&extract).await.ok_or_else(|| over(client))?
     }
 
-    /// Waits until a stored error may be returned.
-    async fn confirm(&self, client: &Client, error: Error) {
+    /// Waits until the caller may return the stored `error`. After [`DENIED`], that is when a new
+    /// retry has failed or timed out.
+    async fn retry_or_delay(&self, client: &Client, error: Error) {
         if error != DENIED {
             _ = client.sleep(ERROR_DELAY).await;
             return;
         }
-        let Attempts { begun, last_begun, .. } = *self.lock();
-        if let Some(last_begun) = last_begun {
-            _ = client.sleep_until(last_begun + INTERVAL).await;
+        let Retries { started: earlier_retry, started_at, .. } = *self.lock();
+        if let Some(started_at) = started_at {
+            _ = client.sleep_until(started_at + MIN_RETRY_INTERVAL).await;
         }
-        // Callers that wait together share an attempt.
-        self.change(|attempts| attempts.is_wanted |= attempts.begun == begun);
-        _ = client.timeout(ATTEMPT_TIMEOUT, self.until(|attempts| attempts.failed > begun)).await;
+        self.update(|retries| {
+            // If another retry has started during the sleep, share it.
+            if retries.started == earlier_retry {
+                retries.is_requested = true;
+            }
+        });
+        let new_retry_failed = self.wait_until(|retries| retries.failed > earlier_retry);
+        _ = client.timeout(RETRY_TIMEOUT, new_retry_failed).await;
     }
 
-    /// Waits until the task has to make an attempt. Cancel safe.
+    /// Waits until a caller requests a retry, or the client gets new credentials. For the task,
+    /// which must then read again. Cancel safe.
     pub(crate) async fn next_attempt(&self, client: &Client) {
-        let known = self.lock().credentials;
+        let known_auth_count = self.lock().auth_count;
         first! {
-            () = self.until(|attempts| attempts.is_wanted) => {},
-            () = client.credentials_added(known) => {},
+            () = self.wait_until(|retries| retries.is_requested) => {},
+            () = client.credentials_added(known_auth_count) => {},
         }
         let now = client.driver_time();
-        let credentials = client.auth_count();
-        let mut attempts = self.lock();
-        attempts.is_wanted = false;
-        attempts.begun += 1;
-        attempts.last_begun = Some(now);
-        attempts.credentials = credentials;
+        let auth_count = client.auth_count();
+        let mut retries = self.lock();
+        retries.is_requested = false;
+        retries.started += 1;
+        retries.started_at = Some(now);
+        retries.auth_count = auth_count;
     }
 
-    /// Notes that the task's read has failed.
+    /// Records that the task's read has failed, and wakes the callers that wait for it.
     pub(crate) fn note_failure(&self) {
-        self.change(|attempts| attempts.failed = attempts.begun);
+        self.update(|retries| retries.failed = retries.started);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Attempts> {
-        self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Retries> {
+        self.retries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Attempts)) {
+    /// Changes the state, and wakes all waiters.
+    fn update(&self, change: impl FnOnce(&mut Retries)) {
         change(&mut self.lock());
         self.waiters.wake_by_ref();
     }
 
-    async fn until(&self, is_met: impl Fn(&Attempts) -> bool) {
+    async fn wait_until(&self, condition: impl Fn(&Retries) -> bool) {
         let mut wait = self.waiters.wait();
         poll_fn(|cx| {
             wait.register(cx);
-            if is_met(&self.lock()) { Poll::Ready(()) } else { Poll::Pending }
+            if condition(&self.lock()) { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }

@@ -1,0 +1,127 @@
+//! Reads the node of an idempotent call, and decides whether a lost attempt was applied.
+//!
+//! These checks run after a resend has failed. They compare the node with the state that the write
+//! would have left, so an equal write of another client counts as this call's.
+
+use bytes::Bytes;
+
+use super::retry::{LostAttempt, RetriedWrite};
+use crate::{
+    SessionId,
+    client::Error,
+    code::ErrorCode,
+    recipes::support::{
+        lost_write::Verdict,
+        session::{behind_sync, exists_now, retry_in_session},
+    },
+    record::Stat,
+    request::{Create2, Version},
+    wire::Payload,
+};
+
+impl RetriedWrite<'_> {
+    /// Checks a `set_data`. It was applied if the node has this data and the next version.
+    pub(super) async fn check_set_data(
+        self,
+        lost: LostAttempt,
+        version: Version,
+        data: Payload<'_>,
+    ) -> Result<Verdict<Stat>, Error> {
+        let Version::Exactly(expected_version) = version else { return Ok(Verdict::Unknown) };
+        let Some((found, stat)) = self.read_node(lost.session).await? else { return Ok(Verdict::NotApplied) };
+        if stat.mzxid <= lost.last_zxid {
+            // The node was last changed before this call began.
+            return Ok(Verdict::NotApplied);
+        }
+        let writes_since = stat.version.wrapping_sub(expected_version);
+        Ok(match writes_since {
+            1 if is_same_data(&found, &data) => Verdict::Applied(stat),
+            // The first of these writes may have been this call's.
+            2.. => Verdict::Unknown,
+            _ => Verdict::NotApplied,
+        })
+    }
+
+    /// Checks a `create`. It was applied if the node is new, unchanged, and has this data and the
+    /// right owner. `refusal` is the server's error for the resend.
+    pub(super) async fn check_create(
+        self,
+        lost: LostAttempt,
+        refusal: Option<ErrorCode>,
+        create: Create2<'_>,
+    ) -> Result<Verdict<(String, Stat)>, Error> {
+        let Some((found, stat)) = self.read_node(lost.session).await? else {
+            // If the resend met a node that was deleted since, that node may have been this call's.
+            let has_existed = refusal == Some(ErrorCode::NodeExists);
+            return Ok(if has_existed { Verdict::Unknown } else { Verdict::NotApplied });
+        };
+        let owner = if create.mode.is_ephemeral() { lost.session } else { SessionId(0) };
+        let is_older_than_call = stat.czxid <= lost.last_zxid;
+        if stat.ephemeral_owner != owner || is_older_than_call {
+            return Ok(Verdict::NotApplied);
+        }
+        if stat.version != 0 {
+            // The data that the node was created with has been overwritten.
+            return Ok(Verdict::Unknown);
+        }
+        if !is_same_data(&found, &create.data) {
+            return Ok(Verdict::NotApplied);
+        }
+        Ok(Verdict::Applied((self.path.into(), stat)))
+    }
+
+    /// Checks a `delete`. It counts as applied if the node is gone. `refusal` is the server's error
+    /// for the resend.
+    pub(super) async fn check_delete(self, lost: LostAttempt, refusal: Option<ErrorCode>) -> Result<Verdict, Error> {
+        if refusal == Some(ErrorCode::NoNode) {
+            return Ok(Verdict::Applied(()));
+        }
+        Ok(match exists_now(&self.client.for_recipe(), lost.session, self.path).await? {
+            None => Verdict::Applied(()),
+            // The node is older than this call, so it was never deleted.
+            Some(stat) if stat.czxid <= lost.last_zxid => Verdict::NotApplied,
+            // Another client may have created the node again after the lost attempt deleted it.
+            Some(_) => Verdict::Unknown,
+        })
+    }
+
+    /// Returns the `Stat` that a `set_data` reports after the wait for a late write. `resent` is
+    /// the `Stat` that its resend returned.
+    ///
+    /// Without an expected version, the lost attempt can land after the resend, and raise the
+    /// version once more. If the caller's next write expected the version in `resent`, it would
+    /// fail.
+    pub(super) async fn refresh_stat(
+        self,
+        lost: LostAttempt,
+        version: Version,
+        data: Payload<'_>,
+        resent: Stat,
+    ) -> Stat {
+        if version != Version::Any {
+            return resent;
+        }
+        match self.read_node(lost.session).await {
+            Ok(Some((found, stat))) if stat.czxid == resent.czxid && is_same_data(&found, &data) => stat,
+            // Another client has written since, or the node cannot be read. The call has still
+            // succeeded.
+            Ok(_) | Err(_) => resent,
+        }
+    }
+
+    /// Reads the node after a `sync`. Returns `None` if it does not exist.
+    async fn read_node(self, session: SessionId) -> Result<Option<(Bytes, Stat)>, Error> {
+        let client = &self.client.for_recipe();
+        let read =
+            || behind_sync(client.sync(self.path).in_session(session), client.get_data(self.path).in_session(session));
+        match retry_in_session(client, read).await {
+            Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+}
+
+/// Compares a node's data with that of a write. Null data counts as empty.
+fn is_same_data(found: &Bytes, written: &Payload<'_>) -> bool {
+    found == written.as_bytes().unwrap_or_default()
+}

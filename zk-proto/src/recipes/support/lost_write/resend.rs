@@ -1,0 +1,158 @@
+//! Resends a lost write that can succeed only once.
+//!
+//! If both copies of a write create the same node, or delete the same node, the copy that arrives
+//! second fails. So a successful resend makes the late copy harmless, and the caller need not wait.
+//! [`conditional`](super::conditional) does the same for writes with expected versions.
+
+use super::{Verdict, Write};
+use crate::{
+    SessionId,
+    client::{Client, Error},
+    code::ErrorCode,
+    recipes::support::session::{ErrorClass, retry_throttled},
+    request::Version,
+};
+
+impl Write {
+    /// Decides the outcome of a lost transaction that creates a *receipt*, a node with a unique
+    /// name. Returns true if the transaction or a resend of it was applied.
+    ///
+    /// * `has_receipt` checks, after a `sync`, whether the receipt exists.
+    /// * `resend` sends the same transaction again. It is only called if the lost transaction is
+    ///   not settled.
+    /// * `fix_failure` gets the error of a failed resend, and removes its cause, such as a missing
+    ///   parent. It returns false if the cause is permanent, so that the lost transaction must fail
+    ///   too.
+    ///
+    /// # Errors
+    ///
+    /// Those of `has_receipt` and `fix_failure`. The outcome is then unknown.
+    pub(crate) async fn resend_with_receipt<H, S, F>(
+        self,
+        client: &Client,
+        has_receipt: impl Fn() -> H,
+        resend: impl Fn() -> S,
+        fix_failure: impl Fn(Error) -> F,
+    ) -> Result<bool, Error>
+    where
+        H: Future<Output = Result<bool, Error>>,
+        S: Future<Output = Result<(), Error>>,
+        F: Future<Output = Result<bool, Error>>,
+    {
+        let mut resend_error = None;
+        // Check the receipt before looking at an error: a resend also fails if the lost transaction
+        // has just landed.
+        while !has_receipt().await? {
+            let can_land = match resend_error {
+                None => self.is_unsettled(client),
+                Some(error) => fix_failure(error).await?,
+            };
+            if !can_land {
+                return Ok(false);
+            }
+            match resend().await {
+                Ok(()) => return Ok(true),
+                Err(error) => resend_error = Some(error),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Decides the outcome of a lost delete, sent in `session`, of a node that other clients may
+    /// delete too. Resends the delete, in any session, if the lost one may still arrive.
+    ///
+    /// `exists` checks, after a `sync`, whether the same node still exists. If the node is gone,
+    /// the verdict is `Unknown`, because any client may have deleted it.
+    ///
+    /// # Errors
+    ///
+    /// When the server refuses the resend, and the lost delete is settled.
+    pub(crate) async fn resend_delete<E: Future<Output = Result<bool, Error>>>(
+        self,
+        client: &Client,
+        session: SessionId,
+        path: &str,
+        version: Version,
+        exists: impl Fn() -> E,
+    ) -> Result<Verdict, Error> {
+        while matches!(exists().await, Ok(true)) {
+            if client.session() == Some(session) && !self.is_unsettled(client) {
+                return Ok(Verdict::NotApplied);
+            }
+            // The lost delete may still arrive: as a late write, or from an old session that lives
+            // on, as local sessions and those of ClickHouse Keeper can.
+            match client.delete(path).version(version).retry_throttled().await {
+                Ok(()) => return Ok(Verdict::Applied(())),
+                // Either the lost delete or another client has just deleted the node.
+                Err(Error::Server(ErrorCode::NoNode)) => break,
+                // The node has changed, so the lost delete must fail too.
+                Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Verdict::NotApplied),
+                Err(error) if error.code().is_some() && self.is_unsettled(client) => break,
+                Err(error) if error.code().is_some() => return Err(error),
+                // The resend got no reply either.
+                Err(_) => {}
+            }
+        }
+        Ok(Verdict::Unknown)
+    }
+}
+
+/// Sends a write that must not be applied twice, and that creates a node which the client can
+/// recognize. After a lost reply, searches for that node, and resends the write if it is missing.
+///
+/// * `write` sends the write. It returns `None` if the reply does not say enough about the node, so
+///   that `find` has to search.
+/// * `find` searches for the node, after a `sync`.
+///
+/// A lost attempt can still land late. If that would create a second node, as a sequential create
+/// does, the caller has to [sweep](Write::sweep).
+///
+/// # Errors
+///
+/// Those of `write` and of `find`.
+pub(crate) async fn write_once<T, W, F>(
+    client: &Client,
+    mut write: impl FnMut() -> W,
+    mut find: impl FnMut() -> F,
+) -> Result<T, WriteError>
+where
+    W: Future<Output = Result<Option<T>, Error>>,
+    F: Future<Output = Result<Option<T>, Error>>,
+{
+    let attempts = Write::begin(client);
+    loop {
+        match retry_throttled(client, &mut write).await {
+            Ok(Some(applied)) => return Ok(applied),
+            Ok(None) => {}
+            Err(error) if ErrorClass::of(&error) == ErrorClass::InDoubt => {}
+            // An earlier attempt may have landed late, and created the node that is in the way.
+            Err(error) if error.code() == Some(ErrorCode::NodeExists) && attempts.is_unsettled(client) => {
+                let found = retry_throttled(client, &mut find).await.map_err(WriteError::InDoubt)?;
+                return found.ok_or(WriteError::Failed(error));
+            }
+            Err(error) => return Err(WriteError::Failed(error)),
+        }
+        match retry_throttled(client, &mut find).await {
+            Ok(Some(applied)) => return Ok(applied),
+            Ok(None) => {}
+            Err(error) => return Err(WriteError::InDoubt(error)),
+        }
+    }
+}
+
+/// Why [`write_once`] gave up.
+#[derive(Debug)]
+pub(crate) enum WriteError {
+    /// The last attempt to write has failed. No earlier attempt was applied.
+    Failed(Error),
+    /// The search has failed, so the write may have been applied.
+    InDoubt(Error),
+}
+
+impl From<WriteError> for Error {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Failed(error) | WriteError::InDoubt(error) => error,
+        }
+    }
+}
