@@ -52,7 +52,7 @@ impl GuardedNode {
             session: own.session(),
             path: own.path().to_string(),
             created: own.created(),
-            // The program sends these writes itself, so no wrapper of `lost_write` can run them.
+            // No `with_remedy`: the program sends these writes itself, during the guard's whole life.
             shared_name: own.has_shared_name().then(|| Write::begin(own.client())),
         }
     }
