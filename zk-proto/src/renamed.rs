@@ -173,7 +173,8 @@ mod recipes {
             self.set_if_missing(key, value).await
         }
 
-        // For the name that caches use, rustc would suggest `seed`, which writes, and not the alias.
+        // For the name that caches use, rustc would suggest `seed`, which writes, and not the
+        // alias.
         #[deprecated(note = "use `ready`")]
         #[doc(hidden)]
         pub async fn synced(&self) -> Result<SharedMapView<C::Value>, Error> {
@@ -194,7 +195,8 @@ mod recipes {
             self.set_if_missing(value).await
         }
 
-        // For the name that caches use, rustc would suggest `seed`, which writes, and not the alias.
+        // For the name that caches use, rustc would suggest `seed`, which writes, and not the
+        // alias.
         #[deprecated(note = "use `ready`")]
         #[doc(hidden)]
         pub async fn synced(&self) -> Result<SharedView<C::Value>, Error> {

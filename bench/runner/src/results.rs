@@ -50,8 +50,8 @@ impl Results {
         Some(Spread { median: f64::midpoint(low, high), least, most })
     }
 
-    /// Returns the best median of a metric among the clients of other projects: the highest rate, or
-    /// the lowest cost.
+    /// Returns the best median of a metric among the clients of other projects: the highest rate,
+    /// or the lowest cost.
     pub(crate) fn best_peer(&self, workload: &str, metric: &str) -> Option<f64> {
         let peers = self.clients(workload).filter(|client| !is_ours(client) && *client != BASELINE);
         let better = if metric.ends_with("_per_s") { f64::max } else { f64::min };

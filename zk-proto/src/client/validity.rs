@@ -1,17 +1,18 @@
 //! Tells guards whether they can still rely on their session, even if the driver has not run.
 //!
-//! Each reply *confirms* the session: the server was still keeping it when the request was sent. The
-//! session *lapses* when its latest confirmation is so old that the server may have expired it. A
-//! lapse loses the client's guards, even if the session turns out to have survived.
+//! Each reply *confirms* the session: the server was still keeping it when the request was sent.
+//! The session *lapses* when its latest confirmation is so old that the server may have expired it.
+//! A lapse loses the client's guards, even if the session turns out to have survived.
 //!
-//! A guard's background task publishes that loss, but the task can be late: callers on other threads
-//! run before it, and in a blocked runtime it does not run at all. So a guard's getters also call
-//! [`Client::check_validity`], which compares the deadline with the adapter's
+//! A guard's background task publishes that loss, but the task can be late: callers on other
+//! threads run before it, and in a blocked runtime it does not run at all. So a guard's getters
+//! also call [`Client::check_validity`], which compares the deadline with the adapter's
 //! [clock](super::Driver::set_clock).
 //!
 //! A lapse is recorded by the first check that finds the deadline passed, and no later reply undoes
-//! it. The driver reads its sockets before it checks, so a program that has blocked for a few seconds
-//! keeps its guards if a confirming reply is already waiting there, and no getter has run first.
+//! it. The driver reads its sockets before it checks, so a program that has blocked for a few
+//! seconds keeps its guards if a confirming reply is already waiting there, and no getter has run
+//! first.
 
 use core::fmt;
 
@@ -27,7 +28,8 @@ use crate::{
 /// The record of a client's latest lapse.
 #[derive(Default)]
 pub(super) struct Lapses {
-    /// Returns the current time. Without it, the client only knows the time of the driver's last run.
+    /// Returns the current time. Without it, the client only knows the time of the driver's last
+    /// run.
     pub(super) clock: Option<Box<dyn Fn() -> Instant + Send + Sync>>,
     /// The last confirmation before the latest lapse. It identifies that lapse.
     lapsed_after: Option<Instant>,
@@ -119,14 +121,15 @@ impl Client {
         }
     }
 
-    /// Returns whether the deadline for a lapse had passed at the driver's last run. Records nothing.
+    /// Returns whether the deadline for a lapse had passed at the driver's last run. Records
+    /// nothing.
     pub(crate) fn is_lapse_due(&self) -> bool {
         let state = self.session_ref.shared.lock();
         state.session.lapses_at().is_some_and(|deadline| deadline <= state.now())
     }
 
-    /// Returns a timer that ends when the session [lapses](crate::Session::lapses_at), or at once if
-    /// there is no session. Each confirmation postpones it.
+    /// Returns a timer that ends when the session [lapses](crate::Session::lapses_at), or at once
+    /// if there is no session. Each confirmation postpones it.
     pub(crate) fn sleep_until_lapse(&self) -> Sleep {
         Sleep::new(&self.session_ref.shared, When::Lapse)
     }

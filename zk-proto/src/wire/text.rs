@@ -13,8 +13,8 @@ use bytes::Bytes;
 /// what was decoded.
 ///
 /// Equality, order and hash are those of the text. A `Text` from a bare [`Session`](crate::Session)
-/// is a slice of the read buffer and keeps all of it alive; see [`Text::detach`]. A `Client` returns
-/// copies.
+/// is a slice of the read buffer and keeps all of it alive; see [`Text::detach`]. A `Client`
+/// returns copies.
 #[derive(Clone)]
 pub struct Text(Repr);
 

@@ -85,7 +85,8 @@ fn a_removal_waits_a_second_for_slow_newcomers_and_then_the_view_is_stale() {
 
 #[test]
 fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
-    // A node lives for so many changes, so many milliseconds apart. The first are too brief to read.
+    // A node lives for so many changes, so many milliseconds apart. The first are too brief to
+    // read.
     for (lifetime, interval) in [(1, 5), (20, 25)] {
         run(async |scene| {
             let (cache, _) = synced_list(&scene, 0).await;

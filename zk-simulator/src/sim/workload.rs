@@ -36,8 +36,8 @@ pub trait Workload: Sync {
         false
     }
 
-    /// Returns whether its worlds have slow connections and servers instead of faults. No client may
-    /// then lose its connection, or let replies pile up in a server. Default no.
+    /// Returns whether its worlds have slow connections and servers instead of faults. No client
+    /// may then lose its connection, or let replies pile up in a server. Default no.
     fn is_load_test(&self) -> bool {
         false
     }
@@ -107,7 +107,8 @@ pub(crate) enum LateWrites {
     Never,
     /// As one fault among all others.
     Rare,
-    /// In some worlds, most faults are stalls. Only few of them catch the write that a remedy is for.
+    /// In some worlds, most faults are stalls. Only few of them catch the write that a remedy is
+    /// for.
     Frequent,
 }
 
@@ -177,8 +178,8 @@ impl Process {
         Scope { process: self.number, roots: roots.iter().map(ToString::to_string).collect(), since: self.now() }
     }
 
-    /// Returns whether a server has refused a request of a call with this error, and a fault explains
-    /// that.
+    /// Returns whether a server has refused a request of a call with this error, and a fault
+    /// explains that.
     pub(crate) fn is_refusal_in(&self, scope: &Scope, error: &Error) -> bool {
         let net = self.net.borrow();
         self.is_refusal(error) && error.code().is_some_and(|code| net.wire.excuses().has_refused(scope, code))

@@ -1,4 +1,5 @@
-//! The workloads on many nodes, written with plain calls, because the crate has no recipes for them.
+//! The workloads on many nodes, written with plain calls, because the crate has no recipes for
+//! them.
 
 use std::{collections::HashMap, time::Instant};
 

@@ -1,4 +1,4 @@
-//! Opens the streams of a [`Pump`] as [`drive`](super::drive) opens its own.
+//! Opens the streams of a [`Pump`] as [`drive`](super::drive()) opens its own.
 //!
 //! Not part of the API: the `Dialer` of `zk-blocking` adds threads and sockets to this.
 

@@ -47,7 +47,8 @@ impl DoubleBarrierGuard {
 
     /// Leaves, and waits until all members inside have left. When the session is over, the member
     /// has left already, and only waits. If a stalled server may still deliver a lost create of the
-    /// member's node, the member stays inside for up to [12 s](crate::Config::late_write_wait) longer.
+    /// member's node, the member stays inside for up to [12 s](crate::Config::late_write_wait)
+    /// longer.
     ///
     /// To limit the wait, use [`Client::timeout`](crate::client::Client::timeout). When that drops
     /// this future, the member's node is deleted in the background.

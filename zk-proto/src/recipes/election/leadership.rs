@@ -16,12 +16,14 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Leadership {
-    /// The candidate is waiting in the election's queue, or is about to join it. It has not led yet.
+    /// The candidate is waiting in the election's queue, or is about to join it. It has not led
+    /// yet.
     Standing,
     /// The candidate is the leader.
     Leading(Term),
-    /// The candidate has led with this fencing token, and has stopped leading for this reason. Either
-    /// it is waiting in the queue again, or its term is interrupted and its node is still the first.
+    /// The candidate has led with this fencing token, and has stopped leading for this reason.
+    /// Either it is waiting in the queue again, or its term is interrupted and its node is still
+    /// the first.
     Lost(FencingToken, LeadershipLoss),
     /// The server refuses the candidate's node, for example with
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth). The candidate retries with back-off.
@@ -49,8 +51,8 @@ impl Leadership {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeadershipLoss {
-    /// The connection is lost, or the server refuses to read the leader's node. If a server confirms
-    /// the node in time, the candidate leads again, in the same term.
+    /// The connection is lost, or the server refuses to read the leader's node. If a server
+    /// confirms the node in time, the candidate leads again, in the same term.
     #[error("the connection is lost, or the server refuses to show the node")]
     Suspended,
     /// No server confirmed the leader's node before the session could expire. If the session has
@@ -126,8 +128,8 @@ impl Term {
         self.known_losses = Arc::new(AtomicU64::new(loss_count));
     }
 
-    /// Marks `loss_count` losses as seen, for this value and its clones. Returns whether any of them
-    /// had not been seen before.
+    /// Marks `loss_count` losses as seen, for this value and its clones. Returns whether any of
+    /// them had not been seen before.
     pub(super) fn acknowledge_losses(&self, loss_count: u64) -> bool {
         let seen_before = self.known_losses.swap(loss_count, Relaxed);
         seen_before != loss_count

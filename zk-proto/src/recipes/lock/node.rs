@@ -52,7 +52,8 @@ impl GuardedNode {
             session: own.session(),
             path: own.path().to_string(),
             created: own.created(),
-            // No `with_remedy`: the program sends these writes itself, during the guard's whole life.
+            // No `with_remedy`: the program sends these writes itself, during the guard's whole
+            // life.
             shared_name: own.has_shared_name().then(|| Write::begin(own.client())),
         }
     }

@@ -75,8 +75,8 @@ impl Status for SharedState {
     }
 }
 
-/// Whether a guard has told the program about a presumed loss. Guards that were returned by the same
-/// call, such as those of a multi-lock, share one flag.
+/// Whether a guard has told the program about a presumed loss. Guards that were returned by the
+/// same call, such as those of a multi-lock, share one flag.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LossReported(Arc<AtomicBool>);
 

@@ -1,7 +1,7 @@
-//! Values by their keys, which all clients see and change.
+//! A key-value map that all clients can read and change.
 //!
-//! [`follow`] watches the nodes by a [`TreeCache`] and decodes those that have changed; [`view`] is
-//! what callers see. Writes are [updates](super::Update) of one entry. Begin reading at
+//! A background task watches the nodes with a [`TreeCache`], and decodes those that have changed.
+//! [`view`] is what callers see. Writes are [updates](super::Update) of one entry. Begin reading at
 //! [`SharedMap`].
 
 mod view;

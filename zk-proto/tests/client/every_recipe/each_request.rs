@@ -1,6 +1,7 @@
 //! Runs a script again and again, with a fault at another of its requests each time.
 //!
-//! Without `ZK_TEST_FULL`, each write loses its reply and lands late, and the other faults are sampled.
+//! Without `ZK_TEST_FULL`, each write loses its reply and lands late, and the other faults are
+//! sampled.
 
 use std::error::Error as StdError;
 
@@ -43,8 +44,8 @@ pub(super) fn each_stall<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
     }
 }
 
-/// Tries the refusals, lost replies to writes, late writes, and what `losses` returns for a write and for
-/// another request. The client checks for withheld events at this interval.
+/// Tries the refusals, lost replies to writes, late writes, and what `losses` returns for a write
+/// and for another request. The client checks for withheld events at this interval.
 pub(super) fn each_request<F: Future<Output = ()>>(
     interval: Option<Duration>,
     losses: fn(bool) -> &'static [Loss],

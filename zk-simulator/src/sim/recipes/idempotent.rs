@@ -1,7 +1,7 @@
 //! Idempotent writes: each task creates, changes and deletes a node that no other task writes.
 //!
-//! A lost reply must not fail such a call. When it succeeds, the node is in the requested state, and
-//! stays so until the task's next call: no lost attempt may land later.
+//! A lost reply must not fail such a call. When it succeeds, the node is in the requested state,
+//! and stays so until the task's next call: no lost attempt may land later.
 
 use zk_proto::{Zxid, client::Error, code::ErrorCode, record::Stat};
 

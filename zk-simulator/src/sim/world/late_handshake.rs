@@ -1,8 +1,9 @@
 //! A form of [`Fault::StallUp`](crate::sim::Fault::StallUp) that lets a write land after a `sync`.
 //!
 //! A server stalls with a client's write, and the connection breaks. A balancer sends the client to
-//! that server until it abandons a handshake there. The client goes on elsewhere, and finds that its
-//! write was not applied. Then the stall ends, and the handshake and the write reach the leader.
+//! that server until it abandons a handshake there. The client goes on elsewhere, and finds that
+//! its write was not applied. Then the stall ends, and the handshake and the write reach the
+//! leader.
 
 use super::World;
 use crate::sim::net::{Recovery, SimEvent};

@@ -117,7 +117,8 @@ impl Controls {
         std::mem::take(&mut self.net.borrow_mut().traffic)
     }
 
-    /// Imitates a restart of the server: resets the connections, and refuses new ones for some time.
+    /// Imitates a restart of the server: resets the connections, and refuses new ones for some
+    /// time.
     pub async fn restart(&self, downtime: Duration) {
         self.for_each_connection(|net, id| net.cut(id, Close::Reset));
         self.net.borrow_mut().conditions.percents.insert(Fault::RefusedDial, 100);

@@ -16,7 +16,8 @@ use crate::run::{Fallible, Run, ensure};
 /// Long enough for all other contenders, on a slow disk too.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Works for a moment, or until the guard's status has `changed`. It is harm if the guard is `lost`.
+/// Works for a moment, or until the guard's status has `changed`. It is harm if the guard is
+/// `lost`.
 pub(super) async fn beside_guard(run: &Run, lost: impl Future, changed: impl Future) -> Fallible {
     match select(pin!(lost), select(pin!(changed), pin!(run.sleep(10)))).await {
         Either::Left(_) => Err("a guard is lost".into()),

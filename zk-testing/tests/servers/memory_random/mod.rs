@@ -2,9 +2,9 @@
 //! field of every reply and every event.
 //!
 //! `ZOOKEEPER_CLASSPATH` selects the real server; otherwise the harness uses the one from packages.
-//! The server in memory imitates its release. A full run has 20,000 operations on a few new pairs of
-//! servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` sets that of a second
-//! run, and `ZOOKEEPER_RANDOM_OPERATIONS` the length of both.
+//! The server in memory imitates its release. A full run has 20,000 operations on a few new pairs
+//! of servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` sets that of a
+//! second run, and `ZOOKEEPER_RANDOM_OPERATIONS` the length of both.
 //!
 //! At the end it prints what occurred, operation by outcome and watch by event, and fails if
 //! anything required did not occur. A shorter run uses a member of an ensemble that has lost its

@@ -238,7 +238,8 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
     assert!(timeout(SECOND, hanging.as_mut()).await.is_err());
     fleet.add(1, HOUR, HOUR).await;
 
-    // The first claim goes out alone, because the session has yet to learn what its server supports.
+    // The first claim goes out alone, because the session has yet to learn what its server
+    // supports.
     assert_eq!(fleet.put(1, 1, SECOND).await, AT_ONCE + ROUND_TRIP);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));

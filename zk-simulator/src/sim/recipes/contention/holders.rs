@@ -1,5 +1,5 @@
-//! Holders: each client holds a lock of its own for as long as it can. It may presume that lock lost
-//! only if it had no chance to reach a server in time.
+//! Holders: each client holds a lock of its own for as long as it can. It may presume that lock
+//! lost only if it had no chance to reach a server in time.
 //!
 //! Some guards are also read after each event, as by another thread of the program. That goes on
 //! while the driver is paused, so only the client's clock can end such a guard in time.
@@ -115,8 +115,8 @@ impl Worker<Holding> {
         }
     }
 
-    /// Works for a while without a look at the guard, while the client also tries to acquire the lock.
-    /// The guard has reported no loss, so no try may succeed in its session.
+    /// Works for a while without a look at the guard, while the client also tries to acquire the
+    /// lock. The guard has reported no loss, so no try may succeed in its session.
     async fn work_beside_tries(&self, lock: &Lock, guard: &LockGuard, timeout: Duration) {
         let end = self.now() + timeout * 3;
         while self.now() < end && self.pause(1_000).await {
