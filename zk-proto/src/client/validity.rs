@@ -1,18 +1,17 @@
 //! Tells guards whether they can still rely on their session, even if the driver has not run.
 //!
-//! Each reply *confirms* the session: the server was still keeping it when the request was sent.
-//! The session *lapses* when its latest confirmation is so old that the server may have expired it.
-//! A lapse loses the client's guards, even if the session turns out to have survived.
+//! Each reply *confirms* the session: the server was still keeping it when the request was sent. So
+//! the session is safe for one session timeout after that, minus a safety margin. If no newer
+//! confirmation arrives by then, the session *lapses*, and the client's guards are lost, even if
+//! the session turns out to have survived. For example, with a 10 s timeout and the default margin,
+//! a session that was last confirmed at 0 s lapses at 7.5 s.
 //!
-//! A guard's background task publishes that loss, but the task can be late: callers on other
-//! threads run before it, and in a blocked runtime it does not run at all. So a guard's getters
-//! also call [`Client::check_validity`], which compares the deadline with the adapter's
-//! [clock](super::Driver::set_clock).
+//! A guard's background task publishes that loss, but the task can be late: in a blocked runtime it
+//! does not run at all. So a guard's getters also call [`Client::check_validity`], which reads the
+//! adapter's [clock](super::Driver::set_clock) and *records* a lapse that is due. No later reply
+//! undoes a recorded lapse, because the program may already have acted on it.
 //!
-//! A lapse is recorded by the first check that finds the deadline passed, and no later reply undoes
-//! it. The driver reads its sockets before it checks, so a program that has blocked for a few
-//! seconds keeps its guards if a confirming reply is already waiting there, and no getter has run
-//! first.
+//! If the adapter has set no clock, no lapse is recorded, and guards rely on their tasks alone.
 
 use core::fmt;
 
@@ -70,32 +69,52 @@ impl Validity {
 }
 
 impl ClientState {
-    /// Records a lapse that is due, if the client has guards. The driver calls this before it
-    /// handles the session's timers, because a reconnect would hide the cause of the lapse.
-    pub(super) fn check_holders(&mut self) {
-        if self.timers.awaits_lapse() && self.lapses.clock.is_some() {
+    /// Records a lapse that is due at the driver's time.
+    ///
+    /// The driver calls this after it has read its sockets, so a reply that was waiting there still
+    /// saves the guards of a program that has blocked. And it calls this before the session's own
+    /// timers, because the reconnect that they start would hide the cause of the lapse.
+    pub(super) fn record_lapse_before_timers(&mut self) {
+        let has_guards = self.timers.awaits_lapse();
+        let records_lapses = self.lapses.clock.is_some();
+        if has_guards && records_lapses {
             self.record_lapse_if_due(self.now());
         }
     }
 
-    /// Records a lapse if its deadline has passed at `now`, and wakes the tasks of the guards.
+    /// Records a lapse if one is due at `now`, and wakes the tasks of the guards.
     fn record_lapse_if_due(&mut self, now: Instant) {
-        let deadline = match self.session.state() {
-            State::Suspended { .. } | State::PresumedLost => self.session.valid_until(),
-            // On an open connection, the deadline leaves enough time for a heartbeat's reply.
-            State::Connecting | State::Connected { .. } | State::Ended(_) => self.session.lapses_at(),
-        };
-        let is_due = deadline.is_some_and(|deadline| deadline <= now);
-        let confirmed = self.session.last_confirmed();
-        let is_recorded = confirmed <= self.lapses.lapsed_after;
+        // A session that was never confirmed cannot lapse.
+        let Some(confirmed) = self.session.last_confirmed() else { return };
+        let is_due = self.lapse_deadline().is_some_and(|deadline| deadline <= now);
+        let is_recorded = self.lapses.lapsed_after.is_some_and(|lapsed_after| lapsed_after >= confirmed);
         if !is_due || is_recorded || !self.is_open() {
             return;
         }
-        self.lapses.lapsed_after = confirmed;
+        self.lapses.lapsed_after = Some(confirmed);
         self.lapses.cause = Some(self.session.lapse_cause(now));
-        // There is no need to wake the driver: its own timer ends at this deadline at the latest.
+        // Timers follow the driver's time, which may be behind `now`. The driver needs no wake,
+        // because its own timer ends at the lapse's deadline at the latest.
         self.timers.fire_lapse_timers(self.now());
+        // No guard is held any more, so the session can stop the periodic `sync` that guards need.
         self.count_holders();
+    }
+
+    /// Returns when the session lapses, unless a newer confirmation arrives first.
+    ///
+    /// The two deadlines are equal unless the program has set a margin of more than half the
+    /// session timeout. `lapses_at` limits the margin to that half, because on an open connection a
+    /// larger one would lose guards between two heartbeats.
+    fn lapse_deadline(&self) -> Option<Instant> {
+        match self.session.state() {
+            State::Suspended { .. } | State::PresumedLost => self.session.valid_until(),
+            State::Connecting | State::Connected { .. } | State::Ended(_) => self.session.lapses_at(),
+        }
+    }
+
+    /// Returns the last confirmation before the recorded lapse, if that lapse came after `since`.
+    fn lapse_since(&self, since: Instant) -> Option<Instant> {
+        self.lapses.lapsed_after.filter(|lapsed_after| *lapsed_after >= since)
     }
 }
 
@@ -121,8 +140,8 @@ impl Client {
         }
     }
 
-    /// Returns whether the deadline for a lapse had passed at the driver's last run. Records
-    /// nothing.
+    /// Returns whether a lapse was due at the driver's last run. This needs no clock, and records
+    /// nothing. Its callers have just had a reply, so it uses the deadline for an open connection.
     pub(crate) fn is_lapse_due(&self) -> bool {
         let state = self.session_ref.shared.lock();
         state.session.lapses_at().is_some_and(|deadline| deadline <= state.now())
@@ -138,25 +157,29 @@ impl Client {
     /// [presumed lost](crate::recipes::Loss::Presumed), or `None` if that has never happened.
     ///
     /// The session can survive a presumed loss, even on the same connection. In that case
-    /// [`last_loss`](Self::last_loss) has no report of it.
+    /// [`last_loss`](Self::last_loss), which describes the last lost connection, has no report of
+    /// it.
     pub fn last_lapse(&self) -> Option<Lapse> {
         self.session_ref.shared.lock().lapses.cause
     }
 
-    /// Records, for [`last_lapse`](Self::last_lapse), why a guard's task has presumed its guard
-    /// lost. `held_since` is the session's latest confirmation when that guard became held.
-    ///
-    /// Returns when a server could expire the session: one session timeout after the last
-    /// confirmation before the loss.
-    pub(crate) fn record_presumed_loss(&self, held_since: Instant) -> Instant {
+    /// Sets the cause that [`last_lapse`](Self::last_lapse) returns, when a guard's task publishes
+    /// a presumed loss. `held_since` is the session's latest confirmation when that guard became
+    /// held.
+    pub(crate) fn record_lapse_cause(&self, held_since: Instant) {
         let mut state = self.session_ref.shared.lock();
-        // If a check has already recorded this lapse, keep its cause. The client may have
-        // reconnected since then, so the present state would give a wrong one.
-        let recorded = state.lapses.lapsed_after.filter(|lapsed_after| *lapsed_after >= held_since);
-        if recorded.is_none() {
+        // A recorded lapse has its cause already. The client may have reconnected since then, so
+        // the present state would give a wrong one.
+        if state.lapse_since(held_since).is_none() {
             state.lapses.cause = Some(state.session.lapse_cause(state.now()));
         }
-        match recorded.or(state.session.last_confirmed()) {
+    }
+
+    /// Returns when a server could expire the session of a guard that is presumed lost: one session
+    /// timeout, without any margin, after the last confirmation before the loss.
+    pub(crate) fn earliest_expiry(&self, held_since: Instant) -> Instant {
+        let state = self.session_ref.shared.lock();
+        match state.lapse_since(held_since).or(state.session.last_confirmed()) {
             Some(confirmed) => confirmed + state.session.timeout(),
             None => state.now(),
         }

@@ -8,8 +8,9 @@
 //!    [private node](PrivateNodes).
 //! 2. The default ACL of the settings.
 //! 3. The ACL of the nearest existing ancestor within the target tree. This does not apply with
-//!    `--no-acl`, nor if the source has an ACL for that ancestor or for a node in between.
-//! 4. The open ACL. The command warns if the node's parent is protected.
+//!    `--no-acl`, nor if the plan has an ACL from the source for that ancestor or for a node in
+//!    between.
+//! 4. The open ACL. Without `--no-acl`, the command warns if the node's parent is protected.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -61,7 +62,7 @@ impl WritePlan<'_> {
         let open_nodes = self.steps.iter().filter(|step| is_new_without_acl(step));
         let mut parents = open_nodes.filter_map(|step| self.step(path::parent(&step.path)?));
         if let Some(parent) = parents.find(is_protected) {
-            warn_of_open_nodes_below(&parent.path);
+            warn_of_open_nodes_below(self.session.client.root().to_client(&parent.path).unwrap_or(&parent.path));
         }
     }
 

@@ -341,7 +341,7 @@ impl ClientState {
     /// Fires the timers and session deadlines that are due.
     pub(crate) fn handle_timeout(&mut self, wakes: &mut DeferredWakes) {
         #[cfg(feature = "recipes")]
-        self.check_holders();
+        self.record_lapse_before_timers();
         if self.awaited_lapse().is_some_and(|at| at <= self.now) {
             self.timers.fire_lapse_timers(self.now);
             self.count_holders();

@@ -73,8 +73,8 @@ impl Candidate {
     /// transaction that also [checks](Term::check) that the term is not over. Further calls in the
     /// same term return the same number.
     ///
-    /// Each leader must call this before it does anything else. Otherwise the numbering has gaps: a
-    /// term without this call is not counted.
+    /// Each leader must call this before it does anything else. A term without this call gets no
+    /// number, so the epochs do not show that it existed.
     ///
     /// `path` must not be below the election's path. If the node is missing, the client creates it
     /// as a persistent node.

@@ -124,13 +124,13 @@ impl Term {
     }
 
     /// Gives this value a counter of its own, for a caller that has seen `loss_count` losses.
-    pub(super) fn detach_known_losses(&mut self, loss_count: u64) {
+    pub(super) fn reset_seen_losses(&mut self, loss_count: u64) {
         self.known_losses = Arc::new(AtomicU64::new(loss_count));
     }
 
     /// Marks `loss_count` losses as seen, for this value and its clones. Returns whether any of
     /// them had not been seen before.
-    pub(super) fn acknowledge_losses(&self, loss_count: u64) -> bool {
+    pub(super) fn mark_losses_seen(&self, loss_count: u64) -> bool {
         let seen_before = self.known_losses.swap(loss_count, Relaxed);
         seen_before != loss_count
     }

@@ -61,7 +61,7 @@ impl Members {
     }
 
     /// Waits until the group on the server differs from `known`, and returns the new view. If the
-    /// server refuses this client's own join, this method does not return;
+    /// server refuses this client's own join, that does not count as a change;
     /// [`joined`](super::Membership::joined) reports that error. This method is cancel safe.
     ///
     /// # Errors

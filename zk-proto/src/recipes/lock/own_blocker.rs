@@ -73,7 +73,7 @@ async fn wait_for_doubted_guard(client: &Client, parent: &str) -> StatusReader {
         // A disconnect puts all guards of a client in doubt, so it is enough to check the oldest.
         let oldest = Registry::<StatusReader>::at(client, parent).find(|guard| is_keeping_node(client, guard));
         match oldest {
-            Some(guard) if guard.0.with(|shared| shared.was_in_doubt) => Poll::Ready(guard),
+            Some(guard) if guard.0.with(|shared| shared.has_ever_been_in_doubt) => Poll::Ready(guard),
             _ => Poll::Pending,
         }
     })

@@ -37,7 +37,7 @@ pub(super) struct SharedState {
     pub(super) loss_reported: LossReported,
     pub(super) deleter: Option<Deleter>,
     /// Whether the guard has ever been in doubt or presumed lost.
-    pub(super) was_in_doubt: bool,
+    pub(super) has_ever_been_in_doubt: bool,
     /// Whether an acquire has [warned](super::own_blocker) that it waits behind this guard.
     pub(super) has_warned: bool,
 }
