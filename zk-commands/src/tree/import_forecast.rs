@@ -34,7 +34,7 @@ impl<'a> ImportForecast<'a> {
     pub(crate) fn warn(mut self, unstored: Option<LagFinder>) {
         self.counters.allot_steps(DEFAULT_STEPS);
         let mut lost = unstored.map(LagFinder::finish).unwrap_or_default();
-        lost.retain(|lag| self.counters.planned(&lag.path) < lag.wanted);
+        lost.retain(|lag| self.counters.final_value(&lag.path) < lag.wanted);
         if let Some(first) = lost.first() {
             let are_lost = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };
             note(format_args!(

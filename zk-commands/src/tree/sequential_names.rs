@@ -21,12 +21,12 @@ pub(super) enum NameKind {
     /// A sequence number, as in `job-0000000042`.
     Sequential,
     /// Possibly a sequence number, and a low one. In `node10000000042`, the prefix may be `node1`.
-    /// `node0000000042` is doubtful too: its last twelve characters could be the end of a UUID.
-    DoubtfulLow,
+    /// `node0000000042` is uncertain too: its last twelve characters could end a UUID.
+    MaybeSequentialLow,
     /// Possibly a sequence number, but not known to be cheap to reach.
-    Doubtful,
+    MaybeSequential,
     /// Part of a time or of a hash.
-    TimeOrHash,
+    TimestampOrHash,
     /// Not a sequence number, because it is far above the parent's known counter.
     Unrelated,
 }
@@ -36,13 +36,13 @@ impl NameKind {
     pub(super) fn from_name(name: &str, number: u32) -> Self {
         let is_low = number < FEW_STEPS;
         if number >= FIRST_UNIX_TIME || (is_clickhouse_block(name) && !is_low) {
-            Self::TimeOrHash
+            Self::TimestampOrHash
         } else if trailing_digits(name) == SEQUENCE_DIGITS && !ends_like_uuid(name) {
             Self::Sequential
         } else if is_low {
-            Self::DoubtfulLow
+            Self::MaybeSequentialLow
         } else {
-            Self::Doubtful
+            Self::MaybeSequential
         }
     }
 
@@ -52,7 +52,7 @@ impl NameKind {
             Self::Sequential
         } else if number < counter + FEW_STEPS {
             // The child may have been created after the export read the parent's counter.
-            Self::Doubtful
+            Self::MaybeSequential
         } else {
             Self::Unrelated
         }

@@ -15,6 +15,10 @@
 //!
 //! As a result, an interruption is safe at any point. The command's credentials can still finish
 //! every node, and no other client has access that neither ACL gives it.
+//!
+//! The input is a [`WritePlan`]. It has a *step* for each node to create or overwrite. A step has
+//! the node's current state in `old` (`None` for a new node), and its final ACL in `acl` (`None`
+//! if the plan sets none).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -56,7 +60,7 @@ pub(super) struct AclSchedule {
     pub(super) before: Vec<SetAcl>,
     /// Sent after all other writes, children first.
     pub(super) after: Vec<SetAcl>,
-    /// The number of nodes that have a temporary entry in between.
+    /// The number of nodes that have a temporary entry during the other writes.
     pub(super) temporary_entries: usize,
 }
 
@@ -70,14 +74,15 @@ struct AclUpdate {
 impl WritePlan<'_> {
     /// Checks the plan's ACLs, and decides when each is set.
     ///
-    /// `denied` has the existing nodes whose current ACLs forbid a write of the plan.
+    /// * `parents` tells for each node whether the plan creates or deletes children of it.
+    /// * `denied` has the existing nodes whose current ACLs forbid a write of the plan.
     pub(super) fn schedule_acls(
         &mut self,
         parents: &Parents,
         denied: &BTreeSet<String>,
     ) -> Result<AclSchedule, Failure> {
-        let mut updates = self.updates_of_planned_nodes(denied);
-        updates.extend(self.updates_of_other_nodes(denied)?);
+        let mut updates = self.updates_to_planned_acls(denied);
+        updates.extend(self.temporary_updates(denied)?);
         let grants = self.check_final_acls(&updates)?;
         self.skip_finished_nodes(&mut updates, &grants, parents);
         self.check_admin_permission(&updates)?;
@@ -86,7 +91,8 @@ impl WritePlan<'_> {
         let mut schedule = AclSchedule::default();
         self.schedule_new_nodes(&mut schedule, &grants, parents)?;
         for update in updates {
-            let needed = self.needs(&update.set_final.path, parents);
+            // `WRITE` to replace the node's data, `CREATE` and `DELETE` for its children.
+            let needed = self.needed_perms(&update.set_final.path, parents);
             let is_denied = denied.contains(&*update.set_final.path);
             match update.timing(&grants, needed, is_denied) {
                 Timing::Before => schedule.before.push(update.set_final),
@@ -97,13 +103,14 @@ impl WritePlan<'_> {
                 }
             }
         }
+        // A path sorts after its parent's path, so descending order puts children first.
         schedule.after.sort_by(|one, other| other.path.cmp(&one.path));
         Ok(schedule)
     }
 
-    /// Returns the existing nodes for which the plan has an ACL, if that ACL differs from the
-    /// current one or the current one is in the command's way.
-    fn updates_of_planned_nodes(&self, denied: &BTreeSet<String>) -> Vec<AclUpdate> {
+    /// Returns an update for each existing node for which the plan has an ACL, if that ACL differs
+    /// from the current one or the node is `denied`.
+    fn updates_to_planned_acls(&self, denied: &BTreeSet<String>) -> Vec<AclUpdate> {
         let mut updates = Vec::new();
         for step in &self.steps {
             let (Some(old), Some(acl)) = (&step.old, &step.acl) else { continue };
@@ -115,19 +122,23 @@ impl WritePlan<'_> {
         updates
     }
 
-    /// Returns the `denied` nodes for which the plan has no ACL. Their final ACL is their current
-    /// one.
+    /// Returns an update for each `denied` node for which the plan has no ACL. Such a node needs a
+    /// temporary entry, and then gets its current ACL back.
     ///
-    /// A node may get a temporary entry only if a second run would remove that entry after an
-    /// interruption. For these nodes, only `mirror` does so. All other commands fail here.
-    fn updates_of_other_nodes(&self, denied: &BTreeSet<String>) -> Result<Vec<AclUpdate>, Failure> {
+    /// An interruption leaves that entry behind, so a second run must be able to remove it. A
+    /// second `zk mirror` can, because it compares the ACL of every node in the tree with the
+    /// source. Any other command would not know the original ACL, and so fails here with `NoAuth`.
+    fn temporary_updates(&self, denied: &BTreeSet<String>) -> Result<Vec<AclUpdate>, Failure> {
         let paths: Vec<_> =
             denied.iter().filter(|path| self.step(path).is_none_or(|step| step.acl.is_none())).collect();
         let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
         let mirrors_acls = self.write.is_mirror && !self.write.no_acl;
         for path in &paths {
-            let stays_in_tree = relative_path(path, &self.root).is_some() && !deleted.contains(path);
-            if !(mirrors_acls && stays_in_tree) {
+            // `mirror` compares no node outside its tree, such as the parent of the root.
+            let is_in_tree = relative_path(path, &self.root).is_some();
+            // A deleted node cannot get its ACL back: the last `setACL` would fail.
+            let is_restorable = mirrors_acls && is_in_tree && !deleted.contains(path);
+            if !is_restorable {
                 return Err(failure_at(self.session, path, Error::Server(ErrorCode::NoAuth)));
             }
         }
@@ -136,6 +147,7 @@ impl WritePlan<'_> {
         let mut updates = Vec::new();
         for (path, read) in pipelined(paths, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
             let (acl, stat) = read.map_err(|error| failure_at(self.session, path, ReadError(error)))?;
+            // ClickHouse Keeper returns an empty ACL for an open node. This makes it the open ACL.
             let acl = effective(acl);
             let set_final = SetAcl { path: path.as_str().into(), acl: acl.clone().into(), version: stat.aversion };
             updates.push(AclUpdate { old_acl: acl, set_final });
@@ -143,14 +155,14 @@ impl WritePlan<'_> {
         Ok(updates)
     }
 
-    /// Fails unless the server would store every final ACL in full. Returns what the final and the
-    /// old ACLs grant to the command.
+    /// Fails if the server would refuse a final ACL, or drop one of its entries. Returns the
+    /// [`Grants`], which tell what each final or old ACL allows the command to do.
     fn check_final_acls(&self, updates: &[AclUpdate]) -> Result<Grants, Failure> {
         let new_nodes = self.steps.iter().filter(|step| step.old.is_none());
         let of_new_nodes = new_nodes.filter_map(|step| Some((&*step.path, step.acl.as_deref()?)));
         let of_existing_nodes = updates.iter().map(|update| (&*update.set_final.path, &*update.set_final.acl));
         let mut final_acls: Vec<(&str, &[Acl])> = of_new_nodes.chain(of_existing_nodes).collect();
-        // Neighbouring nodes mostly have the same ACL.
+        // Neighbouring nodes mostly have the same ACL, which needs only one check.
         final_acls.dedup_by_key(|(_, acl)| *acl);
 
         let old_acls = updates.iter().map(|update| &*update.old_acl);
@@ -168,19 +180,20 @@ impl WritePlan<'_> {
     /// the ACL again. Such a node counts as finished if the plan has no other write for it.
     fn skip_finished_nodes(&self, updates: &mut Vec<AclUpdate>, grants: &Grants, parents: &Parents) {
         let seems_finished = |AclUpdate { old_acl, set_final }: &AclUpdate| {
+            // `unmasked` fills in the hidden hashes from the final ACL.
             let is_equal_but_for_hashes =
                 has_masked_users(old_acl) && unmasked(old_acl, &set_final.acl) == *set_final.acl;
             is_equal_but_for_hashes
                 && !grants.allows(&set_final.acl, Perms::ADMIN)
-                && self.needs(&set_final.path, parents) == Perms::NONE
+                && self.needed_perms(&set_final.path, parents) == Perms::NONE
         };
         let count_before = updates.len();
         updates.retain(|update| !seems_finished(update));
-        let kept = count_before - updates.len();
-        if kept > 0 {
+        let finished_nodes = count_before - updates.len();
+        if finished_nodes > 0 {
             note(format_args!(
-                "zk: {kept} nodes keep their lists, which have the wanted users and permissions; the server hides the \
-                 hashes of their passwords, so these were not compared"
+                "zk: {finished_nodes} nodes keep their lists, which have the wanted users and permissions; the server \
+                 hides the hashes of their passwords, so these were not compared"
             ));
         }
     }
@@ -190,7 +203,7 @@ impl WritePlan<'_> {
     /// The test is a `setACL` with a wrong version, which changes nothing. The server checks the
     /// permission before the version, so `BadVersion` means that the command has the permission.
     fn check_admin_permission(&self, updates: &[AclUpdate]) -> Result<(), Failure> {
-        // One test for each distinct ACL is enough.
+        // One test for each distinct ACL is enough, and none if all clients have `ADMIN`.
         let mut first_by_acl = BTreeMap::new();
         for update in updates.iter().filter(|update| !grants_anyone(&update.old_acl, Perms::ADMIN)) {
             let entries: Vec<String> = update.old_acl.iter().map(Acl::to_string).collect();
@@ -234,7 +247,7 @@ impl WritePlan<'_> {
         for step in self.steps.iter_mut().filter(|step| step.old.is_none()) {
             let Some(final_acl) = step.acl.clone() else { continue };
             let Some(writes_below) = parents.get(&*step.path) else { continue };
-            if !grants.allows(&final_acl, writes_below.needs()) {
+            if !grants.allows(&final_acl, writes_below.needed_perms()) {
                 step.acl = Some(add_temporary_entry(self.session, grants, &step.path, &final_acl)?);
                 schedule.temporary_entries += 1;
                 // A new node has ACL version 0.
@@ -249,8 +262,20 @@ impl WritePlan<'_> {
 enum Timing {
     Before,
     After,
-    /// After the other writes. During them, the node has these entries and a temporary entry.
+    /// After the other writes. During them, the node has an *interim* ACL: these entries and a
+    /// temporary entry.
     AfterInterim(Vec<Acl>),
+}
+
+/// Which of its two ACLs a node can have while the command writes, without leaking data.
+enum SafeAcl {
+    Both,
+    /// The final ACL would show the old data to more clients.
+    OnlyOld,
+    /// The old ACL would show the new data to more clients.
+    OnlyFinal,
+    /// Each ACL has a reader that the other lacks.
+    Neither,
 }
 
 impl AclUpdate {
@@ -261,23 +286,36 @@ impl AclUpdate {
     fn timing(&self, grants: &Grants, needed: Perms, is_denied: bool) -> Timing {
         let old_acl = &*self.old_acl;
         let final_acl = &*self.set_final.acl;
-        let replaces_data = needed.contains(Perms::WRITE);
-        let old_acl_leaks_new_data = replaces_data && reveals_more(old_acl, final_acl);
-        let final_acl_leaks_old_data = replaces_data && reveals_more(final_acl, old_acl);
+        match self.safe_acl(needed) {
+            // The old ACL is safe and allows the writes, so it can stay until the end.
+            SafeAcl::Both | SafeAcl::OnlyOld if !is_denied => Timing::After,
+            // The final ACL is safe and allows the writes, so it can be set at once.
+            SafeAcl::Both | SafeAcl::OnlyFinal if grants.allows(final_acl, needed) => Timing::Before,
+            // No safe ACL allows the writes, so a safe one gets a temporary entry.
+            SafeAcl::Both | SafeAcl::OnlyFinal => Timing::AfterInterim(final_acl.to_vec()),
+            SafeAcl::OnlyOld => Timing::AfterInterim(old_acl.to_vec()),
+            // Only the clients that may read under both ACLs keep their access during the writes.
+            SafeAcl::Neither => {
+                let shared = final_acl.iter().filter(|entry| !reveals_more(slice::from_ref(entry), old_acl));
+                Timing::AfterInterim(shared.cloned().collect())
+            }
+        }
+    }
 
-        if !old_acl_leaks_new_data && !is_denied {
-            return Timing::After;
+    fn safe_acl(&self, needed: Perms) -> SafeAcl {
+        let replaces_data = needed.contains(Perms::WRITE);
+        if !replaces_data {
+            return SafeAcl::Both;
         }
-        if !final_acl_leaks_old_data {
-            let is_enough = grants.allows(final_acl, needed);
-            return if is_enough { Timing::Before } else { Timing::AfterInterim(final_acl.to_vec()) };
+        // `reveals_more(a, b)` tells whether a client can get the data under `a` but not `b`.
+        let old_acl_leaks_new_data = reveals_more(&self.old_acl, &self.set_final.acl);
+        let final_acl_leaks_old_data = reveals_more(&self.set_final.acl, &self.old_acl);
+        match (old_acl_leaks_new_data, final_acl_leaks_old_data) {
+            (false, false) => SafeAcl::Both,
+            (false, true) => SafeAcl::OnlyOld,
+            (true, false) => SafeAcl::OnlyFinal,
+            (true, true) => SafeAcl::Neither,
         }
-        if !old_acl_leaks_new_data {
-            return Timing::AfterInterim(old_acl.to_vec());
-        }
-        // Each ACL has a reader that the other lacks. Only the readers of both keep their access.
-        let shared = final_acl.iter().filter(|entry| !reveals_more(slice::from_ref(entry), old_acl));
-        Timing::AfterInterim(shared.cloned().collect())
     }
 }
 
@@ -286,6 +324,7 @@ impl AclSchedule {
     fn push_with_interim(&mut self, interim: Rc<[Acl]>, set_final: SetAcl) {
         let version = set_final.version;
         self.before.push(SetAcl { path: set_final.path.clone(), acl: interim, version });
+        // Setting the interim ACL raises the ACL version by one.
         self.after.push(SetAcl { version: version.wrapping_add(1), ..set_final });
         self.temporary_entries += 1;
     }

@@ -10,7 +10,7 @@ use zk_proto::{client::Error, code::ErrorCode, path, request::Op};
 use super::{
     check::Parents,
     failure_at,
-    plan::{WritePlan, unchanged},
+    plan::{WritePlan, with_nothing_changed_note},
     trial,
 };
 use crate::{
@@ -39,11 +39,12 @@ impl WritePlan<'_> {
     /// Returns the counter that each node has once the plan's nodes exist, if none is advanced.
     /// `None` for the servers' own nodes and for missing ones. The paths are the client's.
     pub(crate) fn next_numbers(&mut self, paths: &[&str]) -> Result<Vec<Option<u32>>, Failure> {
-        let parents = self.read_places().and_then(|()| self.parents()).map_err(unchanged)?;
+        let parents = self.read_places().and_then(|()| self.parents()).map_err(with_nothing_changed_note)?;
         let on_server =
             |path: &&str| (!self.is_reserved(path)).then(|| self.session.client.root().to_server(path).into());
         let paths: Vec<Option<String>> = paths.iter().map(on_server).collect();
-        let reached = self.reached(paths.iter().filter_map(Option::as_deref), &parents).map_err(unchanged)?;
+        let reached =
+            self.reached(paths.iter().filter_map(Option::as_deref), &parents).map_err(with_nothing_changed_note)?;
         Ok(paths.iter().map(|path| reached.get(path.as_deref()?).copied()).collect())
     }
 

@@ -6,7 +6,7 @@ use zk_proto::{Limits, acl::Perms, client::Error, code::ErrorCode, path, record:
 
 use super::{
     Checked, failure_at,
-    plan::{Step, WritePlan, unchanged},
+    plan::{Step, WritePlan, with_nothing_changed_note},
     trial,
 };
 use crate::{
@@ -33,8 +33,8 @@ pub(super) struct Below {
 pub(super) type Parents = BTreeMap<String, Below>;
 
 impl Below {
-    /// Returns the permissions that the command needs on the node for that.
-    pub(super) fn needs(&self) -> Perms {
+    /// Returns the permissions that the command needs on the node for these writes.
+    pub(super) fn needed_perms(&self) -> Perms {
         let only_if = |is_needed: bool, perms| if is_needed || self.skips_numbers { perms } else { Perms::NONE };
         only_if(self.created > 0, Perms::CREATE) | only_if(self.deleted > 0, Perms::DELETE)
     }
@@ -43,7 +43,7 @@ impl Below {
 impl<'a> WritePlan<'a> {
     /// Checks the whole plan, in which counters may advance by `max_counter_steps` in all.
     pub(crate) fn check(self, max_counter_steps: u64) -> Result<Checked<'a>, Failure> {
-        self.check_all(max_counter_steps).map_err(unchanged)
+        self.check_all(max_counter_steps).map_err(with_nothing_changed_note)
     }
 
     fn check_all(mut self, max_counter_steps: u64) -> Result<Checked<'a>, Failure> {
@@ -60,14 +60,14 @@ impl<'a> WritePlan<'a> {
 
     /// Refuses to delete a node with children that stay.
     pub(crate) fn check_deletions(&self) -> Result<(), Failure> {
-        let parents = self.parents().map_err(unchanged)?;
+        let parents = self.parents().map_err(with_nothing_changed_note)?;
         let deleted = |path: &str| i64::from(parents.get(path).map_or(0, |below| below.deleted));
         let Some((path, _)) = self.deletions.iter().find(|(path, stat)| i64::from(stat.num_children) > deleted(path))
         else {
             return Ok(());
         };
         let message = "the node cannot be deleted: it has children that are ephemeral, unreadable or new";
-        Err(unchanged(self.refusal(path, Exit::Conflict, message)))
+        Err(with_nothing_changed_note(self.refusal(path, Exit::Conflict, message)))
     }
 
     pub(super) fn parents(&self) -> Result<Parents, Failure> {
@@ -115,9 +115,9 @@ impl<'a> WritePlan<'a> {
     }
 
     /// Returns the permissions that the command needs on a node.
-    pub(super) fn needs(&self, path: &str, parents: &Parents) -> Perms {
+    pub(super) fn needed_perms(&self, path: &str, parents: &Parents) -> Perms {
         let own = if self.step(path).is_some_and(Step::replaces_data) { Perms::WRITE } else { Perms::NONE };
-        own | parents.get(path).map_or(Perms::NONE, Below::needs)
+        own | parents.get(path).map_or(Perms::NONE, Below::needed_perms)
     }
 
     /// Returns the existing nodes whose ACLs deny the command what it needs. Refuses parents that
@@ -127,12 +127,12 @@ impl<'a> WritePlan<'a> {
         let mut paths: BTreeSet<&str> = replaced.chain(parents.keys().map(String::as_str)).collect();
         paths.retain(|path| {
             self.step(path).is_none_or(|step| {
-                step.old.as_ref().is_some_and(|old| !grants_anyone(&old.acl, self.needs(path, parents)))
+                step.old.as_ref().is_some_and(|old| !grants_anyone(&old.acl, self.needed_perms(path, parents)))
             })
         });
         // A real child may have children, which would end a trial of many nodes.
         let ops = |path: &str, is_alone: bool| {
-            let (needs, mut ops) = (self.needs(path, parents), Vec::new());
+            let (needs, mut ops) = (self.needed_perms(path, parents), Vec::new());
             let real = parents.get(path).and_then(|below| below.first_deleted.clone()).filter(|_| is_alone);
             if needs.contains(Perms::WRITE) {
                 ops.push(Op::set_data(path, b"", None).into_owned());

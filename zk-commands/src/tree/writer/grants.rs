@@ -4,8 +4,9 @@
 //! `/app/db`? The client cannot tell. It knows neither the address that the server sees, nor which
 //! schemes the server supports, nor how each scheme matches ids.
 //!
-//! So [`Grants::probe`] asks the server about each id, here `ip:10.0.0.0/8`. It sends a [`trial`],
-//! a transaction that always fails and so changes nothing, with two operations:
+//! So [`Grants::probe`] asks the server about each id, here `ip:10.0.0.0/8`. It sends a [`trial`]:
+//! a transaction that ends with an impossible version check, and so changes nothing. The reply
+//! shows whether the server refused one of the two operations before that check:
 //!
 //! 1. Create a node whose ACL gives all permissions to that id. If the server rejects the ACL, the
 //!    id is invalid.
@@ -53,8 +54,10 @@ enum IdStatus {
 }
 
 impl IdStatus {
+    /// `refused` has the position and the error of the first operation that the server refused.
     fn from_trial(refused: Refused) -> Self {
         match refused {
+            // Both operations passed, and only the final version check failed.
             None => Self::MatchesCommand,
             Some((CREATE_INDEX, ErrorCode::InvalidAcl | ErrorCode::BadArguments)) => Self::Invalid,
             Some((SET_DATA_INDEX, ErrorCode::NoAuth)) => Self::DoesNotMatch,
@@ -71,7 +74,8 @@ pub(super) struct Grants {
 }
 
 impl Grants {
-    /// Runs one trial for each distinct id in `acls`. Open ACLs need no trial.
+    /// Runs one trial for each distinct id in `acls`. An *open* ACL, `world:anyone:cdrwa`, needs no
+    /// trial.
     ///
     /// `root` is the server path (with the chroot) of the tree that is to get the ACLs.
     pub(super) fn probe<'a>(
@@ -117,7 +121,7 @@ impl Grants {
     /// Old releases of ClickHouse Keeper drop `world` entries. A stored `world` entry matches every
     /// client, so if it did not match the command in the trial, the server has dropped it.
     pub(super) fn dropped_entry<'a>(&self, acl: &'a [Acl]) -> Option<&'a Acl> {
-        // An open ACL becomes an empty one, which is open too.
+        // Dropping the entry of an open ACL does no harm: Keeper treats an empty ACL as open.
         if is_open(acl) {
             return None;
         }
@@ -140,9 +144,10 @@ impl Grants {
 
     /// Returns `acl` with one more entry, which lets the command finish writing a node.
     ///
-    /// If the command has credentials, that entry gives them all permissions. Otherwise, it extends
-    /// an entry that gives the command `ADMIN`: `world:anyone:ra` gets `world:anyone:cdrwa` beside
-    /// it. No client gains from that, because a client with `ADMIN` can give itself any permission.
+    /// If the command has credentials, the new entry gives them all permissions. Otherwise it is a
+    /// copy of an entry that gives the command `ADMIN`, with `CREATE`, `DELETE` and `WRITE` added.
+    /// So `world:anyone:ra` becomes `world:anyone:ra,world:anyone:cdrwa`. No client gains from
+    /// that, because a client with `ADMIN` can give itself any permission.
     ///
     /// Returns `None` if the command has neither credentials nor `ADMIN` under `acl`.
     pub(super) fn with_temporary_entry(&self, acl: &[Acl]) -> Option<Rc<[Acl]>> {
@@ -155,6 +160,11 @@ impl Grants {
         Some(acl.iter().cloned().chain([temporary]).collect())
     }
 
+    /// Returns whether `entry` applies to the command, provided that the server accepts and stores
+    /// it. [`check_stored_in_full`](Self::check_stored_in_full) tests that condition.
+    ///
+    /// A stored `world` entry applies to every client, and `auth` stands for the command's own
+    /// credentials, so these two schemes need no trial result.
     fn matches_command(&self, entry: &Acl) -> bool {
         has_scheme(entry, "world") || has_scheme(entry, "auth") || self.status(entry) == IdStatus::MatchesCommand
     }

@@ -20,7 +20,7 @@ use super::{
     Checked, Tally, advancing,
     check::{NODES_A_TRIAL, request_bytes},
     failure_at,
-    plan::unchanged,
+    plan::with_nothing_changed_note,
     trial,
     write::CHANGED,
 };
@@ -82,8 +82,9 @@ impl<'a> Move<'a> {
         let mut ops = ops.collect::<Result<Vec<_>, _>>()?;
         ops.extend(gaps.iter().flat_map(|(path, numbers)| advancing::steps(path, numbers.clone())));
         // Without a reply, the transaction may have been applied.
-        let explain =
-            |failure: Failure| if failure.code() == Exit::Connection as u8 { failure } else { unchanged(failure) };
+        let explain = |failure: Failure| {
+            if failure.code() == Exit::Connection as u8 { failure } else { with_nothing_changed_note(failure) }
+        };
         self.delete(&plan.deletions, ops).map_err(explain)?;
         tally.update(|counts| counts.created += plan.steps.len() as u64);
         Ok(())

@@ -149,7 +149,7 @@ impl<'a> WritePlan<'a> {
         self.unread.1 += node.data.as_ref().map_or(0, |data| data.len());
         self.unread.0.push(node);
         if is_root || self.unread.0.len() >= bulk::OPERATIONS || self.unread.1 >= 8 * bulk::BYTES {
-            self.read_places().map_err(unchanged)?;
+            self.read_places().map_err(with_nothing_changed_note)?;
         }
         Ok(())
     }
@@ -174,7 +174,7 @@ impl<'a> WritePlan<'a> {
             acl: acl.unwrap_or_default(),
             has_same_data: old.data == node.data,
         });
-        self.read_places().and_then(|()| self.push(node, old)).map_err(unchanged)
+        self.read_places().and_then(|()| self.push(node, old)).map_err(with_nothing_changed_note)
     }
 
     /// Adds the deletion of a node, after that of its parent. It is deleted only if it still has
@@ -218,7 +218,7 @@ impl<'a> WritePlan<'a> {
     fn on_server(&self, node: Node) -> Result<Node, Failure> {
         let path: String = self.session.client.root().to_server(&node.path).into();
         if self.is_reserved(&node.path) {
-            return Err(unchanged(self.refusal(&path, Exit::Conflict, RESERVED)));
+            return Err(with_nothing_changed_note(self.refusal(&path, Exit::Conflict, RESERVED)));
         }
         Ok(Node { path, acl: node.acl.filter(|_| !self.write.no_acl).map(effective), ..node })
     }
@@ -311,7 +311,7 @@ impl<'a> WritePlan<'a> {
     }
 }
 
-/// Marks a failure that comes before the first write.
-pub(super) fn unchanged(failure: Failure) -> Failure {
+/// Adds the note "nothing was changed" to a failure that comes before the first write.
+pub(super) fn with_nothing_changed_note(failure: Failure) -> Failure {
     failure.with_note(UNCHANGED)
 }

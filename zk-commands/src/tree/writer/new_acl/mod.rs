@@ -20,7 +20,7 @@
 //! | `getChildren` | `READ` |
 //! | `getACL` | `READ` or `ADMIN`; without `ADMIN`, the server hides password hashes |
 //!
-//! Unlike in the rest of the writer, paths are client paths: they are relative to the chroot.
+//! Unlike in the parent module, paths are client paths: they are relative to the chroot.
 
 mod dry_run;
 mod risks;
@@ -34,7 +34,7 @@ use zk_proto::{
 };
 
 pub(crate) use self::{risks::Risks, set_tree::TreeOutcome};
-use super::{grants::Grants, plan::unchanged};
+use super::{grants::Grants, plan::with_nothing_changed_note};
 use crate::{
     failure::{About, Failure},
     runtime::Wait,
@@ -58,14 +58,15 @@ impl<'a> NewAcl<'a> {
         session.read(session.client.get_acl(root)).about(root)?;
         let server_root = session.client.root().to_server(root);
         let grants = Grants::probe(session, &server_root, [acl].into_iter())?;
-        grants.check_accepted(acl).map_err(unchanged).about(root)?;
+        grants.check_accepted(acl).map_err(with_nothing_changed_note).about(root)?;
         Ok(Self { session, root, acl, grants })
     }
 
-    /// Returns whether to set the ACL of a node whose children the command may not list now.
+    /// Returns whether `-R` should set the ACL of a node whose current ACL denies the command
+    /// `READ`, and so hides the node's children.
     ///
-    /// The command does so only if no child would be missed: either the new ACL may let it list the
-    /// children afterwards, or the node has none.
+    /// It should only if no child would be missed: either the new ACL could grant `READ`, so that
+    /// the command can list the children afterwards, or the node's `Stat` shows no children.
     fn should_set_unreadable(&self, path: &str) -> bool {
         if self.grants.may_allow(self.acl, Perms::READ) {
             return true;

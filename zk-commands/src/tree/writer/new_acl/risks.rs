@@ -15,7 +15,7 @@ use crate::{
         acl_entries::{effective, has_scheme},
         acl_walk::for_each_acl,
         progress::Progress,
-        writer::{opened_nodes::OpenedNodes, plan::unchanged},
+        writer::{opened_nodes::OpenedNodes, plan::with_nothing_changed_note},
     },
 };
 
@@ -52,7 +52,11 @@ impl NewAcl<'_> {
         if !has_world_entry {
             return Ok(None);
         }
-        if is_recursive { self.risk_of_opening_tree().map_err(unchanged) } else { self.risk_of_opening_root() }
+        if is_recursive {
+            self.risk_of_opening_tree().map_err(with_nothing_changed_note)
+        } else {
+            self.risk_of_opening_root()
+        }
     }
 
     fn risk_of_opening_root(&self) -> Result<Option<String>, Failure> {
