@@ -40,7 +40,7 @@ impl Store {
             if counts_by_stat {
                 self.shows_room(self.stat().await?, limit).await
             } else {
-                Ok(self.len(limit).await? < limit)
+                self.has_fewer_entries_than(limit).await
             }
         };
         match self.client.limit_call(has_room).await {

@@ -16,7 +16,7 @@ use crate::{
 /// whose queue has no ACL of its own.
 ///
 /// Returns `None` if there is nothing to preserve: the client has a default ACL for `new`, `old` is
-/// gone, or the ACL of `old` allows all clients to change it.
+/// gone, or the ACL of `old` gives all clients the `ADMIN` permission.
 ///
 /// # Errors
 ///

@@ -3,6 +3,15 @@
 use super::name_format::Entry;
 use crate::client::Client;
 
+/// Returns a random one of the first `among` entries, or `None` if there are no entries.
+pub(crate) fn pick_among_first<'a, 'b>(
+    client: &Client,
+    entries: &'a [Entry<'b>],
+    among: usize,
+) -> Option<&'a Entry<'b>> {
+    with_random_start(client, entries, among).next()
+}
+
 /// Returns all `entries`, starting at a random one of the first `among`. Consumers of one queue
 /// then mostly try different entries first.
 ///

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    number::pass_over,
+    number::skip_numbers,
     protection::{has_scheme, is_hidden},
 };
 use crate::{
@@ -148,7 +148,7 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
     let mut mode = CreateMode::Persistent;
     let mut skipped = 0;
     let queue = path::parent(&entry.path).unwrap_or("/");
-    let placeholder = format!("{}-placeholder", entry.path);
+    let temporary_child = format!("{}-placeholder", entry.path);
     let usable = |one: &Acl| if is_hidden(one) { Acl::creator(one.perms) } else { one.clone() };
     let is_creator = |one: &Acl| has_scheme(one, "auth");
     let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(usable).collect());
@@ -156,7 +156,7 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
         let path = if mode.is_sequential() { &entry.prefix } else { &entry.path };
         let mut create = Create2::new(path, &entry.data).mode(mode);
         create.acl = acl.as_deref();
-        let back = pass_over(client.multi(), &placeholder, skipped)
+        let back = skip_numbers(client.multi(), &temporary_child, skipped)
             .create_with(create)
             .delete(receipt, None)
             .in_session(session)

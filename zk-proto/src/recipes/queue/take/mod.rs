@@ -117,7 +117,7 @@ impl Store {
             None => None,
         };
         let taken = loop {
-            let Some(keeps_list) = wait_limit.wait_for(self.try_keep_list()).await? else { return Ok(None) };
+            let Some(keeps_list) = wait_limit.wait_for(self.start_or_reuse_kept_list()).await? else { return Ok(None) };
             if keeps_list? {
                 match self.take_kept(options, &mut wait_limit).await? {
                     Search::Taken(taken) => break taken,
@@ -161,15 +161,17 @@ impl Store {
         Box::pin(async move {
             let mut wait_limit = WaitLimit::of_call(&self.client);
             loop {
-                let search = if wait_limit.wait_for(self.try_keep_list()).await?.ok_or(TIMED_OUT_UNAPPLIED)?? {
-                    self.take_kept(options, &mut wait_limit).await?
-                } else {
-                    let list = in_one_session(&self.client, |session| self.list_children(session, &self.path));
-                    let (session, Some(names)) = wait_limit.wait_for(list).await?.ok_or(TIMED_OUT_UNAPPLIED)?? else {
-                        return Ok(None);
+                let search =
+                    if wait_limit.wait_for(self.start_or_reuse_kept_list()).await?.ok_or(TIMED_OUT_UNAPPLIED)?? {
+                        self.take_kept(options, &mut wait_limit).await?
+                    } else {
+                        let list = in_one_session(&self.client, |session| self.list_children(session, &self.path));
+                        let (session, Some(names)) = wait_limit.wait_for(list).await?.ok_or(TIMED_OUT_UNAPPLIED)??
+                        else {
+                            return Ok(None);
+                        };
+                        self.take_from(session, names.iter(), options, &mut wait_limit).await?
                     };
-                    self.take_from(session, names.iter(), options, &mut wait_limit).await?
-                };
                 match search {
                     Search::Taken(taken) => return Ok(Some(taken)),
                     Search::Stale => {}

@@ -78,11 +78,7 @@ impl IdleBackoff<'_> {
     }
 
     /// Waits for `change`, a change of the queue, and sleeps either before or after it.
-    pub(super) async fn sleep_and_wait_for(
-        &self,
-        client: &Client,
-        change: impl Future<Output = ()>,
-    ) -> Result<(), Error> {
+    pub(super) async fn wait_for_change(&self, client: &Client, change: impl Future<Output = ()>) -> Result<(), Error> {
         if self.state.has_competitors {
             // The change wakes all workers at the same moment. Sleeping afterwards spreads them
             // out.

@@ -2,8 +2,10 @@
 //!
 //! A consumer that drains 10,000 items, and lists the queue before each take, receives 50 million
 //! names. So the client lists a long queue once, and keeps that child list up to date with a
-//! recursive watch. This cache is the *kept list*; the [parent module](super) applies the watch
-//! events to it.
+//! recursive watch. This cache is the *kept list*.
+//!
+//! A [`Backlog`] holds the list behind a lock. Watch events are applied lazily:
+//! [`Backlog::with_list`] applies those that have arrived, and then passes the list to a closure.
 //!
 //! With the default threshold of 100 entries:
 //!
@@ -13,6 +15,11 @@
 //! 4. The client drops the list and its watch when at most 50 entries are left, or when no take has
 //!    used it for [`IDLE_TIMEOUT`]. Stopping at half the threshold keeps a queue of about 100
 //!    entries from starting and dropping a list all the time.
+//!
+//! Servers withhold the events of entries that the client may not read. To notice that, the list
+//! tracks the `cversion` of the queue's node, which grows by one when a child is created or
+//! deleted. Its `reported_cversion` is the listed value plus one for each such event. A background
+//! task drops the list if the server's `cversion` is higher.
 
 use core::{pin::pin, time::Duration};
 use std::{
@@ -63,15 +70,16 @@ struct InitialListing {
 }
 
 impl Store {
-    /// Returns whether a take can use the kept list. If not, the take must list the queue itself.
+    /// Prepares the kept list for a take. Returns false if there is none, so that the take must
+    /// list the queue itself.
     ///
-    /// Drops a kept list that has become short. Starts one if the queue was long when it was last
-    /// listed.
+    /// Reuses the current list, or drops it if it has become short. Starts a new one if the queue
+    /// was long when it was last listed.
     ///
     /// # Errors
     ///
     /// When the client has ended, or the server refuses to list the queue.
-    pub(crate) async fn try_keep_list(&self) -> Result<bool, Error> {
+    pub(crate) async fn start_or_reuse_kept_list(&self) -> Result<bool, Error> {
         let kept_entries = self.backlog.with_list(|list| list.entries.len());
         if kept_entries.is_some_and(|entries| self.is_worth_keeping(entries)) {
             return Ok(true);
@@ -80,10 +88,12 @@ impl Store {
         if !self.backlog.lock().was_long {
             return Ok(false);
         }
+        // Starts again in the next session if this one ends meanwhile.
         let (_, is_kept) = in_one_session(&self.client, |session| self.start_kept_list(session)).await?;
         Ok(is_kept)
     }
 
+    /// Returns whether a list of this length is above half the threshold (step 4).
     fn is_worth_keeping(&self, entries: usize) -> bool {
         entries > self.keep_list_above / 2
     }
@@ -97,6 +107,7 @@ impl Store {
             }
             let Some(listing) = self.watch_recursively_and_list(session).await? else { return Ok(false) };
             let list = self.build_kept_list(session, listing);
+            // Updates `was_long` for the next take.
             self.backlog.note_length(list.entries.len(), self.keep_list_above);
             if !self.is_worth_keeping(list.entries.len()) {
                 return Ok(false);
@@ -117,13 +128,15 @@ impl Store {
                 (Ok(watcher), Ok((names, stat))) => {
                     return Ok(Some(InitialListing { watcher, names, cversion: stat.cversion }));
                 }
+                // A queue without a node is empty.
                 (_, Err(Error::Server(ErrorCode::NoNode))) => {
                     self.backlog.note_length(0, self.keep_list_above);
                     return Ok(None);
                 }
                 // A refusal, such as by an ACL, may be temporary. The next take tries again.
                 (Err(error), _) if is_refusal(&error) => return Ok(None),
-                // Any other final error of the watch counts as a server without recursive watches.
+                // Any other error that a retry cannot fix counts as a server without recursive
+                // watches. The client does not ask again in this session.
                 (Err(error @ Error::Server(_)), _) if ErrorClass::of(&error) == ErrorClass::Definite => {
                     self.backlog.lock().session_without_recursive_watches = Some(session);
                     return Ok(None);
@@ -145,11 +158,15 @@ impl Store {
             watcher,
             path: self.path.clone(),
             form: self.form,
+            // Sequence numbers can wrap, so entries are sorted by their distance from the number of
+            // one entry. Any entry will do.
             reference_number: entries().next().map(|entry| entry.number()),
             entries: BTreeSet::new(),
             by_id: BTreeSet::new(),
+            // Counts the entries that are added later. A waiting take watches it for a change.
             arrivals: 0,
             reported_cversion: cversion,
+            // A new list survives the first check for idleness.
             is_used: true,
         };
         for entry in entries() {
@@ -165,22 +182,34 @@ impl Store {
         let listed_cversion = list.reported_cversion;
 
         let mut state = self.backlog.lock();
+        // The generation keeps an entry chosen from an earlier list from returning to this one.
         state.last_generation += 1;
         list.generation = state.last_generation;
         // A concurrent take may have installed a list meanwhile.
         let previous_list = state.list.replace(list);
         let needs_task = !state.has_background_task;
+        // `Backlog::keep_only_if_used` clears this flag when it tells the task to end.
         state.has_background_task = true;
         drop(state);
+        // Dropping a watcher calls the client, so the lock must be released first.
         self.backlog.discard(previous_list);
 
-        // `with_list` applies the events that have arrived so far, and adds them to
-        // `reported_cversion`. The listed `cversion` may include them already, so undo that
-        // addition.
-        self.backlog.with_list(|list| list.reported_cversion = listed_cversion);
+        self.apply_early_events(listed_cversion);
         if needs_task {
             self.spawn_background_task();
         }
+    }
+
+    /// Applies the events that have arrived while the list was being started, but leaves them out
+    /// of `reported_cversion`.
+    ///
+    /// The watch was set before the listing, so each of these events may be older or newer than the
+    /// listing. Applying an older event does no harm. But `listed_cversion` already includes it,
+    /// and counting it twice would hide a missed event later. A newer event is applied and not
+    /// counted: at worst, the background task drops a correct list, and the next take lists again.
+    fn apply_early_events(&self, listed_cversion: i32) {
+        // `with_list` applies and counts the events. The closure then resets the count.
+        self.backlog.with_list(|list| list.reported_cversion = listed_cversion);
     }
 
     /// Spawns the task that drops the kept list when it is unused or has missed an event.
@@ -225,9 +254,17 @@ impl Store {
         choice.flatten().unwrap_or(Choice::NoList)
     }
 
-    /// Returns the first `count` entries of the kept list whose names are not excluded. Returns
-    /// `None` if there is no kept list.
-    pub(crate) fn head_of_kept_list(&self, count: usize, is_excluded: impl Fn(&str) -> bool) -> Option<ListHead> {
+    /// Returns the first `count` entries of the kept list, or `None` if there is no kept list.
+    pub(crate) fn head_of_kept_list(&self, count: usize) -> Option<ListHead> {
+        self.head_of_kept_list_except(count, |_| false)
+    }
+
+    /// Like [`head_of_kept_list`](Self::head_of_kept_list), but skips the excluded names.
+    pub(crate) fn head_of_kept_list_except(
+        &self,
+        count: usize,
+        is_excluded: impl Fn(&str) -> bool,
+    ) -> Option<ListHead> {
         self.backlog.with_list(|list| {
             let included = list.entries.iter().filter(|key| !is_excluded(&key.name));
             let names = included.take(count).map(|key| key.name.clone()).collect();
@@ -257,9 +294,10 @@ async fn drop_list_when_unused(client: &Background, backlog: &Weak<Backlog>) {
 }
 
 /// Periodically reads the `Stat` of the queue's node, and drops the kept list if it has missed a
-/// change. Servers withhold the events of entries that the client may not read. Never returns.
+/// change. Never returns.
 async fn check_for_missed_events(client: &Background, backlog: &Weak<Backlog>, path: &str) {
     loop {
+        // `next_check` sleeps before each read, so repeated errors do not make this loop spin.
         let Ok(stat) = next_check(client, path).await else { continue };
         if let Some(backlog) = backlog.upgrade() {
             backlog.drop_list_if_outdated(stat);

@@ -4,9 +4,9 @@
 //! time its own claim arrives. Trying them one by one costs a round trip each. Claiming them all at
 //! once could give the worker several items, when it wants one.
 //!
-//! A *flight* solves this. The worker sends one transaction for each entry, in queue order and
+//! A *claim batch* solves this. The worker sends one transaction for each entry, in queue order and
 //! without waiting for replies. Each transaction creates the claim of its entry and also the
-//! *marker*, an ephemeral node that has the same path in all transactions of the flight. Only one
+//! *marker*, an ephemeral node that has the same path in all transactions of the batch. Only one
 //! transaction can create the marker, so only one succeeds:
 //!
 //! | entry | state | result of its transaction |
@@ -20,8 +20,8 @@
 //!
 //! # Why it is safe
 //!
-//! * **Exclusion.** A flight creates the same claim node as a single claim, with the same check
-//!   that the entry exists. The marker can only make a transaction fail.
+//! * **Exclusion.** A claim batch creates the same claim node as a single claim, with the same
+//!   check that the entry exists. The marker can only make a transaction fail.
 //! * **Order.** The worker uses a claim only if the server has reported each earlier entry as
 //!   claimed or gone. If A's transaction is throttled, for example, A may still be free, so the
 //!   worker releases its claim of B.
@@ -29,10 +29,10 @@
 //!   each possible claim get an [`OwnNode`] guard. The guard deletes its node unless a reply proves
 //!   that the node was not created. This cleanup does not rely on the marker, which an operator may
 //!   delete. All these nodes are ephemeral, so none outlives the session.
-//! * **Refusals, such as by a quota or an ACL.** A refused flight does not fail the take. The
+//! * **Refusals, such as by a quota or an ACL.** A refused batch does not fail the take. The
 //!   worker continues with a single claim, which needs no marker. If the server refuses that too,
 //!   the take returns the error.
-//! * **Withheld watch events.** A flight waits for no event.
+//! * **Withheld watch events.** A claim batch waits for no event.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -48,16 +48,16 @@ use crate::{
     request::{Create2, OpResult},
 };
 
-/// The most entries in a flight. Servers log failed transactions too, so each entry costs a write.
-pub(super) const MAX_FLIGHT_WIDTH: usize = 8;
+/// The most entries in a claim batch. Servers log failed transactions too, so each costs a write.
+pub(super) const MAX_CLAIM_BATCH_SIZE: usize = 8;
 
 /// How many entries a worker tries at once: 1, 2, 4 or 8. It starts at 1.
 #[derive(Debug, Default)]
-pub(super) struct FlightWidth {
+pub(super) struct ClaimBatchSize {
     log2: AtomicU32,
 }
 
-impl FlightWidth {
+impl ClaimBatchSize {
     pub(super) fn get(&self) -> usize {
         1 << self.log2.load(Relaxed)
     }
@@ -75,12 +75,12 @@ impl FlightWidth {
     }
 
     fn set_log2(&self, log2: u32) {
-        self.log2.store(log2.min(MAX_FLIGHT_WIDTH.ilog2()), Relaxed);
+        self.log2.store(log2.min(MAX_CLAIM_BATCH_SIZE.ilog2()), Relaxed);
     }
 }
 
-/// The result of a flight.
-pub(super) enum FlightOutcome {
+/// The result of a claim batch.
+pub(super) enum ClaimBatchOutcome {
     /// The transaction for the entry at `position` succeeded. `claimed` has the claim and the item,
     /// unless another client has deleted either of them since.
     Won { position: usize, claimed: Box<Claimed> },
@@ -91,7 +91,7 @@ pub(super) enum FlightOutcome {
     Interrupted(Error),
 }
 
-/// The replies to the transactions of a flight, evaluated in queue order.
+/// The replies to the transactions of a claim batch, evaluated in queue order.
 #[derive(Default)]
 struct Evaluation {
     /// The guards of claims that were, or may have been, created but must not be used.
@@ -115,9 +115,9 @@ struct Winner {
 ///
 /// When the claim that was won cannot be read, or an unwanted claim cannot be deleted. The client
 /// then deletes that claim in the background.
-pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<FlightOutcome, Error> {
+pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<ClaimBatchOutcome, Error> {
     let Some(ClaimTarget { store, session, claims_path, token, .. }) = targets.first() else {
-        return Ok(FlightOutcome::Lost);
+        return Ok(ClaimBatchOutcome::Lost);
     };
     let marker_path = child(claims_path, &format!("marker-{token}"));
     let marker_leftover = Leftover::Node { path: marker_path.clone() };
@@ -142,18 +142,18 @@ pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<Flig
     if let Some(Winner { position, claim_guard, results }) = winner {
         let claimed = targets[position].adopt(claim_guard, &results).await?;
         // Any unwanted claims are deleted in the background, when their guards are dropped here.
-        return Ok(FlightOutcome::Won { position, claimed: Box::new(claimed) });
+        return Ok(ClaimBatchOutcome::Won { position, claimed: Box::new(claimed) });
     }
     // The worker lists the claims next. Wait until the unwanted ones are deleted, or else it would
     // see their entries as claimed and skip them.
     for deleted in join_all(unwanted_claims.into_iter().map(OwnNode::delete)).await {
         deleted?;
     }
-    Ok(interruption.map_or(FlightOutcome::Lost, FlightOutcome::Interrupted))
+    Ok(interruption.map_or(ClaimBatchOutcome::Lost, ClaimBatchOutcome::Interrupted))
 }
 
 /// Decides which claim the worker may use, and which claims it must delete. The three arguments
-/// have one element for each entry of the flight.
+/// have one element for each entry of the claim batch.
 fn evaluate(
     targets: &[ClaimTarget<'_>],
     claim_guards: Vec<OwnNode>,
