@@ -212,7 +212,7 @@ impl<T> Ready<T> {
     #[inline]
     fn frame_limit(&self, input: &[u8], limit: usize) -> usize {
         match self.in_flight.front() {
-            Some(oldest) if oldest.bundled > 1 && input.get(4..8) == Some(&oldest.xid.to_be_bytes()) => {
+            Some(oldest) if oldest.starts_bundle() && input.get(4..8) == Some(&oldest.xid.to_be_bytes()) => {
                 limit.saturating_mul(oldest.bundled.into()).min(oversize::LONGEST_BYTES).max(limit)
             }
             _ => limit,

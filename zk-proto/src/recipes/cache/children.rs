@@ -109,7 +109,7 @@ impl ChildrenCache {
         let scope = Scope { root, shows_root: false, depth: 1, keeps_data, accept: None, descend: None };
         // A recursive watch would also report nodes below the children. The engine uses one when
         // the list is long.
-        Ok(Self(Handle::start(client, scope, Watching::Each, default_window(client))))
+        Ok(Self(Handle::start(client, scope, Watching::PerNode, default_window(client))))
     }
 
     /// Returns the path of the parent.

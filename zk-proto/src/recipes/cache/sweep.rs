@@ -22,11 +22,11 @@ pub(super) fn sweep(client: &Background, shared: &Shared, last: Option<Arc<str>>
     let client = client.clone();
     let shared = shared.clone();
     Box::pin(async move {
-        let path = match last.and_then(|last| shared.with(|known| known.mirror.path_after(&last))) {
+        let path = match last.and_then(|last| shared.with(|state| state.mirror.path_after(&last))) {
             Some(path) => path,
             None => {
                 pause(&client).await;
-                shared.with(|known| known.mirror.scope.root.clone())
+                shared.with(|state| state.mirror.scope.root.clone())
             }
         };
         let reply = check_in_turn(&client, &path, true).await;

@@ -241,7 +241,7 @@ impl<T> Ready<T> {
     /// Marks the reads in flight to be sent one by one from now on, if a bundle is among them: it
     /// may have cost the link. Returns whether one is.
     pub(super) fn dissolve_bundles(&mut self) -> bool {
-        let has_bundle = self.in_flight.iter().any(|entry| entry.bundled > 1);
+        let has_bundle = self.in_flight.iter().any(|entry| entry.starts_bundle());
         if has_bundle {
             self.in_flight.iter_mut().for_each(|entry| entry.never_bundle = true);
         }

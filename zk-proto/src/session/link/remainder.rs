@@ -11,9 +11,11 @@
 use core::time::Duration;
 
 use super::timeout_fractions::{
-    ALL_BACKOFFS_IN_ROUND, ALL_OTHER_ATTEMPTS, BACKOFF_AFTER_SLOW_ROUND, FAVOURED_ATTEMPT,
-    MAX_DIAL_TIME_AFTER_TAKEOVER, MAX_EXTENDED_ATTEMPT, MAX_SERVER_TICK, MIN_DIAL_TIME, MIN_DIAL_TIME_WITH_GUARDS,
-    MIN_ROUND_BUDGET, MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS, ROUND_INTERVAL, SAFETY_RESERVE,
+    ALL_BACKOFFS_IN_ROUND, ALL_OTHER_ATTEMPTS, BACKOFF_AFTER_SLOW_ROUND, FAVOURED_ATTEMPT, Fraction,
+    MAX_EXTENDED_ATTEMPT, MAX_ROUND_INTERVAL_AFTER_TAKEOVER, MAX_SERVER_TICK, MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER,
+    MIN_ATTEMPT, MIN_ATTEMPT_BUDGET, MIN_ROUND_INTERVAL, MIN_ROUND_INTERVAL_WITH_GUARDS,
+    MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS, MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS, ROUND_INTERVAL_AFTER_EXPIRY,
+    SAFETY_RESERVE, SINGLE_SERVER_GUARD_RESERVE, WRITABLE_SEARCH_INTERVAL,
 };
 use crate::{Instant, hosts::between, rng::Rng};
 
@@ -93,26 +95,29 @@ impl Remainder {
     /// session.
     pub(in crate::session) fn pause(&self, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
         // The longest time between two dials of the same server: half of the time left.
-        let longest_round = (self.budget() / 2).max(MIN_DIAL_TIME.of(self.timeout)).min(self.longest_wait());
-        let for_guards =
-            self.guards_left.map_or(Duration::MAX, |left| (left / 2).max(MIN_DIAL_TIME_WITH_GUARDS.of(self.timeout)));
-        let longest_round = longest_round.min(for_guards);
+        let for_session = (self.budget() / 2)
+            .max(MIN_ROUND_INTERVAL.of(self.timeout))
+            .min(self.takeover_limit(MAX_ROUND_INTERVAL_AFTER_TAKEOVER));
+        let for_guards = self
+            .guards_left
+            .map_or(Duration::MAX, |left| (left / 2).max(MIN_ROUND_INTERVAL_WITH_GUARDS.of(self.timeout)));
+        let round_interval = for_session.min(for_guards);
         let longest = match round {
-            Round::Open { places } => longest_round / 4 / count(places),
-            Round::Over { took } => longest_round.saturating_sub(took).max(longest_round / 8),
+            Round::Open { places } => round_interval / 4 / count(places),
+            Round::Over { took } => round_interval.saturating_sub(took).max(round_interval / 8),
         };
         cut(ordinary, longest.max(SHORTEST_PAUSE), rng)
     }
 
-    /// Returns the longest time for an attempt at the only server, and for a round with its pause.
-    fn longest_wait(&self) -> Duration {
-        if self.is_taken_over { MAX_DIAL_TIME_AFTER_TAKEOVER.of(self.timeout) } else { Duration::MAX }
+    /// Returns `limit` if the session was taken over from another process, and no limit otherwise.
+    fn takeover_limit(&self, limit: Fraction) -> Duration {
+        if self.is_taken_over { limit.of(self.timeout) } else { Duration::MAX }
     }
 
     /// Returns the longest pause between two questions to this many servers, one of which can save
     /// the session.
     pub(super) fn pause_of_search(&self, servers: usize) -> Duration {
-        (MIN_DIAL_TIME.of(self.timeout) / count(servers)).max(SHORTEST_ATTEMPT)
+        (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / count(servers)).max(SHORTEST_ATTEMPT)
     }
 
     /// Returns how long an attempt may take, so that time is left for the other servers.
@@ -127,10 +132,10 @@ impl Remainder {
         // A server may be slow just now, so hurry only where the time has a better use.
         let for_guards = match candidate {
             Candidate { servers: 1, .. } => left
-                .saturating_sub(MIN_DIAL_TIME.of(self.timeout))
+                .saturating_sub(SINGLE_SERVER_GUARD_RESERVE.of(self.timeout))
                 .max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)),
             Candidate { is_silent: true, silent, servers } if silent < servers => {
-                (left / count(servers)).max(MIN_DIAL_TIME_WITH_GUARDS.of(self.timeout))
+                (left / count(servers)).max(MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout))
             }
             Candidate { .. } => return for_session,
         };
@@ -141,13 +146,14 @@ impl Remainder {
         let Candidate { is_silent, silent, servers } = candidate;
         if servers == 1 {
             let last_dial =
-                MIN_DIAL_TIME.of(self.timeout).max((last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout)));
-            return self.left.saturating_sub(last_dial * 3).max(last_dial).min(self.longest_wait());
+                MIN_ATTEMPT.of(self.timeout).max((last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout)));
+            let longest = self.takeover_limit(MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER);
+            return self.left.saturating_sub(last_dial * 3).max(last_dial).min(longest);
         }
-        let left = self.budget().max(MIN_ROUND_BUDGET.of(self.timeout));
+        let left = self.budget().max(MIN_ATTEMPT_BUDGET.of(self.timeout));
         let parts = servers.saturating_sub(silent) + usize::from(silent > 0) + 1;
         let part = left / count(parts);
-        let share = if is_silent { part / count(silent) } else { part.max(MIN_DIAL_TIME.of(self.timeout)) };
+        let share = if is_silent { part / count(silent) } else { part.max(MIN_ATTEMPT.of(self.timeout)) };
         share.max((last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout))).max(SHORTEST_ATTEMPT)
     }
 }
@@ -169,7 +175,7 @@ pub(super) fn pause_after_expiry(timeout: Duration, ordinary: Duration, round: R
     let longest = match round {
         Round::Open { places } => ALL_BACKOFFS_IN_ROUND.of(timeout) / count(places),
         Round::Over { took } => {
-            ROUND_INTERVAL.of(timeout).saturating_sub(took).max(BACKOFF_AFTER_SLOW_ROUND.of(timeout))
+            ROUND_INTERVAL_AFTER_EXPIRY.of(timeout).saturating_sub(took).max(BACKOFF_AFTER_SLOW_ROUND.of(timeout))
         }
     };
     cut(ordinary, longest.max(SHORTEST_PAUSE), rng)

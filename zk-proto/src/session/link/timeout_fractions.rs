@@ -9,13 +9,32 @@
 //! session timeout, so that it scales with the timeout. The times in parentheses are for the
 //! default timeout of 10 s.
 //!
-//! Terms:
+//! # Terms
 //!
 //! * An *attempt* is one try to connect to one server. Its time limit includes the handshake.
+//! * A server is *silent* if the last attempt at it got no answer, not even a refusal.
 //! * A *back-off* is the delay between two attempts.
-//! * A *round* is one attempt at each server, with the back-offs that follow the attempts.
+//! * A *round* is one attempt at each server.
+//! * The *budget* is the session's remaining time minus [`SAFETY_RESERVE`].
+//! * The *round interval* is the time from the start of one round to the start of the next. The
+//!   client shortens back-offs to keep to it. Attempts that time out can overrun it.
 //! * A *guard* represents a lock or leadership. Guards expire earlier than the session, so a client
 //!   with guards has less time to reconnect.
+//!
+//! # Example
+//!
+//! A client has three servers, none of them silent, and no guards. It computes these limits anew
+//! before each attempt and each back-off. An arrow shows where a lower bound takes effect.
+//!
+//! | limit | formula | budget of 6 s | budget used up |
+//! |---|---|---|---|
+//! | all attempts together | the budget | 6 s | 0 → 1 s ([`MIN_ATTEMPT_BUDGET`]) |
+//! | one attempt | that / (3 servers + 1 spare) | 1.5 s | 250 → 500 ms ([`MIN_ATTEMPT`]) |
+//! | round interval | budget / 2 | 3 s | 0 → 500 ms ([`MIN_ROUND_INTERVAL`]) |
+//! | back-off within a round | interval / 4 / 3 servers | 250 ms | 42 ms |
+//!
+//! Suppose that the budget is used up, and all three servers refuse at once. The round then takes
+//! two back-offs, at most 84 ms. The next round starts at most 500 ms after this one did.
 
 use core::time::Duration;
 
@@ -38,56 +57,81 @@ impl Fraction {
 
 // Before expiry: the servers may still have the session.
 
-/// How long a session can outlive its timeout (5 s).
+/// How long a session can outlive its timeout (5 s). After that, the client assumes expiry.
 ///
 /// Servers expire sessions only at the end of a tick (`tickTime`). A session timeout is at least
 /// two ticks, so a tick is at most half the timeout.
 pub(super) const MAX_SERVER_TICK: Fraction = Fraction::one_over(2);
 
-/// The time that is subtracted from the session's remaining time before the rest is divided among
-/// the servers (625 ms). It allows for differences between clocks, and for the delay of replies.
+/// The part of the session's remaining time that the client does not plan with (625 ms). It allows
+/// for differences between clocks, and for the delay of replies.
 pub(super) const SAFETY_RESERVE: Fraction = Fraction::one_over(16);
 
-/// The lower bound for the time that the attempts of one round share (1 s).
+/// The minimum time that is divided among the attempts of a round (1 s).
 ///
-/// It applies when the session's remaining time is nearly or completely used up. The session may
-/// still last until the end of a tick, so attempts need enough time to succeed.
-pub(super) const MIN_ROUND_BUDGET: Fraction = Fraction::one_over(10);
+/// The session may outlive the budget until the end of a tick, so attempts still need enough time
+/// to succeed.
+pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 
-/// The lower bound for two time limits (500 ms): that of a round, and that of an attempt at a
-/// server that is likely to answer.
-///
-/// Both limits shrink as the session runs out of time. At this bound, two rounds fit into a tenth
-/// of the timeout, so the client finds a server that is reachable for only that long.
-pub(super) const MIN_DIAL_TIME: Fraction = Fraction::one_over(20);
+/// The minimum time limit for an attempt that is likely to succeed or has no alternative (500 ms):
+/// the server is not silent, or is the only one. Silent servers share one part of the budget, and
+/// can get less.
+pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
-/// The lower bound for two time limits while guards are about to expire (250 ms): that of a round,
-/// and that of an attempt at a server that was silent the last time.
-///
-/// It is shorter than [`MIN_DIAL_TIME`], because missing a reachable server now loses the guards.
-/// The section "Outages" of `docs/guarantees.md` assumes that connecting takes at most this long.
-pub(super) const MIN_DIAL_TIME_WITH_GUARDS: Fraction = Fraction::one_over(40);
-
-/// The lower bound to which expiring guards can shorten an attempt if there is only one server
-/// (2.5 s). The bound is high, because there is no other server that could use the saved time.
-pub(super) const MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(4);
-
-/// The upper bound to which an attempt is extended on a slow network (1 s).
+/// How far an attempt's time limit can be raised on a slow network (to 1 s).
 ///
 /// An attempt gets at least twice the time that the previous connection took to become ready.
-/// Without this bound, one slow handshake would use up the time for the other servers.
+/// Without this cap, one slow handshake would use up the time for the other servers.
 pub(super) const MAX_EXTENDED_ATTEMPT: Fraction = Fraction::one_over(10);
 
-/// The upper bound for a round, and for an attempt at the only server, if the session was taken
-/// over from another process (2.5 s). The client does not know how much time such a session has
-/// left, so it must not spend the whole timeout on one attempt.
-pub(super) const MAX_DIAL_TIME_AFTER_TAKEOVER: Fraction = Fraction::one_over(4);
+/// The minimum round interval (500 ms).
+///
+/// The design goal is to save the session even if a server is back only for the last tenth of the
+/// timeout (1 s). Two such intervals fit into that time. The test
+/// `a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session` checks the goal.
+pub(super) const MIN_ROUND_INTERVAL: Fraction = Fraction::one_over(20);
+
+/// The time in which a client on a read-only server asks each other server whether it is writable
+/// (500 ms). A read-only server does not keep the session alive, so this search is as urgent as
+/// reconnecting.
+pub(super) const WRITABLE_SEARCH_INTERVAL: Fraction = MIN_ROUND_INTERVAL;
+
+// With guards: the client also computes limits from the guards' remaining time, and uses the
+// shorter ones.
+
+/// The minimum round interval with guards (250 ms). It is shorter than [`MIN_ROUND_INTERVAL`],
+/// because missing a reachable server now loses the guards.
+pub(super) const MIN_ROUND_INTERVAL_WITH_GUARDS: Fraction = Fraction::one_over(40);
+
+/// Guards shorten an attempt at a silent server, so that the other servers get their turn, but not
+/// to less than this (250 ms). The guarantee for guards in `docs/guarantees.md`, section "Outages",
+/// assumes that connecting takes at most this long.
+pub(super) const MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(40);
+
+/// An attempt at the only server ends this long before the guards expire (500 ms), which leaves
+/// time for one more attempt.
+pub(super) const SINGLE_SERVER_GUARD_RESERVE: Fraction = MIN_ATTEMPT;
+
+/// Guards never shorten an attempt at the only server to less than this (2.5 s). The server may
+/// just be slow, and there is no other server that could use the saved time.
+pub(super) const MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(4);
+
+// After a takeover: the client resumes a session of another process. It does not know how much time
+// that session has left, so it must not plan with the whole timeout.
+
+/// The maximum round interval after a takeover (2.5 s).
+pub(super) const MAX_ROUND_INTERVAL_AFTER_TAKEOVER: Fraction = Fraction::one_over(4);
+
+/// The maximum time limit for an attempt at the only server after a takeover (2.5 s).
+pub(super) const MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER: Fraction = Fraction::one_over(4);
 
 // After expiry: the session is gone, unless the whole ensemble was down.
 //
 // A restarted ensemble keeps its old sessions for one more timeout. To resume the session then, the
-// client has to complete a round within that time. The attempts and back-offs below add up to
-// 1/2 + 1/4 + 1/20 + 1/16 of the timeout, which is less than nine tenths.
+// client has to complete a round within that time. Even if every attempt times out, a round and the
+// back-off after it take only 5 s + 2.5 s + 500 ms + 625 ms = 8.625 s of those 10 s. (The exception
+// is every fourth round, in which a silent favoured server gets as much time as a new client
+// would give it.)
 
 /// The time limit for the attempt at one favoured server in each round (5 s). The servers take
 /// turns at being favoured, so that the client eventually reaches a slow one.
@@ -99,11 +143,10 @@ pub(super) const ALL_OTHER_ATTEMPTS: Fraction = Fraction::one_over(4);
 /// The total time for the back-offs between the attempts of a round (500 ms).
 pub(super) const ALL_BACKOFFS_IN_ROUND: Fraction = Fraction::one_over(20);
 
-/// The longest time from the start of one round to the start of the next, if the attempts fail
-/// quickly (5 s). Two rounds then fit into the time for which a restarted ensemble keeps the
-/// session.
-pub(super) const ROUND_INTERVAL: Fraction = Fraction::one_over(2);
+/// The round interval after expiry (5 s). If the attempts fail quickly, two rounds fit into the
+/// time for which a restarted ensemble keeps the session.
+pub(super) const ROUND_INTERVAL_AFTER_EXPIRY: Fraction = Fraction::one_over(2);
 
-/// The longest back-off after a round that has used up the [`ROUND_INTERVAL`] (625 ms). Each client
-/// waits for a random part of it, so that clients do not all reconnect at the same moment.
+/// The longest back-off after a round that has overrun its interval (625 ms). Each client waits for
+/// a random part of it, so that clients do not all reconnect at the same moment.
 pub(super) const BACKOFF_AFTER_SLOW_ROUND: Fraction = Fraction::one_over(16);

@@ -6,8 +6,8 @@
 //! too. Without a limit, the session would never get any other work done. The same happens if the
 //! server refuses the size of a request, or runs out of memory for its reply.
 //!
-//! One such disconnect looks like a server restart. So the session counts for each request how many
-//! connections were lost while the request was in flight ([`Entry::losses`]), and escalates:
+//! One such disconnect looks like a server restart. So the session counts each request's *losses*:
+//! the connections that were lost while the request was in flight. It escalates with the count:
 //!
 //! | losses of a read | what the session does |
 //! |---|---|
@@ -15,25 +15,33 @@
 //! | 2 to 5 | resends the read *alone*, with no other request in flight, to isolate the cause |
 //! | 6 or more | fails the read with `LostRepeatedly`, if the connection has answered anything else |
 //!
+//! The session may send several small reads as one `multiRead`, called a *bundle*. A read that has
+//! to be sent alone is not bundled.
+//!
 //! # Retried writes
 //!
-//! A write can cause disconnects too, but the session does not resend it: the write fails, and a
-//! recipe may retry it as a new request. So the recipe keeps the count, and passes it in with each
-//! retry ([`Session::set_losses_of_last`]). If the retry is lost as well, its error tells the
-//! recipe how to count:
+//! A write can cause disconnects too, but the session does not resend it. The write fails with
+//! `Lost`, and a recipe (such as an idempotent write) may retry it as a new request. So the recipe
+//! keeps the count, and passes it in with each retry ([`Session::set_losses_of_last`]). From 3
+//! losses, the session sends the retry alone.
 //!
-//! * `LostRepeatedly`: the write may have caused this disconnect, so the loss counts.
-//! * `Lost`: the write is an unlikely cause, so the loss does not count.
+//! If a retry is lost as well, the session's choice of error tells the recipe how to count:
+//!
+//! * `Lost`: the write is an unlikely cause. The recipe retries with the same count.
+//! * `LostRepeatedly`: the write may be the cause. The recipe adds one to the count, and retries.
+//!
+//! Only when the count reaches 4 does the recipe give up and pass `LostRepeatedly` on. So for a
+//! program that error is always final, although a recipe retries after it.
 
 use alloc::collections::VecDeque;
 
 use super::{
-    entry::{Entry, Owner, RequestId},
+    entry::{Entry, RequestId},
     send_queue::SendQueue,
 };
 use crate::{
     code::OpCode,
-    session::{DisconnectReason, Event, RequestError, Session},
+    session::{DisconnectReason, RequestError, Session},
 };
 
 /// How many of the oldest requests in flight count as possible causes of a disconnect.
@@ -53,10 +61,20 @@ const WRITE_LOSSES_TO_SEND_ALONE: u8 = READ_LOSSES_TO_SEND_ALONE + 1;
 /// five losses, and must not fail a read.
 const READ_LOSSES_TO_FAIL: u8 = 6;
 
+/// What the count in [`Entry::losses`] says about a request.
+enum LossHistory {
+    /// No loss counts against the request. After a disconnect it is resent, or fails with `Lost`.
+    Clean,
+    /// The session has counted these losses for a read that it resends.
+    ResentRead { losses: u8 },
+    /// A recipe has counted these losses for earlier attempts of a write.
+    RetriedWrite { losses: u8 },
+}
+
 /// Counts a lost connection against the requests in flight that may have caused the disconnect.
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
-    clear_losses_of_unlikely_writes(in_flight);
+    exempt_unlikely_writes(in_flight);
     // The client has left the server on purpose, so no request is the cause.
     if *cause == DisconnectReason::Left {
         return;
@@ -67,12 +85,12 @@ pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Ent
     }
 }
 
-/// Resets the count of the retried writes that are unlikely to have caused the disconnect, so that
-/// they fail with `Lost`. The likely causes are the oldest retried writes and the largest one.
+/// Keeps this loss from counting against the retried writes that are unlikely to have caused it.
+/// The likely causes are the oldest retried writes and the largest one.
 ///
 /// If every retried write counted the loss, a few disconnects during a burst of writes would make
 /// the session send the whole burst alone, one write per round trip.
-fn clear_losses_of_unlikely_writes<T>(in_flight: &mut VecDeque<Entry<T>>) {
+fn exempt_unlikely_writes<T>(in_flight: &mut VecDeque<Entry<T>>) {
     // In reverse, because `max_by_key` returns the last of equal items, and the oldest should win.
     let newest_first = in_flight.iter().rev().filter(|entry| entry.is_retried_write());
     let largest = newest_first.max_by_key(|entry| entry.frame_bytes).map(|entry| entry.id);
@@ -80,15 +98,16 @@ fn clear_losses_of_unlikely_writes<T>(in_flight: &mut VecDeque<Entry<T>>) {
     let oldest_first = in_flight.iter_mut().filter(|entry| entry.is_retried_write());
     for entry in oldest_first.skip(MAX_POSSIBLE_CAUSES) {
         if Some(entry.id) != largest {
-            entry.losses = 0;
+            entry.treat_as_first_attempt();
         }
     }
 }
 
-/// Adds one loss to those of the oldest requests that the session is going to resend.
+/// Increments the loss count of each resendable read among the oldest requests in flight.
 fn count_loss_for_oldest_reads<T>(in_flight: &mut VecDeque<Entry<T>>) {
     for entry in in_flight.iter_mut().take(MAX_POSSIBLE_CAUSES) {
-        // A `sync` is exempt: it is too small to be the cause, and later reads rely on it.
+        // A `sync` is always resent. It is too small to be the cause, and the reads behind it could
+        // return stale data without it.
         if !entry.resend || entry.op == OpCode::Sync {
             continue;
         }
@@ -105,8 +124,8 @@ fn count_loss_for_oldest_reads<T>(in_flight: &mut VecDeque<Entry<T>>) {
 /// request that was due to be answered is resent once, and not after a second violation.
 fn blame_oldest_for_violation<T>(in_flight: &mut VecDeque<Entry<T>>) {
     let Some(oldest) = in_flight.front_mut() else { return };
-    // If several reads shared one `multiRead`, any of them may be the cause.
-    if oldest.bundled != 1 {
+    // Any read in a bundle may be the cause, so none of them is blamed.
+    if oldest.starts_bundle() {
         return;
     }
     if oldest.blamed_for_violation {
@@ -116,49 +135,69 @@ fn blame_oldest_for_violation<T>(in_flight: &mut VecDeque<Entry<T>>) {
 }
 
 impl<T> Entry<T> {
+    #[inline]
+    fn loss_history(&self) -> LossHistory {
+        match self.losses {
+            0 => LossHistory::Clean,
+            // The session counts only for requests that it resends, so this count is a recipe's.
+            losses if !self.resend && self.is_write() => LossHistory::RetriedWrite { losses },
+            losses => LossHistory::ResentRead { losses },
+        }
+    }
+
+    fn is_retried_write(&self) -> bool {
+        matches!(self.loss_history(), LossHistory::RetriedWrite { .. })
+    }
+
+    /// Makes a retried write [`LossHistory::Clean`], so that it fails with `Lost` instead of
+    /// `LostRepeatedly`. The recipe still has its own count.
+    fn treat_as_first_attempt(&mut self) {
+        self.losses = 0;
+    }
+
     /// Returns whether no other request may be in flight together with this one.
     #[inline]
     pub(super) fn must_be_sent_alone(&self) -> bool {
-        if self.losses == 0 {
-            return false;
+        match self.loss_history() {
+            LossHistory::Clean => false,
+            LossHistory::RetriedWrite { losses } => losses >= WRITE_LOSSES_TO_SEND_ALONE,
+            // A `multiRead` of many nodes is sent alone after just one loss. The session *measures*
+            // it first, with an `exists` for each node, in case its reply would crash the server.
+            // Sending it alone holds it back until all of those are answered.
+            LossHistory::ResentRead { losses } => losses >= READ_LOSSES_TO_SEND_ALONE || self.needs_measuring(),
         }
-        if self.is_retried_write() {
-            return self.losses >= WRITE_LOSSES_TO_SEND_ALONE;
-        }
-        // A large `multiRead` waits after its first loss, until the sizes of its nodes are known.
-        self.losses >= READ_LOSSES_TO_SEND_ALONE || self.needs_measuring()
-    }
-
-    /// Returns whether this is a recipe's retry of a lost write. The session counts losses only for
-    /// requests that it resends, so any other count was passed in by a recipe.
-    fn is_retried_write(&self) -> bool {
-        self.losses > 0 && !self.resend && self.is_write()
     }
 
     /// Returns `LostRepeatedly` if this request has to fail with that error after a disconnect.
+    /// Call it after [`record_connection_loss`].
     ///
     /// `has_link_replied` says whether the lost connection had answered any request. If it had not,
     /// the connection may have been broken from the start, so a read gets another try.
     pub(in crate::session) fn lost_repeatedly_error(&self, has_link_replied: bool) -> Option<RequestError> {
-        let losses = u32::from(self.losses);
-        if self.is_retried_write() {
-            let was_sent = self.sent.is_some();
+        let connections = match self.loss_history() {
+            LossHistory::Clean => return None,
+            // A write that was still in the send queue cannot be the cause.
+            LossHistory::RetriedWrite { .. } if self.sent.is_none() => return None,
             // The recipe's count does not include the current loss yet.
-            return was_sent.then_some(RequestError::LostRepeatedly { connections: losses + 1 });
-        }
-        let must_fail = self.losses >= READ_LOSSES_TO_FAIL && has_link_replied;
-        must_fail.then_some(RequestError::LostRepeatedly { connections: losses })
+            LossHistory::RetriedWrite { losses } => u32::from(losses) + 1,
+            LossHistory::ResentRead { losses } if losses >= READ_LOSSES_TO_FAIL && has_link_replied => {
+                u32::from(losses)
+            }
+            LossHistory::ResentRead { .. } => return None,
+        };
+        Some(RequestError::LostRepeatedly { connections })
     }
 }
 
 impl<T> SendQueue<T> {
-    /// Returns whether a new connection has to begin with a `sync`, because a queued read is about
-    /// to get its last try.
+    /// Returns whether a new connection has to begin with a `sync`.
     ///
-    /// A load balancer or a failing server may close every connection, regardless of the requests.
-    /// A reply to the `sync` rules that out, so the read can fail if this connection is lost too.
+    /// That is the case if a queued read has enough losses to fail, but was spared because the lost
+    /// connection had answered nothing. A load balancer or a failing server may close every
+    /// connection, regardless of the requests. A reply to the `sync` rules that out, so the read
+    /// can fail if the new connection is lost too.
     pub(in crate::session) fn needs_sync_before_resend(&self) -> bool {
-        // Requests that have jumped the queue are not resent, so they are skipped.
+        // Skip priority requests, which overtake older ones. The session never resends them.
         let oldest = self.iter().filter(|entry| !entry.overtakes);
         oldest.take(MAX_POSSIBLE_CAUSES).any(|entry| entry.losses >= READ_LOSSES_TO_FAIL)
     }
@@ -170,36 +209,8 @@ impl<T, W: Clone> Session<T, W> {
     #[cfg(feature = "client")]
     #[cold]
     pub(crate) fn set_losses_of_last(&mut self, losses: u8) {
-        if let Some(entry) = self.send_queue.get_mut(RequestId(self.next_request)) {
+        if let Some(entry) = self.send_queue.get_mut(RequestId(self.last_request_id)) {
             entry.losses = losses;
-        }
-    }
-
-    /// Ensures that a request is not resent, because its caller no longer waits for the reply. If
-    /// the request is already queued to be resent, it fails with `Lost`.
-    ///
-    /// Has no effect on the session's own requests, or on a `sync`, which later reads rely on.
-    pub(crate) fn stop_resending(&mut self, request: RequestId) {
-        let queued = self.send_queue.get_mut(request);
-        let is_queued_for_resend = queued.as_ref().is_some_and(|entry| entry.sent.is_some());
-        let Some(entry) = queued.or_else(|| self.phase.in_flight_mut(request)) else { return };
-        if entry.op == OpCode::Sync || !matches!(entry.owner, Owner::Caller { .. }) {
-            return;
-        }
-        if is_queued_for_resend {
-            self.fail_queued(request, RequestError::Lost);
-        } else {
-            entry.resend = false;
-        }
-    }
-
-    /// Removes a request from the send queue, and reports `error` to its caller.
-    pub(super) fn fail_queued(&mut self, request: RequestId, error: RequestError) {
-        let Some(removed) = self.take_back(request) else { return };
-        self.note_finished(removed.timed);
-        self.stats.failed(removed.op, error);
-        if let Some(tag) = removed.tag {
-            self.events.push_back(Event::Reply { tag, result: Err(error) });
         }
     }
 }

@@ -5,7 +5,7 @@ fn mirror(watching: Watching) -> Mirror {
     let root = "/r".into();
     let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
     let mut mirror = Mirror::new(scope, watching, 64, HashKey::new([1, 2]));
-    mirror.rescan(0);
+    mirror.start_round(0);
     mirror
 }
 
@@ -59,7 +59,7 @@ fn filled(watching: Watching) -> Mirror {
     answer(&mut mirror, "/r/a", ReadKind::Children, list(&["b"], stat(2, 2, 1, 3)));
     assert!(!mirror.is_complete());
     answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
-    if watching == Watching::Each {
+    if watching == Watching::PerNode {
         answer(&mut mirror, "/r/a/b", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
     }
     assert!(mirror.is_complete());
@@ -70,14 +70,14 @@ fn filled(watching: Watching) -> Mirror {
 
 #[test]
 fn a_tree_is_read_from_the_root_and_a_recursive_watch_saves_the_lists_of_leaves() {
-    for watching in [Watching::Whole, Watching::Each] {
+    for watching in [Watching::Recursive, Watching::PerNode] {
         assert_eq!(shown(&filled(watching)), [("/r", 1, 1), ("/r/a", 2, 2), ("/r/a/b", 3, 3)]);
     }
 }
 
 #[test]
 fn a_reply_in_flight_does_not_restore_a_deleted_node() {
-    let mut mirror = filled(Watching::Whole);
+    let mut mirror = filled(Watching::Recursive);
     mirror.touch("/r/a/b", ReadKind::Node);
     let late = mirror.next().unwrap();
     mirror.touch_deleted("/r/a/b");
@@ -93,7 +93,7 @@ fn a_reply_in_flight_does_not_restore_a_deleted_node() {
 
 #[test]
 fn a_node_created_again_before_a_late_reply_is_read_again() {
-    let mut mirror = filled(Watching::Whole);
+    let mut mirror = filled(Watching::Recursive);
     mirror.touch("/r/a/b", ReadKind::Node);
     let late = mirror.next().unwrap();
     mirror.touch_deleted("/r/a/b");
@@ -108,10 +108,10 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
 
 #[test]
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
-    let mut mirror = filled(Watching::Whole);
+    let mut mirror = filled(Watching::Recursive);
     mirror.touch("/r", ReadKind::Node);
     let earlier = mirror.next().unwrap();
-    mirror.rescan(0);
+    mirror.start_round(0);
     mirror.touch_deleted("/r");
     mirror.touch("/r", ReadKind::Node);
     mirror.answer(earlier, Answer::Lost);
@@ -132,8 +132,8 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
 
 #[test]
 fn a_round_waits_for_the_children_in_a_list_that_overtakes_the_read_of_its_node() {
-    let mut mirror = filled(Watching::Each);
-    mirror.rescan(0);
+    let mut mirror = filled(Watching::PerNode);
+    mirror.start_round(0);
     mirror.touch_list("/r");
     answer(&mut mirror, "/r", ReadKind::Node, Answer::Refused(Error::Server(ErrorCode::ThrottledOp)));
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Absent);
@@ -147,7 +147,7 @@ fn a_round_waits_for_the_children_in_a_list_that_overtakes_the_read_of_its_node(
 
 #[test]
 fn many_events_during_a_read_cause_one_more_read() {
-    let mut mirror = filled(Watching::Whole);
+    let mut mirror = filled(Watching::Recursive);
     mirror.touch("/r/a", ReadKind::Node);
     let first = mirror.next().unwrap();
     for _ in 0..9 {
@@ -164,10 +164,10 @@ fn many_events_during_a_read_cause_one_more_read() {
 
 #[test]
 fn a_replaced_node_is_removed_and_added_with_its_children() {
-    for watching in [Watching::Whole, Watching::Each] {
+    for watching in [Watching::Recursive, Watching::PerNode] {
         let mut mirror = filled(watching);
         mirror.forget_watches();
-        mirror.rescan(0);
+        mirror.start_round(0);
         // Deleted and created again with another child, so the versions are the same.
         answer(&mut mirror, "/r", ReadKind::Node, node(Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 1, 13)));
@@ -176,7 +176,7 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(12, 12, 1, 13)));
         answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(13, 13, 0, 13)));
-        if watching == Watching::Each {
+        if watching == Watching::PerNode {
             answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(13, 13, 0, 13)));
         }
         assert!(mirror.is_complete());
@@ -186,9 +186,9 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
 
 #[test]
 fn each_round_lists_again_and_takes_what_it_finds() {
-    for watching in [Watching::Whole, Watching::Each] {
+    for watching in [Watching::Recursive, Watching::PerNode] {
         let mut mirror = filled(watching);
-        mirror.rescan(0);
+        mirror.start_round(0);
         answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
         // The numbers of the list are the same, and the data is older.
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 1, 1, 3)));
@@ -196,7 +196,7 @@ fn each_round_lists_again_and_takes_what_it_finds() {
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(2, 1, 1, 3)));
         answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(3, 3, 0, 3)));
-        if watching == Watching::Each {
+        if watching == Watching::PerNode {
             answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
         }
         assert_eq!(shown(&mirror), [("/r", 1, 1), ("/r/a", 2, 1), ("/r/a/c", 3, 3)]);
@@ -206,11 +206,11 @@ fn each_round_lists_again_and_takes_what_it_finds() {
 
 #[test]
 fn a_lost_read_is_repeated_and_a_list_counts_only_after_it_has_arrived() {
-    let mut mirror = mirror(Watching::Whole);
+    let mut mirror = mirror(Watching::Recursive);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r", ReadKind::Children, Answer::Lost);
     assert!(!mirror.is_complete());
-    mirror.rescan(0);
+    mirror.start_round(0);
     answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Lost);
@@ -221,7 +221,7 @@ fn a_lost_read_is_repeated_and_a_list_counts_only_after_it_has_arrived() {
 
 #[test]
 fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
-    let mut mirror = mirror(Watching::Whole);
+    let mut mirror = mirror(Watching::Recursive);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
     answer(&mut mirror, "/r", ReadKind::Children, list(&["a", "b"], stat(1, 1, 2, 3)));
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Absent);
@@ -232,7 +232,7 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
 
     mirror.retry();
     answer(&mut mirror, "/r/b", ReadKind::Node, Answer::Refused(refused));
-    mirror.rescan(0);
+    mirror.start_round(0);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
     assert!(!mirror.is_complete());
     answer(&mut mirror, "/r/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
@@ -242,11 +242,11 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
 
 #[test]
 fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
-    let mut whole = mirror(Watching::Whole);
+    let mut whole = mirror(Watching::Recursive);
     answer(&mut whole, "/r", ReadKind::Node, Answer::Absent);
     assert!(whole.is_complete() && whole.next().is_none());
 
-    let mut each = mirror(Watching::Each);
+    let mut each = mirror(Watching::PerNode);
     answer(&mut each, "/r", ReadKind::Node, Answer::Absent);
     assert!(!each.is_complete());
     answer(&mut each, "/r", ReadKind::Presence, Answer::Present);
@@ -257,7 +257,7 @@ fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
 
 #[test]
 fn a_list_of_a_replaced_node_is_not_applied() {
-    let mut mirror = filled(Watching::Each);
+    let mut mirror = filled(Watching::PerNode);
     mirror.touch_list("/r/a");
     answer(&mut mirror, "/r/a", ReadKind::Children, list(&[], stat(12, 12, 0, 12)));
     assert_eq!(shown(&mirror).len(), 3, "the list belongs to a new node, which has to be read first");
@@ -267,7 +267,7 @@ fn a_list_of_a_replaced_node_is_not_applied() {
 
 #[test]
 fn the_window_limits_the_reads_in_flight() {
-    let mut mirror = mirror(Watching::Whole);
+    let mut mirror = mirror(Watching::Recursive);
     mirror.window = 3;
     let names: Vec<String> = (0..10).map(|name| name.to_string()).collect();
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 10, 11)));

@@ -50,14 +50,14 @@ pub(super) struct CacheState {
 
 impl Status for CacheState {
     fn end(&mut self) {
-        self.change(Self::set_stale);
+        self.change(Self::mark_view_stale);
     }
 }
 
 impl Shared {
     /// Changes the state, and wakes the callers that wait if they can see the change.
     pub(super) fn change(&self, change: impl FnOnce(&mut CacheState)) {
-        self.update(|known| known.change(change));
+        self.update(|state| state.change(change));
     }
 
     /// Returns the current view.
@@ -68,12 +68,12 @@ impl Shared {
     /// Returns the paths of all nodes that may differ between two views, or `None` where that is
     /// not remembered.
     pub(super) fn changes(&self, from: &CacheView, to: &CacheView) -> Option<Vec<Arc<str>>> {
-        self.with(|known| {
-            let first = known.changes.front().map_or(known.version + 1, |(version, _)| *version);
+        self.with(|state| {
+            let first = state.changes.front().map_or(state.version + 1, |(version, _)| *version);
             if from.version + 1 < first || to.version < from.version {
                 return None;
             }
-            let newest_first = known.changes.iter().rev().skip_while(|(version, _)| *version > to.version);
+            let newest_first = state.changes.iter().rev().skip_while(|(version, _)| *version > to.version);
             let between = newest_first.take_while(|(version, _)| *version > from.version);
             Some(between.flat_map(|(_, paths)| paths).cloned().collect())
         })
@@ -114,7 +114,7 @@ impl CacheState {
 
     /// Makes a change. If callers can see it, begins a new version and returns true.
     fn change(&mut self, change: impl FnOnce(&mut Self)) -> bool {
-        let summary = |known: &Self| (known.sync_state, known.mirror.error_changes(), known.mirror.has_root());
+        let summary = |state: &Self| (state.sync_state, state.mirror.error_changes(), state.mirror.has_root());
         let before = summary(self);
         change(self);
         let changed = self.mirror.take_changed();
@@ -147,8 +147,8 @@ impl CacheState {
         self.change_count = 0;
     }
 
-    /// Notes that changes may have been missed.
-    pub(super) fn set_stale(&mut self) {
+    /// Tells callers that the view may be out of date. Does not affect what the mirror reads.
+    pub(super) fn mark_view_stale(&mut self) {
         self.sync_state = SyncState::Stale;
     }
 
