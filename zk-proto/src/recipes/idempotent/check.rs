@@ -5,40 +5,45 @@
 
 use bytes::Bytes;
 
-use super::retry::{LostAttempt, RetriedWrite};
+use super::retry::{LostAttempt, RetriedCall};
 use crate::{
     SessionId,
     client::Error,
     code::ErrorCode,
-    recipes::support::{
-        lost_write::Verdict,
-        session::{behind_sync, exists_now, retry_in_session},
-    },
+    recipes::support::session::{behind_sync, exists_now, retry_in_session},
     record::Stat,
     request::{Create2, Version},
     wire::Payload,
 };
 
-impl RetriedWrite<'_> {
+/// What the node shows about a lost attempt.
+pub(super) enum Finding<T> {
+    /// The attempt was applied, with this result.
+    Applied(T),
+    NotApplied,
+    Unknown,
+}
+
+impl RetriedCall<'_> {
     /// Checks a `set_data`. It was applied if the node has this data and the next version.
     pub(super) async fn check_set_data(
         self,
         lost: LostAttempt,
         version: Version,
         data: Payload<'_>,
-    ) -> Result<Verdict<Stat>, Error> {
-        let Version::Exactly(expected_version) = version else { return Ok(Verdict::Unknown) };
-        let Some((found, stat)) = self.read_node(lost.session).await? else { return Ok(Verdict::NotApplied) };
+    ) -> Result<Finding<Stat>, Error> {
+        let Version::Exactly(expected_version) = version else { return Ok(Finding::Unknown) };
+        let Some((found, stat)) = self.read_node(lost.session).await? else { return Ok(Finding::NotApplied) };
         if stat.mzxid <= lost.last_zxid {
             // The node was last changed before this call began.
-            return Ok(Verdict::NotApplied);
+            return Ok(Finding::NotApplied);
         }
         let writes_since = stat.version.wrapping_sub(expected_version);
         Ok(match writes_since {
-            1 if is_same_data(&found, &data) => Verdict::Applied(stat),
+            1 if is_same_data(&found, &data) => Finding::Applied(stat),
             // The first of these writes may have been this call's.
-            2.. => Verdict::Unknown,
-            _ => Verdict::NotApplied,
+            2.. => Finding::Unknown,
+            _ => Finding::NotApplied,
         })
     }
 
@@ -49,39 +54,43 @@ impl RetriedWrite<'_> {
         lost: LostAttempt,
         refusal: Option<ErrorCode>,
         create: Create2<'_>,
-    ) -> Result<Verdict<(String, Stat)>, Error> {
+    ) -> Result<Finding<(String, Stat)>, Error> {
         let Some((found, stat)) = self.read_node(lost.session).await? else {
             // If the resend met a node that was deleted since, that node may have been this call's.
             let has_existed = refusal == Some(ErrorCode::NodeExists);
-            return Ok(if has_existed { Verdict::Unknown } else { Verdict::NotApplied });
+            return Ok(if has_existed { Finding::Unknown } else { Finding::NotApplied });
         };
         let owner = if create.mode.is_ephemeral() { lost.session } else { SessionId(0) };
         let is_older_than_call = stat.czxid <= lost.last_zxid;
         if stat.ephemeral_owner != owner || is_older_than_call {
-            return Ok(Verdict::NotApplied);
+            return Ok(Finding::NotApplied);
         }
         if stat.version != 0 {
             // The data that the node was created with has been overwritten.
-            return Ok(Verdict::Unknown);
+            return Ok(Finding::Unknown);
         }
         if !is_same_data(&found, &create.data) {
-            return Ok(Verdict::NotApplied);
+            return Ok(Finding::NotApplied);
         }
-        Ok(Verdict::Applied((self.path.into(), stat)))
+        Ok(Finding::Applied((self.path.into(), stat)))
     }
 
     /// Checks a `delete`. It counts as applied if the node is gone. `refusal` is the server's error
     /// for the resend.
-    pub(super) async fn check_delete(self, lost: LostAttempt, refusal: Option<ErrorCode>) -> Result<Verdict, Error> {
+    pub(super) async fn check_delete(
+        self,
+        lost: LostAttempt,
+        refusal: Option<ErrorCode>,
+    ) -> Result<Finding<()>, Error> {
         if refusal == Some(ErrorCode::NoNode) {
-            return Ok(Verdict::Applied(()));
+            return Ok(Finding::Applied(()));
         }
         Ok(match exists_now(&self.client.for_recipe(), lost.session, self.path).await? {
-            None => Verdict::Applied(()),
+            None => Finding::Applied(()),
             // The node is older than this call, so it was never deleted.
-            Some(stat) if stat.czxid <= lost.last_zxid => Verdict::NotApplied,
+            Some(stat) if stat.czxid <= lost.last_zxid => Finding::NotApplied,
             // Another client may have created the node again after the lost attempt deleted it.
-            Some(_) => Verdict::Unknown,
+            Some(_) => Finding::Unknown,
         })
     }
 

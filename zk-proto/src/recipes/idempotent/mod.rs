@@ -1,22 +1,22 @@
 //! `create`, `set_data` and `delete` calls that retry after a lost reply.
 //!
 //! This file has the public API. [`retry`] runs a call, and [`check`] decides from the node whether
-//! a lost attempt was applied.
+//! a lost attempt was applied. [`operation`] connects each of the three writes to those two.
 
 mod check;
+mod operation;
 mod retry;
 
-use core::{fmt, future::ready, pin::Pin};
+use core::{fmt, pin::Pin};
 
 use super::CreateWithParents;
 use crate::{
     client::{Call, CallError, Error, Subject},
-    code::ErrorCode,
-    recipes::support::lost_write::Verdict,
     record::Stat,
-    request::{Create2, Delete, InvalidRequest, Request, SetData},
+    request::{Create2, Delete, InvalidRequest, SetData},
 };
-use retry::{LostAttempt, Resend, RetriedWrite};
+use operation::{Create, Operation};
+use retry::RetriedCall;
 
 type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
@@ -88,10 +88,7 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// Those of a plain call. After these four, the write may have been applied:
 ///
 /// * [`Error::Lost`]: the client cannot find out what happened. Other clients have changed the node
-///   since, or the server refuses the read or the resend. This includes a `delete` whose resend
-///   fails while the node exists, if that node may be a new one. A node may be new if it was
-///   created after the last reply that the client received before the call. In a session's first
-///   call, that applies to every node.
+///   since, or the server refuses the read or the resend. For a `delete`, see below.
 /// * [`Error::LostRepeatedly`]: four connections were lost while the write was in flight, and the
 ///   last of them carried only this write. A resend that was still queued when its connection was
 ///   lost does not count.
@@ -99,32 +96,27 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///   and the wait.
 /// * [`Error::Ended`]: the session has ended, and the client never resends in another session.
 ///   ClickHouse Keeper does not resume sessions, so there every lost reply ends the call.
+///
+/// If the server refuses a resent `delete` and the node exists, the error depends on the node's
+/// age. The client compares it with the last reply that it received before the call:
+///
+/// * An older node was never deleted, so the call returns the server's error.
+/// * A newer node may have replaced one that the lost attempt deleted, so the call returns `Lost`.
+///   In a session's first call there is no such reply, and every node counts as newer.
 #[must_use = "a call does nothing until `.await` or `.wait()`"]
 pub struct IdempotentCall<'a, T> {
-    write: RetriedWrite<'a>,
+    call: RetriedCall<'a>,
     outcome: Outcome<'a, T>,
 }
 
 impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
-    /// See [`RetriedWrite::run`] for the three functions.
-    fn new<S, C, R>(
-        write: RetriedWrite<'a>,
-        send: impl Fn(Option<Resend>) -> S + Send + Sync + 'a,
-        check: impl Fn(LostAttempt, Option<ErrorCode>) -> C + Send + Sync + 'a,
-        refresh: impl FnOnce(LostAttempt, T) -> R + Send + 'a,
-    ) -> Self
-    where
-        T: Clone,
-        S: Future<Output = Result<T, Error>> + Send + 'a,
-        C: Future<Output = Result<Verdict<T>, Error>> + Send + 'a,
-        R: Future<Output = T> + Send + 'a,
-    {
-        Self { write, outcome: Box::pin(write.run(send, check, refresh)) }
+    fn new(call: RetriedCall<'a>, operation: impl Operation<Output = T> + 'a) -> Self {
+        Self { call, outcome: Box::pin(call.run(operation)) }
     }
 
     /// As [`Call::detailed`].
     pub fn detailed(self) -> impl Future<Output = Result<T, CallError>> + use<'a, T> {
-        let RetriedWrite { client, op, path, .. } = self.write;
+        let RetriedCall { client, op, path, .. } = self.call;
         Subject::of_node(op, path, client.root()).explain(client, self)
     }
 }
@@ -141,8 +133,8 @@ impl<'a, T> IntoFuture for IdempotentCall<'a, T> {
 impl<T> fmt::Debug for IdempotentCall<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("IdempotentCall")
-            .field("op", &self.write.op)
-            .field("path", &self.write.path)
+            .field("op", &self.call.op)
+            .field("path", &self.call.path)
             .finish_non_exhaustive()
     }
 }
@@ -156,12 +148,8 @@ impl<'a> Call<'a, SetData<'a>, Stat> {
     /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
     /// [`Lock`](super::Lock).
     pub fn idempotent(self) -> IdempotentCall<'a, Stat> {
-        let SetData { path, data, version } = self.parts().1.clone();
-        let write = RetriedWrite::new(&self, path);
-        let written = data.clone();
-        let refresh = move |lost, stat| write.refresh_stat(lost, version, written, stat);
-        let check = move |lost, _| write.check_set_data(lost, version, data.clone());
-        IdempotentCall::new(write, move |resend| self.attempt(resend).into_future(), check, refresh)
+        let (_, request, _) = self.parts();
+        IdempotentCall::new(RetriedCall::new(&self, request.path), self)
     }
 }
 
@@ -174,13 +162,8 @@ impl<'a> Call<'a, Delete<'a>, ()> {
     /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
     /// [`Lock`](super::Lock).
     pub fn idempotent(self) -> IdempotentCall<'a, ()> {
-        let write = RetriedWrite::new(&self, self.parts().1.path);
-        IdempotentCall::new(
-            write,
-            move |resend| self.attempt(resend).into_future(),
-            move |lost, refusal| write.check_delete(lost, refusal),
-            |_, ()| ready(()),
-        )
+        let (_, request, _) = self.parts();
+        IdempotentCall::new(RetriedCall::new(&self, request.path), self)
     }
 }
 
@@ -199,20 +182,20 @@ impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
         self.create_idempotently(Self::into_future)
     }
 
+    /// `run_attempt` runs one copy of this call, with or without creating its parents.
     fn create_idempotently<S>(
         mut self,
-        send: impl Fn(Self) -> S + Send + Sync + 'a,
+        run_attempt: impl Fn(Self) -> S + Send + Sync + 'a,
     ) -> IdempotentCall<'a, (String, Stat)>
     where
         S: Future<Output = Result<(String, Stat), Error>> + Send + 'a,
     {
-        let create = self.parts().1.clone();
-        if create.mode.is_sequential() {
+        let (_, request, _) = self.parts();
+        let path = request.path;
+        if request.mode.is_sequential() {
             self.fail_with(Error::Invalid(Box::new(InvalidRequest::SequentialNotIdempotent)));
         }
-        let write = RetriedWrite::new(&self, create.path);
-        let check = move |lost, refusal| write.check_create(lost, refusal, create.clone());
-        IdempotentCall::new(write, move |resend| send(self.attempt(resend)), check, |_, created| ready(created))
+        IdempotentCall::new(RetriedCall::new(&self, path), Create { call: self, run_attempt })
     }
 }
 
@@ -227,16 +210,5 @@ impl<'a> CreateWithParents<'a, (String, Stat)> {
     pub fn idempotent(self) -> IdempotentCall<'a, (String, Stat)> {
         let Self { call, parents_acl } = self;
         call.create_idempotently(move |call| Self { call, parents_acl }.into_future())
-    }
-}
-
-impl<R: Request + Clone, T> Call<'_, R, T> {
-    /// Returns a copy of the call for one attempt. A resend is bound to the first attempt's
-    /// session.
-    fn attempt(&self, resend: Option<Resend>) -> Self {
-        match resend {
-            None => self.again(),
-            Some(Resend { session, losses }) => self.again().in_session(session).after_losses(losses),
-        }
     }
 }

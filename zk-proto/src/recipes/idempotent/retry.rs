@@ -5,19 +5,30 @@
 //! 1. It resends the write, in the same session, until a server answers.
 //! 2. If the resend fails, it [checks](super::check) the node. A lost attempt may be the cause: a
 //!    resent create fails with `NodeExists` if the lost create was applied.
-//! 3. It waits while a lost attempt can [land late](crate::recipes::support::lost_write), so that
-//!    this attempt cannot undo the caller's next write.
-//! 4. If the wait has made its result out of date, it reads the node again.
+//! 3. If a stalled server may still deliver a lost attempt, the call waits. Otherwise that
+//!    [*late write*](crate::recipes::support::lost_write) could undo the caller's next write.
+//! 4. If it has waited, it allows for a late write during the wait. After a failed resend, it
+//!    repeats a check that had not found the write. After a successful one, only a `set_data`
+//!    without a version reads the node again, because it may have been applied twice.
+//!
+//! # Counting losses
+//!
+//! A write can itself cause disconnects, for example if it is too large for the server. So the call
+//! counts its *losses*, and stops resending at [`MAX_LOSSES`]. Each resend passes the count to the
+//! session. If the resend is lost too, the session's error says whether that loss counts:
+//! `LostRepeatedly` if the resend may be the cause, and `Lost` if not. Neither ends the call by
+//! itself.
 
 use core::{future::pending, pin::pin, time::Duration};
 
+use super::{check::Finding, operation::Operation};
 use crate::{
     SessionId, Zxid,
     client::{Call, Client, Error, Sleep},
     code::{ErrorCode, OpCode},
     recipes::support::{
         futures::first,
-        lost_write::{MAX_LOSSES, Verdict, Write, in_doubt, with_remedy},
+        lost_write::{MAX_LOSSES, Write, in_doubt, with_remedy},
         session::{retry_in_session, retry_throttled},
     },
     request::Request,
@@ -28,9 +39,10 @@ use crate::{
 /// because the write is done, and another outage should not delay the caller.
 const REFRESH_WAIT: Duration = Duration::from_secs(1);
 
-/// The write of an idempotent call: the parts that `create`, `set_data` and `delete` share.
+/// The parts of an idempotent call that `create`, `set_data` and `delete` share. An [`Operation`]
+/// supplies the rest: how to send the write, check the node and refresh the result.
 #[derive(Clone, Copy)]
-pub(super) struct RetriedWrite<'a> {
+pub(super) struct RetriedCall<'a> {
     pub(super) client: &'a Client,
     pub(super) op: OpCode,
     pub(super) path: &'a str,
@@ -59,14 +71,14 @@ pub(super) struct LostAttempt {
 
 /// The options of an attempt after the first.
 #[derive(Clone, Copy)]
-pub(super) struct Resend {
+pub(super) struct ResendOptions {
     pub(super) session: SessionId,
     /// How many lost connections this write may have caused.
     pub(super) losses: u8,
 }
 
 /// How resending has ended.
-enum Resent<T> {
+enum ResendOutcome<T> {
     Applied(T),
     /// The server has refused the resend, or `losses` has reached [`MAX_LOSSES`].
     Failed {
@@ -78,48 +90,34 @@ enum Resent<T> {
 /// The result of a call that has succeeded after a lost reply.
 enum Success<T> {
     Final(T),
-    /// The result of a resend, after which the call has waited. A lost attempt may have landed
-    /// during that wait.
+    /// The result of a resend, after which the call has waited. A late write may have been
+    /// applied during that wait.
     MayBeOutdated(T),
 }
 
-impl<'a> RetriedWrite<'a> {
+impl<'a> RetriedCall<'a> {
     pub(super) fn new<T>(call: &Call<'a, impl Request, T>, path: &'a str) -> Self {
         let (client, request, limit) = call.parts();
         Self { client, op: request.op(), path, limit }
     }
 
-    /// Runs the call. The three functions supply what depends on the operation:
-    ///
-    /// * `send` makes one attempt. It gets `None` for the first.
-    /// * `check` reads the node after a failed resend, and decides whether a lost attempt was
-    ///   applied. It gets the server's error code for the resend, if there is one.
-    /// * `refresh` updates the result of a successful resend after the wait for a late write.
-    pub(super) async fn run<T: Clone, S, C, R>(
-        self,
-        send: impl Fn(Option<Resend>) -> S,
-        check: impl Fn(LostAttempt, Option<ErrorCode>) -> C,
-        refresh: impl FnOnce(LostAttempt, T) -> R,
-    ) -> Result<T, Error>
-    where
-        S: Future<Output = Result<T, Error>>,
-        C: Future<Output = Result<Verdict<T>, Error>>,
-        R: Future<Output = T>,
-    {
-        let send = &send;
-        let check = &check;
+    /// Makes the first attempt, and recovers if its reply is lost.
+    pub(super) async fn run<O: Operation>(self, operation: O) -> Result<O::Output, Error> {
+        let operation = &operation;
         let first_attempt = || async move {
             let start = CallStart {
                 session: self.client.session(),
                 last_zxid: self.client.last_zxid(),
                 timer: self.limit.map(|limit| self.client.sleep(limit)),
             };
-            let result = send(None).await;
+            let result = operation.send(None).await;
             (start, result)
         };
-        let remedy = |write, (start, result)| async move {
+        // `with_remedy` runs `first_attempt`, and passes its output to `remedy`. It also creates
+        // `tracker`, a handle that knows whether any attempt of this call can be a late write.
+        let remedy = |tracker: Write, (start, result)| async move {
             match result {
-                Err(Error::Lost) => self.recover_in_time(write, start, send, check, refresh).await,
+                Err(Error::Lost) => self.recover_in_time(operation, tracker, start).await,
                 result => result,
             }
         };
@@ -127,19 +125,12 @@ impl<'a> RetriedWrite<'a> {
     }
 
     /// Recovers from the loss of the first attempt, within the call's time limit.
-    async fn recover_in_time<T: Clone, S, C, R>(
+    async fn recover_in_time<O: Operation>(
         self,
-        write: Write,
+        operation: &O,
+        tracker: Write,
         start: CallStart,
-        send: impl Fn(Option<Resend>) -> S,
-        check: impl Fn(LostAttempt, Option<ErrorCode>) -> C,
-        refresh: impl FnOnce(LostAttempt, T) -> R,
-    ) -> Result<T, Error>
-    where
-        S: Future<Output = Result<T, Error>>,
-        C: Future<Output = Result<Verdict<T>, Error>>,
-        R: Future<Output = T>,
-    {
+    ) -> Result<O::Output, Error> {
         let client = self.client;
         let CallStart { session, last_zxid, timer } = start;
         // A lazy client may have had no session yet when the call began.
@@ -152,9 +143,10 @@ impl<'a> RetriedWrite<'a> {
 
         // The futures are boxed, so that a call without a lost reply does not carry their state.
         let success = first! {
-            result = Box::pin(self.recover(write, lost, send, check)) => result?,
+            result = Box::pin(self.recover(operation, tracker, lost)) => result?,
             elapsed = &mut time_limit => return Err(match elapsed {
                 Ok(()) => Error::TimedOut { sent: Sent::Perhaps },
+                // `in_doubt` makes an error say that the write may have been applied.
                 Err(client_ended) => in_doubt(client_ended),
             }),
         };
@@ -164,35 +156,35 @@ impl<'a> RetriedWrite<'a> {
         };
         // The write has succeeded, so from here on a timeout is no error.
         first! {
-            refreshed = Box::pin(client.timeout(REFRESH_WAIT, refresh(lost, applied.clone()))) => {
+            refreshed = Box::pin(client.timeout(REFRESH_WAIT, operation.refresh(self, lost, applied.clone()))) => {
                 Ok(refreshed.unwrap_or(applied))
             },
             _ = time_limit => Ok(applied),
         }
     }
 
-    /// Resends the write, and waits while a lost attempt can land late.
-    async fn recover<T, S, C>(
+    /// Resends the write, and waits while a late write is possible.
+    async fn recover<O: Operation>(
         self,
-        write: Write,
+        operation: &O,
+        tracker: Write,
         lost: LostAttempt,
-        send: impl Fn(Option<Resend>) -> S,
-        check: impl Fn(LostAttempt, Option<ErrorCode>) -> C,
-    ) -> Result<Success<T>, Error>
-    where
-        S: Future<Output = Result<T, Error>>,
-        C: Future<Output = Result<Verdict<T>, Error>>,
-    {
-        match self.resend_until_answered(lost.session, send).await? {
-            Resent::Applied(applied) => {
-                let has_waited = write.wait(self.client).await;
+    ) -> Result<Success<O::Output>, Error> {
+        match self.resend_until_answered(operation, lost.session).await? {
+            ResendOutcome::Applied(applied) => {
+                let has_waited = self.wait_out_late_writes(tracker).await;
                 Ok(if has_waited { Success::MayBeOutdated(applied) } else { Success::Final(applied) })
             }
-            Resent::Failed { error, losses } => {
-                let check = move |refusal| check(lost, refusal);
-                self.resolve_failed_resend(write, error, losses, check).await.map(Success::Final)
+            ResendOutcome::Failed { error, losses } => {
+                self.resolve_failed_resend(operation, tracker, lost, error, losses).await.map(Success::Final)
             }
         }
+    }
+
+    /// Sleeps while a stalled server may still deliver a lost attempt. Returns whether it has
+    /// slept, which is rare.
+    async fn wait_out_late_writes(self, tracker: Write) -> bool {
+        tracker.wait(self.client).await
     }
 
     /// Resends the write until a server answers, or the write has caused too many disconnects.
@@ -204,29 +196,30 @@ impl<'a> RetriedWrite<'a> {
     ///
     /// When the call cannot continue, for example because its session has ended. The error says
     /// that the write may have been applied.
-    async fn resend_until_answered<T, S: Future<Output = Result<T, Error>>>(
+    async fn resend_until_answered<O: Operation>(
         self,
+        operation: &O,
         session: SessionId,
-        send: impl Fn(Option<Resend>) -> S,
-    ) -> Result<Resent<T>, Error> {
+    ) -> Result<ResendOutcome<O::Output>, Error> {
         let client = &self.client.for_recipe();
+        // The loss of the first attempt always counts.
         let mut losses = 1;
         loop {
-            match retry_throttled(client, || send(Some(Resend { session, losses }))).await {
-                Ok(applied) => return Ok(Resent::Applied(applied)),
+            match retry_throttled(client, || operation.send(Some(ResendOptions { session, losses }))).await {
+                Ok(applied) => return Ok(ResendOutcome::Applied(applied)),
                 // This resend did not cause the disconnect, for example because it was only queued.
                 Err(Error::Lost) => {}
-                // This resend may have caused the disconnect.
+                // This resend may have caused the disconnect, so the loss counts.
                 Err(error @ Error::LostRepeatedly { .. }) => {
                     losses += 1;
                     if losses == MAX_LOSSES {
-                        return Ok(Resent::Failed { error, losses });
+                        return Ok(ResendOutcome::Failed { error, losses });
                     }
                     // A balancer or a failing server may break every connection, whatever is sent.
                     // Wait until a `sync` succeeds, so that such an outage uses up no attempts.
                     retry_in_session(client, || client.sync(self.path).in_session(session)).await.map_err(in_doubt)?;
                 }
-                Err(error) if error.code().is_some() => return Ok(Resent::Failed { error, losses }),
+                Err(error) if error.code().is_some() => return Ok(ResendOutcome::Failed { error, losses }),
                 Err(error) => return Err(in_doubt(error)),
             }
         }
@@ -234,32 +227,33 @@ impl<'a> RetriedWrite<'a> {
 
     /// Decides the result of a call whose resend has failed with `error`. The call still succeeds
     /// if the node shows that a lost attempt was applied.
-    async fn resolve_failed_resend<T, C: Future<Output = Result<Verdict<T>, Error>>>(
+    async fn resolve_failed_resend<O: Operation>(
         self,
-        write: Write,
+        operation: &O,
+        tracker: Write,
+        lost: LostAttempt,
         error: Error,
         losses: u8,
-        check: impl Fn(Option<ErrorCode>) -> C,
-    ) -> Result<T, Error> {
-        let mut verdict = check(error.code()).await.map_err(in_doubt)?;
-        let is_applied = matches!(verdict, Verdict::Applied(_));
+    ) -> Result<O::Output, Error> {
+        let mut finding = operation.check(self, lost, error.code()).await.map_err(in_doubt)?;
+        let is_applied = matches!(finding, Finding::Applied(_));
 
-        // If the only lost attempt of a `set_data` was applied, the raised version makes any late
-        // copy fail. A create or delete has no such protection: its effect can be undone, and a
-        // late copy then succeeds.
+        // The check finds a `set_data` applied only if it has an expected version. If its only lost
+        // attempt was applied, the raised version makes any late copy fail. A create or delete has
+        // no such protection: its effect can be undone, and a late copy then succeeds.
         let is_late_copy_harmless = is_applied && self.op == OpCode::SetData && losses == 1;
         if !is_late_copy_harmless {
-            let has_waited = write.wait(self.client).await;
+            let has_waited = self.wait_out_late_writes(tracker).await;
             if has_waited && !is_applied {
-                // A lost attempt may have landed during the wait.
-                verdict = check(error.code()).await.map_err(in_doubt)?;
+                // A late write may have been applied during the wait.
+                finding = operation.check(self, lost, error.code()).await.map_err(in_doubt)?;
             }
         }
 
-        match verdict {
-            Verdict::Applied(applied) => Ok(applied),
-            Verdict::NotApplied => Err(error),
-            Verdict::MayLand(_) | Verdict::Unknown => match error.code() {
+        match finding {
+            Finding::Applied(applied) => Ok(applied),
+            Finding::NotApplied => Err(error),
+            Finding::Unknown => match error.code() {
                 // `LostRepeatedly` already says that the write may have been applied.
                 None => Err(error),
                 // The node is gone, so nothing remains of the write even if it was applied.

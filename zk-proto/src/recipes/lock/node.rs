@@ -8,7 +8,7 @@ use crate::{
     recipes::{
         contention::Admission,
         support::{
-            cleanup::{self, Leftover, Removable, child, may_delete_shared},
+            cleanup::{self, Leftover, Removable, child, wait_until_deletable},
             futures::join,
             lost_write::Write,
             protected::OwnNode,
@@ -130,7 +130,7 @@ impl Removable for GuardedNode {
     /// Deletes the node, unless the node at its path is another one by now.
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         let is_own = match self.shared_name {
-            Some(write) => may_delete_shared(client, session, &self.path, self.created, write).await?,
+            Some(write) => wait_until_deletable(client, session, &self.path, self.created, write).await?,
             None => exists_behind_sync(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat)),
         };
         if !is_own {

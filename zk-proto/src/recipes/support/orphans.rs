@@ -171,7 +171,7 @@ async fn orphan(client: &Client, session: SessionId, path: String) -> Result<Opt
     let stat = client.exists(&path).in_session(session).retry_throttled().await?;
     let stat = stat.filter(|stat| stat.ephemeral_owner == session && created.contains(&stat.czxid));
     let claim = stat.and_then(|stat| NodeClaim::new(client, session, stat.czxid));
-    Ok(claim.map(|claim| Leftover::claimed(client, path, claim)))
+    Ok(claim.map(|claim| Leftover::by_zxid(client, path, claim)))
 }
 
 /// Returns the path of a sequential node without its number.

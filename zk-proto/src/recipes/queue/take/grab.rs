@@ -1,10 +1,15 @@
 //! Takes one entry out of a queue: reads it, and then deletes it.
 //!
-//! Several consumers may read the same entry. The consumer whose delete succeeds gets the item.
+//! An *entry* is the node that stores an item. Several consumers may read the same entry. The
+//! consumer whose delete succeeds gets the item.
 //!
 //! If the reply to the delete is lost and the entry is gone, any consumer may have deleted it. A
 //! plain queue then reports [`TakeOutcome::Unknown`]. A queue with [receipts](receipt) creates a
 //! receipt node in the same transaction as the delete, and that node shows which consumer won.
+//!
+//! A receipt also saves the item of a cancelled take. If the entry was deleted but the caller never
+//! got the item, dropping the [`Receipt`] *puts the entry back*: a background task creates it
+//! again, with the data and the ACL that were read before the delete.
 
 use std::{pin::pin, sync::Arc};
 
@@ -16,7 +21,7 @@ use crate::{
     recipes::{
         queue::entries::{
             item::Item,
-            protection::list_to_keep,
+            protection::list_to_keep as acl_to_keep,
             receipt::{self, OnDrop, Receipt},
             store::Store,
         },
@@ -82,16 +87,17 @@ impl Store {
         is_overtaken: impl Fn() -> bool,
     ) -> Result<Option<TakeOutcome>, Error> {
         loop {
-            // Except in the native layout, names are reused if the queue's node is created again.
-            // So every attempt reads the entry, and deletes it right afterwards in the same
-            // session.
+            // In most name formats, names are reused if the queue's node is created again. So every
+            // attempt reads the entry, and deletes it right afterwards in the same session.
             let reads = join(self.acl_for_put_back(session, name), self.read(session, name));
             let Some((acl, read)) = wait_limit.wait_for(reads).await? else { return Ok(None) };
             let Some(item) = read? else { return Ok(Some(TakeOutcome::Gone)) };
             if is_overtaken() {
                 return Ok(Some(TakeOutcome::Overtaken));
             }
-            match self.delete_in_time(session, &item, acl?, wait_limit).await? {
+            // Only the delete needs the ACL, so an error in reading it has not mattered until now.
+            let acl = acl?;
+            match self.delete_in_time(session, &item, acl, wait_limit).await? {
                 Deleted::Done => return Ok(Some(TakeOutcome::Ours(item))),
                 Deleted::Gone => return Ok(Some(TakeOutcome::Gone)),
                 Deleted::Retry => {}
@@ -106,11 +112,14 @@ impl Store {
 
     /// Returns the ACL to create the entry with if it has to be [put back](OnDrop::PutBack).
     async fn acl_for_put_back(&self, session: SessionId, name: &str) -> Result<Option<Arc<[Acl]>>, Error> {
+        // No read is needed if entries are never put back, or if the queue sets the ACL itself.
         if self.receipts.is_none() || self.acl.is_some() {
             return Ok(self.acl.clone());
         }
-        let path = self.child(name);
-        list_to_keep(&self.client, session, &path, &path).await
+        let old_path = self.child(name);
+        // An entry is put back under its old name.
+        let new_path = &old_path;
+        acl_to_keep(&self.client, session, &old_path, new_path).await
     }
 
     /// Deletes an entry that was just read.
@@ -139,6 +148,7 @@ impl Store {
         // session survives. Otherwise the item could be lost without notice.
         first! {
             deleted = deleting => deleted,
+            // The session may have expired.
             _ = self.client.sleep_until_lapse() => Ok(Deleted::Unknown),
         }
     }
@@ -146,6 +156,7 @@ impl Store {
     /// Deletes an entry with a plain `delete`.
     async fn delete_without_receipt(&self, session: SessionId, item: &Item) -> Result<Deleted, Error> {
         let send = || self.client.delete(item.path()).version(item.version()).in_session(session);
+        // `write` is a handle that knows whether a stalled server may still deliver a lost delete.
         with_remedy(&self.client, send, |write, result| async move {
             let Err(error) = result else { return Ok(Deleted::Done) };
             match error.code() {
@@ -163,11 +174,15 @@ impl Store {
     }
 
     /// Decides the result of a lost delete by whether the entry still exists.
+    ///
+    /// `session` is that of the lost delete, and may have ended. If the entry exists and the lost
+    /// delete may still arrive, this resends a plain delete in the client's current session.
     async fn resolve_by_entry(&self, session: SessionId, write: Write, item: &Item) -> Result<Deleted, Error> {
         let exists = || self.is_there(item);
         Ok(match write.resend_delete(&self.client, session, item.path(), item.version(), exists).await? {
             Verdict::Applied(()) => Deleted::Done,
             Verdict::NotApplied => Deleted::Retry,
+            // The entry cannot be read or deleted, or any consumer may have deleted it.
             Verdict::MayLand(_) | Verdict::Unknown => Deleted::Unknown,
         })
     }
@@ -183,6 +198,7 @@ impl Store {
         let guid = Guid::new(&self.client, session).dashed();
         let entry = receipt::Entry {
             path: item.path().to_string(),
+            // A new name in the queue's name format, in case the old one is taken by then.
             prefix: self.child(&self.form.prefix(item.label(), &guid)),
             parent_mode: self.form.parent_mode(),
             parent_acl: self.acl.clone(),
@@ -190,25 +206,22 @@ impl Store {
             acl,
         };
         // If this future is dropped before the result is known, the receipt puts the entry back.
-        let receipt = &mut Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
-        let send = || async move {
-            let result = self.send_delete_with_receipt(receipt, item).await;
-            (receipt, result)
-        };
-        with_remedy(&self.client, send, |write, (receipt, result)| async move {
-            match result {
-                Ok(()) => {
-                    receipt.on_drop = OnDrop::Delete;
-                    Ok(Deleted::Done)
-                }
-                Err(error) if error.is_certainly_not_applied() => {
-                    receipt.on_drop = OnDrop::Nothing;
-                    self.handle_failed_transaction(error, receipts).await
-                }
-                Err(_) => self.resolve_by_receipt(write, receipt, item, receipts).await,
+        let mut receipt = Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
+        // No `with_remedy`: sending and handling the result both borrow the receipt.
+        let write = Write::begin(&self.client);
+        match self.send_delete_with_receipt(&receipt, item).await {
+            Ok(()) => {
+                // The caller gets the item, so only the receipt node is left to delete.
+                receipt.on_drop = OnDrop::Delete;
+                Ok(Deleted::Done)
             }
-        })
-        .await
+            Err(error) if error.is_certainly_not_applied() => {
+                receipt.on_drop = OnDrop::Nothing;
+                self.handle_failed_transaction(error, receipts).await
+            }
+            // The reply was lost.
+            Err(_) => self.resolve_by_receipt(write, &mut receipt, item, receipts).await,
+        }
     }
 
     async fn send_delete_with_receipt(&self, receipt: &Receipt, item: &Item) -> Result<(), Error> {
@@ -221,7 +234,7 @@ impl Store {
         match failed_operation(&error) {
             Some((DELETE_ENTRY, ErrorCode::NoNode)) => Ok(Deleted::Gone),
             Some((DELETE_ENTRY, ErrorCode::BadVersion)) => Ok(Deleted::Retry),
-            // The parent of the receipts is missing.
+            // The parent of the receipts is missing, so create it.
             Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure(receipts).await.map(|()| Deleted::Retry),
             None if error.code() == Some(ErrorCode::ThrottledOp) => Ok(Deleted::Throttled),
             Some(_) | None => Err(error),
@@ -238,23 +251,26 @@ impl Store {
     ) -> Result<Deleted, Error> {
         let resend = || self.send_delete_with_receipt(receipt, item);
         let fix_failure = |error| self.fix_failed_resend(error, receipts);
-        match receipt.settle(resend, fix_failure).await {
-            Ok(true) => {
-                receipt.on_drop = OnDrop::Delete;
-                Ok(Deleted::Done)
-            }
-            Ok(false) => {
-                receipt.on_drop = OnDrop::Nothing;
-                Ok(Deleted::Retry)
-            }
+        // `settle` looks for the receipt. If it is missing but a stalled server may still deliver
+        // the transaction, `settle` resends it, so that the late copy fails.
+        let was_applied = match receipt.settle(resend, fix_failure).await {
+            Ok(was_applied) => was_applied,
             // `on_drop` stays `PutBack`: a background task finds out later, and puts the entry back
             // if it was deleted.
-            Err(error) if is_refusal(&error) => Err(error),
-            // The session has ended, and the server has deleted any receipt with it.
+            Err(error) if is_refusal(&error) => return Err(error),
+            // The session has ended, and the server has deleted any receipt with it. Only the entry
+            // can tell now, as in a plain queue. The client reads it in its next session.
             Err(_) => {
                 receipt.on_drop = OnDrop::Nothing;
-                self.resolve_by_entry(receipt.session(), write, item).await
+                return self.resolve_by_entry(receipt.session(), write, item).await;
             }
+        };
+        if was_applied {
+            receipt.on_drop = OnDrop::Delete;
+            Ok(Deleted::Done)
+        } else {
+            receipt.on_drop = OnDrop::Nothing;
+            Ok(Deleted::Retry)
         }
     }
 
@@ -264,6 +280,7 @@ impl Store {
         match failed_operation(&error) {
             Some((DELETE_ENTRY, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(false),
             Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure(receipts).await?,
+            // Accepts a lost connection, backs off after throttling, and returns other errors.
             _ => recover_in_session(&self.client, error).await?,
         }
         Ok(true)

@@ -3,7 +3,7 @@
 //! After a lost reply, the client reads the nodes. Unchanged nodes prove nothing if the lost write
 //! may still arrive, which can happen in two cases:
 //!
-//! * The write is not [settled](super).
+//! * The write is [suspect](super): a stalled server may deliver it late.
 //! * The client could not resume its session, but that session lives on. Sessions of ClickHouse
 //!   Keeper can. So can local sessions, which a client cannot distinguish from global ones.
 //!
@@ -90,7 +90,7 @@ where
         if resend_effect == ResendEffect::Reversible && can_land_now() {
             return Ok(WriteAttempt::Unknown);
         }
-        let can_still_be_applied = conditions_may_hold && (may_have_left_session() || write.is_unsettled(client));
+        let can_still_be_applied = conditions_may_hold && (may_have_left_session() || write.is_suspect(client));
         if !can_still_be_applied {
             return Ok(WriteAttempt::Retry);
         }

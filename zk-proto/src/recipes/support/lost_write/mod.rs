@@ -13,7 +13,8 @@
 //!
 //! # A late write
 //!
-//! A lost write *lands late* if the servers apply it after that check:
+//! A lost write *lands late* if the servers apply it after that check. This takes a stalled server
+//! and an *abandoned handshake*:
 //!
 //! 1. The client sends `create /a` to server A, which has stalled. The client drops the connection.
 //! 2. The client dials A again and sends a handshake. It gets no answer, and abandons that too.
@@ -22,34 +23,41 @@
 //! 4. A recovers, and delivers the abandoned handshake, which moves the session back to A. So the
 //!    leader accepts the old create, and `/a` appears.
 //!
-//! The session [detects](crate::session::late_writes) step 2, and only this module asks it. A write
-//! is *settled* when it cannot land late. Without step 2, a lost write is settled at once.
+//! The session [detects](crate::session::late_writes) abandoned handshakes. Two terms follow:
+//!
+//! * A lost write is *suspect* if the client has abandoned a handshake after losing it. It stays
+//!   suspect for ever, because it may have landed after any earlier check.
+//! * A write is *settled* when it can no longer land. A suspect write is settled at its *landing
+//!   deadline*, 40 s after the loss by default. Any other write is settled at once.
 //!
 //! # Sending a write
 //!
 //! Send it through [`with_remedy`], together with a *remedy*: the code that makes a late write
-//! harmless. The remedy gets a [`Write`], and calls the method that fits:
+//! harmless. The remedy gets a [`Write`]. That is not the request, but a small handle that knows
+//! whether the request is suspect. The remedy calls the method that fits:
 //!
-//! | remedy | for | cost |
-//! |---|---|---|
-//! | [`Write::resend_with_receipt`], [`Write::resend_delete`] | a write that can succeed only once | none |
-//! | [`Write::sweep`] | a create of a node that the client can recognize | a read every 2 s |
-//! | [`Write::wait`], [`Write::wait_to_delete`] | any other write | the caller waits, and other clients may too |
-//! | [`Write::confirm_not_applied`] | a call that can report an unknown outcome | the caller may get that outcome |
+//! | method | for | what it does about a suspect write | cost |
+//! |---|---|---|---|
+//! | [`Write::resend_with_receipt`], [`Write::resend_delete`] | a write that can succeed only once | resends it, so that the late copy fails | none |
+//! | [`Write::sweep`] | a create of a node that the client can recognize | deletes the node if it appears | a read every 2 s |
+//! | [`Write::wait`], [`Write::wait_to_delete`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
+//! | [`Write::confirm_not_applied`] | a call that can report an unknown outcome | keeps the call from reporting failure | the caller may get that outcome |
 //!
 //! These helpers cover common cases from start to end:
 //!
 //! * [`write_once`] creates a node, and searches for it after a lost reply.
 //! * [`conditional::write`] resends a write with the same expected versions.
-//! * [`send_and_check`] returns a [`Verdict`]. If the write may still land, `update` blocks it by
-//!   creating its marker node first, which costs two writes.
+//! * [`send_and_check`] returns a [`Verdict`], and leaves the remedy to its caller. For example,
+//!   the [`update`](crate::recipes::update()) recipe then creates a node that the lost transaction
+//!   creates too, so that the transaction must fail. That costs two writes.
 //! * [`WriteSequence`] keeps a late write from overwriting the next one.
 //!
 //! If the remedy must also run when the future is dropped, or must cover the writes of several
 //! calls, store the result of [`Write::begin`] instead, for example in a guard.
 //!
-//! This module deletes no nodes in the background. [`cleanup`](super::cleanup) builds on it, and
-//! [`late_nodes`](super::late_nodes), which defines `Write::sweep`, builds on both.
+//! Only this module asks the session about late writes. It deletes no nodes in the background:
+//! [`cleanup`](super::cleanup) and [`late_nodes`](super::late_nodes) do, and the latter defines
+//! `Write::sweep`.
 
 mod background;
 pub(crate) mod conditional;
@@ -91,7 +99,7 @@ pub(crate) async fn with_remedy<S: IntoFuture, R: Future>(
 /// Sends a write once, and returns what is known about its effect.
 ///
 /// If the write gets no reply, `check` must read the nodes after a `sync`, and return what they
-/// show. Its `NotApplied` becomes [`Verdict::MayLand`] if the write is not settled.
+/// show. Its `NotApplied` becomes [`Verdict::MayLand`] if the write is suspect.
 ///
 /// # Errors
 ///
@@ -112,7 +120,7 @@ where
             Err(_) => {}
         }
         match check().await {
-            Verdict::NotApplied if write.is_unsettled(client) => Ok(Verdict::MayLand(write)),
+            Verdict::NotApplied if write.is_suspect(client) => Ok(Verdict::MayLand(write)),
             verdict => Ok(verdict),
         }
     })
@@ -154,6 +162,8 @@ pub(crate) fn in_doubt(error: Error) -> Error {
         Error::SessionChanged => Error::Ended { end: End::Expired, sent: Sent::Perhaps },
         Error::AuthFailed(_) => Error::Ended { end: End::AuthFailed, sent: Sent::Perhaps },
         Error::TimedOut { .. } => Error::TimedOut { sent: Sent::Perhaps },
+        // The other errors have no `sent` field. Most of them, such as `NoAuth`, would tell the
+        // caller that nothing was applied.
         _ => Error::Lost,
     }
 }
@@ -174,21 +184,21 @@ impl Write {
         Self(client.write_mark())
     }
 
-    /// Decides whether a call may report failure, after a lost write whose retry did not succeed.
+    /// Returns whether a call may report failure, after a lost write whose retry did not succeed.
     ///
-    /// Returns `NotApplied` if the write is settled. Otherwise the write may still land, or may
-    /// have landed and made the retry fail. The verdict is then `Unknown`, unless `is_ruled_out`
-    /// shows by a read that the write was not applied and must fail if it arrives.
-    pub(crate) async fn confirm_not_applied<F>(self, client: &Client, is_ruled_out: impl FnOnce() -> F) -> Verdict
+    /// It may if the write is not suspect. A suspect write may still land, or may have landed and
+    /// made the retry fail. In that case `is_ruled_out` has to show by a read that the write was
+    /// not applied, and must fail if it arrives.
+    pub(crate) async fn confirm_not_applied<F>(self, client: &Client, is_ruled_out: impl FnOnce() -> F) -> bool
     where
         F: Future<Output = bool>,
     {
-        if !self.is_unsettled(client) || is_ruled_out().await { Verdict::NotApplied } else { Verdict::Unknown }
+        !self.is_suspect(client) || is_ruled_out().await
     }
 
-    /// Drops a safeguard against a late write, such as a watch, if the write is settled.
-    pub(crate) fn drop_safeguard_if_settled<T>(self, client: &Client, safeguard: &mut Option<T>) {
-        if !self.is_unsettled(client) {
+    /// Drops a safeguard against a late write, such as a watch, unless the write is suspect.
+    pub(crate) fn drop_safeguard_unless_suspect<T>(self, client: &Client, safeguard: &mut Option<T>) {
+        if !self.is_suspect(client) {
             *safeguard = None;
         }
     }
@@ -197,11 +207,12 @@ impl Write {
     ///
     /// Call this only after a reply on a later connection. Until then, the client may still abandon
     /// a handshake, which changes the answer.
-    fn is_unsettled(self, client: &Client) -> bool {
+    fn is_suspect(self, client: &Client) -> bool {
         self.landing_deadline(client).is_some()
     }
 
-    /// Returns the time after which the write cannot land. `None` if it never could land late.
+    /// Returns the time after which the write cannot land, which may be in the past. Returns `None`
+    /// if the write is not suspect.
     fn landing_deadline(self, client: &Client) -> Option<Instant> {
         client.stall_since(self.0).map(|stall| stall.latest_end)
     }

@@ -19,7 +19,7 @@ impl Write {
     ///
     /// * `has_receipt` checks, after a `sync`, whether the receipt exists.
     /// * `resend` sends the same transaction again. It is only called if the lost transaction is
-    ///   not settled.
+    ///   [suspect](super): a stalled server may deliver it late.
     /// * `fix_failure` gets the error of a failed resend, and removes its cause, such as a missing
     ///   parent. It returns false if the cause is permanent, so that the lost transaction must fail
     ///   too.
@@ -44,7 +44,7 @@ impl Write {
         // has just landed.
         while !has_receipt().await? {
             let can_land = match resend_error {
-                None => self.is_unsettled(client),
+                None => self.is_suspect(client),
                 Some(error) => fix_failure(error).await?,
             };
             if !can_land {
@@ -66,7 +66,7 @@ impl Write {
     ///
     /// # Errors
     ///
-    /// When the server refuses the resend, and the lost delete is settled.
+    /// When the server refuses the resend, and the lost delete is not suspect.
     pub(crate) async fn resend_delete<E: Future<Output = Result<bool, Error>>>(
         self,
         client: &Client,
@@ -76,7 +76,7 @@ impl Write {
         exists: impl Fn() -> E,
     ) -> Result<Verdict, Error> {
         while matches!(exists().await, Ok(true)) {
-            if client.session() == Some(session) && !self.is_unsettled(client) {
+            if client.session() == Some(session) && !self.is_suspect(client) {
                 return Ok(Verdict::NotApplied);
             }
             // The lost delete may still arrive: as a late write, or from an old session that lives
@@ -87,7 +87,7 @@ impl Write {
                 Err(Error::Server(ErrorCode::NoNode)) => break,
                 // The node has changed, so the lost delete must fail too.
                 Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Verdict::NotApplied),
-                Err(error) if error.code().is_some() && self.is_unsettled(client) => break,
+                Err(error) if error.code().is_some() && self.is_suspect(client) => break,
                 Err(error) if error.code().is_some() => return Err(error),
                 // The resend got no reply either.
                 Err(_) => {}
@@ -126,7 +126,7 @@ where
             Ok(None) => {}
             Err(error) if ErrorClass::of(&error) == ErrorClass::InDoubt => {}
             // An earlier attempt may have landed late, and created the node that is in the way.
-            Err(error) if error.code() == Some(ErrorCode::NodeExists) && attempts.is_unsettled(client) => {
+            Err(error) if error.code() == Some(ErrorCode::NodeExists) && attempts.is_suspect(client) => {
                 let found = retry_throttled(client, &mut find).await.map_err(WriteError::InDoubt)?;
                 return found.ok_or(WriteError::Failed(error));
             }

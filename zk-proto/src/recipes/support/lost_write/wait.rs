@@ -55,7 +55,7 @@ impl Write {
 /// delays the next call, and not the call whose write was lost.
 #[derive(Debug, Default)]
 pub(crate) struct WriteSequence {
-    /// The latest write, unless it has succeeded and is settled.
+    /// The latest write, unless it has succeeded and is not [suspect](super).
     previous: Mutex<Option<Write>>,
 }
 
@@ -92,8 +92,8 @@ impl WriteSequence {
         // Store the write first, so that it is remembered after an error or a dropped future too.
         *self.lock() = Some(write);
         let applied = send().await?;
-        let unsettled = write.is_unsettled(client).then_some(write);
-        *self.lock() = unsettled;
+        let suspect = write.is_suspect(client).then_some(write);
+        *self.lock() = suspect;
         Ok(applied)
     }
 

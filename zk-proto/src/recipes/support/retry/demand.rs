@@ -26,11 +26,11 @@ use crate::{
     Instant,
     client::{Client, Error},
     code::ErrorCode,
-    recipes::support::{futures::first, observable::Observable, session::over, wakers::Wakers},
+    recipes::support::{futures::first, observable::Observable, session::over as client_ended_error, wakers::Wakers},
 };
 
 /// The only error for which a caller triggers a retry. After other errors, a retry can cause a
-/// disconnect.
+/// disconnect: a read whose reply is too large, for example, breaks the connection each time.
 pub(crate) const DENIED: Error = Error::Server(ErrorCode::NoAuth);
 
 /// The minimum time between two retries that the callers of one task trigger.
@@ -63,12 +63,13 @@ struct Retries {
     /// Whether a caller waits for a retry that has not started yet.
     is_requested: bool,
     /// The number of the latest retry.
-    started: u64,
+    last_started: u64,
     /// The number of the latest retry that has failed.
-    failed: u64,
+    last_failed: u64,
     /// When the latest retry started.
-    started_at: Option<Instant>,
-    /// The client's [`auth_count`](Client::auth_count) at the latest retry.
+    last_started_at: Option<Instant>,
+    /// The client's [`auth_count`](Client::auth_count) at the latest retry. That count grows when
+    /// the client gets new credentials.
     auth_count: u32,
 }
 
@@ -92,14 +93,14 @@ impl Demand {
         if let Some(error) = status.with(stored_error) {
             first! {
                 cleared = status.find_or_end(|status| stored_error(status).is_none().then_some(())) => {
-                    // `None` means that the task has ended.
-                    cleared.ok_or_else(|| over(client))?;
+                    // `None` means that the task has ended, and the error was not cleared.
+                    cleared.ok_or_else(|| client_ended_error(client))?;
                 },
                 // Boxed, so that a call that finds no error does not carry this state.
                 () = Box::pin(self.retry_or_delay(client, error)) => {},
             }
         }
-        status.find_or_end(&extract).await.ok_or_else(|| over(client))?
+        status.find_or_end(&extract).await.ok_or_else(|| client_ended_error(client))?
     }
 
     /// Waits until the caller may return the stored `error`. After [`DENIED`], that is when a new
@@ -109,17 +110,17 @@ impl Demand {
             _ = client.sleep(ERROR_DELAY).await;
             return;
         }
-        let Retries { started: earlier_retry, started_at, .. } = *self.lock();
-        if let Some(started_at) = started_at {
-            _ = client.sleep_until(started_at + MIN_RETRY_INTERVAL).await;
+        let Retries { last_started: earlier_retry, last_started_at, .. } = *self.lock();
+        if let Some(last_started_at) = last_started_at {
+            _ = client.sleep_until(last_started_at + MIN_RETRY_INTERVAL).await;
         }
         self.update(|retries| {
             // If another retry has started during the sleep, share it.
-            if retries.started == earlier_retry {
+            if retries.last_started == earlier_retry {
                 retries.is_requested = true;
             }
         });
-        let new_retry_failed = self.wait_until(|retries| retries.failed > earlier_retry);
+        let new_retry_failed = self.wait_until(|retries| retries.last_failed > earlier_retry);
         _ = client.timeout(RETRY_TIMEOUT, new_retry_failed).await;
     }
 
@@ -135,14 +136,14 @@ impl Demand {
         let auth_count = client.auth_count();
         let mut retries = self.lock();
         retries.is_requested = false;
-        retries.started += 1;
-        retries.started_at = Some(now);
+        retries.last_started += 1;
+        retries.last_started_at = Some(now);
         retries.auth_count = auth_count;
     }
 
     /// Records that the task's read has failed, and wakes the callers that wait for it.
     pub(crate) fn note_failure(&self) {
-        self.update(|retries| retries.failed = retries.started);
+        self.update(|retries| retries.last_failed = retries.last_started);
     }
 
     fn lock(&self) -> MutexGuard<'_, Retries> {

@@ -1,0 +1,122 @@
+//! The parts of an idempotent call that differ between `create`, `set_data` and `delete`.
+
+use core::future::ready;
+
+use super::{
+    check::Finding,
+    retry::{LostAttempt, ResendOptions, RetriedCall},
+};
+use crate::{
+    client::{Call, Error},
+    code::ErrorCode,
+    record::Stat,
+    request::{Create2, Delete, Request, SetData},
+};
+
+/// A write that [`RetriedCall::run`] can send and check.
+pub(super) trait Operation: Send + Sync {
+    type Output: Clone + Send;
+
+    /// Makes one attempt. `resend` is `None` for the first.
+    fn send(&self, resend: Option<ResendOptions>) -> impl Future<Output = Result<Self::Output, Error>> + Send;
+
+    /// Reads the node after a failed resend, and decides whether a lost attempt was applied.
+    /// `refusal` is the server's error code for the resend, if there is one.
+    fn check(
+        &self,
+        call: RetriedCall<'_>,
+        lost: LostAttempt,
+        refusal: Option<ErrorCode>,
+    ) -> impl Future<Output = Result<Finding<Self::Output>, Error>> + Send;
+
+    /// Updates the result of a successful resend, after the wait for a late write. By default, the
+    /// result stays as it is.
+    fn refresh(
+        &self,
+        _call: RetriedCall<'_>,
+        _lost: LostAttempt,
+        resent: Self::Output,
+    ) -> impl Future<Output = Self::Output> + Send {
+        ready(resent)
+    }
+}
+
+impl<'a> Operation for Call<'a, SetData<'a>, Stat> {
+    type Output = Stat;
+
+    fn send(&self, resend: Option<ResendOptions>) -> impl Future<Output = Result<Stat, Error>> + Send {
+        self.attempt(resend).into_future()
+    }
+
+    async fn check(
+        &self,
+        call: RetriedCall<'_>,
+        lost: LostAttempt,
+        _: Option<ErrorCode>,
+    ) -> Result<Finding<Stat>, Error> {
+        let (_, request, _) = self.parts();
+        call.check_set_data(lost, request.version, request.data.clone()).await
+    }
+
+    async fn refresh(&self, call: RetriedCall<'_>, lost: LostAttempt, resent: Stat) -> Stat {
+        let (_, request, _) = self.parts();
+        call.refresh_stat(lost, request.version, request.data.clone(), resent).await
+    }
+}
+
+impl<'a> Operation for Call<'a, Delete<'a>, ()> {
+    type Output = ();
+
+    fn send(&self, resend: Option<ResendOptions>) -> impl Future<Output = Result<(), Error>> + Send {
+        self.attempt(resend).into_future()
+    }
+
+    async fn check(
+        &self,
+        call: RetriedCall<'_>,
+        lost: LostAttempt,
+        refusal: Option<ErrorCode>,
+    ) -> Result<Finding<()>, Error> {
+        call.check_delete(lost, refusal).await
+    }
+}
+
+/// A create, with or without its missing parents.
+pub(super) struct Create<'a, F> {
+    pub(super) call: Call<'a, Create2<'a>, (String, Stat)>,
+    /// Runs a copy of `call`, and creates the parents if the program has asked for that.
+    pub(super) run_attempt: F,
+}
+
+impl<'a, F, S> Operation for Create<'a, F>
+where
+    F: Fn(Call<'a, Create2<'a>, (String, Stat)>) -> S + Send + Sync,
+    S: Future<Output = Result<(String, Stat), Error>> + Send,
+{
+    type Output = (String, Stat);
+
+    fn send(&self, resend: Option<ResendOptions>) -> impl Future<Output = Result<Self::Output, Error>> + Send {
+        (self.run_attempt)(self.call.attempt(resend))
+    }
+
+    async fn check(
+        &self,
+        call: RetriedCall<'_>,
+        lost: LostAttempt,
+        refusal: Option<ErrorCode>,
+    ) -> Result<Finding<Self::Output>, Error> {
+        let (_, request, _) = self.call.parts();
+        call.check_create(lost, refusal, request.clone()).await
+    }
+}
+
+impl<R: Request + Clone, T> Call<'_, R, T> {
+    /// Returns a copy of the call for one attempt. A resend is bound to the first attempt's
+    /// session.
+    fn attempt(&self, resend: Option<ResendOptions>) -> Self {
+        match resend {
+            None => self.again(),
+            Some(ResendOptions { session, losses }) => self.again().in_session(session).after_losses(losses),
+        }
+    }
+}
