@@ -29,7 +29,7 @@
 //! An import uses [`FileCounters`] in this order:
 //!
 //! 1. [`add_node`](FileCounters::add_node) takes each node of the file.
-//! 2. [`read_target`](FileCounters::read_target) reads the counters that exist on the server.
+//! 2. [`read_baselines`](FileCounters::read_baselines) reads the counters that exist on the server.
 //! 3. [`advance`](FileCounters::advance) divides the allowed steps among the counters.
 //! 4. [`report_skipped`](FileCounters::report_skipped) tells the user which counters stay too low.
 
@@ -188,7 +188,7 @@ impl FileCounters {
 
     /// Sets the [`Baseline`] of each counter from the tree on the server, where a node may exist
     /// and have a counter already. `plan` has the writes of the import.
-    pub(crate) fn read_target(&mut self, plan: &mut WritePlan<'_>) -> Result<(), Failure> {
+    pub(crate) fn read_baselines(&mut self, plan: &mut WritePlan<'_>) -> Result<(), Failure> {
         self.by_path.retain(|_, counter| counter.is_relevant());
         let paths: Vec<&str> = self.by_path.keys().map(String::as_str).collect();
         let values = plan.next_numbers(&paths)?;

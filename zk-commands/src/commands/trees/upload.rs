@@ -121,7 +121,7 @@ impl Upload {
                 plan.add_unless_reserved(Node { path, data, acl, keeps_data, hides_hashes: false })?;
             }
             drop(progress);
-            counters.read_target(&mut plan)?;
+            counters.read_baselines(&mut plan)?;
             // Files have no counters, whatever their names.
             let written = plan.check(0)?.write(&Tally::default())?;
             counters.warn_of_collisions();

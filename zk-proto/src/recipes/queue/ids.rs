@@ -116,6 +116,7 @@ impl IdQueue {
     }
 
     /// Deletes the items with this id that no worker has claimed, and returns how many there were.
+    /// The count leaves out a deletion whose result is [unknown](super::Settled::Unknown).
     ///
     /// # Errors
     ///

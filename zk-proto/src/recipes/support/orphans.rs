@@ -163,7 +163,7 @@ async fn orphan(client: &Client, session: SessionId, path: String) -> Result<Opt
     if known(Place::Claims(path::parent(&path).unwrap_or("/").to_string())).is_some() {
         let (data, _) = client.get_data(&path).in_session(session).retry_throttled().await?;
         let token = String::from_utf8_lossy(&data).into_owned();
-        return Ok(is_unowned(client, &path, &token).then_some(Leftover::Shared { path, token }));
+        return Ok(is_unowned(client, &path, &token).then_some(Leftover::ByToken { path, token }));
     }
     let beginning = without_number(&path);
     let numbered = || Number::parse(&path[beginning.len()..]).and_then(|_| known(Place::Numbered(beginning.into())));

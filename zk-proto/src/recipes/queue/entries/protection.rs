@@ -21,7 +21,7 @@ use crate::{
 /// # Errors
 ///
 /// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the ACL.
-pub(crate) async fn list_to_keep(
+pub(crate) async fn acl_to_keep(
     client: &Client,
     session: SessionId,
     old: &str,

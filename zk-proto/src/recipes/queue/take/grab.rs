@@ -21,7 +21,7 @@ use crate::{
     recipes::{
         queue::entries::{
             item::Item,
-            protection::list_to_keep as acl_to_keep,
+            protection::acl_to_keep,
             receipt::{self, OnDrop, Receipt},
             store::Store,
         },
@@ -206,10 +206,26 @@ impl Store {
             acl,
         };
         // If this future is dropped before the result is known, the receipt puts the entry back.
-        let mut receipt = Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
-        // No `with_remedy`: sending and handling the result both borrow the receipt.
-        let write = Write::begin(&self.client);
-        match self.send_delete_with_receipt(&receipt, item).await {
+        let receipt = Receipt::new(&self.client, session, receipts, &guid, OnDrop::PutBack(entry));
+        // Both steps need the receipt, so the first one hands it on to the second.
+        let send = || async move {
+            let result = self.send_delete_with_receipt(&receipt, item).await;
+            (receipt, result)
+        };
+        let remedy = |write, (receipt, result)| self.handle_transaction_result(write, receipt, result, item, receipts);
+        with_remedy(&self.client, send, remedy).await
+    }
+
+    /// Decides what the transaction has done, and tells the receipt what is left to clean up.
+    async fn handle_transaction_result(
+        &self,
+        write: Write,
+        mut receipt: Receipt,
+        result: Result<(), Error>,
+        item: &Item,
+        receipts: &str,
+    ) -> Result<Deleted, Error> {
+        match result {
             Ok(()) => {
                 // The caller gets the item, so only the receipt node is left to delete.
                 receipt.on_drop = OnDrop::Delete;

@@ -99,7 +99,7 @@ impl<'a> ClaimTarget<'a> {
     /// Returns the guard that deletes the claim when it is dropped. Create it before sending the
     /// transaction.
     pub(super) fn guard(&self) -> OwnNode {
-        let leftover = Leftover::Shared { path: self.claim.clone(), token: self.token.clone() };
+        let leftover = Leftover::ByToken { path: self.claim.clone(), token: self.token.clone() };
         OwnNode::expected(&self.store.client, self.session, self.claim.clone(), leftover)
     }
 
