@@ -140,14 +140,14 @@ impl Client {
 /// A caller's claim to a node, where the names of nodes do not tell the callers of one client
 /// apart. It ends when it is dropped, and does not keep the session open.
 #[derive(Debug)]
-pub(crate) struct NodeClaim {
+pub(crate) struct NodeReservation {
     shared: Arc<Shared>,
     /// Servers that were emptied use their zxids again, in other sessions.
     session: SessionId,
     created: Zxid,
 }
 
-impl NodeClaim {
+impl NodeReservation {
     /// Claims the session's node that the transaction `created`. `None` if another caller has.
     pub(crate) fn new(client: &Client, session: SessionId, created: Zxid) -> Option<Self> {
         let shared = &client.session_ref.shared;
@@ -161,7 +161,7 @@ impl NodeClaim {
     }
 }
 
-impl Drop for NodeClaim {
+impl Drop for NodeReservation {
     fn drop(&mut self) {
         self.shared.with(|state, _| {
             state.claimed_nodes.remove(&(self.session, self.created));

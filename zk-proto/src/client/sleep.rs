@@ -31,7 +31,7 @@ impl Sleep {
         let timer = shared.with(|inner, wakes| {
             inner.wake_driver(wakes);
             let timer = inner.timers.start(when);
-            inner.count_holders();
+            inner.tell_session_about_guards();
             timer
         });
         Self { shared: shared.clone(), timer }
@@ -62,7 +62,7 @@ impl Drop for Sleep {
     fn drop(&mut self) {
         self.shared.with(|inner, wakes| {
             inner.timers.cancel(self.timer, wakes);
-            inner.count_holders();
+            inner.tell_session_about_guards();
         });
     }
 }

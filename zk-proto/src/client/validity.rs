@@ -1,15 +1,21 @@
 //! Tells guards whether they can still rely on their session, even if the driver has not run.
 //!
-//! Each reply *confirms* the session: the server was still keeping it when the request was sent. So
-//! the session is safe for one session timeout after that, minus a safety margin. If no newer
-//! confirmation arrives by then, the session *lapses*, and the client's guards are lost, even if
-//! the session turns out to have survived. For example, with a 10 s timeout and the default margin,
-//! a session that was last confirmed at 0 s lapses at 7.5 s.
+//! Each reply *confirms* the session: the server was still keeping it when the request was sent. If
+//! no newer confirmation arrives in time, the session *lapses*, and the client's guards are lost,
+//! even if the session turns out to have survived. These times count from the latest confirmation:
+//!
+//! | time | formula | with a 10 s timeout |
+//! |---|---|---|
+//! | `valid_until`: the lapse, while disconnected | timeout minus the safety margin | 7.5 s |
+//! | `lapses_at`: the lapse, while connected | the same, but at least half the timeout | 7.5 s |
+//! | the earliest expiry on the server | timeout | 10 s |
+//!
+//! `lapses_at` has that minimum so that a large margin cannot lose guards between two heartbeats.
 //!
 //! A guard's background task publishes that loss, but the task can be late: in a blocked runtime it
-//! does not run at all. So a guard's getters also call [`Client::check_validity`], which reads the
-//! adapter's [clock](super::Driver::set_clock) and *records* a lapse that is due. No later reply
-//! undoes a recorded lapse, because the program may already have acted on it.
+//! does not run at all. So a guard's getters also call [`Client::record_lapse_and_snapshot`], which
+//! reads the adapter's [clock](super::Driver::set_clock) and *records* a lapse that is due. No
+//! later reply undoes a recorded lapse, because the program may already have acted on it.
 //!
 //! If the adapter has set no clock, no lapse is recorded, and guards rely on their tasks alone.
 
@@ -54,7 +60,7 @@ pub(crate) struct Validity {
     /// The latest confirmation: when the client sent the last request whose reply proves that the
     /// session was alive.
     pub(crate) confirmed: Instant,
-    /// The time before which no server can expire the session.
+    /// The earliest expiry minus the safety margin.
     pub(crate) valid_until: Instant,
     /// The last confirmation before the latest lapse.
     lapsed_after: Option<Instant>,
@@ -97,14 +103,10 @@ impl ClientState {
         // because its own timer ends at the lapse's deadline at the latest.
         self.timers.fire_lapse_timers(self.now());
         // No guard is held any more, so the session can stop the periodic `sync` that guards need.
-        self.count_holders();
+        self.tell_session_about_guards();
     }
 
     /// Returns when the session lapses, unless a newer confirmation arrives first.
-    ///
-    /// The two deadlines are equal unless the program has set a margin of more than half the
-    /// session timeout. `lapses_at` limits the margin to that half, because on an open connection a
-    /// larger one would lose guards between two heartbeats.
     fn lapse_deadline(&self) -> Option<Instant> {
         match self.session.state() {
             State::Suspended { .. } | State::PresumedLost => self.session.valid_until(),
@@ -120,7 +122,7 @@ impl ClientState {
 
 impl Client {
     /// Records a lapse if one is due by the adapter's clock, and returns a snapshot of the session.
-    pub(crate) fn check_validity(&self) -> Validity {
+    pub(crate) fn record_lapse_and_snapshot(&self) -> Validity {
         let mut state = self.session_ref.shared.lock();
         if let Some(now) = state.lapses.clock.as_ref().map(|clock| clock()) {
             state.record_lapse_if_due(now);
@@ -133,6 +135,7 @@ impl Client {
             connection: has_quorum.then_some(state.connections),
             confirmed: session.last_confirmed().unwrap_or(state.now()),
             valid_until: match session.state() {
+                // Use the value that the guard's task gets with this state, so that both agree.
                 State::Suspended { valid_until, .. } => *valid_until,
                 _ => session.valid_until().unwrap_or(state.now()),
             },
@@ -140,9 +143,9 @@ impl Client {
         }
     }
 
-    /// Returns whether a lapse was due at the driver's last run. This needs no clock, and records
-    /// nothing. Its callers have just had a reply, so it uses the deadline for an open connection.
-    pub(crate) fn is_lapse_due(&self) -> bool {
+    /// Returns whether `lapses_at` had passed at the driver's last run. For callers that have just
+    /// had a reply. This needs no clock, and records nothing.
+    pub(crate) fn is_past_lapse_deadline(&self) -> bool {
         let state = self.session_ref.shared.lock();
         state.session.lapses_at().is_some_and(|deadline| deadline <= state.now())
     }

@@ -7,7 +7,7 @@ use crate::{
     code::{CreateMode, ErrorCode},
     path,
     recipes::support::{
-        lost_write::{Write, with_remedy},
+        lost_write::{LateWriteTracker, with_remedy},
         parents::{ensure_ancestors, with_parents},
         recheck::CheckedWatcher,
         retry::pause::Backoff,
@@ -143,7 +143,7 @@ impl Barrier {
 
     async fn remove_unlimited(&self) -> Result<bool, Error> {
         let Some(found) = self.find().await? else { return Ok(false) };
-        let remedy = |write: Write, first_attempt: Result<bool, Error>| async move {
+        let remedy = |write: LateWriteTracker, first_attempt: Result<bool, Error>| async move {
             // After a failed attempt, the barrier may be gone, and another client may have set a
             // new one, which must stay.
             let find = || async { Ok(self.find().await?.filter(|now| now.czxid == found.czxid)) };

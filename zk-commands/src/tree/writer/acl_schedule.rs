@@ -81,7 +81,7 @@ impl WritePlan<'_> {
         parents: &Parents,
         denied: &BTreeSet<String>,
     ) -> Result<AclSchedule, Failure> {
-        let mut updates = self.updates_to_planned_acls(denied);
+        let mut updates = self.planned_acl_updates(denied);
         updates.extend(self.temporary_updates(denied)?);
         let grants = self.check_final_acls(&updates)?;
         self.skip_finished_nodes(&mut updates, &grants, parents);
@@ -109,8 +109,9 @@ impl WritePlan<'_> {
     }
 
     /// Returns an update for each existing node for which the plan has an ACL, if that ACL differs
-    /// from the current one or the node is `denied`.
-    fn updates_to_planned_acls(&self, denied: &BTreeSet<String>) -> Vec<AclUpdate> {
+    /// from the current one. A `denied` node gets one even if its ACL stays the same, because it
+    /// needs a temporary entry.
+    fn planned_acl_updates(&self, denied: &BTreeSet<String>) -> Vec<AclUpdate> {
         let mut updates = Vec::new();
         for step in &self.steps {
             let (Some(old), Some(acl)) = (&step.old, &step.acl) else { continue };
@@ -124,24 +125,10 @@ impl WritePlan<'_> {
 
     /// Returns an update for each `denied` node for which the plan has no ACL. Such a node needs a
     /// temporary entry, and then gets its current ACL back.
-    ///
-    /// An interruption leaves that entry behind, so a second run must be able to remove it. A
-    /// second `zk mirror` can, because it compares the ACL of every node in the tree with the
-    /// source. Any other command would not know the original ACL, and so fails here with `NoAuth`.
     fn temporary_updates(&self, denied: &BTreeSet<String>) -> Result<Vec<AclUpdate>, Failure> {
         let paths: Vec<_> =
             denied.iter().filter(|path| self.step(path).is_none_or(|step| step.acl.is_none())).collect();
-        let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
-        let mirrors_acls = self.write.is_mirror && !self.write.no_acl;
-        for path in &paths {
-            // `mirror` compares no node outside its tree, such as the parent of the root.
-            let is_in_tree = relative_path(path, &self.root).is_some();
-            // A deleted node cannot get its ACL back: the last `setACL` would fail.
-            let is_restorable = mirrors_acls && is_in_tree && !deleted.contains(path);
-            if !is_restorable {
-                return Err(failure_at(self.session, path, Error::Server(ErrorCode::NoAuth)));
-            }
-        }
+        self.check_restorable(&paths)?;
 
         let Session { without_chroot: client, request_timeout, .. } = self.session;
         let mut updates = Vec::new();
@@ -153,6 +140,26 @@ impl WritePlan<'_> {
             updates.push(AclUpdate { old_acl: acl, set_final });
         }
         Ok(updates)
+    }
+
+    /// Fails with `NoAuth` unless a temporary entry on each of `paths` can be removed again.
+    ///
+    /// An interruption leaves that entry behind, so a second run must be able to remove it. Only
+    /// `zk mirror` can, because it compares the ACL of every node in the tree with the source. Any
+    /// other command would not know the original ACL.
+    fn check_restorable(&self, paths: &[&String]) -> Result<(), Failure> {
+        let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
+        let mirrors_acls = self.write.is_mirror && !self.write.no_acl;
+        for path in paths {
+            // `mirror` compares no node outside its tree, such as the parent of the root.
+            let is_in_tree = relative_path(path, &self.root).is_some();
+            // A deleted node cannot get its ACL back: the last `setACL` would fail.
+            let is_restorable = mirrors_acls && is_in_tree && !deleted.contains(path);
+            if !is_restorable {
+                return Err(failure_at(self.session, path, Error::Server(ErrorCode::NoAuth)));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the server would refuse a final ACL, or drop one of its entries. Returns the
@@ -216,7 +223,8 @@ impl WritePlan<'_> {
         };
         for (update, result) in pipelined(first_by_acl.into_values(), send_test) {
             match result {
-                // `InvalidAcl` rejects the old ACL in the test, and says nothing about permissions.
+                // `InvalidAcl` rejects the old ACL in the test, so the test is inconclusive. Carry
+                // on: if the permission is missing, the real `setACL` will fail.
                 Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::InvalidAcl)) => {}
                 Err(error) => return Err(failure_at(self.session, &update.set_final.path, ReadError(error))),
             }
@@ -248,6 +256,7 @@ impl WritePlan<'_> {
             let Some(final_acl) = step.acl.clone() else { continue };
             let Some(writes_below) = parents.get(&*step.path) else { continue };
             if !grants.allows(&final_acl, writes_below.needed_perms()) {
+                // The node is created with `step.acl`. The final ACL moves to the schedule.
                 step.acl = Some(add_temporary_entry(self.session, grants, &step.path, &final_acl)?);
                 schedule.temporary_entries += 1;
                 // A new node has ACL version 0.

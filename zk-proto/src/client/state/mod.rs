@@ -71,7 +71,7 @@ pub(crate) struct ClientState {
     pub(crate) task_queue: TaskQueue,
     pub(crate) challenge: Option<Box<Challenge>>,
     pub(crate) challenge_waker: Option<Waker>,
-    /// The nodes with a [`NodeClaim`](super::NodeClaim).
+    /// The nodes with a [`NodeReservation`](super::NodeReservation).
     #[cfg(feature = "recipes")]
     pub(super) claimed_nodes: std::collections::BTreeSet<(crate::SessionId, crate::Zxid)>,
     /// The wakers of [`EndHook`](super::EndHook)s.
@@ -344,7 +344,7 @@ impl ClientState {
         self.record_lapse_before_timers();
         if self.awaited_lapse().is_some_and(|at| at <= self.now) {
             self.timers.fire_lapse_timers(self.now);
-            self.count_holders();
+            self.tell_session_about_guards();
         }
         self.timers.handle(self.now, wakes);
         self.handle_drain_timeout();
@@ -358,7 +358,7 @@ impl ClientState {
     }
 
     /// Tells the session whether a timer waits for it to lapse.
-    pub(crate) fn count_holders(&mut self) {
+    pub(crate) fn tell_session_about_guards(&mut self) {
         self.session.set_holders(self.timers.awaits_lapse());
     }
 

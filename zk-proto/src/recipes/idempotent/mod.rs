@@ -89,7 +89,7 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// * [`Error::Lost`]: the client cannot find out what happened. Other clients have changed the node
 ///   since, or the server refuses the read or the resend. For a `delete`, see below.
-/// * [`Error::LostRepeatedly`]: four connections were lost while the write was in flight, and the
+/// * [`Error::LostRepeatedly`]: the write was lost with four connections, and the
 ///   last of them carried only this write. A resend that was still queued when its connection was
 ///   lost does not count.
 /// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) has passed. It covers all attempts
@@ -98,11 +98,12 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///   ClickHouse Keeper does not resume sessions, so there every lost reply ends the call.
 ///
 /// If the server refuses a resent `delete` and the node exists, the error depends on the node's
-/// age. The client compares it with the last reply that it received before the call:
+/// age. The client compares the zxid that created the node with the last zxid that it had seen
+/// before the call:
 ///
 /// * An older node was never deleted, so the call returns the server's error.
 /// * A newer node may have replaced one that the lost attempt deleted, so the call returns `Lost`.
-///   In a session's first call there is no such reply, and every node counts as newer.
+///   In a session's first call there is no such zxid, and every node counts as newer.
 #[must_use = "a call does nothing until `.await` or `.wait()`"]
 pub struct IdempotentCall<'a, T> {
     call: RetriedCall<'a>,
@@ -157,7 +158,7 @@ impl<'a> Call<'a, Delete<'a>, ()> {
     /// Retries the write after a lost reply: see [`IdempotentCall`]. Set all other options first.
     ///
     /// **`Ok` means that the node reached the requested state, not that this call put it there.**
-    /// Use it if only one writer changes the node, or if the data is unique to the writer. Never
+    /// Use it if only one writer changes the node. Never
     /// use it to pick a winner or to release a lock. If clients contend for the node, use
     /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
     /// [`Lock`](super::Lock).

@@ -7,9 +7,9 @@
 //!    resent create fails with `NodeExists` if the lost create was applied.
 //! 3. If a stalled server may still deliver a lost attempt, the call waits. Otherwise that
 //!    [*late write*](crate::recipes::support::lost_write) could undo the caller's next write.
-//! 4. If it has waited, it allows for a late write during the wait. After a failed resend, it
-//!    repeats a check that had not found the write. After a successful one, only a `set_data`
-//!    without a version reads the node again, because it may have been applied twice.
+//! 4. If it has waited, a late write may have changed the result, so it reads the node again:
+//!    * if the resend failed and the check did not find the write, it repeats the check;
+//!    * if a resent `set_data` without a version succeeded, it fetches the current `Stat`.
 //!
 //! # Counting losses
 //!
@@ -28,7 +28,7 @@ use crate::{
     code::{ErrorCode, OpCode},
     recipes::support::{
         futures::first,
-        lost_write::{MAX_LOSSES, Write, in_doubt, with_remedy},
+        lost_write::{LateWriteTracker, MAX_LOSSES, in_doubt, with_remedy},
         session::{retry_in_session, retry_throttled},
     },
     request::Request,
@@ -113,9 +113,8 @@ impl<'a> RetriedCall<'a> {
             let result = operation.send(None).await;
             (start, result)
         };
-        // `with_remedy` runs `first_attempt`, and passes its output to `remedy`. It also creates
-        // `tracker`, a handle that knows whether any attempt of this call can be a late write.
-        let remedy = |tracker: Write, (start, result)| async move {
+        // `with_remedy` runs `first_attempt`, and passes its output and a tracker to `remedy`.
+        let remedy = |tracker: LateWriteTracker, (start, result)| async move {
             match result {
                 Err(Error::Lost) => self.recover_in_time(operation, tracker, start).await,
                 result => result,
@@ -128,7 +127,7 @@ impl<'a> RetriedCall<'a> {
     async fn recover_in_time<O: Operation>(
         self,
         operation: &O,
-        tracker: Write,
+        tracker: LateWriteTracker,
         start: CallStart,
     ) -> Result<O::Output, Error> {
         let client = self.client;
@@ -167,7 +166,7 @@ impl<'a> RetriedCall<'a> {
     async fn recover<O: Operation>(
         self,
         operation: &O,
-        tracker: Write,
+        tracker: LateWriteTracker,
         lost: LostAttempt,
     ) -> Result<Success<O::Output>, Error> {
         match self.resend_until_answered(operation, lost.session).await? {
@@ -183,7 +182,7 @@ impl<'a> RetriedCall<'a> {
 
     /// Sleeps while a stalled server may still deliver a lost attempt. Returns whether it has
     /// slept, which is rare.
-    async fn wait_out_late_writes(self, tracker: Write) -> bool {
+    async fn wait_out_late_writes(self, tracker: LateWriteTracker) -> bool {
         tracker.wait(self.client).await
     }
 
@@ -201,6 +200,7 @@ impl<'a> RetriedCall<'a> {
         operation: &O,
         session: SessionId,
     ) -> Result<ResendOutcome<O::Output>, Error> {
+        // This client has no request timeout of its own. The caller applies the call's time limit.
         let client = &self.client.for_recipe();
         // The loss of the first attempt always counts.
         let mut losses = 1;
@@ -230,7 +230,7 @@ impl<'a> RetriedCall<'a> {
     async fn resolve_failed_resend<O: Operation>(
         self,
         operation: &O,
-        tracker: Write,
+        tracker: LateWriteTracker,
         lost: LostAttempt,
         error: Error,
         losses: u8,
@@ -238,9 +238,10 @@ impl<'a> RetriedCall<'a> {
         let mut finding = operation.check(self, lost, error.code()).await.map_err(in_doubt)?;
         let is_applied = matches!(finding, Finding::Applied(_));
 
-        // The check finds a `set_data` applied only if it has an expected version. If its only lost
-        // attempt was applied, the raised version makes any late copy fail. A create or delete has
-        // no such protection: its effect can be undone, and a late copy then succeeds.
+        // The wait can be skipped for a `set_data` that was applied. The check reports that only
+        // with an expected version, and the raised version makes a late copy fail. A create or
+        // delete has no such protection: its effect can be undone, and a late copy then succeeds.
+        // The shortcut is limited to the common case of one counted loss. Waiting is always safe.
         let is_late_copy_harmless = is_applied && self.op == OpCode::SetData && losses == 1;
         if !is_late_copy_harmless {
             let has_waited = self.wait_out_late_writes(tracker).await;

@@ -25,7 +25,7 @@ use crate::{
         contention::Number,
         support::{
             cleanup::{Leftover, Removable},
-            lost_write::Write,
+            lost_write::LateWriteTracker,
             registry::Registry,
             search::search_for,
         },
@@ -38,7 +38,7 @@ const MAX_REMEMBERED: usize = 4;
 /// A create that is in flight, or whose reply was lost.
 #[derive(Clone, Debug)]
 struct LostCreate {
-    write: Write,
+    write: LateWriteTracker,
     data: Bytes,
 }
 
@@ -55,7 +55,7 @@ impl Clone for LostCreates {
 
 impl LostCreates {
     /// Returns the oldest lost create. Its handle covers the later ones too.
-    pub(super) fn oldest(&self) -> Option<Write> {
+    pub(super) fn oldest(&self) -> Option<LateWriteTracker> {
         self.lock().first().map(|create| create.write)
     }
 
@@ -78,7 +78,7 @@ impl StepContext {
     ) -> Result<T, Error> {
         // No `with_remedy`: the remedy runs in a later step. The create is recorded before it is
         // sent, so that it is also remembered if this future is dropped.
-        let write = Write::begin(&self.client);
+        let write = LateWriteTracker::begin(&self.client);
         self.spec.lost_creates.lock().push(LostCreate { write, data: data.clone() });
         let result = create.await;
 
@@ -95,7 +95,8 @@ impl StepContext {
         result
     }
 
-    /// Starts a [sweep](Write::sweep) for each lost create, which deletes its node if it appears.
+    /// Starts a [sweep](LateWriteTracker::sweep) for each lost create, which deletes its node if it
+    /// appears.
     pub(super) fn remove_late_nodes(&self, naming: Naming) {
         let lost = match naming {
             // This sweep skips the path of the kept node. Once that node and its parent are

@@ -13,7 +13,7 @@ use crate::{
         Found,
         support::{
             cleanup::{self, Removable, child},
-            lost_write::Write,
+            lost_write::LateWriteTracker,
             orphans::note_place,
             session::{exists_behind_sync, retry_in_any_session, session},
         },
@@ -28,7 +28,7 @@ struct Unkept {
     /// The last transaction that the client had seen when it stopped keeping the node.
     until: Zxid,
     /// Covers every attempt to delete the node.
-    write: Write,
+    write: LateWriteTracker,
 }
 
 /// A restore may bring the node back.
@@ -77,12 +77,12 @@ impl StepContext {
             let session = self.session;
             let until = client.last_zxid();
             // No `with_remedy`: a background task may take over, and needs the handle too.
-            let write = Write::begin(&client);
+            let write = LateWriteTracker::begin(&client);
             let unkept = Unkept { context: self, is_numbered, until, write };
             return cleanup::remove(&client, session, unkept).await;
         }
         // No `with_remedy`: the handle must also cover the lost creates of earlier steps.
-        let write = self.spec.lost_creates.oldest().unwrap_or_else(|| Write::begin(&client));
+        let write = self.spec.lost_creates.oldest().unwrap_or_else(|| LateWriteTracker::begin(&client));
         let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(write).await };
         retry_in_any_session(&client, remove).await?;
         // If the node was missing, nothing has kept a lost create from landing.
@@ -97,7 +97,7 @@ impl StepContext {
 
     /// Deletes the node, but first waits while `write` can land late. A late create would bring the
     /// node back, and a late delete would remove the next node at this path.
-    async fn try_to_remove(&self, write: Write) -> Result<(), Error> {
+    async fn try_to_remove(&self, write: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { SessionId(0) };
         let find = || async {
             let stat = exists_behind_sync(&self.client, self.session, &self.path).await?;

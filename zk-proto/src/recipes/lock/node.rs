@@ -10,7 +10,7 @@ use crate::{
         support::{
             cleanup::{self, Leftover, Removable, child, wait_until_deletable},
             futures::join,
-            lost_write::Write,
+            lost_write::LateWriteTracker,
             protected::OwnNode,
             recheck::CheckedWatcher,
             search::search_for,
@@ -32,7 +32,7 @@ pub(super) struct GuardedNode {
     created: Zxid,
     /// Set if the path is not unique, so that the session could own another node there later. It
     /// marks the holder's writes: one that arrives late must not hit that later node.
-    shared_name: Option<Write>,
+    shared_name: Option<LateWriteTracker>,
 }
 
 /// The result of reading the guarded node.
@@ -54,7 +54,7 @@ impl GuardedNode {
             created: own.created(),
             // No `with_remedy`: the program sends these writes itself, during the guard's whole
             // life.
-            shared_name: own.has_shared_name().then(|| Write::begin(own.client())),
+            shared_name: own.has_reusable_name().then(|| LateWriteTracker::begin(own.client())),
         }
     }
 

@@ -54,7 +54,7 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         };
         drop(states);
         client.sleep(timeout).await?;
-        if client.check_validity().connection.is_some() && is_keeping_node(client, &guard) {
+        if client.record_lapse_and_snapshot().connection.is_some() && is_keeping_node(client, &guard) {
             let has_warned = guard.0.with(|shared| std::mem::replace(&mut shared.has_warned, true));
             if !has_warned {
                 Report::BlockedByOwnGuard.emit(client, parent);

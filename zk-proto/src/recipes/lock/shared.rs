@@ -46,13 +46,13 @@ impl SharedState {
     /// Returns the status that the task will publish once it has caught up with the client.
     ///
     /// It applies what the client already knows, in the order in which the task would handle it.
-    /// As a side effect, the client may [record a lapse](Client::check_validity).
+    /// As a side effect, the client may [record a lapse](Client::record_lapse_and_snapshot).
     pub(super) fn current_status(&self, client: &Client) -> LockStatus {
         let mut status = self.status;
         if is_final(status, self.policy) {
             return status;
         }
-        let now = client.check_validity();
+        let now = client.record_lapse_and_snapshot();
         if now.has_lapsed_since(self.held_since) {
             status = next_status(status, Observation::Lapsed, self.policy);
         }

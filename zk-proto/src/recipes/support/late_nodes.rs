@@ -7,7 +7,7 @@
 use super::{
     child_path::child,
     cleanup::{Leftover, Removable, clean_up},
-    lost_write::{PeriodicCheck, Write},
+    lost_write::{LateWriteTracker, PeriodicCheck},
     search::search_for,
 };
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     path,
 };
 
-impl Write {
+impl LateWriteTracker {
     /// Removes `leftover` whenever it appears, for as long as the write can land.
     pub(crate) fn sweep(self, client: &Client, session: SessionId, leftover: &(impl Removable + Clone)) {
         self.check_until_settled(client, session, || Sweep(leftover.clone()));
@@ -57,17 +57,18 @@ impl<R: Removable + Clone> PeriodicCheck for Sweep<R> {
     }
 }
 
-/// Removes a node, and then [sweeps](Write::sweep) in case a late write creates it again.
+/// Removes a node, and then [sweeps](LateWriteTracker::sweep) in case a late write creates it
+/// again.
 ///
 /// The order matters. The write may still be in flight when the removal begins, so the client knows
 /// only after the removal whether the write can land late.
 pub(crate) struct RemoveThenSweep<R> {
     leftover: R,
-    write: Write,
+    write: LateWriteTracker,
 }
 
 impl<R> RemoveThenSweep<R> {
-    pub(crate) fn new(leftover: R, write: Write) -> Self {
+    pub(crate) fn new(leftover: R, write: LateWriteTracker) -> Self {
         Self { leftover, write }
     }
 }

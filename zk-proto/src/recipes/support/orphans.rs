@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     SessionId, Zxid,
-    client::{Background, Client, Error, NodeClaim, NodeLedger, Ownership, Place, Released},
+    client::{Background, Client, Error, NodeLedger, NodeReservation, Ownership, Place, Released},
     code::ErrorCode,
     hash::HashKey,
     path,
@@ -170,7 +170,7 @@ async fn orphan(client: &Client, session: SessionId, path: String) -> Result<Opt
     let Some(created) = known(Place::Node(path.clone())).or_else(numbered) else { return Ok(None) };
     let stat = client.exists(&path).in_session(session).retry_throttled().await?;
     let stat = stat.filter(|stat| stat.ephemeral_owner == session && created.contains(&stat.czxid));
-    let claim = stat.and_then(|stat| NodeClaim::new(client, session, stat.czxid));
+    let claim = stat.and_then(|stat| NodeReservation::new(client, session, stat.czxid));
     Ok(claim.map(|claim| Leftover::by_zxid(client, path, claim)))
 }
 

@@ -8,7 +8,7 @@ use crate::{
     path,
     recipes::support::{
         cleanup::{Leftover, child},
-        lost_write::{Verdict, Write},
+        lost_write::{LateWriteTracker, Verdict},
         orphans::tagged_name,
         parents::{ensure_container, with_parents},
         protected::OwnNode,
@@ -41,7 +41,11 @@ pub(super) fn create<'a>(marker: &'a OwnNode, acl: Option<&'a [Acl]>) -> Op<'a> 
 /// # Errors
 ///
 /// When the session has ended, and server errors.
-pub(super) async fn block_late_write(marker: OwnNode, write: Write, acl: Option<&[Acl]>) -> Result<Verdict, Error> {
+pub(super) async fn block_late_write(
+    marker: OwnNode,
+    write: LateWriteTracker,
+    acl: Option<&[Acl]>,
+) -> Result<Verdict, Error> {
     let client = marker.client();
     let session = marker.session();
     let path = marker.path();

@@ -18,6 +18,9 @@
 //! The session may send several small reads as one `multiRead`, called a *bundle*. A read that has
 //! to be sent alone is not bundled.
 //!
+//! Two cases escalate sooner. A `multiRead` of many nodes is sent alone after one loss. A request
+//! whose reply violates the protocol twice fails with `Lost`.
+//!
 //! # Retried writes
 //!
 //! A write can cause disconnects too, but the session does not resend it. The write fails with
@@ -35,10 +38,9 @@
 
 use alloc::collections::VecDeque;
 
-use super::{
-    entry::{Entry, RequestId},
-    send_queue::SendQueue,
-};
+#[cfg(feature = "client")]
+use super::entry::RequestId;
+use super::{entry::Entry, send_queue::SendQueue};
 use crate::{
     code::OpCode,
     session::{DisconnectReason, RequestError, Session},
@@ -75,7 +77,8 @@ enum LossHistory {
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
     exempt_unlikely_writes(in_flight);
-    // The client has left the server on purpose, so no request is the cause.
+    // The client has left the server on purpose, so this loss counts against no read. Retried
+    // writes are not treated differently: the remaining ones count it like any other loss.
     if *cause == DisconnectReason::Left {
         return;
     }
@@ -106,8 +109,8 @@ fn exempt_unlikely_writes<T>(in_flight: &mut VecDeque<Entry<T>>) {
 /// Increments the loss count of each resendable read among the oldest requests in flight.
 fn count_loss_for_oldest_reads<T>(in_flight: &mut VecDeque<Entry<T>>) {
     for entry in in_flight.iter_mut().take(MAX_POSSIBLE_CAUSES) {
-        // A `sync` is always resent. It is too small to be the cause, and the reads behind it could
-        // return stale data without it.
+        // Losses never count against a `sync`. It is too small to be the cause, and the reads
+        // behind it could return stale data without it.
         if !entry.resend || entry.op == OpCode::Sync {
             continue;
         }
@@ -129,6 +132,7 @@ fn blame_oldest_for_violation<T>(in_flight: &mut VecDeque<Entry<T>>) {
         return;
     }
     if oldest.blamed_for_violation {
+        // It then fails with `Lost`.
         oldest.resend = false;
     }
     oldest.blamed_for_violation = true;

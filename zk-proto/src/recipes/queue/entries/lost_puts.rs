@@ -13,7 +13,7 @@ use crate::{
     SessionId,
     recipes::support::{
         futures::first,
-        lost_write::Write,
+        lost_write::LateWriteTracker,
         observable::{Status, Subscription, publish},
         registry::Registry,
         session::{behind_sync, retry_in_any_session},
@@ -28,7 +28,7 @@ struct SharedList {
     session: Option<SessionId>,
     /// Changes with each disconnect. If a new mark equals this one, no connection was lost since
     /// the list was requested, so the list is newer than every lost put.
-    disconnect_mark: Write,
+    disconnect_mark: LateWriteTracker,
     /// When the last put drops this, the request is cancelled.
     children: Arc<Subscription<ListResult>>,
 }
@@ -58,7 +58,7 @@ impl Store {
     fn list_since_last_disconnect(&self) -> SharedList {
         let session = self.client.session();
         // No `with_remedy`: nothing is written here. The handle is only compared.
-        let disconnect_mark = Write::begin(&self.client);
+        let disconnect_mark = LateWriteTracker::begin(&self.client);
         Registry::<SharedList>::at(&self.client, &self.path)
             .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)
             .unwrap_or_else(|| SharedList { session, disconnect_mark, children: Arc::new(self.spawn_list()) })

@@ -21,7 +21,7 @@ use crate::{
     recipes::support::{
         cleanup::{Leftover, Removable, child, clean_up, create_removable},
         late_nodes::RemoveThenSweep,
-        lost_write::Write,
+        lost_write::LateWriteTracker,
         parents::ensure_path_as,
         session::{exists_behind_sync, exists_now},
     },
@@ -64,7 +64,7 @@ pub(crate) struct Receipt {
     client: Client,
     session: SessionId,
     path: String,
-    write: Write,
+    write: LateWriteTracker,
     pub(crate) on_drop: OnDrop,
 }
 
@@ -73,7 +73,7 @@ impl Receipt {
     pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, on_drop: OnDrop) -> Self {
         // No `with_remedy`: the receipt's `Drop` needs the handle, also if the caller's future is
         // dropped while the transaction is in flight.
-        let write = Write::begin(client);
+        let write = LateWriteTracker::begin(client);
         Self { client: client.clone(), session, path: child(parent, guid), write, on_drop }
     }
 
@@ -87,7 +87,7 @@ impl Receipt {
     }
 
     /// Returns whether a lost transaction with this receipt was applied. May resend it: see
-    /// [`Write::resend_with_receipt`].
+    /// [`LateWriteTracker::resend_with_receipt`].
     ///
     /// # Errors
     ///

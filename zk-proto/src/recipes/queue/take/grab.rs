@@ -28,7 +28,7 @@ use crate::{
         support::{
             futures::{first, join},
             guid::Guid,
-            lost_write::{Verdict, Write, with_remedy},
+            lost_write::{LateWriteTracker, Verdict, with_remedy},
             retry::pause::after_throttling,
             session::{is_refusal, recover_in_session},
         },
@@ -54,7 +54,7 @@ pub(super) enum TakeOutcome {
 }
 
 /// The result of one attempt to delete an entry.
-enum Deleted {
+enum DeleteOutcome {
     /// This consumer has deleted the entry.
     Done,
     /// Another client has deleted the entry.
@@ -98,14 +98,14 @@ impl Store {
             // Only the delete needs the ACL, so an error in reading it has not mattered until now.
             let acl = acl?;
             match self.delete_in_time(session, &item, acl, wait_limit).await? {
-                Deleted::Done => return Ok(Some(TakeOutcome::Ours(item))),
-                Deleted::Gone => return Ok(Some(TakeOutcome::Gone)),
-                Deleted::Retry => {}
-                Deleted::Throttled => match wait_limit.wait_for(after_throttling(&self.client)).await? {
+                DeleteOutcome::Done => return Ok(Some(TakeOutcome::Ours(item))),
+                DeleteOutcome::Gone => return Ok(Some(TakeOutcome::Gone)),
+                DeleteOutcome::Retry => {}
+                DeleteOutcome::Throttled => match wait_limit.wait_for(after_throttling(&self.client)).await? {
                     Some(backed_off) => backed_off?,
                     None => return Ok(None),
                 },
-                Deleted::Unknown => return Ok(Some(TakeOutcome::Unknown(item))),
+                DeleteOutcome::Unknown => return Ok(Some(TakeOutcome::Unknown(item))),
             }
         }
     }
@@ -117,7 +117,7 @@ impl Store {
             return Ok(self.acl.clone());
         }
         let old_path = self.child(name);
-        // An entry is put back under its old name.
+        // An entry is put back under its old name, if that is still free.
         let new_path = &old_path;
         acl_to_keep(&self.client, session, &old_path, new_path).await
     }
@@ -132,12 +132,12 @@ impl Store {
         item: &Item,
         acl: Option<Arc<[Acl]>>,
         limit: &mut WaitLimit,
-    ) -> Result<Deleted, Error> {
+    ) -> Result<DeleteOutcome, Error> {
         let Some(receipts) = &self.receipts else {
             return match limit.wait_for(self.delete_without_receipt(session, item)).await {
                 Ok(Some(deleted)) => deleted,
                 // The time is up, or the driver is gone.
-                Ok(None) | Err(_) => Ok(Deleted::Unknown),
+                Ok(None) | Err(_) => Ok(DeleteOutcome::Unknown),
             };
         };
         let mut deleting = pin!(self.delete_with_receipt(session, item, acl, receipts));
@@ -149,20 +149,20 @@ impl Store {
         first! {
             deleted = deleting => deleted,
             // The session may have expired.
-            _ = self.client.sleep_until_lapse() => Ok(Deleted::Unknown),
+            _ = self.client.sleep_until_lapse() => Ok(DeleteOutcome::Unknown),
         }
     }
 
     /// Deletes an entry with a plain `delete`.
-    async fn delete_without_receipt(&self, session: SessionId, item: &Item) -> Result<Deleted, Error> {
+    async fn delete_without_receipt(&self, session: SessionId, item: &Item) -> Result<DeleteOutcome, Error> {
         let send = || self.client.delete(item.path()).version(item.version()).in_session(session);
-        // `write` is a handle that knows whether a stalled server may still deliver a lost delete.
+        // The tracker `write` knows whether a stalled server may still deliver a lost delete.
         with_remedy(&self.client, send, |write, result| async move {
-            let Err(error) = result else { return Ok(Deleted::Done) };
+            let Err(error) = result else { return Ok(DeleteOutcome::Done) };
             match error.code() {
-                Some(ErrorCode::NoNode) => return Ok(Deleted::Gone),
-                Some(ErrorCode::BadVersion) => return Ok(Deleted::Retry),
-                Some(ErrorCode::ThrottledOp) => return Ok(Deleted::Throttled),
+                Some(ErrorCode::NoNode) => return Ok(DeleteOutcome::Gone),
+                Some(ErrorCode::BadVersion) => return Ok(DeleteOutcome::Retry),
+                Some(ErrorCode::ThrottledOp) => return Ok(DeleteOutcome::Throttled),
                 _ => {}
             }
             if error.is_certainly_not_applied() {
@@ -177,13 +177,18 @@ impl Store {
     ///
     /// `session` is that of the lost delete, and may have ended. If the entry exists and the lost
     /// delete may still arrive, this resends a plain delete in the client's current session.
-    async fn resolve_by_entry(&self, session: SessionId, write: Write, item: &Item) -> Result<Deleted, Error> {
+    async fn resolve_by_entry(
+        &self,
+        session: SessionId,
+        write: LateWriteTracker,
+        item: &Item,
+    ) -> Result<DeleteOutcome, Error> {
         let exists = || self.is_there(item);
         Ok(match write.resend_delete(&self.client, session, item.path(), item.version(), exists).await? {
-            Verdict::Applied(()) => Deleted::Done,
-            Verdict::NotApplied => Deleted::Retry,
+            Verdict::Applied(()) => DeleteOutcome::Done,
+            Verdict::NotApplied => DeleteOutcome::Retry,
             // The entry cannot be read or deleted, or any consumer may have deleted it.
-            Verdict::MayLand(_) | Verdict::Unknown => Deleted::Unknown,
+            Verdict::MayLand(_) | Verdict::Unknown => DeleteOutcome::Unknown,
         })
     }
 
@@ -194,7 +199,7 @@ impl Store {
         item: &Item,
         acl: Option<Arc<[Acl]>>,
         receipts: &str,
-    ) -> Result<Deleted, Error> {
+    ) -> Result<DeleteOutcome, Error> {
         let guid = Guid::new(&self.client, session).dashed();
         let entry = receipt::Entry {
             path: item.path().to_string(),
@@ -219,17 +224,17 @@ impl Store {
     /// Decides what the transaction has done, and tells the receipt what is left to clean up.
     async fn handle_transaction_result(
         &self,
-        write: Write,
+        write: LateWriteTracker,
         mut receipt: Receipt,
         result: Result<(), Error>,
         item: &Item,
         receipts: &str,
-    ) -> Result<Deleted, Error> {
+    ) -> Result<DeleteOutcome, Error> {
         match result {
             Ok(()) => {
                 // The caller gets the item, so only the receipt node is left to delete.
                 receipt.on_drop = OnDrop::Delete;
-                Ok(Deleted::Done)
+                Ok(DeleteOutcome::Done)
             }
             Err(error) if error.is_certainly_not_applied() => {
                 receipt.on_drop = OnDrop::Nothing;
@@ -246,13 +251,13 @@ impl Store {
     }
 
     /// Handles an error after which the transaction was certainly not applied.
-    async fn handle_failed_transaction(&self, error: Error, receipts: &str) -> Result<Deleted, Error> {
+    async fn handle_failed_transaction(&self, error: Error, receipts: &str) -> Result<DeleteOutcome, Error> {
         match failed_operation(&error) {
-            Some((DELETE_ENTRY, ErrorCode::NoNode)) => Ok(Deleted::Gone),
-            Some((DELETE_ENTRY, ErrorCode::BadVersion)) => Ok(Deleted::Retry),
+            Some((DELETE_ENTRY, ErrorCode::NoNode)) => Ok(DeleteOutcome::Gone),
+            Some((DELETE_ENTRY, ErrorCode::BadVersion)) => Ok(DeleteOutcome::Retry),
             // The parent of the receipts is missing, so create it.
-            Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure(receipts).await.map(|()| Deleted::Retry),
-            None if error.code() == Some(ErrorCode::ThrottledOp) => Ok(Deleted::Throttled),
+            Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure(receipts).await.map(|()| DeleteOutcome::Retry),
+            None if error.code() == Some(ErrorCode::ThrottledOp) => Ok(DeleteOutcome::Throttled),
             Some(_) | None => Err(error),
         }
     }
@@ -260,11 +265,11 @@ impl Store {
     /// Decides the result of a lost transaction by whether its receipt exists.
     async fn resolve_by_receipt(
         &self,
-        write: Write,
+        write: LateWriteTracker,
         receipt: &mut Receipt,
         item: &Item,
         receipts: &str,
-    ) -> Result<Deleted, Error> {
+    ) -> Result<DeleteOutcome, Error> {
         let resend = || self.send_delete_with_receipt(receipt, item);
         let fix_failure = |error| self.fix_failed_resend(error, receipts);
         // `settle` looks for the receipt. If it is missing but a stalled server may still deliver
@@ -283,10 +288,10 @@ impl Store {
         };
         if was_applied {
             receipt.on_drop = OnDrop::Delete;
-            Ok(Deleted::Done)
+            Ok(DeleteOutcome::Done)
         } else {
             receipt.on_drop = OnDrop::Nothing;
-            Ok(Deleted::Retry)
+            Ok(DeleteOutcome::Retry)
         }
     }
 

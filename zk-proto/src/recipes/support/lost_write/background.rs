@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use super::Write;
+use super::LateWriteTracker;
 use crate::{SessionId, client::Client, recipes::support::session::sleep_while_open};
 
 /// How often the client looks for a node that a late write may create.
@@ -23,7 +23,7 @@ pub(in crate::recipes::support) trait PeriodicCheck: Clone + Send + 'static {
     fn run_last(self, client: &Client, session: SessionId);
 }
 
-impl Write {
+impl LateWriteTracker {
     /// Runs a check every [`CHECK_INTERVAL`] while the write can land, and once more afterwards.
     /// Stops early if `session` ends or the client closes.
     ///

@@ -12,7 +12,7 @@
 
 use core::future::Future;
 
-use super::Write;
+use super::LateWriteTracker;
 use crate::{
     client::{Client, Error},
     recipes::support::retry::attempts::WriteAttempt,
@@ -66,7 +66,7 @@ where
     C: Future<Output = WriteAttempt<T>>,
 {
     let session = client.session();
-    let write = Write::begin(client);
+    let write = LateWriteTracker::begin(client);
     let may_have_left_session = || session.is_none() || client.session() != session;
     let can_land_now = || write.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline);
     let mut transmission = Transmission::First;

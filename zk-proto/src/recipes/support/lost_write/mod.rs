@@ -33,15 +33,15 @@
 //! # Sending a write
 //!
 //! Send it through [`with_remedy`], together with a *remedy*: the code that makes a late write
-//! harmless. The remedy gets a [`Write`]. That is not the request, but a small handle that knows
-//! whether the request is suspect. The remedy calls the method that fits:
+//! harmless. The remedy gets a [`LateWriteTracker`]. It knows whether the write is suspect.
+//! The remedy calls the method that fits:
 //!
 //! | method | for | what it does about a suspect write | cost |
 //! |---|---|---|---|
-//! | [`Write::resend_with_receipt`], [`Write::resend_delete`] | a write that can succeed only once | resends it, so that the late copy fails | none |
-//! | [`Write::sweep`] | a create of a node that the client can recognize | deletes the node if it appears | a read every 2 s |
-//! | [`Write::wait`], [`Write::wait_to_delete`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
-//! | [`Write::confirm_not_applied`] | a call that can report an unknown outcome | keeps the call from reporting failure | the caller may get that outcome |
+//! | [`LateWriteTracker::resend_with_receipt`], [`LateWriteTracker::resend_delete`] | a write that can succeed only once | resends it, so that the late copy fails | none |
+//! | [`LateWriteTracker::sweep`] | a create of a node that the client can recognize | deletes the node if it appears | a read every 2 s |
+//! | [`LateWriteTracker::wait`], [`LateWriteTracker::wait_to_delete`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
+//! | [`LateWriteTracker::confirm_not_applied`] | a call that can report an unknown outcome | keeps the call from reporting failure | the caller may get that outcome |
 //!
 //! These helpers cover common cases from start to end:
 //!
@@ -53,11 +53,11 @@
 //! * [`WriteSequence`] keeps a late write from overwriting the next one.
 //!
 //! If the remedy must also run when the future is dropped, or must cover the writes of several
-//! calls, store the result of [`Write::begin`] instead, for example in a guard.
+//! calls, store the result of [`LateWriteTracker::begin`] instead, for example in a guard.
 //!
 //! Only this module asks the session about late writes. It deletes no nodes in the background:
 //! [`cleanup`](super::cleanup) and [`late_nodes`](super::late_nodes) do, and the latter defines
-//! `Write::sweep`.
+//! `LateWriteTracker::sweep`.
 
 mod background;
 pub(crate) mod conditional;
@@ -84,14 +84,14 @@ pub(crate) const MAX_LOSSES: u8 = 4;
 /// Runs a write, and then its remedy. Returns the result of the remedy.
 ///
 /// `remedy` gets whatever `send` returned, including an error, so a `?` in `send` cannot skip it.
-/// Its [`Write`] covers every request that `send` and `remedy` make. If the future is dropped, the
-/// remedy does not run, or stops where it is.
+/// Its [`LateWriteTracker`] covers every request that `send` and `remedy` make. If the future is
+/// dropped, the remedy does not run, or stops where it is.
 pub(crate) async fn with_remedy<S: IntoFuture, R: Future>(
     client: &Client,
     send: impl FnOnce() -> S,
-    remedy: impl FnOnce(Write, S::Output) -> R,
+    remedy: impl FnOnce(LateWriteTracker, S::Output) -> R,
 ) -> R::Output {
-    let write = Write::begin(client);
+    let write = LateWriteTracker::begin(client);
     let result = send().await;
     remedy(write, result).await
 }
@@ -136,7 +136,7 @@ pub(crate) enum Verdict<T = ()> {
     /// The write was not applied, and never will be.
     NotApplied,
     /// The write was not applied so far, but may land late. It needs a remedy.
-    MayLand(Write),
+    MayLand(LateWriteTracker),
     /// The nodes do not show whether the write was applied, or cannot be read.
     Unknown,
 }
@@ -174,9 +174,9 @@ pub(crate) fn in_doubt(error: Error) -> Error {
 /// every write that the client queues from then on, and two handles are equal if no connection was
 /// lost between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Write(WriteMark);
+pub(crate) struct LateWriteTracker(WriteMark);
 
-impl Write {
+impl LateWriteTracker {
     /// Returns the handle for a write that the caller is about to queue.
     ///
     /// Prefer [`with_remedy`]. Where that does not fit, say why in a comment.

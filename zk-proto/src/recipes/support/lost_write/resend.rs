@@ -4,7 +4,7 @@
 //! second fails. So a successful resend makes the late copy harmless, and the caller need not wait.
 //! [`conditional`](super::conditional) does the same for writes with expected versions.
 
-use super::{Verdict, Write};
+use super::{LateWriteTracker, Verdict};
 use crate::{
     SessionId,
     client::{Client, Error},
@@ -13,7 +13,7 @@ use crate::{
     request::Version,
 };
 
-impl Write {
+impl LateWriteTracker {
     /// Decides the outcome of a lost transaction that creates a *receipt*, a node with a unique
     /// name. Returns true if the transaction or a resend of it was applied.
     ///
@@ -105,7 +105,7 @@ impl Write {
 /// * `find` searches for the node, after a `sync`.
 ///
 /// A lost attempt can still land late. If that would create a second node, as a sequential create
-/// does, the caller has to [sweep](Write::sweep).
+/// does, the caller has to [sweep](LateWriteTracker::sweep).
 ///
 /// # Errors
 ///
@@ -119,7 +119,7 @@ where
     W: Future<Output = Result<Option<T>, Error>>,
     F: Future<Output = Result<Option<T>, Error>>,
 {
-    let attempts = Write::begin(client);
+    let attempts = LateWriteTracker::begin(client);
     loop {
         match retry_throttled(client, &mut write).await {
             Ok(Some(applied)) => return Ok(applied),

@@ -8,14 +8,14 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::Write;
+use super::LateWriteTracker;
 use crate::{
     client::{Client, Error},
     recipes::support::session::sleep_while_open,
     record::Stat,
 };
 
-impl Write {
+impl LateWriteTracker {
     /// Waits while the write can land late. Stops early when the client is asked to close.
     ///
     /// Returns whether it has waited. If so, what the caller read before may be out of date.
@@ -56,7 +56,7 @@ impl Write {
 #[derive(Debug, Default)]
 pub(crate) struct WriteSequence {
     /// The latest write, unless it has succeeded and is not [suspect](super).
-    previous: Mutex<Option<Write>>,
+    previous: Mutex<Option<LateWriteTracker>>,
 }
 
 impl WriteSequence {
@@ -88,7 +88,7 @@ impl WriteSequence {
     where
         S: Future<Output = Result<T, Error>>,
     {
-        let write = Write::begin(client);
+        let write = LateWriteTracker::begin(client);
         // Store the write first, so that it is remembered after an error or a dropped future too.
         *self.lock() = Some(write);
         let applied = send().await?;
@@ -97,7 +97,7 @@ impl WriteSequence {
         Ok(applied)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Write>> {
+    fn lock(&self) -> MutexGuard<'_, Option<LateWriteTracker>> {
         self.previous.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

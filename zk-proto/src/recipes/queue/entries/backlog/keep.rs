@@ -13,8 +13,8 @@
 //! 2. The next take sets the watch, lists the queue once more, and keeps the result.
 //! 3. Later takes choose their entries from the kept list.
 //! 4. The client drops the list and its watch when at most 50 entries are left, or when no take has
-//!    used it for [`IDLE_TIMEOUT`]. Stopping at half the threshold keeps a queue of about 100
-//!    entries from starting and dropping a list all the time.
+//!    used it for [`IDLE_CHECK_INTERVAL`]. Stopping at half the threshold keeps a queue of about
+//!    100 entries from starting and dropping a list all the time.
 //!
 //! Servers withhold the events of entries that the client may not read. To notice that, the list
 //! tracks the `cversion` of the queue's node, which grows by one when a child is created or
@@ -50,7 +50,7 @@ use crate::{
 /// The interval at which a background task drops the kept list if no take has used it since the
 /// previous check. It is longer than the time between two takes of a busy consumer, and short
 /// enough that an idle consumer soon stops receiving an event for each change.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The first entries of the kept list.
 pub(crate) struct ListHead {
@@ -280,7 +280,7 @@ async fn drop_list_when_unused(client: &Background, backlog: &Weak<Backlog>) {
     loop {
         let has_client_ended = first! {
             () = &mut closing => true,
-            slept = client.sleep(IDLE_TIMEOUT) => slept.is_err(),
+            slept = client.sleep(IDLE_CHECK_INTERVAL) => slept.is_err(),
         };
         if has_client_ended {
             return;
