@@ -15,11 +15,11 @@
 //! The right value is in the file only if it was exported with `--counters`. Otherwise the import
 //! guesses it from the children whose names end with ten digits. Each such name has a [`NameKind`]:
 //!
-//! | example | kind | why | the counter passes it |
+//! | example | kind | why | advance the counter beyond it? |
 //! |---|---|---|---|
 //! | `job-0000000042` | `Sequential` | exactly ten digits | yes, or it is skipped |
 //! | `node10000000042` | `MaybeSequentialLow` | may be `node1` and 42 | if steps are left |
-//! | `node10005000000` | `MaybeSequential` | the same, but 10,000 or more | if steps are still left |
+//! | `node10005000000` | `MaybeSequential` | may be `node1` and 5,000,000; the number is 10,000 or more | if steps are still left |
 //! | `backup-1700012345` | `TimestampOrHash` | looks like a Unix time | no |
 //!
 //! If the file has the counter, a number below it is `Sequential`. A number at or slightly above

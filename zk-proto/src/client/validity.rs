@@ -1,8 +1,9 @@
 //! Tells guards whether they can still rely on their session, even if the driver has not run.
 //!
-//! Each reply *confirms* the session: the server was still keeping it when the request was sent. If
-//! no newer confirmation arrives in time, the session *lapses*, and the client's guards are lost,
-//! even if the session turns out to have survived. These times count from the latest confirmation:
+//! A reply *confirms* the session if it proves that the ensemble still had the session when the
+//! request was sent. (`session/liveness/contact.rs` says which replies do.) If no newer
+//! confirmation arrives in time, the session *lapses*, and the client's guards are lost, even if
+//! the session turns out to have survived. These times count from the latest confirmation:
 //!
 //! | time | formula | with a 10 s timeout |
 //! |---|---|---|
@@ -17,7 +18,8 @@
 //! reads the adapter's [clock](super::Driver::set_clock) and *records* a lapse that is due. No
 //! later reply undoes a recorded lapse, because the program may already have acted on it.
 //!
-//! If the adapter has set no clock, no lapse is recorded, and guards rely on their tasks alone.
+//! Records exist only for those getters. If the adapter has set no clock, the getters cannot notice
+//! a lapse, so the client records none, and guards rely on their tasks alone.
 
 use core::fmt;
 
@@ -36,15 +38,26 @@ pub(super) struct Lapses {
     /// Returns the current time. Without it, the client only knows the time of the driver's last
     /// run.
     pub(super) clock: Option<Box<dyn Fn() -> Instant + Send + Sync>>,
-    /// The last confirmation before the latest lapse. It identifies that lapse.
-    lapsed_after: Option<Instant>,
+    latest: LatestLapse,
     /// Why the session lapsed.
     cause: Option<Lapse>,
 }
 
 impl fmt::Debug for Lapses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lapses").field("lapsed", &self.lapsed_after).field("cause", &self.cause).finish_non_exhaustive()
+        f.debug_struct("Lapses").field("lapsed", &self.latest.0).field("cause", &self.cause).finish_non_exhaustive()
+    }
+}
+
+/// Identifies the latest recorded lapse by the last confirmation before it. `None` if there was
+/// none.
+#[derive(Clone, Copy, Debug, Default)]
+struct LatestLapse(Option<Instant>);
+
+impl LatestLapse {
+    /// Returns the last confirmation before the lapse, if the lapse came after `confirmation`.
+    fn after(self, confirmation: Instant) -> Option<Instant> {
+        self.0.filter(|before_lapse| *before_lapse >= confirmation)
     }
 }
 
@@ -62,15 +75,14 @@ pub(crate) struct Validity {
     pub(crate) confirmed: Instant,
     /// The earliest expiry minus the safety margin.
     pub(crate) valid_until: Instant,
-    /// The last confirmation before the latest lapse.
-    lapsed_after: Option<Instant>,
+    latest_lapse: LatestLapse,
 }
 
 impl Validity {
     /// Returns whether the session has lapsed since `confirmed`, which is taken from an earlier
     /// snapshot.
     pub(crate) fn has_lapsed_since(&self, confirmed: Instant) -> bool {
-        self.lapsed_after.is_some_and(|lapsed_after| lapsed_after >= confirmed)
+        self.latest_lapse.after(confirmed).is_some()
     }
 }
 
@@ -93,11 +105,11 @@ impl ClientState {
         // A session that was never confirmed cannot lapse.
         let Some(confirmed) = self.session.last_confirmed() else { return };
         let is_due = self.lapse_deadline().is_some_and(|deadline| deadline <= now);
-        let is_recorded = self.lapses.lapsed_after.is_some_and(|lapsed_after| lapsed_after >= confirmed);
+        let is_recorded = self.lapses.latest.after(confirmed).is_some();
         if !is_due || is_recorded || !self.is_open() {
             return;
         }
-        self.lapses.lapsed_after = Some(confirmed);
+        self.lapses.latest = LatestLapse(Some(confirmed));
         self.lapses.cause = Some(self.session.lapse_cause(now));
         // Timers follow the driver's time, which may be behind `now`. The driver needs no wake,
         // because its own timer ends at the lapse's deadline at the latest.
@@ -112,11 +124,6 @@ impl ClientState {
             State::Suspended { .. } | State::PresumedLost => self.session.valid_until(),
             State::Connecting | State::Connected { .. } | State::Ended(_) => self.session.lapses_at(),
         }
-    }
-
-    /// Returns the last confirmation before the recorded lapse, if that lapse came after `since`.
-    fn lapse_since(&self, since: Instant) -> Option<Instant> {
-        self.lapses.lapsed_after.filter(|lapsed_after| *lapsed_after >= since)
     }
 }
 
@@ -139,13 +146,13 @@ impl Client {
                 State::Suspended { valid_until, .. } => *valid_until,
                 _ => session.valid_until().unwrap_or(state.now()),
             },
-            lapsed_after: state.lapses.lapsed_after,
+            latest_lapse: state.lapses.latest,
         }
     }
 
     /// Returns whether `lapses_at` had passed at the driver's last run. For callers that have just
     /// had a reply. This needs no clock, and records nothing.
-    pub(crate) fn is_past_lapse_deadline(&self) -> bool {
+    pub(crate) fn is_past_connected_deadline(&self) -> bool {
         let state = self.session_ref.shared.lock();
         state.session.lapses_at().is_some_and(|deadline| deadline <= state.now())
     }
@@ -167,22 +174,22 @@ impl Client {
     }
 
     /// Sets the cause that [`last_lapse`](Self::last_lapse) returns, when a guard's task publishes
-    /// a presumed loss. `held_since` is the session's latest confirmation when that guard became
-    /// held.
-    pub(crate) fn record_lapse_cause(&self, held_since: Instant) {
+    /// a presumed loss. `lapse_baseline` is the session's latest confirmation when that guard
+    /// became held.
+    pub(crate) fn record_lapse_cause(&self, lapse_baseline: Instant) {
         let mut state = self.session_ref.shared.lock();
         // A recorded lapse has its cause already. The client may have reconnected since then, so
         // the present state would give a wrong one.
-        if state.lapse_since(held_since).is_none() {
+        if state.lapses.latest.after(lapse_baseline).is_none() {
             state.lapses.cause = Some(state.session.lapse_cause(state.now()));
         }
     }
 
     /// Returns when a server could expire the session of a guard that is presumed lost: one session
     /// timeout, without any margin, after the last confirmation before the loss.
-    pub(crate) fn earliest_expiry(&self, held_since: Instant) -> Instant {
+    pub(crate) fn earliest_expiry(&self, lapse_baseline: Instant) -> Instant {
         let state = self.session_ref.shared.lock();
-        match state.lapse_since(held_since).or(state.session.last_confirmed()) {
+        match state.lapses.latest.after(lapse_baseline).or(state.session.last_confirmed()) {
             Some(confirmed) => confirmed + state.session.timeout(),
             None => state.now(),
         }

@@ -8,10 +8,9 @@
 //!   data. If a secret is overwritten with public data, the ACL must change after the data. No
 //!   transaction can change both at once, because a transaction cannot contain `setACL`.
 //!
-//! So while the command writes, each node has its old ACL, its final ACL, or the part of the final
-//! ACL that reveals no more than the old one. If that does not let the command finish, the node
-//! also gets a [temporary entry](Grants::with_temporary_entry) for the command, which the last
-//! writes remove.
+//! So while the command writes, each node has its old ACL, its final ACL, or only those entries of
+//! the final ACL that add no reader. If that does not let the command finish, the node also gets a
+//! [temporary entry](Grants::with_temporary_entry) for the command, which the last writes remove.
 //!
 //! As a result, an interruption is safe at any point. The command's credentials can still finish
 //! every node, and no other client has access that neither ACL gives it.

@@ -68,7 +68,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///   that create the same node.
 /// * **If another client has undone the lost write, the resend applies it again.** It overwrites
 ///   that client's data, creates the node again, or deletes a new node with the same name, such as
-///   the lock node of the next holder. A `set_data` whose node was deleted fails with `NoNode`.
+///   the lock node of the next holder. A `set_data` whose node was deleted fails with `NoNode`,
+///   even if a lost attempt was applied before the deletion.
 ///
 /// # Order
 ///
@@ -85,7 +86,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// # Errors
 ///
-/// Those of a plain call. After these four, the write may have been applied:
+/// Those of a plain call. Apart from the `NoNode` case above, the write may have been applied only
+/// after these four:
 ///
 /// * [`Error::Lost`]: the client cannot find out what happened. Other clients have changed the node
 ///   since, or the server refuses the read or the resend. For a `delete`, see below.

@@ -219,6 +219,7 @@ impl<'a> RetriedCall<'a> {
                     // Wait until a `sync` succeeds, so that such an outage uses up no attempts.
                     retry_in_session(client, || client.sync(self.path).in_session(session)).await.map_err(in_doubt)?;
                 }
+                // The server has refused the resend.
                 Err(error) if error.code().is_some() => return Ok(ResendOutcome::Failed { error, losses }),
                 Err(error) => return Err(in_doubt(error)),
             }
@@ -238,10 +239,12 @@ impl<'a> RetriedCall<'a> {
         let mut finding = operation.check(self, lost, error.code()).await.map_err(in_doubt)?;
         let is_applied = matches!(finding, Finding::Applied(_));
 
-        // The wait can be skipped for a `set_data` that was applied. The check reports that only
-        // with an expected version, and the raised version makes a late copy fail. A create or
-        // delete has no such protection: its effect can be undone, and a late copy then succeeds.
-        // The shortcut is limited to the common case of one counted loss. Waiting is always safe.
+        // Skip the wait if a single lost `set_data` shows as applied, which the check reports only
+        // for a write with an expected version. Either that copy has landed, and none is left, or
+        // an equal write has raised the version, and the copy will fail. After further losses,
+        // other copies can still be outstanding, and could hit a recreated node with that version.
+        // A create or delete always waits: another client may have caused what the check shows, and
+        // may undo it again.
         let is_late_copy_harmless = is_applied && self.op == OpCode::SetData && losses == 1;
         if !is_late_copy_harmless {
             let has_waited = self.wait_out_late_writes(tracker).await;
@@ -257,7 +260,9 @@ impl<'a> RetriedCall<'a> {
             Finding::Unknown => match error.code() {
                 // `LostRepeatedly` already says that the write may have been applied.
                 None => Err(error),
-                // The node is gone, so nothing remains of the write even if it was applied.
+                // The node is gone, so nothing remains of the write even if it was applied. The
+                // docs of `IdempotentCall` name this exception from "a server error means not
+                // applied".
                 Some(ErrorCode::NoNode) => Err(error),
                 Some(_) => Err(Error::Lost),
             },

@@ -28,7 +28,7 @@ pub(super) struct SharedState {
     pub(super) connection: Option<u64>,
     /// When the session was last confirmed before the guard became held. Lapses of the session from
     /// before this time do not concern the guard.
-    pub(super) held_since: Instant,
+    pub(super) lapse_baseline: Instant,
     /// Whether another client has asked the holder to release the lock.
     pub(super) is_revoked: bool,
     /// Whether the program has given up the node, so that the task may delete it after a presumed
@@ -53,7 +53,7 @@ impl SharedState {
             return status;
         }
         let now = client.record_lapse_and_snapshot();
-        if now.has_lapsed_since(self.held_since) {
+        if now.has_lapsed_since(self.lapse_baseline) {
             status = next_status(status, Observation::Lapsed, self.policy);
         }
         if !now.is_open || now.session != Some(self.session) {

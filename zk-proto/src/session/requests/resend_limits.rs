@@ -25,8 +25,8 @@
 //!
 //! A write can cause disconnects too, but the session does not resend it. The write fails with
 //! `Lost`, and a recipe (such as an idempotent write) may retry it as a new request. So the recipe
-//! keeps the count, and passes it in with each retry ([`Session::set_losses_of_last`]). From 3
-//! losses, the session sends the retry alone.
+//! keeps the count, and passes it in with each retry ([`Session::mark_last_request_as_retry`]).
+//! From 3 losses, the session sends the retry alone.
 //!
 //! If a retry is lost as well, the session's choice of error tells the recipe how to count:
 //!
@@ -77,8 +77,9 @@ enum LossHistory {
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
     exempt_unlikely_writes(in_flight);
-    // The client has left the server on purpose, so this loss counts against no read. Retried
-    // writes are not treated differently: the remaining ones count it like any other loss.
+    // The client has left the server on purpose, so this loss counts against no read. (A retried
+    // write that is still in flight does count it: `lost_repeatedly_error` does not know the
+    // cause.)
     if *cause == DisconnectReason::Left {
         return;
     }
@@ -167,7 +168,8 @@ impl<T> Entry<T> {
             LossHistory::RetriedWrite { losses } => losses >= WRITE_LOSSES_TO_SEND_ALONE,
             // A `multiRead` of many nodes is sent alone after just one loss. The session *measures*
             // it first, with an `exists` for each node, in case its reply would crash the server.
-            // Sending it alone holds it back until all of those are answered.
+            // A request that is sent alone waits until nothing is in flight, so those checks finish
+            // first.
             LossHistory::ResentRead { losses } => losses >= READ_LOSSES_TO_SEND_ALONE || self.needs_measuring(),
         }
     }
@@ -212,7 +214,7 @@ impl<T, W: Clone> Session<T, W> {
     /// times. See "Retried writes" in the module's documentation.
     #[cfg(feature = "client")]
     #[cold]
-    pub(crate) fn set_losses_of_last(&mut self, losses: u8) {
+    pub(crate) fn mark_last_request_as_retry(&mut self, losses: u8) {
         if let Some(entry) = self.send_queue.get_mut(RequestId(self.last_request_id)) {
             entry.losses = losses;
         }

@@ -1,0 +1,195 @@
+//! Publishes the status of a guard, from what its [background task](super::tracking) has observed.
+//!
+//! Each observation goes through the guard's [state machine](super::status). A change of the status
+//! also wakes the holder, and a loss is written to the client's log and metrics.
+//!
+//! The guard inside an election, that of a *leader*, differs from other guards in three ways:
+//!
+//! * It can recover from a presumed loss.
+//! * A leader can be configured to keep working while it is in doubt, so its doubt has a time limit.
+//! * The election does its own logging, and deletes the node itself.
+
+use super::{
+    node::GuardedNode,
+    own_blocker::wake_waiting_acquires,
+    shared::SharedState,
+    status::{AfterPresumedLoss, LockStatus, Loss, Observation, is_final, next_status},
+};
+use crate::{
+    Instant,
+    client::Background,
+    recipes::support::{observable::Publisher, report::Report},
+};
+
+const PRESUMED_LOST: LockStatus = LockStatus::Lost(Loss::Presumed);
+
+/// The background task's side of a guard.
+pub(super) struct StatusPublisher {
+    pub(super) client: Background,
+    pub(super) node: GuardedNode,
+    /// The state that the guard reads. `update` wakes the holder if its closure returns true.
+    pub(super) shared: Publisher<SharedState>,
+    policy: AfterPresumedLoss,
+    /// Whether a loss still has to be logged. Only the first one is.
+    must_log_loss: bool,
+    /// Set while the server refuses to read the node: the session's `valid_until` at the first
+    /// refusal. It does not advance, because refusals say nothing about whether the node exists.
+    refusal_deadline: Option<Instant>,
+    /// Set after a presumed loss: the earliest time at which a server could expire the session.
+    earliest_expiry: Option<Instant>,
+}
+
+impl StatusPublisher {
+    pub(super) fn new(client: Background, node: GuardedNode, shared: Publisher<SharedState>) -> Self {
+        let policy = shared.get().policy;
+        Self {
+            client,
+            node,
+            shared,
+            policy,
+            must_log_loss: policy == AfterPresumedLoss::StayLost,
+            refusal_deadline: None,
+            earliest_expiry: None,
+        }
+    }
+
+    /// Returns whether the guard belongs to an election.
+    pub(super) fn is_leader(&self) -> bool {
+        self.policy == AfterPresumedLoss::Recover
+    }
+
+    /// Returns the earliest expiry of the session, if the guard has been presumed lost.
+    pub(super) fn earliest_expiry(&self) -> Option<Instant> {
+        self.earliest_expiry
+    }
+
+    /// Returns the session's `valid_until`, or the current time if there is no session.
+    pub(super) fn valid_until(&self) -> Instant {
+        self.client.valid_until().unwrap_or(self.client.driver_time())
+    }
+
+    /// Returns whether the session has lapsed since the guard became held. Like
+    /// `LockGuard::status`, this reads the clock and records a lapse that is due.
+    pub(super) fn detect_lapse(&self) -> bool {
+        self.client.record_lapse_and_snapshot().has_lapsed_since(self.shared.get().lapse_baseline)
+    }
+
+    /// Publishes that a read on the current connection has confirmed the node.
+    pub(super) fn publish_confirmed(&mut self) {
+        self.refusal_deadline = None;
+        let validity = self.client.record_lapse_and_snapshot();
+        let mut was_in_doubt = false;
+        self.shared.update(|shared| {
+            // After a reconnect, `LockGuard::status` returns `InDoubt` even if `Held` is published.
+            let has_reconnected = shared.connection != validity.connection;
+            was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
+            // A leader has recovered, so the lapse that it has survived must no longer count.
+            if shared.status == PRESUMED_LOST {
+                shared.lapse_baseline = validity.confirmed;
+            }
+            shared.connection = validity.connection;
+            shared.status = next_status(shared.status, Observation::Confirmed, self.policy);
+            // Wake the holder only if it sees a change.
+            was_in_doubt
+        });
+        // The doubt is over, but the program may have seen it and stopped its work.
+        if was_in_doubt {
+            self.mark_ever_in_doubt();
+        }
+    }
+
+    /// Handles a read of the node that the server has refused, for example because it is overloaded.
+    pub(super) fn publish_refusal(&mut self) {
+        match self.refusal_deadline {
+            // Many holders stop their work when they are in doubt, so tolerate one refusal. The
+            // task retries quickly.
+            None => self.refusal_deadline = Some(self.valid_until()),
+            Some(deadline) => self.publish_doubt(deadline),
+        }
+    }
+
+    /// Publishes that the node cannot be confirmed at present: `InDoubt`, unless the guard is a
+    /// leader's and its doubt has lasted too long.
+    pub(super) fn publish_doubt(&mut self, valid_until: Instant) {
+        // With this limit, refused reads cannot keep a leader working longer than an outage would.
+        // Other guards need no limit: their loss would be final, although their session is alive.
+        let is_refused_too_long = self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time());
+        // After a lapse, a mere disconnect must not turn `Lost(Presumed)` back into `InDoubt`.
+        let is_too_long = is_refused_too_long || self.detect_lapse();
+        if self.is_leader() && is_too_long {
+            self.publish(Observation::Lapsed);
+        } else {
+            self.publish(Observation::Unconfirmed { valid_until });
+        }
+    }
+
+    /// Publishes a presumed loss. Returns whether the guard can recover from it.
+    pub(super) fn publish_lapse(&mut self) -> bool {
+        let status = self.publish(Observation::Lapsed);
+        !is_final(status, self.policy)
+    }
+
+    /// Applies `observation` to the guard's status, and returns the new status.
+    pub(super) fn publish(&mut self, observation: Observation) -> LockStatus {
+        let SharedState { status: old_status, lapse_baseline, .. } = self.shared.get();
+        let status = next_status(old_status, observation, self.policy);
+        if status == PRESUMED_LOST && old_status != PRESUMED_LOST {
+            self.client.record_lapse_cause(lapse_baseline);
+            self.earliest_expiry = Some(self.client.earliest_expiry(lapse_baseline));
+        }
+        // Log first: a holder that is woken may drop the guard, which suppresses the log entry.
+        if let LockStatus::Lost(loss) = status {
+            self.log_loss(loss);
+        }
+        self.shared.update(|shared| {
+            let has_changed = shared.status != status;
+            shared.status = status;
+            has_changed
+        });
+        // In these two states the node may still exist, and block the client's next acquire.
+        if matches!(status, LockStatus::InDoubt { .. } | PRESUMED_LOST) {
+            self.mark_ever_in_doubt();
+        }
+        status
+    }
+
+    /// Publishes that another client has asked the holder to release the lock.
+    pub(super) fn publish_revoked(&self) {
+        self.shared.update(|shared| {
+            let is_new = !shared.is_revoked;
+            shared.is_revoked = true;
+            is_new
+        });
+    }
+
+    /// Records that the guard has been in doubt at some time. If the same client then waits behind
+    /// this guard for long, its acquire logs a [warning](super::own_blocker).
+    fn mark_ever_in_doubt(&self) {
+        let was_marked = self.shared.with(|shared| std::mem::replace(&mut shared.has_ever_been_in_doubt, true));
+        if !was_marked && !self.is_leader() {
+            // An acquire that is already waiting now has to start the timer for that warning.
+            wake_waiting_acquires(&self.client);
+        }
+    }
+
+    /// Logs the first loss, unless the program has caused it by releasing the guard or closing the
+    /// client.
+    fn log_loss(&mut self, loss: Loss) {
+        if !self.must_log_loss {
+            return;
+        }
+        self.must_log_loss = false;
+        // The guard is gone, or this client has begun to delete the node.
+        let is_released = !self.shared.is_wanted() || self.shared.get().deleter.is_some();
+        if !is_released && !self.client.was_closed() {
+            Report::LockLost(loss).emit(&self.client, &self.node.path);
+        }
+    }
+}
+
+/// When the client ends, the driver drops its tasks. Dropping `shared` then publishes the loss.
+impl Drop for StatusPublisher {
+    fn drop(&mut self) {
+        self.log_loss(Loss::SessionOver);
+    }
+}
