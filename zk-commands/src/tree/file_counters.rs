@@ -9,22 +9,9 @@
 //! `NodeExists`. So the import must advance the counter to at least 42.
 //!
 //! Advancing a counter by one is a *step*, and costs a create and a delete. `--max-counter-steps`
-//! limits the steps of an import. A counter is *skipped* if too few steps are left for the value
-//! that it [must reach](NodeCounter::required).
-//!
-//! The right value is in the file only if it was exported with `--counters`. Otherwise the import
-//! guesses it from the children whose names end with ten digits. Each such name has a [`NameKind`]:
-//!
-//! | example | kind | why | advance the counter beyond it? |
-//! |---|---|---|---|
-//! | `job-0000000042` | `Sequential` | exactly ten digits | yes, or it is skipped |
-//! | `node10000000042` | `MaybeSequentialLow` | may be `node1` and 42 | if steps are left |
-//! | `node10005000000` | `MaybeSequential` | may be `node1` and 5,000,000; the number is 10,000 or more | if steps are still left |
-//! | `backup-1700012345` | `TimestampOrHash` | looks like a Unix time | no |
-//!
-//! If the file has the counter, a number below it is `Sequential`. A number at or slightly above
-//! it is `MaybeSequential`, because the child may have been created during the export. A number far
-//! above it is `Unrelated`.
+//! limits the steps of the whole import. Each [`NodeCounter`] has several [`Goal`]s, and this file
+//! spends the steps on the most important ones first. A counter is *skipped* if it misses the
+//! required value, here 42.
 //!
 //! An import uses [`FileCounters`] in this order:
 //!
@@ -39,7 +26,7 @@ use zk_proto::path;
 
 use super::{
     counters::{COLLIDES, STEP_COST, warn_of_collisions},
-    sequential_names::NameKind,
+    node_counter::{Baseline, Goal, NodeCounter},
     writer::{Obstacle, WritePlan},
 };
 use crate::{
@@ -53,121 +40,6 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct FileCounters {
     by_path: BTreeMap<String, NodeCounter>,
-}
-
-/// What is known about the counter of one node.
-#[derive(Default)]
-struct NodeCounter {
-    /// The counter's value in the file, if the export has stored it.
-    exported: Option<u32>,
-    /// The number of children that the node has in the file.
-    children: u32,
-    /// The highest number of a `Sequential` child plus one, or 0 if there is no such child.
-    above_sequential: u32,
-    /// The same for `MaybeSequentialLow`. With its own field, the counter can pass 42 even if too
-    /// few steps are left to pass a sibling's 5,000,000.
-    above_maybe_sequential_low: u32,
-    /// The same for `MaybeSequential`.
-    above_maybe_sequential: u32,
-    /// Whether a child is of the kind `TimestampOrHash`.
-    has_timestamp_or_hash: bool,
-    baseline: Baseline,
-    /// The steps that have been allotted to this counter so far.
-    steps: u32,
-}
-
-/// The value of a counter after the import has created its nodes, but before any steps.
-#[derive(Default)]
-enum Baseline {
-    /// The server has not been asked. In a new tree, the value is the number of children.
-    #[default]
-    AssumeNewTree,
-    /// The node's counter on the server (0 for a new node), plus the children to be created.
-    Predicted(u32),
-    /// The node will not exist, or belongs to the server, like `/zookeeper`. Its counter needs no
-    /// steps.
-    NotImported,
-}
-
-/// Returns a value that a counter should reach.
-type Goal = fn(&NodeCounter) -> u32;
-
-/// What an import spends its steps on, the most important goal first.
-const GOALS: [Goal; 4] = [
-    // No sequential create collides with an existing child.
-    |counter| counter.above_sequential,
-    // No number is used again, not even that of a deleted child.
-    NodeCounter::required,
-    // No create collides with a child that is only possibly sequential.
-    |counter| counter.above_maybe_sequential_low,
-    |counter| counter.above_maybe_sequential,
-];
-
-impl NodeCounter {
-    fn add_child(&mut self, name: &str) {
-        self.children += 1;
-        let Some(number) = path::sequence(name) else { return };
-        let kind = match self.exported {
-            Some(exported) => NameKind::from_counter(exported, number),
-            None => NameKind::from_name(name, number),
-        };
-        let next = number + 1;
-        match kind {
-            NameKind::Sequential => self.above_sequential = self.above_sequential.max(next),
-            NameKind::MaybeSequentialLow => self.above_maybe_sequential_low = self.above_maybe_sequential_low.max(next),
-            NameKind::MaybeSequential => self.above_maybe_sequential = self.above_maybe_sequential.max(next),
-            NameKind::TimestampOrHash => self.has_timestamp_or_hash = true,
-            NameKind::Unrelated => {}
-        }
-    }
-
-    /// Returns the value that the counter must reach: the exported one, or else the guessed one.
-    fn required(&self) -> u32 {
-        self.exported.unwrap_or(self.above_sequential)
-    }
-
-    /// Returns the lowest value above all children that are certainly or possibly sequential.
-    fn above_all_children(&self) -> u32 {
-        self.above_sequential.max(self.above_maybe_sequential_low).max(self.above_maybe_sequential)
-    }
-
-    /// Returns the value after the import, with the steps allotted so far. `None` if the node is
-    /// not imported.
-    fn final_value(&self) -> Option<u32> {
-        match self.baseline {
-            Baseline::AssumeNewTree => Some(self.children + self.steps),
-            Baseline::Predicted(value) => Some(value + self.steps),
-            Baseline::NotImported => None,
-        }
-    }
-
-    /// Returns how many more steps the counter needs to reach `goal`.
-    fn steps_to(&self, goal: u32) -> u32 {
-        self.final_value().map_or(0, |value| goal.saturating_sub(value))
-    }
-
-    fn stays_below(&self, goal: u32) -> bool {
-        self.steps_to(goal) > 0
-    }
-
-    fn is_skipped(&self) -> bool {
-        self.stays_below(self.required())
-    }
-
-    /// Returns whether the counter may need steps or a message.
-    fn is_relevant(&self) -> bool {
-        self.required() > 0 || self.above_all_children() > 0 || self.has_timestamp_or_hash
-    }
-
-    /// Returns whether the import leaves the counter below a child's number because it does not
-    /// trust the name: a timestamp, a hash, or a possibly sequential name when steps have run out.
-    fn ignores_a_name(&self) -> bool {
-        let above_all = self.above_all_children();
-        // A number below the required value is not ignored. If the counter stays below that number,
-        // it is reported as skipped instead.
-        let has_optional_number = above_all > self.required();
-        self.has_timestamp_or_hash || (has_optional_number && self.stays_below(above_all))
-    }
 }
 
 impl FileCounters {
@@ -208,18 +80,17 @@ impl FileCounters {
         }
     }
 
-    /// Divides `max_steps` among the counters, goal by goal in the order of [`GOALS`].
+    /// Divides `max_steps` among the counters, goal by goal in the order of priority.
     ///
     /// Within a goal, the counters that need the fewest steps come first. A counter gets all the
     /// steps that it needs for the goal, or none.
     pub(super) fn allot_steps(&mut self, max_steps: u64) {
         let mut steps_left = max_steps;
-        for goal in GOALS {
-            let mut behind: Vec<_> =
-                self.by_path.values_mut().filter(|counter| counter.stays_below(goal(counter))).collect();
-            behind.sort_by_key(|counter| counter.steps_to(goal(counter)));
+        for goal in Goal::BY_PRIORITY {
+            let mut behind: Vec<_> = self.by_path.values_mut().filter(|counter| counter.misses(goal)).collect();
+            behind.sort_by_key(|counter| counter.steps_to(goal));
             for counter in behind {
-                let steps = counter.steps_to(goal(counter));
+                let steps = counter.steps_to(goal);
                 if u64::from(steps) > steps_left {
                     break;
                 }
@@ -236,8 +107,8 @@ impl FileCounters {
 
     /// Returns the path of each skipped counter, and the number of steps that it still needs.
     pub(crate) fn skipped(&self) -> impl Iterator<Item = (&str, u64)> {
-        let skipped = self.by_path.iter().filter(|(_, counter)| counter.is_skipped());
-        skipped.map(|(path, counter)| (path.as_str(), u64::from(counter.steps_to(counter.required()))))
+        let skipped = self.by_path.iter().filter(|(_, counter)| counter.misses(Goal::Required));
+        skipped.map(|(path, counter)| (path.as_str(), u64::from(counter.steps_to(Goal::Required))))
     }
 
     /// Returns the number of steps that all skipped counters together still need.
@@ -248,19 +119,20 @@ impl FileCounters {
     /// Prints a note about ignored names, and reports each skipped counter as a failure.
     pub(crate) fn report_skipped(&self, session: &Session) {
         self.note_ignored_names();
-        for (path, counter) in self.by_path.iter().filter(|(_, counter)| counter.is_skipped()) {
+        for (path, counter) in self.by_path.iter().filter(|(_, counter)| counter.misses(Goal::Required)) {
             let Some(value) = counter.final_value() else { continue };
-            let required = counter.required();
+            let required = counter.value_of(Goal::Required);
             let message =
                 format!("counter skipped: the next sequential child gets the number {value} instead of {required}");
             let mut failure = Failure::new(Exit::CounterSkipped, message).about(path);
-            if counter.stays_below(counter.above_sequential) {
+            if counter.misses(Goal::AboveSequential) {
                 failure = failure.with_note(COLLIDES);
             }
             session.failures.report(failure);
         }
     }
 
+    /// Says that some names end with numbers that the import has not taken for sequence numbers.
     fn note_ignored_names(&self) {
         let mut ignoring = self.by_path.iter().filter(|(_, counter)| counter.ignores_a_name());
         let Some((path, _)) = ignoring.next() else { return };
@@ -289,7 +161,7 @@ impl FileCounters {
     /// Warns if a sequential create could collide with an existing child. For `upload` and
     /// `import --no-counters`, which advance no counter.
     pub(crate) fn warn_of_collisions(&self) {
-        let colliding = self.by_path.iter().filter(|(_, counter)| counter.stays_below(counter.above_all_children()));
+        let colliding = self.by_path.iter().filter(|(_, counter)| counter.may_collide());
         warn_of_collisions(colliding.map(|(path, _)| path));
     }
 }

@@ -1,25 +1,25 @@
 //! Tells guards whether they can still rely on their session, even if the driver has not run.
 //!
-//! A reply *confirms* the session if it proves that the ensemble still had the session when the
-//! request was sent. (`session/liveness/contact.rs` says which replies do.) If no newer
-//! confirmation arrives in time, the session *lapses*, and the client's guards are lost, even if
-//! the session turns out to have survived. These times count from the latest confirmation:
+//! # Confirmations and lapses
 //!
-//! | time | formula | with a 10 s timeout |
-//! |---|---|---|
-//! | `valid_until`: the lapse, while disconnected | timeout minus the safety margin | 7.5 s |
-//! | `lapses_at`: the lapse, while connected | the same, but at least half the timeout | 7.5 s |
-//! | the earliest expiry on the server | timeout | 10 s |
+//! A *confirmation* is a reply that proves that the session was alive when its request was sent. It
+//! is good for one session timeout from that moment, minus a safety margin. If it *runs out* before
+//! a newer one arrives, the session has *lapsed*: it may have expired, so all guards are lost.
 //!
-//! `lapses_at` has that minimum so that a large margin cannot lose guards between two heartbeats.
+//! For example, with a 10 s timeout, a confirmation from 100 s runs out at 107.5 s, and a server
+//! could expire the session from 110 s on.
+//!
+//! # Recording a lapse
 //!
 //! A guard's background task publishes that loss, but the task can be late: in a blocked runtime it
-//! does not run at all. So a guard's getters also call [`Client::record_lapse_and_snapshot`], which
-//! reads the adapter's [clock](super::Driver::set_clock) and *records* a lapse that is due. No
-//! later reply undoes a recorded lapse, because the program may already have acted on it.
+//! does not run at all. So a guard's getters check the time themselves, with the adapter's
+//! [clock](super::Driver::set_clock), and *record* which confirmation has run out. The record stays
+//! when a newer confirmation arrives, because the program may already have acted on the loss.
 //!
-//! Records exist only for those getters. If the adapter has set no clock, the getters cannot notice
-//! a lapse, so the client records none, and guards rely on their tasks alone.
+//! Each guard remembers the confirmation with which it began, its *baseline*. It is lost if that
+//! confirmation or a later one has run out.
+//!
+//! If the adapter has set no clock, nothing is recorded, and guards rely on their tasks alone.
 
 use core::fmt;
 
@@ -38,26 +38,15 @@ pub(super) struct Lapses {
     /// Returns the current time. Without it, the client only knows the time of the driver's last
     /// run.
     pub(super) clock: Option<Box<dyn Fn() -> Instant + Send + Sync>>,
-    latest: LatestLapse,
+    /// The newest confirmation that has run out.
+    last_run_out: Option<Instant>,
     /// Why the session lapsed.
     cause: Option<Lapse>,
 }
 
 impl fmt::Debug for Lapses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lapses").field("lapsed", &self.latest.0).field("cause", &self.cause).finish_non_exhaustive()
-    }
-}
-
-/// Identifies the latest recorded lapse by the last confirmation before it. `None` if there was
-/// none.
-#[derive(Clone, Copy, Debug, Default)]
-struct LatestLapse(Option<Instant>);
-
-impl LatestLapse {
-    /// Returns the last confirmation before the lapse, if the lapse came after `confirmation`.
-    fn after(self, confirmation: Instant) -> Option<Instant> {
-        self.0.filter(|before_lapse| *before_lapse >= confirmation)
+        f.debug_struct("Lapses").field("lapsed", &self.last_run_out).field("cause", &self.cause).finish_non_exhaustive()
     }
 }
 
@@ -75,14 +64,21 @@ pub(crate) struct Validity {
     pub(crate) confirmed: Instant,
     /// The earliest expiry minus the safety margin.
     pub(crate) valid_until: Instant,
-    latest_lapse: LatestLapse,
+    /// The newest confirmation that has run out.
+    last_run_out: Option<Instant>,
 }
 
 impl Validity {
-    /// Returns whether the session has lapsed since `confirmed`, which is taken from an earlier
-    /// snapshot.
-    pub(crate) fn has_lapsed_since(&self, confirmed: Instant) -> bool {
-        self.latest_lapse.after(confirmed).is_some()
+    /// Returns whether the confirmation `baseline`, or a later one, has run out.
+    pub(crate) fn has_lapsed_since(&self, baseline: Instant) -> bool {
+        self.last_run_out.is_some_and(|run_out| run_out >= baseline)
+    }
+}
+
+impl Lapses {
+    /// Returns the confirmation that has run out, if it is `baseline` or a later one.
+    fn run_out_since(&self, baseline: Instant) -> Option<Instant> {
+        self.last_run_out.filter(|run_out| *run_out >= baseline)
     }
 }
 
@@ -105,20 +101,25 @@ impl ClientState {
         // A session that was never confirmed cannot lapse.
         let Some(confirmed) = self.session.last_confirmed() else { return };
         let is_due = self.lapse_deadline().is_some_and(|deadline| deadline <= now);
-        let is_recorded = self.lapses.latest.after(confirmed).is_some();
+        let is_recorded = self.lapses.run_out_since(confirmed).is_some();
         if !is_due || is_recorded || !self.is_open() {
             return;
         }
-        self.lapses.latest = LatestLapse(Some(confirmed));
+        self.lapses.last_run_out = Some(confirmed);
         self.lapses.cause = Some(self.session.lapse_cause(now));
         // Timers follow the driver's time, which may be behind `now`. The driver needs no wake,
         // because its own timer ends at the lapse's deadline at the latest.
-        self.timers.fire_lapse_timers(self.now());
+        let driver_time = self.now();
+        self.timers.fire_lapse_timers(driver_time);
         // No guard is held any more, so the session can stop the periodic `sync` that guards need.
         self.tell_session_about_guards();
     }
 
-    /// Returns when the session lapses, unless a newer confirmation arrives first.
+    /// Returns when the latest confirmation runs out.
+    ///
+    /// The two cases differ only if the program has set a very large margin. While the client is
+    /// connected, the margin counts as at most half the timeout, or guards would be lost between
+    /// two heartbeats.
     fn lapse_deadline(&self) -> Option<Instant> {
         match self.session.state() {
             State::Suspended { .. } | State::PresumedLost => self.session.valid_until(),
@@ -146,12 +147,12 @@ impl Client {
                 State::Suspended { valid_until, .. } => *valid_until,
                 _ => session.valid_until().unwrap_or(state.now()),
             },
-            latest_lapse: state.lapses.latest,
+            last_run_out: state.lapses.last_run_out,
         }
     }
 
-    /// Returns whether `lapses_at` had passed at the driver's last run. For callers that have just
-    /// had a reply. This needs no clock, and records nothing.
+    /// Returns whether the latest confirmation had run out at the driver's last run. For callers
+    /// that have just had a reply, and so are connected. This needs no clock, and records nothing.
     pub(crate) fn is_past_connected_deadline(&self) -> bool {
         let state = self.session_ref.shared.lock();
         state.session.lapses_at().is_some_and(|deadline| deadline <= state.now())
@@ -174,22 +175,21 @@ impl Client {
     }
 
     /// Sets the cause that [`last_lapse`](Self::last_lapse) returns, when a guard's task publishes
-    /// a presumed loss. `lapse_baseline` is the session's latest confirmation when that guard
-    /// became held.
-    pub(crate) fn record_lapse_cause(&self, lapse_baseline: Instant) {
+    /// a presumed loss.
+    pub(crate) fn record_lapse_cause(&self, baseline: Instant) {
         let mut state = self.session_ref.shared.lock();
         // A recorded lapse has its cause already. The client may have reconnected since then, so
         // the present state would give a wrong one.
-        if state.lapses.latest.after(lapse_baseline).is_none() {
+        if state.lapses.run_out_since(baseline).is_none() {
             state.lapses.cause = Some(state.session.lapse_cause(state.now()));
         }
     }
 
     /// Returns when a server could expire the session of a guard that is presumed lost: one session
-    /// timeout, without any margin, after the last confirmation before the loss.
-    pub(crate) fn earliest_expiry(&self, lapse_baseline: Instant) -> Instant {
+    /// timeout, without any margin, after the confirmation that has run out.
+    pub(crate) fn earliest_expiry(&self, baseline: Instant) -> Instant {
         let state = self.session_ref.shared.lock();
-        match state.lapses.latest.after(lapse_baseline).or(state.session.last_confirmed()) {
+        match state.lapses.run_out_since(baseline).or(state.session.last_confirmed()) {
             Some(confirmed) => confirmed + state.session.timeout(),
             None => state.now(),
         }

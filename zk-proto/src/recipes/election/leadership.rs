@@ -80,9 +80,27 @@ pub struct Term {
     token: FencingToken,
     path: Arc<str>,
     session: SessionId,
-    /// How many of the candidate's losses the owner of this value has seen. `Candidate::changed`
-    /// compares it with the actual count, to detect an interruption that is already over.
-    known_losses: Arc<AtomicU64>,
+    pub(super) cursor: LossCursor,
+}
+
+/// How many of the candidate's losses the owner of a [`Term`] has seen. With it,
+/// `Candidate::changed` detects an interruption that is already over.
+///
+/// It is atomic because `changed` advances it through a shared reference. Clones share the count,
+/// so that a loop which passes a clone each time does not get the same loss forever.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LossCursor(Arc<AtomicU64>);
+
+impl LossCursor {
+    pub(super) fn at(loss_count: u64) -> Self {
+        Self(Arc::new(AtomicU64::new(loss_count)))
+    }
+
+    /// Marks `loss_count` losses as seen. Returns whether the cursor has moved.
+    pub(super) fn advance_to(&self, loss_count: u64) -> bool {
+        let seen_before = self.0.swap(loss_count, Relaxed);
+        seen_before != loss_count
+    }
 }
 
 impl PartialEq for Term {
@@ -95,7 +113,7 @@ impl Eq for Term {}
 
 impl Term {
     pub(super) fn new(token: FencingToken, path: &str, session: SessionId) -> Self {
-        Self { token, path: path.into(), session, known_losses: Arc::default() }
+        Self { token, path: path.into(), session, cursor: LossCursor::default() }
     }
 
     /// Returns the fencing token, which is higher than that of every earlier term of any leader.
@@ -121,17 +139,5 @@ impl Term {
     /// [`Candidate::transaction`](super::Candidate::transaction) in that case.
     pub fn check(&self) -> Op<'_> {
         Op::Check { path: &self.path, version: Version::Any }
-    }
-
-    /// Gives this value a counter of its own, for a caller that has seen `loss_count` losses.
-    pub(super) fn reset_seen_losses(&mut self, loss_count: u64) {
-        self.known_losses = Arc::new(AtomicU64::new(loss_count));
-    }
-
-    /// Marks `loss_count` losses as seen, for this value and its clones. Returns whether any of
-    /// them had not been seen before.
-    pub(super) fn mark_losses_seen(&self, loss_count: u64) -> bool {
-        let seen_before = self.known_losses.swap(loss_count, Relaxed);
-        seen_before != loss_count
     }
 }

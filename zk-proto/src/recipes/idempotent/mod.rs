@@ -86,14 +86,14 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// # Errors
 ///
-/// Those of a plain call. Apart from the `NoNode` case above, the write may have been applied only
-/// after these four:
+/// Those of a plain call. A server error means that the write was not applied, or that its node has
+/// been deleted since. After these four, the write may have been applied:
 ///
 /// * [`Error::Lost`]: the client cannot find out what happened. Other clients have changed the node
 ///   since, or the server refuses the read or the resend. For a `delete`, see below.
-/// * [`Error::LostRepeatedly`]: the write was lost with four connections, and the
-///   last of them carried only this write. A resend that was still queued when its connection was
-///   lost does not count.
+/// * [`Error::LostRepeatedly`]: the write itself seems to cause the disconnects, as one that is too
+///   large would. It was lost with four connections, the last of which carried nothing else. A
+///   resend that was still queued when its connection was lost does not count.
 /// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) has passed. It covers all attempts
 ///   and the wait.
 /// * [`Error::Ended`]: the session has ended, and the client never resends in another session.

@@ -11,13 +11,8 @@
 //!    * if the resend failed and the check did not find the write, it repeats the check;
 //!    * if a resent `set_data` without a version succeeded, it fetches the current `Stat`.
 //!
-//! # Counting losses
-//!
-//! A write can itself cause disconnects, for example if it is too large for the server. So the call
-//! counts its *losses*, and stops resending at [`MAX_LOSSES`]. Each resend passes the count to the
-//! session. If the resend is lost too, the session's error says whether that loss counts:
-//! `LostRepeatedly` if the resend may be the cause, and `Lost` if not. Neither ends the call by
-//! itself.
+//! A write can itself cause disconnects, for example if it is too large for the server. So step 1
+//! keeps a [`LossCount`], and gives up when the write has been the suspected cause too often.
 
 use core::{future::pending, pin::pin, time::Duration};
 
@@ -28,7 +23,7 @@ use crate::{
     code::{ErrorCode, OpCode},
     recipes::support::{
         futures::first,
-        lost_write::{LateWriteTracker, MAX_LOSSES, in_doubt, with_remedy},
+        lost_write::{AttemptError, LateWriteTracker, LossCount, in_doubt, with_remedy},
         session::{retry_in_session, retry_throttled},
     },
     request::Request,
@@ -80,7 +75,7 @@ pub(super) struct ResendOptions {
 /// How resending has ended.
 enum ResendOutcome<T> {
     Applied(T),
-    /// The server has refused the resend, or `losses` has reached [`MAX_LOSSES`].
+    /// The server has refused the resend, or the write was lost too often.
     Failed {
         error: Error,
         losses: u8,
@@ -202,26 +197,25 @@ impl<'a> RetriedCall<'a> {
     ) -> Result<ResendOutcome<O::Output>, Error> {
         // This client has no request timeout of its own. The caller applies the call's time limit.
         let client = &self.client.for_recipe();
-        // The loss of the first attempt always counts.
-        let mut losses = 1;
+        let losses = LossCount::after_first_loss();
         loop {
-            match retry_throttled(client, || operation.send(Some(ResendOptions { session, losses }))).await {
+            let options = ResendOptions { session, losses: losses.get() };
+            let error = match retry_throttled(client, || operation.send(Some(options))).await {
                 Ok(applied) => return Ok(ResendOutcome::Applied(applied)),
-                // This resend did not cause the disconnect, for example because it was only queued.
-                Err(Error::Lost) => {}
-                // This resend may have caused the disconnect, so the loss counts.
-                Err(error @ Error::LostRepeatedly { .. }) => {
-                    losses += 1;
-                    if losses == MAX_LOSSES {
-                        return Ok(ResendOutcome::Failed { error, losses });
-                    }
-                    // A balancer or a failing server may break every connection, whatever is sent.
-                    // Wait until a `sync` succeeds, so that such an outage uses up no attempts.
+                Err(error) => error,
+            };
+            let is_refused_by_server = error.code().is_some();
+            match losses.record(&error) {
+                AttemptError::Lost => {}
+                // A balancer or a failing server may break every connection, whatever is sent. Wait
+                // until a `sync` succeeds, so that such an outage uses up no further attempts.
+                AttemptError::LostAndSuspected => {
                     retry_in_session(client, || client.sync(self.path).in_session(session)).await.map_err(in_doubt)?;
                 }
-                // The server has refused the resend.
-                Err(error) if error.code().is_some() => return Ok(ResendOutcome::Failed { error, losses }),
-                Err(error) => return Err(in_doubt(error)),
+                AttemptError::Other if !is_refused_by_server => return Err(in_doubt(error)),
+                AttemptError::Other | AttemptError::LostTooOften => {
+                    return Ok(ResendOutcome::Failed { error, losses: losses.get() });
+                }
             }
         }
     }
@@ -239,14 +233,7 @@ impl<'a> RetriedCall<'a> {
         let mut finding = operation.check(self, lost, error.code()).await.map_err(in_doubt)?;
         let is_applied = matches!(finding, Finding::Applied(_));
 
-        // Skip the wait if a single lost `set_data` shows as applied, which the check reports only
-        // for a write with an expected version. Either that copy has landed, and none is left, or
-        // an equal write has raised the version, and the copy will fail. After further losses,
-        // other copies can still be outstanding, and could hit a recreated node with that version.
-        // A create or delete always waits: another client may have caused what the check shows, and
-        // may undo it again.
-        let is_late_copy_harmless = is_applied && self.op == OpCode::SetData && losses == 1;
-        if !is_late_copy_harmless {
+        if !self.can_skip_wait(is_applied, losses) {
             let has_waited = self.wait_out_late_writes(tracker).await;
             if has_waited && !is_applied {
                 // A late write may have been applied during the wait.
@@ -257,15 +244,22 @@ impl<'a> RetriedCall<'a> {
         match finding {
             Finding::Applied(applied) => Ok(applied),
             Finding::NotApplied => Err(error),
+            // The call must now return an error that admits that the write may have been applied.
             Finding::Unknown => match error.code() {
-                // `LostRepeatedly` already says that the write may have been applied.
+                // This is `LostRepeatedly`, which does.
                 None => Err(error),
-                // The node is gone, so nothing remains of the write even if it was applied. The
-                // docs of `IdempotentCall` name this exception from "a server error means not
-                // applied".
+                // A documented exception: the node is gone, so nothing of the write remains.
                 Some(ErrorCode::NoNode) => Err(error),
                 Some(_) => Err(Error::Lost),
             },
         }
+    }
+
+    /// Returns whether a call whose resend has failed need not wait for a late write.
+    ///
+    /// Waiting is always safe. The shortcut covers the common case: a `set_data` was lost once, and
+    /// the node has its data and the next version. A late copy expects the old version, and fails.
+    fn can_skip_wait(self, is_applied: bool, losses: u8) -> bool {
+        is_applied && self.op == OpCode::SetData && losses == 1
     }
 }

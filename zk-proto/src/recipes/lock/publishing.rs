@@ -3,10 +3,15 @@
 //! Each observation goes through the guard's [state machine](super::status). A change of the status
 //! also wakes the holder, and a loss is written to the client's log and metrics.
 //!
+//! The session *lapses* when no server has answered for so long that it may have expired. A guard
+//! is then presumed lost. Only lapses after its `lapse_baseline`, the time when it became held,
+//! count.
+//!
 //! The guard inside an election, that of a *leader*, differs from other guards in three ways:
 //!
 //! * It can recover from a presumed loss.
-//! * A leader can be configured to keep working while it is in doubt, so its doubt has a time limit.
+//! * A leader can be configured to keep working while it is in doubt, so reads that the server
+//!   keeps refusing end its leadership after a while.
 //! * The election does its own logging, and deletes the node itself.
 
 use super::{
@@ -47,6 +52,7 @@ impl StatusPublisher {
             node,
             shared,
             policy,
+            // A leader's loss is logged by its election.
             must_log_loss: policy == AfterPresumedLoss::StayLost,
             refusal_deadline: None,
             earliest_expiry: None,
@@ -92,13 +98,15 @@ impl StatusPublisher {
             // Wake the holder only if it sees a change.
             was_in_doubt
         });
-        // The doubt is over, but the program may have seen it and stopped its work.
+        // A getter may have shown a doubt that this task never published, and the program may have
+        // stopped its work because of that.
         if was_in_doubt {
             self.mark_ever_in_doubt();
         }
     }
 
-    /// Handles a read of the node that the server has refused, for example because it is overloaded.
+    /// Handles a read of the node that the server has refused, for example because it is
+    /// overloaded.
     pub(super) fn publish_refusal(&mut self) {
         match self.refusal_deadline {
             // Many holders stop their work when they are in doubt, so tolerate one refusal. The
@@ -112,7 +120,7 @@ impl StatusPublisher {
     /// leader's and its doubt has lasted too long.
     pub(super) fn publish_doubt(&mut self, valid_until: Instant) {
         // With this limit, refused reads cannot keep a leader working longer than an outage would.
-        // Other guards need no limit: their loss would be final, although their session is alive.
+        // Other guards cannot recover, so they are not given up while their session is alive.
         let is_refused_too_long = self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time());
         // After a lapse, a mere disconnect must not turn `Lost(Presumed)` back into `InDoubt`.
         let is_too_long = is_refused_too_long || self.detect_lapse();

@@ -57,7 +57,7 @@ impl Fraction {
 
 // Before expiry: the servers may still have the session.
 
-/// How long a session can outlive its timeout: by up to 5 s. After that, the client assumes expiry.
+/// How long a session can outlive its timeout (5 s). After that, the client assumes expiry.
 ///
 /// Servers expire sessions only at the end of a tick (`tickTime`). A session timeout is at least
 /// two ticks, so a tick is at most half the timeout.

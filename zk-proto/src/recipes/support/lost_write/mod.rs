@@ -61,6 +61,7 @@
 
 mod background;
 pub(crate) mod conditional;
+mod losses;
 mod resend;
 mod wait;
 
@@ -72,14 +73,9 @@ use crate::{
 };
 
 pub(super) use background::PeriodicCheck;
+pub(crate) use losses::{AttemptError, LossCount};
 pub(crate) use resend::{WriteError, write_once};
 pub(crate) use wait::WriteSequence;
-
-/// How many connections one write may lose before the client stops resending it.
-///
-/// By then the write is probably the cause, for example because it is too large for the server. The
-/// session sends the last attempt alone, so that no other write can be the cause.
-pub(crate) const MAX_LOSSES: u8 = 4;
 
 /// Runs a write, and then its remedy. Returns the result of the remedy.
 ///

@@ -8,9 +8,10 @@
 //! 3. For a move, it creates the new entry.
 //! 4. It deletes the claim.
 //!
-//! After a lost reply, the claim shows what happened. If it still exists, the transaction was not
-//! applied, and the client resends it. In rare cases, a stalled server delivers the lost copy even
-//! later, as a [late write](crate::recipes::support::lost_write).
+//! If an operation fails, its position says why: a failure of the first means that the claim is
+//! lost, for example. If the reply is lost, [`lost_reply`] finds out what has happened.
+
+mod lost_reply;
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ use crate::{
             cleanup::child,
             futures::BoxFuture,
             guid::Guid,
-            lost_write::{LateWriteTracker, with_remedy},
+            lost_write::with_remedy,
             session::{ErrorClass, exists_now, is_refusal, recover_in_session},
         },
     },
@@ -128,30 +129,11 @@ enum ClaimState {
 impl ClaimedItem<'_> {
     /// Deletes or moves the item and deletes the claim, if the claim is still held.
     pub(super) fn finish<'a>(&'a self, disposition: Disposition<'a>) -> BoxFuture<'a, Result<Settled, Error>> {
-        // `with_remedy` runs `send`, and passes its output and a tracker to `remedy`.
+        // `with_remedy` runs `send`, and then `remedy`. It also passes `remedy` a tracker, which
+        // knows whether a stalled server may still deliver a transaction whose reply was lost.
         let send = move || self.transact(disposition);
-        let remedy = move |write, outcome| self.unknown_if_write_may_land(write, outcome);
+        let remedy = move |tracker, outcome| self.account_for_late_write(tracker, outcome);
         Box::pin(with_remedy(&self.store.client, send, remedy))
-    }
-
-    /// Replaces a failure by [`Settled::Unknown`] if a lost transaction can be a late write. That
-    /// transaction may have made the resend fail, or may still be applied.
-    async fn unknown_if_write_may_land(
-        &self,
-        write: LateWriteTracker,
-        outcome: TransactOutcome,
-    ) -> Result<Settled, Error> {
-        let TransactOutcome { result, has_lost_reply } = outcome;
-        // `Gone` means that the claim outlived the item. The transaction deletes both, so it was
-        // not applied, and without the item it cannot be any more.
-        if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
-            return result;
-        }
-        // If the item still exists, no copy was applied. If the claim is lost too, none can be.
-        let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
-        let is_ruled_out = || async move { is_claim_lost && self.store.is_there(self.item).await == Ok(true) };
-        // Without a stalled server, this returns true at once. Otherwise it asks `is_ruled_out`.
-        if write.confirm_not_applied(&self.store.client, is_ruled_out).await { result } else { Ok(Settled::Unknown) }
     }
 
     /// Sends the transaction until it has a result.
@@ -248,15 +230,14 @@ impl ClaimedItem<'_> {
     /// When the server refuses to show the claim.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // Build the guard's own check before reading the status. In the other order, a loss between
-        // the two steps would yield a failing check for a claim that may have survived.
+        // `fenced` checks the claim's node, unless the guard is lost: its check then always fails.
+        // Call it before `status`, so that it is only used if the guard was not presumed lost.
         let fenced = claim.fenced();
         if claim.status() != LockStatus::Lost(Loss::Presumed) {
             return Ok(Some(fenced));
         }
-        // The guard presumes that the session has expired, and no longer tracks the claim. But the
-        // claim may have survived, so ask the server. If it has, build the check here, because a
-        // claim's name is reusable, and the check of such a guard always fails once it is lost.
+        // The guard presumes that the session has expired, but the claim may have survived. So ask
+        // the server, and check the node directly.
         match self.read_claim().await {
             ClaimState::Held => Ok(Some(store.client.multi().check(claim.path(), None).in_session(claim.session()))),
             ClaimState::Refused(error) => Err(error),
@@ -283,36 +264,6 @@ impl ClaimedItem<'_> {
             }
             _ => Err(error),
         }
-    }
-
-    /// Finds out whether the transaction was applied, after its reply was lost.
-    ///
-    /// # Errors
-    ///
-    /// When the transaction was not applied, and the server refuses to show the claim.
-    async fn resolve_lost_reply(&self) -> Result<AfterSend, Error> {
-        let claim = self.read_claim().await;
-        if matches!(claim, ClaimState::Held) {
-            // The transaction would have deleted the claim.
-            return Ok(AfterSend::Resend);
-        }
-        let Ok(has_item) = self.store.is_there(self.item).await else { return Ok(AfterSend::Return(Settled::Unknown)) };
-        if has_item {
-            // The transaction would have deleted the item.
-            return match claim {
-                ClaimState::Refused(error) => Err(error),
-                _ => Ok(AfterSend::Return(Settled::ClaimLost)),
-            };
-        }
-        if matches!(claim, ClaimState::Missing) {
-            // The item and the claim are both gone. This assumes that only the transaction deletes
-            // the claim while the session is alive. If something else has deleted the claim, and
-            // another worker has finished the item since, the nodes look the same.
-            return Ok(AfterSend::Return(Settled::Done));
-        }
-        // The server hides the claim, or has deleted it with the session. Another worker may have
-        // finished the item.
-        Ok(AfterSend::Return(Settled::Unknown))
     }
 
     /// Finds out why the entry's version has changed: either another worker has claimed the item,

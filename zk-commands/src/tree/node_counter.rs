@@ -1,0 +1,139 @@
+//! Works out which value the [counter](super::counters) of one imported node should reach.
+//!
+//! The file has the right value only if it was exported with `--counters`. Otherwise the import
+//! guesses it from the children whose names end with ten digits. Each such name has a [`NameKind`]:
+//!
+//! | example | kind | why |
+//! |---|---|---|
+//! | `job-0000000042` | `Sequential` | exactly ten digits, which do not look like a time |
+//! | `node10000000042` | `MaybeSequentialLow` | may be `node1` and 42 |
+//! | `node10005000000` | `MaybeSequential` | may be `node1` and 5,000,000, which is 10,000 or more |
+//! | `backup-1700012345` | `TimestampOrHash` | looks like a Unix time |
+//!
+//! If the file has the counter, a number below it is `Sequential`. A number at or slightly above
+//! it is `MaybeSequential`, because the child may have been created during the export. A number far
+//! above it is `Unrelated`.
+//!
+//! These kinds give the counter a series of [`Goal`]s. Advancing it by one is a *step*.
+
+use zk_proto::path;
+
+use super::sequential_names::NameKind;
+
+/// A value that a counter should reach.
+#[derive(Clone, Copy)]
+pub(super) enum Goal {
+    /// Above all `Sequential` children, so that no sequential create collides with one.
+    AboveSequential,
+    /// The exported value, so that not even the number of a deleted child is used again. Without
+    /// an exported value, the same as `AboveSequential`. An import that misses this goal fails.
+    Required,
+    /// Above all `MaybeSequentialLow` children. Optional, and cheap.
+    AboveLowGuesses,
+    /// Above all `MaybeSequential` children. Optional, and possibly very expensive.
+    AboveHighGuesses,
+}
+
+impl Goal {
+    /// All goals, the most important first.
+    pub(super) const BY_PRIORITY: [Self; 4] =
+        [Self::AboveSequential, Self::Required, Self::AboveLowGuesses, Self::AboveHighGuesses];
+}
+
+/// What is known about the counter of one node.
+#[derive(Default)]
+pub(super) struct NodeCounter {
+    /// The counter's value in the file, if the export has stored it.
+    pub(super) exported: Option<u32>,
+    pub(super) baseline: Baseline,
+    /// The steps that have been allotted to this counter so far.
+    pub(super) steps: u32,
+    /// The number of children that the node has in the file.
+    children: u32,
+    /// The highest number of a `Sequential` child plus one, or 0 if there is no such child.
+    above_sequential: u32,
+    /// The same for `MaybeSequentialLow`.
+    above_low_guesses: u32,
+    /// The same for `MaybeSequential`.
+    above_high_guesses: u32,
+    has_timestamp_or_hash: bool,
+}
+
+/// The value of a counter after the import has created its nodes, but before any steps.
+#[derive(Default)]
+pub(super) enum Baseline {
+    /// The server has not been asked. In a new tree, the value is the number of children.
+    #[default]
+    AssumeNewTree,
+    /// The node's counter on the server (0 for a new node), plus the children to be created.
+    Predicted(u32),
+    /// The node will not exist, or belongs to the server, like `/zookeeper`. Its counter needs no
+    /// steps.
+    NotImported,
+}
+
+impl NodeCounter {
+    pub(super) fn add_child(&mut self, name: &str) {
+        self.children += 1;
+        let Some(number) = path::sequence(name) else { return };
+        let kind = match self.exported {
+            Some(exported) => NameKind::from_counter(exported, number),
+            None => NameKind::from_name(name, number),
+        };
+        let next = number + 1;
+        match kind {
+            NameKind::Sequential => self.above_sequential = self.above_sequential.max(next),
+            NameKind::MaybeSequentialLow => self.above_low_guesses = self.above_low_guesses.max(next),
+            NameKind::MaybeSequential => self.above_high_guesses = self.above_high_guesses.max(next),
+            NameKind::TimestampOrHash => self.has_timestamp_or_hash = true,
+            NameKind::Unrelated => {}
+        }
+    }
+
+    /// Returns the counter value at which `goal` is reached.
+    pub(super) fn value_of(&self, goal: Goal) -> u32 {
+        match goal {
+            Goal::AboveSequential => self.above_sequential,
+            Goal::Required => self.exported.unwrap_or(self.above_sequential),
+            Goal::AboveLowGuesses => self.above_low_guesses,
+            Goal::AboveHighGuesses => self.above_high_guesses,
+        }
+    }
+
+    /// Returns the value after the import, with the steps allotted so far. `None` if the node is
+    /// not imported.
+    pub(super) fn final_value(&self) -> Option<u32> {
+        match self.baseline {
+            Baseline::AssumeNewTree => Some(self.children + self.steps),
+            Baseline::Predicted(value) => Some(value + self.steps),
+            Baseline::NotImported => None,
+        }
+    }
+
+    /// Returns how many more steps the counter needs to reach `goal`.
+    pub(super) fn steps_to(&self, goal: Goal) -> u32 {
+        self.final_value().map_or(0, |value| self.value_of(goal).saturating_sub(value))
+    }
+
+    pub(super) fn misses(&self, goal: Goal) -> bool {
+        self.steps_to(goal) > 0
+    }
+
+    /// Returns whether the counter may need steps or a message.
+    pub(super) fn is_relevant(&self) -> bool {
+        self.has_timestamp_or_hash || Goal::BY_PRIORITY.into_iter().any(|goal| self.value_of(goal) > 0)
+    }
+
+    /// Returns whether a sequential create could get the number of an existing child.
+    pub(super) fn may_collide(&self) -> bool {
+        self.misses(Goal::AboveSequential) || self.misses(Goal::AboveLowGuesses) || self.misses(Goal::AboveHighGuesses)
+    }
+
+    /// Returns whether the import treats the number of some child as a timestamp or a hash. It does
+    /// so if the name looks like one, and also if it cannot afford to pass a mere guess.
+    pub(super) fn ignores_a_name(&self) -> bool {
+        // A goal below the required value is no mere guess. Missing it is reported as a failure.
+        let misses_optional = |goal| self.value_of(goal) > self.value_of(Goal::Required) && self.misses(goal);
+        self.has_timestamp_or_hash || misses_optional(Goal::AboveLowGuesses) || misses_optional(Goal::AboveHighGuesses)
+    }
+}

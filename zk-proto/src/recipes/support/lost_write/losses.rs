@@ -1,0 +1,61 @@
+//! Counts the disconnects that one write may have caused, so that it is not resent forever.
+//!
+//! A write that is too large for the server, for example, breaks the connection each time. But a
+//! write can also be lost through no fault of its own, and that must not use up its attempts.
+//!
+//! Only the session can tell the two apart. So each resend passes the count to the session, and if
+//! the resend is lost too, the session's choice of error says whether that loss counts.
+
+use core::sync::atomic::{AtomicU8, Ordering::Relaxed};
+
+use crate::client::Error;
+
+/// How many connections one write may lose before the client stops resending it.
+///
+/// By then the write is probably the cause. The session sends the last attempt alone, so that no
+/// other write can be the cause.
+const MAX_LOSSES: u8 = 4;
+
+/// The losses of one write. Atomic only so that a `Send` future can share it with a closure.
+#[derive(Default)]
+pub(crate) struct LossCount(AtomicU8);
+
+/// What the error of an attempt means for the write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AttemptError {
+    /// The error is not a lost connection.
+    Other,
+    /// The connection was lost, and nothing points to this write as the cause.
+    Lost,
+    /// The connection was lost, and this write may be the cause.
+    LostAndSuspected,
+    /// The write has been suspected too often. Do not resend it.
+    LostTooOften,
+}
+
+impl LossCount {
+    /// Returns the count for a write whose first attempt was lost.
+    pub(crate) fn after_first_loss() -> Self {
+        Self(AtomicU8::new(1))
+    }
+
+    pub(crate) fn get(&self) -> u8 {
+        self.0.load(Relaxed)
+    }
+
+    /// Classifies the error of an attempt, and updates the count.
+    pub(crate) fn record(&self, error: &Error) -> AttemptError {
+        match error {
+            // The loss of the first attempt always counts. A later `Lost` does not.
+            Error::Lost => {
+                self.0.fetch_max(1, Relaxed);
+                AttemptError::Lost
+            }
+            Error::LostRepeatedly { .. } => {
+                let count = self.0.fetch_add(1, Relaxed) + 1;
+                if count < MAX_LOSSES { AttemptError::LostAndSuspected } else { AttemptError::LostTooOften }
+            }
+            _ => AttemptError::Other,
+        }
+    }
+}
