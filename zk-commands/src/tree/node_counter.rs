@@ -26,7 +26,8 @@ pub(super) enum Goal {
     /// Above all `Sequential` children, so that no sequential create collides with one.
     AboveSequential,
     /// The exported value, so that not even the number of a deleted child is used again. Without
-    /// an exported value, the same as `AboveSequential`. An import that misses this goal fails.
+    /// an exported value, the same as `AboveSequential`. An import that lacks the steps for this
+    /// goal exits with 8.
     Required,
     /// Above all `MaybeSequentialLow` children. Optional, and cheap.
     AboveLowGuesses,
@@ -134,6 +135,6 @@ impl NodeCounter {
     pub(super) fn ignores_a_name(&self) -> bool {
         // A goal below the required value is no mere guess. Missing it is reported as a failure.
         let misses_optional = |goal| self.value_of(goal) > self.value_of(Goal::Required) && self.misses(goal);
-        self.has_timestamp_or_hash || misses_optional(Goal::AboveLowGuesses) || misses_optional(Goal::AboveHighGuesses)
+        self.has_timestamp_or_hash || Goal::BY_PRIORITY.into_iter().any(misses_optional)
     }
 }

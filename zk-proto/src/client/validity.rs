@@ -17,7 +17,7 @@
 //! when a newer confirmation arrives, because the program may already have acted on the loss.
 //!
 //! Each guard remembers the confirmation with which it began, its *baseline*. It is lost if that
-//! confirmation or a later one has run out.
+//! confirmation, or a later one, has run out before a newer one arrived.
 //!
 //! If the adapter has set no clock, nothing is recorded, and guards rely on their tasks alone.
 
@@ -62,7 +62,7 @@ pub(crate) struct Validity {
     /// The latest confirmation: when the client sent the last request whose reply proves that the
     /// session was alive.
     pub(crate) confirmed: Instant,
-    /// The earliest expiry minus the safety margin.
+    /// The `valid_until` for a guard that is in doubt.
     pub(crate) valid_until: Instant,
     /// The newest confirmation that has run out.
     last_run_out: Option<Instant>,
@@ -100,7 +100,7 @@ impl ClientState {
     fn record_lapse_if_due(&mut self, now: Instant) {
         // A session that was never confirmed cannot lapse.
         let Some(confirmed) = self.session.last_confirmed() else { return };
-        let is_due = self.lapse_deadline().is_some_and(|deadline| deadline <= now);
+        let is_due = self.session.lapse_deadline().is_some_and(|deadline| deadline <= now);
         let is_recorded = self.lapses.run_out_since(confirmed).is_some();
         if !is_due || is_recorded || !self.is_open() {
             return;
@@ -113,18 +113,6 @@ impl ClientState {
         self.timers.fire_lapse_timers(driver_time);
         // No guard is held any more, so the session can stop the periodic `sync` that guards need.
         self.tell_session_about_guards();
-    }
-
-    /// Returns when the latest confirmation runs out.
-    ///
-    /// The two cases differ only if the program has set a very large margin. While the client is
-    /// connected, the margin counts as at most half the timeout, or guards would be lost between
-    /// two heartbeats.
-    fn lapse_deadline(&self) -> Option<Instant> {
-        match self.session.state() {
-            State::Suspended { .. } | State::PresumedLost => self.session.valid_until(),
-            State::Connecting | State::Connected { .. } | State::Ended(_) => self.session.lapses_at(),
-        }
     }
 }
 
@@ -142,23 +130,19 @@ impl Client {
             session: session.id(),
             connection: has_quorum.then_some(state.connections),
             confirmed: session.last_confirmed().unwrap_or(state.now()),
-            valid_until: match session.state() {
-                // Use the value that the guard's task gets with this state, so that both agree.
-                State::Suspended { valid_until, .. } => *valid_until,
-                _ => session.valid_until().unwrap_or(state.now()),
-            },
+            valid_until: session.announced_valid_until().unwrap_or(state.now()),
             last_run_out: state.lapses.last_run_out,
         }
     }
 
-    /// Returns whether the latest confirmation had run out at the driver's last run. For callers
-    /// that have just had a reply, and so are connected. This needs no clock, and records nothing.
-    pub(crate) fn is_past_connected_deadline(&self) -> bool {
+    /// Returns whether the latest confirmation was already too old at the driver's last run. A
+    /// guard asks this before it trusts a reply. It needs no clock, and records nothing.
+    pub(crate) fn is_confirmation_too_old(&self) -> bool {
         let state = self.session_ref.shared.lock();
-        state.session.lapses_at().is_some_and(|deadline| deadline <= state.now())
+        state.session.is_confirmation_too_old(state.now())
     }
 
-    /// Returns a timer that ends when the session [lapses](crate::Session::lapses_at), or at once
+    /// Returns a timer that ends when the session lapses, or at once
     /// if there is no session. Each confirmation postpones it.
     pub(crate) fn sleep_until_lapse(&self) -> Sleep {
         Sleep::new(&self.session_ref.shared, When::Lapse)

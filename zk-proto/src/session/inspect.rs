@@ -46,6 +46,36 @@ impl<T, W: Clone> Session<T, W> {
         self.liveness.lapses_at()
     }
 
+    /// Returns whether [`lapses_at`](Self::lapses_at) has passed at `now`.
+    #[cfg(feature = "recipes")]
+    pub(crate) fn is_confirmation_too_old(&self, now: Instant) -> bool {
+        self.lapses_at().is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Returns when guards are lost, unless the session is confirmed again first.
+    ///
+    /// The two cases differ only if the program has set a very large margin. While the session is
+    /// connected, the margin counts as at most half the timeout, or guards would be lost between
+    /// two heartbeats.
+    #[cfg(feature = "recipes")]
+    pub(crate) fn lapse_deadline(&self) -> Option<Instant> {
+        match self.state() {
+            State::Suspended { .. } | State::PresumedLost => self.valid_until(),
+            State::Connecting | State::Connected { .. } | State::Ended(_) => self.lapses_at(),
+        }
+    }
+
+    /// Like [`valid_until`](Self::valid_until), but while the session is suspended, returns the
+    /// value that its state has announced. A guard's getters and its task thereby show the same
+    /// time.
+    #[cfg(feature = "recipes")]
+    pub(crate) fn announced_valid_until(&self) -> Option<Instant> {
+        match self.state() {
+            State::Suspended { valid_until, .. } => Some(*valid_until),
+            _ => self.valid_until(),
+        }
+    }
+
     /// Returns when the latest message was sent whose answer proves that the session was alive.
     #[cfg(feature = "recipes")]
     pub(crate) fn last_confirmed(&self) -> Option<Instant> {

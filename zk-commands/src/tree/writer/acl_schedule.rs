@@ -10,7 +10,8 @@
 //!
 //! So while the command writes, each node has its old ACL, its final ACL, or only those entries of
 //! the final ACL that add no reader. If that does not let the command finish, the node also gets a
-//! [temporary entry](Grants::with_temporary_entry) for the command, which the last writes remove.
+//! [*temporary entry*](Grants::with_temporary_entry) for the command, which the last writes remove.
+//! An ACL with such an entry is an *interim* ACL.
 //!
 //! As a result, an interruption is safe at any point. The command's credentials can still finish
 //! every node, and no other client has access that neither ACL gives it.
@@ -81,7 +82,7 @@ impl WritePlan<'_> {
         denied: &BTreeSet<String>,
     ) -> Result<AclSchedule, Failure> {
         let mut updates = self.planned_acl_updates(denied);
-        updates.extend(self.temporary_updates(denied)?);
+        updates.extend(self.updates_restoring_old_acl(denied)?);
         let grants = self.check_final_acls(&updates)?;
         self.skip_finished_nodes(&mut updates, &grants, parents);
         self.check_admin_permission(&updates)?;
@@ -122,9 +123,11 @@ impl WritePlan<'_> {
         updates
     }
 
-    /// Returns an update for each `denied` node for which the plan has no ACL. Such a node needs a
-    /// temporary entry, and then gets its current ACL back.
-    fn temporary_updates(&self, denied: &BTreeSet<String>) -> Result<Vec<AclUpdate>, Failure> {
+    /// Returns an update for each `denied` node for which the plan has no ACL. Its final ACL is the
+    /// one that it has now, so the update only serves to give it a temporary entry in between.
+    ///
+    /// Only `zk mirror` may do that: see [`check_restorable`](Self::check_restorable).
+    fn updates_restoring_old_acl(&self, denied: &BTreeSet<String>) -> Result<Vec<AclUpdate>, Failure> {
         let paths: Vec<_> =
             denied.iter().filter(|path| self.step(path).is_none_or(|step| step.acl.is_none())).collect();
         self.check_restorable(&paths)?;
@@ -143,9 +146,9 @@ impl WritePlan<'_> {
 
     /// Fails with `NoAuth` unless a temporary entry on each of `paths` can be removed again.
     ///
-    /// An interruption leaves that entry behind, so a second run must be able to remove it. Only
-    /// `zk mirror` can, because it compares the ACL of every node in the tree with the source. Any
-    /// other command would not know the original ACL.
+    /// An interruption leaves that entry behind, so a second run must know the ACL to restore. For
+    /// a node with a planned ACL, it does. For these nodes it does not, unless it is `zk mirror`,
+    /// which compares the ACL of every node in the tree with the source.
     fn check_restorable(&self, paths: &[&String]) -> Result<(), Failure> {
         let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
         let mirrors_acls = self.write.is_mirror && !self.write.no_acl;

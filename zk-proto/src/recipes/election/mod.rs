@@ -12,6 +12,7 @@ mod candidate;
 mod epoch;
 mod layout;
 mod leadership;
+mod loss_log;
 mod observer;
 mod on_suspend;
 mod status;

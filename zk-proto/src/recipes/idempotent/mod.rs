@@ -92,8 +92,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// * [`Error::Lost`]: the client cannot find out what happened. Other clients have changed the node
 ///   since, or the server refuses the read or the resend. For a `delete`, see below.
 /// * [`Error::LostRepeatedly`]: the write itself seems to cause the disconnects, as one that is too
-///   large would. It was lost with four connections, the last of which carried nothing else. A
-///   resend that was still queued when its connection was lost does not count.
+///   large would. It was lost with four connections, and on the last one no other request was in
+///   flight. A resend that was still queued when its connection was lost does not count.
 /// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) has passed. It covers all attempts
 ///   and the wait.
 /// * [`Error::Ended`]: the session has ended, and the client never resends in another session.

@@ -24,9 +24,7 @@ use crate::{
     recipes::{
         contention::Number,
         support::{
-            cleanup::{Leftover, Removable},
-            lost_write::LateWriteTracker,
-            registry::Registry,
+            cleanup::Removable, leftover::Leftover, lost_write::LateWriteTracker, registry::Registry,
             search::search_for,
         },
     },

@@ -8,8 +8,9 @@ use crate::{
     recipes::{
         contention::Admission,
         support::{
-            cleanup::{self, Leftover, Removable, child, wait_until_deletable},
+            cleanup::{self, Removable, child},
             futures::join,
+            leftover::{Leftover, wait_until_deletable},
             lost_write::LateWriteTracker,
             protected::OwnNode,
             recheck::CheckedWatcher,

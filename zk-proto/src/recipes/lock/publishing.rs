@@ -4,14 +4,13 @@
 //! also wakes the holder, and a loss is written to the client's log and metrics.
 //!
 //! The session *lapses* when no server has answered for so long that it may have expired. A guard
-//! is then presumed lost. Only lapses after its `lapse_baseline`, the time when it became held,
-//! count.
+//! is then presumed lost. Its `lapse_baseline` excludes the lapses from before it became held.
 //!
 //! The guard inside an election, that of a *leader*, differs from other guards in three ways:
 //!
 //! * It can recover from a presumed loss.
-//! * A leader can be configured to keep working while it is in doubt, so reads that the server
-//!   keeps refusing end its leadership after a while.
+//! * A leader can be configured to keep working while it is in doubt, so its guard is presumed lost
+//!   if the server keeps refusing to read the node.
 //! * The election does its own logging, and deletes the node itself.
 
 use super::{
@@ -64,6 +63,11 @@ impl StatusPublisher {
         self.policy == AfterPresumedLoss::Recover
     }
 
+    /// Returns whether a loss has been published.
+    pub(super) fn is_lost(&self) -> bool {
+        matches!(self.shared.get().status, LockStatus::Lost(_))
+    }
+
     /// Returns the earliest expiry of the session, if the guard has been presumed lost.
     pub(super) fn earliest_expiry(&self) -> Option<Instant> {
         self.earliest_expiry
@@ -80,8 +84,9 @@ impl StatusPublisher {
         self.client.record_lapse_and_snapshot().has_lapsed_since(self.shared.get().lapse_baseline)
     }
 
-    /// Publishes that a read on the current connection has confirmed the node.
-    pub(super) fn publish_confirmed(&mut self) {
+    /// Publishes that a read on the current connection has confirmed the node. Unlike
+    /// [`publish`](Self::publish), this also records the connection, in the same step.
+    pub(super) fn handle_confirmed(&mut self) {
         self.refusal_deadline = None;
         let validity = self.client.record_lapse_and_snapshot();
         let mut was_in_doubt = false;
@@ -107,28 +112,32 @@ impl StatusPublisher {
 
     /// Handles a read of the node that the server has refused, for example because it is
     /// overloaded.
-    pub(super) fn publish_refusal(&mut self) {
+    pub(super) fn handle_refused_read(&mut self) {
         match self.refusal_deadline {
             // Many holders stop their work when they are in doubt, so tolerate one refusal. The
             // task retries quickly.
             None => self.refusal_deadline = Some(self.valid_until()),
-            Some(deadline) => self.publish_doubt(deadline),
+            Some(deadline) => self.handle_unconfirmed(deadline),
         }
     }
 
-    /// Publishes that the node cannot be confirmed at present: `InDoubt`, unless the guard is a
-    /// leader's and its doubt has lasted too long.
-    pub(super) fn publish_doubt(&mut self, valid_until: Instant) {
-        // With this limit, refused reads cannot keep a leader working longer than an outage would.
-        // Other guards cannot recover, so they are not given up while their session is alive.
-        let is_refused_too_long = self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time());
-        // After a lapse, a mere disconnect must not turn `Lost(Presumed)` back into `InDoubt`.
-        let is_too_long = is_refused_too_long || self.detect_lapse();
-        if self.is_leader() && is_too_long {
+    /// Handles the news that the node cannot be confirmed at present.
+    pub(super) fn handle_unconfirmed(&mut self, valid_until: Instant) {
+        if self.is_leader() && !self.may_leader_be_in_doubt() {
             self.publish(Observation::Lapsed);
         } else {
             self.publish(Observation::Unconfirmed { valid_until });
         }
+    }
+
+    /// Returns whether `InDoubt` is still safe for a leader, which may keep working in that state.
+    fn may_leader_be_in_doubt(&self) -> bool {
+        // Refused reads must not keep a leader working for longer than an outage would.
+        if self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time()) {
+            return false;
+        }
+        // After a lapse, a mere disconnect must not turn `Lost(Presumed)` back into `InDoubt`.
+        !self.detect_lapse()
     }
 
     /// Publishes a presumed loss. Returns whether the guard can recover from it.

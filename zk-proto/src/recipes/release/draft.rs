@@ -18,7 +18,8 @@ use crate::{
     recipes::{
         delete::delete_recursive,
         support::{
-            cleanup::{Leftover, Removable, clean_up},
+            cleanup::{Removable, clean_up},
+            leftover::Leftover,
             lost_write::write_once,
             parents::{ensure_container, with_parents},
             protected::OwnNode,

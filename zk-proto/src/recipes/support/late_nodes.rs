@@ -6,7 +6,8 @@
 
 use super::{
     child_path::child,
-    cleanup::{Leftover, Removable, clean_up},
+    cleanup::{Removable, clean_up},
+    leftover::Leftover,
     lost_write::{LateWriteTracker, PeriodicCheck},
     search::search_for,
 };

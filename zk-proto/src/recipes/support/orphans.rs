@@ -17,9 +17,10 @@
 use std::{ops::RangeInclusive, pin::Pin};
 
 use super::{
-    cleanup::{Leftover, child, clean_up},
+    cleanup::{child, clean_up},
     futures::first,
     guid::{Guid, hex},
+    leftover::Leftover,
     session::{reconnected, wait_for_close},
 };
 use crate::{

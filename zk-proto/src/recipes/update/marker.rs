@@ -7,7 +7,8 @@ use crate::{
     code::{CreateMode, ErrorCode},
     path,
     recipes::support::{
-        cleanup::{Leftover, child},
+        cleanup::child,
+        leftover::Leftover,
         lost_write::{LateWriteTracker, Verdict},
         orphans::tagged_name,
         parents::{ensure_container, with_parents},

@@ -19,8 +19,9 @@ use crate::{
     code::{CreateMode, ErrorCode},
     path,
     recipes::support::{
-        cleanup::{Leftover, Removable, child, clean_up, create_removable},
+        cleanup::{Removable, child, clean_up, create_removable},
         late_nodes::RemoveThenSweep,
+        leftover::Leftover,
         lost_write::LateWriteTracker,
         parents::ensure_path_as,
         session::{exists_behind_sync, exists_now},

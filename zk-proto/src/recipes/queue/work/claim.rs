@@ -13,8 +13,9 @@ use crate::{
     recipes::{
         queue::entries::{item::Item, store::Store},
         support::{
-            cleanup::{Leftover, child},
+            cleanup::child,
             futures::join,
+            leftover::Leftover,
             orphans::tagged_name,
             parents::{ensure_path_as, with_parents},
             protected::OwnNode,

@@ -40,11 +40,7 @@ use super::claim::{ClaimTarget, Claimed, why_unclaimable};
 use crate::{
     client::Error,
     code::CreateMode,
-    recipes::support::{
-        cleanup::{Leftover, child},
-        futures::join_all,
-        protected::OwnNode,
-    },
+    recipes::support::{cleanup::child, futures::join_all, leftover::Leftover, protected::OwnNode},
     request::{Create2, OpResult},
 };
 

@@ -6,6 +6,8 @@
 //! |---|---|---|
 //! | held | | not applied; resend it |
 //! | gone | exists | not applied, and the claim is lost |
+//! | unreadable | exists | not applied; return the server's error |
+//! | not held | unreadable | unknown |
 //! | gone, in a live session | gone | applied |
 //! | gone with its session, or unreadable | gone | unknown: another worker may have finished the item |
 //!

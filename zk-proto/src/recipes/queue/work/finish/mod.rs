@@ -230,8 +230,9 @@ impl ClaimedItem<'_> {
     /// When the server refuses to show the claim.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `fenced` checks the claim's node, unless the guard is lost: its check then always fails.
-        // Call it before `status`, so that it is only used if the guard was not presumed lost.
+        // `fenced` checks the claim's node, unless the guard is lost: the check of a lost claim
+        // always fails. Call it before `status`, so that it is only used if the guard was not
+        // presumed lost.
         let fenced = claim.fenced();
         if claim.status() != LockStatus::Lost(Loss::Presumed) {
             return Ok(Some(fenced));

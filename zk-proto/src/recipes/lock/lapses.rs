@@ -1,0 +1,49 @@
+//! The two futures by which a guard's [task](super::tracking) waits for a lapse of the session.
+//!
+//! The session *lapses* if no server answers for a session timeout minus a safety margin. With a
+//! 10 s timeout, counted from the last request whose reply confirmed the session:
+//!
+//! ```text
+//! 0 s ─────────────── 7.5 s ─────────────── 10 s
+//! session confirmed   lapse (`valid_until`)  earliest expiry on the server
+//! ```
+//!
+//! There are two futures because they rank differently against the task's other events:
+//!
+//! * [`recorded`] is ready once the client has recorded the lapse. `LockGuard::status` may then
+//!   have shown it to the program already, so it must win over any reply that would confirm the
+//!   node.
+//! * [`timer`] wakes the task when the lapse is due. It can rank last. (It decides only in a client
+//!   without a clock, which records no lapses.)
+//!
+//! Neither completes for a guard that is already lost. That concerns an election's leader, whose
+//! task keeps running after a lapse, and must not handle the same lapse again and again.
+
+use std::{
+    future::{pending, poll_fn},
+    task::Poll,
+};
+
+use super::publishing::StatusPublisher;
+use crate::client::Error;
+
+/// Completes if the client has recorded a lapse. Poll it together with [`timer`]: it registers no
+/// waker, because recording a lapse fires that timer.
+pub(super) async fn recorded(guard: &StatusPublisher) {
+    if guard.is_lost() {
+        return pending().await;
+    }
+    poll_fn(|_| if guard.detect_lapse() { Poll::Ready(()) } else { Poll::Pending }).await;
+}
+
+/// Completes when the session lapses. Each confirmation of the session postpones that.
+///
+/// # Errors
+///
+/// When the client has ended.
+pub(super) async fn timer(guard: &StatusPublisher) -> Result<(), Error> {
+    if guard.is_lost() {
+        return pending().await;
+    }
+    guard.client.sleep_until_lapse().await
+}

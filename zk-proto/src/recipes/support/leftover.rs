@@ -1,0 +1,156 @@
+//! Describes an ephemeral node that a recipe has to delete, so that the client can find it again.
+//!
+//! Usually the path is enough. But the create may never have been answered, so that the client does
+//! not know the path. Or the path may be reused, so that a delete could hit the next holder's node.
+//! Each variant of [`Leftover`] is one way to recognize the right node. [`cleanup`](super::cleanup)
+//! retries the deletion.
+
+use std::sync::Arc;
+
+use super::{
+    child_path::child,
+    cleanup::Removable,
+    futures::BoxFuture,
+    lost_write::LateWriteTracker,
+    search::{find_unreserved, search, search_shared},
+    session::exists_behind_sync,
+};
+use crate::{
+    SessionId, Zxid,
+    client::{Client, Error, NodeReservation},
+    code::ErrorCode,
+};
+
+/// An ephemeral node that a recipe may have left on the server. The variants differ in how the
+/// client recognizes the node.
+///
+/// Two of them rely on a [`NodeReservation`]. It exists only in the client's memory, and tells
+/// the other tasks of this client that a node is in use. Only one can exist for each node.
+#[derive(Clone, Debug)]
+pub(crate) enum Leftover {
+    /// Recognized by its path, which is unique. For example, the node of a held lock.
+    Node { path: String },
+    /// Recognized by `prefix`, the unique beginning of its name. The create has not been answered,
+    /// so the client searches for the node. For example, that of a cancelled acquire.
+    MaybeCreated { parent: String, prefix: String },
+    /// As `MaybeCreated`, but other callers of this client use the same `prefix`, followed by a
+    /// sequence number. Each of them reserves its node, so any unreserved node may be deleted. For
+    /// example, that of a lock with a `node_prefix`.
+    ByCommonPrefix { parent: String, prefix: String },
+    /// Recognized by the zxid that created it, because a later node may have the same path. Even a
+    /// sequential name can return: if the parent is deleted and created again, its numbers restart.
+    ByZxid {
+        path: String,
+        /// Reserves the node, and stores its creation zxid.
+        reservation: Arc<NodeReservation>,
+        /// Tracks the writes that the client sends from now on, such as deletes of this node. It
+        /// knows whether a stalled server may still deliver one of them.
+        writes: LateWriteTracker,
+    },
+    /// Recognized by its data, `token`, which no other client writes. Other clients use `path` too.
+    /// For example, a work queue's claim whose create has not been answered.
+    ByToken { path: String, token: String },
+}
+
+impl Leftover {
+    pub(super) fn by_zxid(client: &Client, path: String, reservation: NodeReservation) -> Self {
+        // Later calls and tasks send the deletes, so `lost_write::with_remedy` cannot wrap them.
+        // This one tracker covers all of them, so each delete can wait until the lost ones before
+        // it cannot land.
+        let writes = LateWriteTracker::begin(client);
+        Self::ByZxid { path, reservation: reservation.into(), writes }
+    }
+
+    /// Returns the name or data by which the client recognizes the node.
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Node { path } | Self::ByZxid { path, .. } => crate::path::name(path),
+            Self::MaybeCreated { prefix, .. } | Self::ByCommonPrefix { prefix, .. } => prefix,
+            Self::ByToken { token, .. } => token,
+        }
+    }
+
+    /// Finds the node, and waits until it may be deleted. Returns its path, or `None` if it does
+    /// not exist.
+    async fn prepare_delete(&mut self, client: &Client, session: SessionId) -> Result<Option<String>, Error> {
+        match self {
+            Self::Node { path } => Ok(Some(path.clone())),
+            Self::MaybeCreated { parent, prefix } => search(client, session, parent, prefix).await,
+            Self::ByZxid { path, reservation, writes } => {
+                let is_there = wait_until_deletable(client, session, path, reservation.created(), *writes).await?;
+                Ok(is_there.then(|| path.clone()))
+            }
+            Self::ByCommonPrefix { parent, prefix } => {
+                let Some((path, reservation)) = find_unreserved(client, session, parent, prefix).await? else {
+                    return Ok(None);
+                };
+                let created = reservation.created();
+                // Remember the node, so that a retry deletes the same one and no other.
+                // As in `by_zxid`, one tracker covers the deletes of all attempts.
+                let writes = LateWriteTracker::begin(client);
+                *self = Self::ByZxid { path: path.clone(), reservation: reservation.into(), writes };
+                let is_there = wait_until_deletable(client, session, &path, created, writes).await?;
+                Ok(is_there.then_some(path))
+            }
+            Self::ByToken { path, token } => {
+                let Some(created) = search_shared(client, session, path, token).await? else { return Ok(None) };
+                let path = path.clone();
+                // The token proves that the node is this claim's, and no delete has been sent yet,
+                // so there is nothing to wait for. A retry continues as `ByZxid`. If the node
+                // cannot be reserved, it compares the token again instead.
+                if let Some(reservation) = NodeReservation::new(client, session, created) {
+                    *self = Self::by_zxid(client, path.clone(), reservation);
+                }
+                Ok(Some(path))
+            }
+        }
+    }
+}
+
+impl Removable for Leftover {
+    fn path(&self) -> String {
+        match self {
+            Self::Node { path } | Self::ByZxid { path, .. } | Self::ByToken { path, .. } => path.clone(),
+            Self::MaybeCreated { parent, prefix } | Self::ByCommonPrefix { parent, prefix } => child(parent, prefix),
+        }
+    }
+
+    async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
+        let Some(path) = self.prepare_delete(client, session).await? else { return Ok(()) };
+        match client.delete(&path).in_session(session).await {
+            Ok(()) | Err(Error::Server(ErrorCode::NoNode)) => Ok(()),
+            // Servers check the parent's ACL first, so the node may be gone in spite of `NoAuth`.
+            Err(error @ Error::Server(ErrorCode::NoAuth)) => match exists_behind_sync(client, session, &path).await {
+                Ok(None) => Ok(()),
+                Ok(Some(_)) | Err(_) => Err(error),
+            },
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Waits until it is safe to delete a node whose path can be reused. Returns whether the node is
+/// still there: it belongs to `session`, and has the creation zxid `created`.
+///
+/// There is a wait only if a stalled server may still deliver one of `writes`, as a
+/// [late write](super::lost_write). The node keeps its path occupied meanwhile. Otherwise a late
+/// delete could remove the next node at this path, such as another client's lock.
+///
+/// # Errors
+///
+/// Connection errors and server errors.
+pub(crate) fn wait_until_deletable<'a>(
+    client: &'a Client,
+    session: SessionId,
+    path: &'a str,
+    created: Zxid,
+    writes: LateWriteTracker,
+) -> BoxFuture<'a, Result<bool, Error>> {
+    Box::pin(async move {
+        let find = || async {
+            let stat = exists_behind_sync(client, session, path).await?;
+            Ok(stat.filter(|stat| stat.ephemeral_owner == session && stat.czxid == created))
+        };
+        Ok(writes.wait_to_delete(client, find).await?.is_some())
+    })
+}
