@@ -27,7 +27,7 @@ pub(super) enum Goal {
     AboveSequential,
     /// The exported value, so that not even the number of a deleted child is used again. Without
     /// an exported value, the same as `AboveSequential`. An import that lacks the steps for this
-    /// goal exits with 8.
+    /// goal exits with 8, unless `--no-counters` is given.
     Required,
     /// Above all `MaybeSequentialLow` children. Optional, and cheap.
     AboveLowGuesses,

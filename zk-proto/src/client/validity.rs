@@ -19,14 +19,12 @@
 //! Each guard remembers the confirmation with which it began, its *baseline*. It is lost if that
 //! confirmation, or a later one, has run out before a newer one arrived.
 //!
-//! If the adapter has set no clock, nothing is recorded, and guards rely on their tasks alone.
+//! If the adapter has set no clock, nothing is recorded, and guards rely on their tasks alone. What
+//! those tasks ask of the client is in [`presumed_loss`](super::presumed_loss).
 
 use core::fmt;
 
-use super::{
-    Client, Sleep,
-    state::{ClientState, timers::When},
-};
+use super::{Client, state::ClientState};
 use crate::{
     Instant, SessionId,
     session::{Lapse, State},
@@ -41,7 +39,7 @@ pub(super) struct Lapses {
     /// The newest confirmation that has run out.
     last_run_out: Option<Instant>,
     /// Why the session lapsed.
-    cause: Option<Lapse>,
+    pub(super) cause: Option<Lapse>,
 }
 
 impl fmt::Debug for Lapses {
@@ -77,7 +75,7 @@ impl Validity {
 
 impl Lapses {
     /// Returns the confirmation that has run out, if it is `baseline` or a later one.
-    fn run_out_since(&self, baseline: Instant) -> Option<Instant> {
+    pub(super) fn run_out_since(&self, baseline: Instant) -> Option<Instant> {
         self.last_run_out.filter(|run_out| *run_out >= baseline)
     }
 }
@@ -132,50 +130,6 @@ impl Client {
             confirmed: session.last_confirmed().unwrap_or(state.now()),
             valid_until: session.announced_valid_until().unwrap_or(state.now()),
             last_run_out: state.lapses.last_run_out,
-        }
-    }
-
-    /// Returns whether the latest confirmation was already too old at the driver's last run. A
-    /// guard asks this before it trusts a reply. It needs no clock, and records nothing.
-    pub(crate) fn is_confirmation_too_old(&self) -> bool {
-        let state = self.session_ref.shared.lock();
-        state.session.is_confirmation_too_old(state.now())
-    }
-
-    /// Returns a timer that ends when the session lapses, or at once
-    /// if there is no session. Each confirmation postpones it.
-    pub(crate) fn sleep_until_lapse(&self) -> Sleep {
-        Sleep::new(&self.session_ref.shared, When::Lapse)
-    }
-
-    /// Returns why a guard or leadership of this client was last
-    /// [presumed lost](crate::recipes::Loss::Presumed), or `None` if that has never happened.
-    ///
-    /// The session can survive a presumed loss, even on the same connection. In that case
-    /// [`last_loss`](Self::last_loss), which describes the last lost connection, has no report of
-    /// it.
-    pub fn last_lapse(&self) -> Option<Lapse> {
-        self.session_ref.shared.lock().lapses.cause
-    }
-
-    /// Sets the cause that [`last_lapse`](Self::last_lapse) returns, when a guard's task publishes
-    /// a presumed loss.
-    pub(crate) fn record_lapse_cause(&self, baseline: Instant) {
-        let mut state = self.session_ref.shared.lock();
-        // A recorded lapse has its cause already. The client may have reconnected since then, so
-        // the present state would give a wrong one.
-        if state.lapses.run_out_since(baseline).is_none() {
-            state.lapses.cause = Some(state.session.lapse_cause(state.now()));
-        }
-    }
-
-    /// Returns when a server could expire the session of a guard that is presumed lost: one session
-    /// timeout, without any margin, after the confirmation that has run out.
-    pub(crate) fn earliest_expiry(&self, baseline: Instant) -> Instant {
-        let state = self.session_ref.shared.lock();
-        match state.lapses.run_out_since(baseline).or(state.session.last_confirmed()) {
-            Some(confirmed) => confirmed + state.session.timeout(),
-            None => state.now(),
         }
     }
 }

@@ -246,7 +246,7 @@ impl<'a> RetriedCall<'a> {
             Finding::NotApplied => Err(error),
             // The call must now return an error that admits that the write may have been applied.
             Finding::Unknown => match error.code() {
-                // This is `LostRepeatedly`, which does.
+                // The error is `LostRepeatedly`, which admits it already.
                 None => Err(error),
                 // A documented exception: the node is gone, so nothing of the write remains.
                 Some(ErrorCode::NoNode) => Err(error),
@@ -258,7 +258,8 @@ impl<'a> RetriedCall<'a> {
     /// Returns whether a call whose resend has failed need not wait for a late write.
     ///
     /// Waiting is always safe. The shortcut covers the common case: a `set_data` was lost once, and
-    /// the node has its data and the next version. A late copy expects the old version, and fails.
+    /// the node has its data and the next version. (Without an expected version, `is_applied` is
+    /// never true.) A late copy expects the old version, and fails.
     fn can_skip_wait(self, is_applied: bool, losses: u8) -> bool {
         is_applied && self.op == OpCode::SetData && losses == 1
     }

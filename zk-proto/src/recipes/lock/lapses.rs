@@ -10,8 +10,8 @@
 //!
 //! There are two futures because they rank differently against the task's other events:
 //!
-//! * [`recorded`] is ready once the client has recorded the lapse. `LockGuard::status` may then
-//!   have shown it to the program already, so it must win over any reply that would confirm the
+//! * [`check_now`] makes the same check as `LockGuard::status`. That method may have shown the
+//!   lapse to the program already, so this future ranks above any reply that would confirm the
 //!   node.
 //! * [`timer`] wakes the task when the lapse is due. It can rank last. (It decides only in a client
 //!   without a clock, which records no lapses.)
@@ -27,9 +27,9 @@ use std::{
 use super::publishing::StatusPublisher;
 use crate::client::Error;
 
-/// Completes if the client has recorded a lapse. Poll it together with [`timer`]: it registers no
-/// waker, because recording a lapse fires that timer.
-pub(super) async fn recorded(guard: &StatusPublisher) {
+/// Checks for a lapse each time that it is polled, and completes if there is one. It wakes no task:
+/// that is the job of [`timer`], so the two must be polled together.
+pub(super) async fn check_now(guard: &StatusPublisher) {
     if guard.is_lost() {
         return pending().await;
     }

@@ -124,6 +124,7 @@ impl StatusPublisher {
     /// Handles the news that the node cannot be confirmed at present.
     pub(super) fn handle_unconfirmed(&mut self, valid_until: Instant) {
         if self.is_leader() && !self.may_leader_be_in_doubt() {
+            // Treat this like a lapse, so that the guard is presumed lost until a read succeeds.
             self.publish(Observation::Lapsed);
         } else {
             self.publish(Observation::Unconfirmed { valid_until });

@@ -71,7 +71,8 @@ impl Leftover {
     }
 
     /// Finds the node, and waits until it may be deleted. Returns its path, or `None` if it does
-    /// not exist.
+    /// not exist. A node that had to be searched for by a common prefix or a token is remembered as
+    /// `ByZxid`, for the retries.
     async fn prepare_delete(&mut self, client: &Client, session: SessionId) -> Result<Option<String>, Error> {
         match self {
             Self::Node { path } => Ok(Some(path.clone())),
@@ -95,9 +96,9 @@ impl Leftover {
             Self::ByToken { path, token } => {
                 let Some(created) = search_shared(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
-                // The token proves that the node is this claim's, and no delete has been sent yet,
-                // so there is nothing to wait for. A retry continues as `ByZxid`. If the node
-                // cannot be reserved, it compares the token again instead.
+                // The search has just compared the token, so delete the node at once. A retry
+                // continues as `ByZxid`. If the node cannot be reserved, it compares the token
+                // again.
                 if let Some(reservation) = NodeReservation::new(client, session, created) {
                     *self = Self::by_zxid(client, path.clone(), reservation);
                 }

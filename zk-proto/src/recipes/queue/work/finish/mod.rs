@@ -230,9 +230,10 @@ impl ClaimedItem<'_> {
     /// When the server refuses to show the claim.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `fenced` checks the claim's node, unless the guard is lost: the check of a lost claim
-        // always fails. Call it before `status`, so that it is only used if the guard was not
-        // presumed lost.
+        // `fenced` begins with a check of the claim's node. Once the guard is lost, it uses a check
+        // that always fails, because the next claim has the same path. If `status` came first, the
+        // guard could be lost between the two calls, and a claim that has survived would be given
+        // up.
         let fenced = claim.fenced();
         if claim.status() != LockStatus::Lost(Loss::Presumed) {
             return Ok(Some(fenced));
