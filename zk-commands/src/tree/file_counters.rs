@@ -10,8 +10,9 @@
 //!
 //! Advancing a counter by one is a *step*, and costs a create and a delete. `--max-counter-steps`
 //! limits the steps of the whole import. Each [`NodeCounter`] has several [`Goal`]s, and this file
-//! spends the steps on the most important ones first. A counter is *skipped* if it misses the
-//! required value, here 42.
+//! spends the steps on the most important ones first: passing the sequential children, reaching the
+//! exported value, and passing children that are only possibly sequential. A counter is *skipped*
+//! if it misses the required value, here 42.
 //!
 //! An import uses [`FileCounters`] in this order:
 //!

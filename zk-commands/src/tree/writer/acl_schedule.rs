@@ -146,9 +146,10 @@ impl WritePlan<'_> {
 
     /// Fails with `NoAuth` unless a temporary entry on each of `paths` can be removed again.
     ///
-    /// An interruption leaves that entry behind, so a second run must know the ACL to restore. For
-    /// a node with a planned ACL, it does. For these nodes it does not, unless it is `zk mirror`
-    /// without `--no-acl`, which compares the ACL of every node in the tree with the source.
+    /// An interrupted command leaves the entry behind, and a second run has to remove it. The plan
+    /// has no ACL for these nodes, so most commands could not tell which ACL to restore.
+    /// `zk mirror` can: unless `--no-acl` is given, it compares the ACL of every node in its tree
+    /// with the source.
     fn check_restorable(&self, paths: &[&String]) -> Result<(), Failure> {
         let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
         let mirrors_acls = self.write.is_mirror && !self.write.no_acl;

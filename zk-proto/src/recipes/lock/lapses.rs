@@ -13,8 +13,9 @@
 //! * [`check_now`] makes the same check as `LockGuard::status`. That method may have shown the
 //!   lapse to the program already, so this future ranks above any reply that would confirm the
 //!   node.
-//! * [`timer`] wakes the task when the lapse is due. It can rank last. (It decides only in a client
-//!   without a clock, which records no lapses.)
+//! * [`timer`] wakes the task when the lapse is due. It can rank last, because [`check_now`] then
+//!   finds the lapse. In a client without a clock, that check finds nothing, and the timer itself
+//!   reports the lapse.
 //!
 //! Neither completes for a guard that is already lost. That concerns an election's leader, whose
 //! task keeps running after a lapse, and must not handle the same lapse again and again.

@@ -77,7 +77,7 @@ impl NewAcl<'_> {
         if !has_admin {
             return Ok(false);
         }
-        Ok(!node.hides_children() || self.should_set_unreadable(path))
+        Ok(!node.hides_children() || self.should_change_unreadable_node(path))
     }
 
     /// Returns whether the command may replace the ACL of a node.

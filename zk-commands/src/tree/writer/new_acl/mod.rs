@@ -67,7 +67,7 @@ impl<'a> NewAcl<'a> {
     ///
     /// It should only if no child would be missed: either the new ACL could grant `READ`, so that
     /// the command can list the children afterwards, or the node's `Stat` shows no children.
-    fn should_set_unreadable(&self, path: &str) -> bool {
+    fn should_change_unreadable_node(&self, path: &str) -> bool {
         if self.grants.may_allow(self.acl, Perms::READ) {
             return true;
         }

@@ -93,7 +93,11 @@ impl TreeUpdate<'_> {
             }
             let old_stat = match read {
                 Ok(stat) => Some(stat),
-                Err(failure) if failure.code() == Exit::NoAuth as u8 && new_acl.should_set_unreadable(&path) => None,
+                Err(failure)
+                    if failure.code() == Exit::NoAuth as u8 && new_acl.should_change_unreadable_node(&path) =>
+                {
+                    None
+                }
                 Err(failure) => {
                     failures.report(failure);
                     continue;

@@ -78,6 +78,9 @@ impl IdleBackoff<'_> {
     }
 
     /// Waits for `change`, a change of the queue, and sleeps either before or after it.
+    ///
+    /// A worker with competitors sleeps after the change, so that they do not all react at once. A
+    /// lone worker sleeps while the queue is empty, so that it can react at once.
     pub(super) async fn wait_for_change(&self, client: &Client, change: impl Future<Output = ()>) -> Result<(), Error> {
         if self.state.has_competitors {
             // The change wakes all workers at the same moment. Sleeping afterwards spreads them
