@@ -9,10 +9,14 @@
 //! `NodeExists`. So the import must advance the counter to at least 42.
 //!
 //! Advancing a counter by one is a *step*, and costs a create and a delete. `--max-counter-steps`
-//! limits the steps of the whole import. Each [`NodeCounter`] has several [`Goal`]s, and this file
-//! spends the steps on the most important ones first: passing the sequential children, reaching the
-//! exported value, and passing children that are only possibly sequential. A counter is *skipped*
-//! if it misses the required value, here 42.
+//! limits the steps of the whole import. This file spends them on each [`Goal`] in turn:
+//!
+//! 1. `AboveSequential`: the counter passes the children in the file, and reaches 42.
+//! 2. `Required`: it reaches the value that `zk export --counters` has stored, say 50 if the last
+//!    items had been deleted. Without a stored value, this is the same as the first goal.
+//! 3. The optional goals: it passes children whose names are only possibly sequential.
+//!
+//! A counter that misses `Required` is *skipped*, which the import reports as a failure.
 //!
 //! An import uses [`FileCounters`] in this order:
 //!

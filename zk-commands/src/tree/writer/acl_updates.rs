@@ -1,0 +1,204 @@
+//! Finds the existing nodes whose ACLs a command has to change, and checks that it may do so.
+//!
+//! There are two reasons to change the ACL of an existing node:
+//!
+//! * The plan has another ACL for it, as when `zk import --overwrite` restores a backup.
+//! * The node is *denied*: its current ACL forbids a write of the plan. It then needs a temporary
+//!   entry for the command, even if it ends with the ACL that it has now.
+//!
+//! All checks run before the first write, so a command that would fail halfway changes nothing.
+//! [`acl_schedule`](super::acl_schedule) then decides when each update is sent.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+use zk_proto::{acl::Perms, client::Error, code::ErrorCode, record::Acl};
+
+use super::{
+    check::Parents, failure_at, grants::Grants, opened_nodes::OpenedNodes, plan::WritePlan, trial::wrong_version,
+};
+use crate::{
+    failure::{Failure, ReadError},
+    note::note,
+    session::Session,
+    tree::{
+        acl_entries::{effective, grants_anyone, has_masked_users, unmasked},
+        rebase::relative_path,
+        window::pipelined,
+    },
+};
+
+/// The arguments of one `setACL` request.
+pub(super) struct SetAcl {
+    pub(super) path: Rc<str>,
+    pub(super) acl: Rc<[Acl]>,
+    /// The ACL version that the node must have.
+    pub(super) version: i32,
+}
+
+/// An existing node whose ACL must change, permanently or only while the command writes.
+pub(super) struct AclUpdate {
+    pub(super) old_acl: Vec<Acl>,
+    /// The request that sets the final ACL.
+    pub(super) set_final: SetAcl,
+}
+
+impl WritePlan<'_> {
+    /// Returns the updates, and the [`Grants`] that tell what each ACL allows the command to do.
+    ///
+    /// `parents` tells for each node whether the plan creates or deletes children of it.
+    pub(super) fn checked_acl_updates(
+        &self,
+        parents: &Parents,
+        denied: &BTreeSet<String>,
+    ) -> Result<(Vec<AclUpdate>, Grants), Failure> {
+        let mut updates = self.planned_acl_updates(denied);
+        updates.extend(self.updates_restoring_old_acl(denied)?);
+        let grants = self.check_final_acls(&updates)?;
+        self.skip_finished_nodes(&mut updates, &grants, parents);
+        self.check_admin_permission(&updates)?;
+        self.note_opened_nodes(&updates);
+        Ok((updates, grants))
+    }
+
+    /// Returns an update for each existing node for which the plan has an ACL, if that ACL differs
+    /// from the current one. A `denied` node gets one even if its ACL stays the same, because it
+    /// needs a temporary entry.
+    fn planned_acl_updates(&self, denied: &BTreeSet<String>) -> Vec<AclUpdate> {
+        let mut updates = Vec::new();
+        for step in &self.steps {
+            let (Some(old), Some(acl)) = (&step.old, &step.acl) else { continue };
+            if **acl != *old.acl || denied.contains(&*step.path) {
+                let set_final = SetAcl { path: step.path.clone(), acl: acl.clone(), version: old.stat.aversion };
+                updates.push(AclUpdate { old_acl: old.acl.clone(), set_final });
+            }
+        }
+        updates
+    }
+
+    /// Returns an update for each `denied` node for which the plan has no ACL. Its final ACL is the
+    /// one that it has now, so the update only serves to give it a temporary entry in between.
+    ///
+    /// Only `zk mirror` may do that: see [`check_restorable`](Self::check_restorable).
+    fn updates_restoring_old_acl(&self, denied: &BTreeSet<String>) -> Result<Vec<AclUpdate>, Failure> {
+        let paths: Vec<_> =
+            denied.iter().filter(|path| self.step(path).is_none_or(|step| step.acl.is_none())).collect();
+        self.check_restorable(&paths)?;
+
+        let Session { without_chroot: client, request_timeout, .. } = self.session;
+        let mut updates = Vec::new();
+        for (path, read) in pipelined(paths, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
+            let (acl, stat) = read.map_err(|error| failure_at(self.session, path, ReadError(error)))?;
+            // ClickHouse Keeper returns an empty ACL for an open node. This makes it the open ACL.
+            let acl = effective(acl);
+            let set_final = SetAcl { path: path.as_str().into(), acl: acl.clone().into(), version: stat.aversion };
+            updates.push(AclUpdate { old_acl: acl, set_final });
+        }
+        Ok(updates)
+    }
+
+    /// Fails with `NoAuth` unless a temporary entry on each of `paths` can be removed again.
+    ///
+    /// An interrupted command leaves the entry behind, and a second run has to remove it. The plan
+    /// has no ACL for these nodes, so most commands could not tell which ACL to restore.
+    /// `zk mirror` can: unless `--no-acl` is given, it compares the ACL of every node in its tree
+    /// with the source.
+    fn check_restorable(&self, paths: &[&String]) -> Result<(), Failure> {
+        let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
+        let mirrors_acls = self.write.is_mirror && !self.write.no_acl;
+        for path in paths {
+            // `mirror` compares no node outside its tree, such as the parent of the root.
+            let is_in_tree = relative_path(path, &self.root).is_some();
+            // A deleted node cannot get its ACL back: the last `setACL` would fail.
+            let is_restorable = mirrors_acls && is_in_tree && !deleted.contains(path);
+            if !is_restorable {
+                return Err(failure_at(self.session, path, Error::Server(ErrorCode::NoAuth)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the server would refuse a final ACL, or drop one of its entries. Returns the
+    /// [`Grants`], which tell what each final or old ACL allows the command to do.
+    fn check_final_acls(&self, updates: &[AclUpdate]) -> Result<Grants, Failure> {
+        let new_nodes = self.steps.iter().filter(|step| step.old.is_none());
+        let of_new_nodes = new_nodes.filter_map(|step| Some((&*step.path, step.acl.as_deref()?)));
+        let of_existing_nodes = updates.iter().map(|update| (&*update.set_final.path, &*update.set_final.acl));
+        let mut final_acls: Vec<(&str, &[Acl])> = of_new_nodes.chain(of_existing_nodes).collect();
+        // Neighbouring nodes mostly have the same ACL, which needs only one check.
+        final_acls.dedup_by_key(|(_, acl)| *acl);
+
+        let old_acls = updates.iter().map(|update| &*update.old_acl);
+        let grants = Grants::probe(self.session, &self.root, final_acls.iter().map(|(_, acl)| *acl).chain(old_acls))?;
+        for (path, acl) in final_acls {
+            grants.check_stored_in_full(acl).map_err(|failure| failure_at(self.session, path, failure))?;
+        }
+        Ok(grants)
+    }
+
+    /// Removes the updates of nodes that an interrupted run seems to have finished.
+    ///
+    /// If the final ACL does not give the command `ADMIN`, the server hides its password hashes. A
+    /// second run then sees `digest:bob:x:r` where it wants `digest:bob:HASH:r`, and may not set
+    /// the ACL again. Such a node counts as finished if the plan has no other write for it.
+    fn skip_finished_nodes(&self, updates: &mut Vec<AclUpdate>, grants: &Grants, parents: &Parents) {
+        let seems_finished = |AclUpdate { old_acl, set_final }: &AclUpdate| {
+            // `unmasked` fills in the hidden hashes from the final ACL.
+            let is_equal_but_for_hashes =
+                has_masked_users(old_acl) && unmasked(old_acl, &set_final.acl) == *set_final.acl;
+            is_equal_but_for_hashes
+                && !grants.allows(&set_final.acl, Perms::ADMIN)
+                && self.needed_perms(&set_final.path, parents) == Perms::NONE
+        };
+        let count_before = updates.len();
+        updates.retain(|update| !seems_finished(update));
+        let finished_nodes = count_before - updates.len();
+        if finished_nodes > 0 {
+            note(format_args!(
+                "zk: {finished_nodes} nodes keep their lists, which have the wanted users and permissions; the server \
+                 hides the hashes of their passwords, so these were not compared"
+            ));
+        }
+    }
+
+    /// Fails if the command may not replace one of the old ACLs.
+    ///
+    /// The test is a `setACL` with a wrong version, which changes nothing. The server checks the
+    /// permission before the version, so `BadVersion` means that the command has the permission.
+    fn check_admin_permission(&self, updates: &[AclUpdate]) -> Result<(), Failure> {
+        // One test for each distinct ACL is enough, and none if all clients have `ADMIN`.
+        let mut first_by_acl = BTreeMap::new();
+        for update in updates.iter().filter(|update| !grants_anyone(&update.old_acl, Perms::ADMIN)) {
+            let entries: Vec<String> = update.old_acl.iter().map(Acl::to_string).collect();
+            first_by_acl.entry(entries).or_insert(update);
+        }
+        let Session { without_chroot: client, request_timeout, .. } = self.session;
+        let send_test = |AclUpdate { old_acl, set_final }: &&AclUpdate| {
+            let version = wrong_version(set_final.version);
+            client.set_acl(&set_final.path, old_acl).version(version).timeout(*request_timeout).send()
+        };
+        for (update, result) in pipelined(first_by_acl.into_values(), send_test) {
+            match result {
+                // `InvalidAcl` rejects the old ACL in the test, so the test is inconclusive. Carry
+                // on: if the permission is missing, the real `setACL` will fail.
+                Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::InvalidAcl)) => {}
+                Err(error) => return Err(failure_at(self.session, &update.set_final.path, ReadError(error))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints a note if a final ACL grants all clients more than the old one.
+    fn note_opened_nodes(&self, updates: &[AclUpdate]) {
+        let chroot = self.session.client.root();
+        let mut opened = OpenedNodes::default();
+        for AclUpdate { old_acl, set_final: SetAcl { path, acl, .. } } in updates {
+            opened.add_if_opened(chroot.to_client(path).unwrap_or(path), old_acl, acl);
+        }
+        if let Some(opened) = opened.describe() {
+            note(format_args!("zk: {opened}"));
+        }
+    }
+}
