@@ -1,6 +1,6 @@
-//! What a guard's background task asks of the client when it presumes its guard lost.
+//! Waits for a lapse of the session, and describes it, mainly for the background tasks of guards.
 //!
-//! The task runs inside the driver, so these functions use the driver's time, and need no clock.
+//! These functions use the time of the driver's last run, and need no clock.
 //!
 //! The lapse may already have been [recorded](super::validity) by a getter, long before the task
 //! handles it. The client may even have reconnected since. So the functions that describe the lapse

@@ -13,8 +13,9 @@
 //!
 //! A guard's background task publishes that loss, but the task can be late: in a blocked runtime it
 //! does not run at all. So a guard's getters check the time themselves, with the adapter's
-//! [clock](super::Driver::set_clock), and *record* which confirmation has run out. The record stays
-//! when a newer confirmation arrives, because the program may already have acted on the loss.
+//! [clock](super::Driver::set_clock), and *record* which confirmation has run out. The driver makes
+//! the same check whenever it runs its timers. The record stays when a newer confirmation arrives,
+//! because the program may already have acted on the loss.
 //!
 //! Each guard remembers the confirmation with which it began, its *baseline*. It is lost if that
 //! confirmation, or a later one, has run out before a newer one arrived.

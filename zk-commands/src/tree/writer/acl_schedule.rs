@@ -52,8 +52,7 @@ pub(super) struct AclSchedule {
 }
 
 impl WritePlan<'_> {
-    /// Decides when each ACL of the plan is set. Fails, before anything is written, if one of them
-    /// cannot be.
+    /// Decides when each ACL of the plan is set. It first checks the ACLs, and writes nothing.
     ///
     /// * `parents` tells for each node whether the plan creates or deletes children of it.
     /// * `denied` has the existing nodes whose current ACLs forbid a write of the plan.

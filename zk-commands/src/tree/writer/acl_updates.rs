@@ -3,10 +3,10 @@
 //! There are two reasons to change the ACL of an existing node:
 //!
 //! * The plan has another ACL for it, as when `zk import --overwrite` restores a backup.
-//! * The node is *denied*: its current ACL forbids a write of the plan. It then needs a temporary
-//!   entry for the command, even if it ends with the ACL that it has now.
+//! * The node is *denied*: its current ACL forbids a write of the plan. It may then need a
+//!   temporary entry for the command, even if it ends with the ACL that it has now.
 //!
-//! All checks run before the first write, so a command that would fail halfway changes nothing.
+//! All checks run before the first write, so a command that fails one of them changes nothing.
 //! [`acl_schedule`](super::acl_schedule) then decides when each update is sent.
 
 use std::{
@@ -65,7 +65,7 @@ impl WritePlan<'_> {
 
     /// Returns an update for each existing node for which the plan has an ACL, if that ACL differs
     /// from the current one. A `denied` node gets one even if its ACL stays the same, because it
-    /// needs a temporary entry.
+    /// may need a temporary entry.
     fn planned_acl_updates(&self, denied: &BTreeSet<String>) -> Vec<AclUpdate> {
         let mut updates = Vec::new();
         for step in &self.steps {
