@@ -36,6 +36,9 @@ pub mod errors {}
 #[doc = include_str!("recipes.md")]
 pub mod recipes {}
 
+#[doc = include_str!("locks.md")]
+pub mod locks {}
+
 #[doc = include_str!("membership.md")]
 pub mod membership {}
 
@@ -73,3 +76,12 @@ pub mod edge_cases {}
 
 #[doc = include_str!("coming_from.md")]
 pub mod coming_from {}
+
+#[doc = include_str!("production.md")]
+pub mod production {}
+
+#[doc = include_str!("troubleshooting.md")]
+pub mod troubleshooting {}
+
+#[doc = include_str!("glossary.md")]
+pub mod glossary {}

@@ -1,4 +1,11 @@
 //! Sets all watches again on a new link, and fits the watches of queued requests to it.
+//!
+//! A request is encoded when it is submitted. By the time it is sent, the watch that should carry
+//! its own may be gone, or the new server may be older than 3.9. So the session sets the missing
+//! watch anyway, and changes the watch flag or mode of a queued request that would replace one.
+//!
+//! `setWatches` starts from the last transaction whose events were all delivered, so a change since
+//! then fires at once.
 
 use alloc::{
     boxed::Box,

@@ -1,7 +1,16 @@
 //! The requests that servers have refused, and what each of them excuses.
 //!
 //! A refusal excuses a call only if a session of the same client got it, during that call, for a
-//! node that the call uses.
+//! node that the call uses. The whole life of a candidate or a view counts as one call.
+//!
+//! The workloads also allow these results:
+//!
+//! | result | only if |
+//! |---|---|
+//! | an exactly-once addition or an acknowledgement returns `Unknown` after a refusal | a handshake of that session went unanswered during the call, before the refusal |
+//! | a sequential `KeptNode` has a duplicate node | one session created both nodes, one of them by a late write |
+//! | a barrier node appears while its client is not calling `set` | the client abandoned an earlier `set` of that path; after a later call has succeeded, only one late write is allowed |
+//! | a guard is presumed lost although a server was reachable in time | a server throttled that session within the last session timeout |
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,10 @@
 //! Begin with [`script`], which says what a workload consists of, and with [`task`], which has what
 //! all clients do. [`contention`] has the workloads of locks and semaphores. [`caches`], [`kept`]
 //! and [`queues`] are families like that. The other recipes have a file each.
+//!
+//! In every fourth run of `barriers`, `kept-nodes`, `numbers` and `queues`, most faults are server
+//! stalls. These workloads cover the four remedies for a late write, in this order: waiting,
+//! deleting its node, creating its marker first, and resending it with a receipt.
 
 /// Defines a workload, each run of which begins with a new [`Script`](script::Script).
 macro_rules! workload {
