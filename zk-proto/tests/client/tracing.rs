@@ -97,7 +97,8 @@ impl Visit for Line {
 #[test]
 fn each_change_of_a_session_is_traced_once_and_without_secrets() {
     with_default(Listener::default(), |listener| {
-        let builder = Builder::from_config(config()).auth(AuthInfo::digest("user", "swordfish"));
+        let builder =
+            Builder::from_config(config()).session_timeout(TIMEOUT).auth(AuthInfo::digest("user", "swordfish"));
         let (mut world, client) = World::of(builder);
         *listener.client.lock().unwrap() = Some(client.clone());
         world.dial();
@@ -250,6 +251,85 @@ fn the_cause_of_a_loss_is_traced_and_a_move_is_no_warning() {
         drop(world);
         assert!(listener.take()[0].ends_with("the program dropped the client's driver"));
     });
+}
+
+#[test]
+fn a_lost_connection_names_its_server_and_not_the_next_one() {
+    with_default(Listener::default(), |listener| {
+        let (mut world, client) = World::of(Builder::new("h1,h2").unwrap());
+        world.connect(SESSION);
+        world.call(client.get_data("/a"), &data("")).unwrap();
+        world.advance(Duration::from_secs(2));
+        let lost = client.metrics().server.unwrap();
+
+        world.cut();
+
+        assert_ne!(client.metrics().server.unwrap(), lost);
+        let events = listener.take_matching("WARN connection lost");
+        assert!(matches!(&events[..], [event] if event.contains(&format!(" server={lost}"))), "{events:?}");
+    });
+}
+
+#[test]
+fn a_changed_session_timeout_is_traced_once() {
+    for requested_ms in [1_000, 60_000] {
+        with_default(Listener::default(), |listener| {
+            let builder = Builder::from_config(config()).session_timeout(Duration::from_millis(requested_ms));
+            let (mut world, _client) = World::of(builder);
+
+            world.connect(SESSION);
+            world.cut();
+            world.connect(SESSION);
+            world.expire();
+            world.connect(SessionId(0x78));
+
+            let events = listener.take_matching("WARN the server changed the session timeout");
+            let fields = format!("session=0x77 requested_ms={requested_ms} timeout_ms=9000");
+            assert!(matches!(&events[..], [event] if event.ends_with(&fields)), "{events:?}");
+        });
+    }
+}
+
+#[test]
+fn a_timeout_that_was_rounded_or_comes_from_a_ticket_is_no_warning() {
+    with_default(Listener::default(), |listener| {
+        let builder = |timeout| Builder::from_config(config()).session_timeout(timeout);
+        let (mut world, client) = World::of(builder(TIMEOUT + Duration::from_micros(1)));
+        world.connect(SESSION);
+
+        let (mut world, _successor) = World::of(builder(2 * TIMEOUT).resume(client.session_ticket().unwrap()));
+        world.dial();
+        world.accept_session(SESSION, 2 * TIMEOUT);
+
+        assert_eq!(listener.take_matching("WARN"), [""; 0]);
+    });
+}
+
+#[test]
+fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
+    for is_for_recipes in [false, true] {
+        with_default(Listener { is_for_recipes, ..Listener::default() }, |listener| {
+            run(async |scene| {
+                let client = &scene.client;
+                let at_start = listener.notices(&scene).await;
+                // A scene refuses the first connection.
+                let mut since_connect = at_start.iter().skip_while(|line| line.contains("could not connect"));
+                assert!(since_connect.all(|line| line.starts_with("INFO connected")), "{at_start:?}");
+
+                let _cache = TreeCache::new(client, "/").unwrap();
+                let _member = Group::new(client, "/group").unwrap().join("me", b"").unwrap();
+                let held = Lock::new(client, "/lock").unwrap().acquire().await.unwrap();
+                let (_, mut watcher) = client.exists("/a").watch().await.unwrap();
+                client.create("/a", b"").await.unwrap();
+                client.create("/a", b"").await.unwrap_err();
+                watcher.changed().await.unwrap();
+                scene.sleep(10 * SESSION_MILLIS).await;
+                held.release().await.unwrap();
+
+                assert_eq!(listener.notices(&scene).await, [""; 0]);
+            });
+        });
+    }
 }
 
 /// Runs a script in which the first client has the chroot `/app`.
