@@ -88,6 +88,7 @@ use crate::Server;
 
 pub use error::TlsError;
 pub use options::TlsBuilder;
+#[doc(no_inline)]
 pub use rustls;
 #[cfg(feature = "client")]
 pub(crate) use secured::NOT_CONFIGURED;
