@@ -58,7 +58,8 @@ pub enum PriorityLayout {
     #[default]
     Native,
     /// `queue-<priority><number>`, with the data in Curator's item format. Compatible with
-    /// Curator's `DistributedPriorityQueue` without a lock path.
+    /// Curator's `DistributedPriorityQueue` without a lock path. The priority is a digit for its
+    /// sign, and eight hexadecimal digits.
     Curator,
     /// `entry-<priority>-<number>`. Compatible with kazoo's `Queue`. Priorities are clamped to the
     /// range 0 to 999.

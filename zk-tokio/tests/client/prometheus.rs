@@ -1,0 +1,125 @@
+//! The metrics page, as a scraper sees it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use zk_testing::tokio::Cluster;
+use zk_tokio::{
+    Client, ErrorCode,
+    code::OpCode,
+    metrics::{LabelError, PrometheusPage},
+};
+
+/// Returns the value of each series.
+fn samples(page: &str) -> BTreeMap<String, f64> {
+    let mut samples = BTreeMap::new();
+    for line in page.lines().filter(|line| !line.starts_with('#')) {
+        let (series, value) = line.rsplit_once(' ').unwrap();
+        assert_eq!(samples.insert(series.to_owned(), value.parse().unwrap()), None, "{series} occurs twice");
+    }
+    samples
+}
+
+fn scrape(client: &Client) -> BTreeMap<String, f64> {
+    samples(&client.metrics().to_prometheus())
+}
+
+#[tokio::test(start_paused = true)]
+async fn counters_are_zero_before_their_first_event() {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let before = scrape(&client);
+
+    client.get_data("/missing").await.unwrap_err();
+    cluster.cut_after(OpCode::SetData);
+    client.set_data("/", b"").await.unwrap_err();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    cluster.expire_sessions();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+
+    let after = scrape(&client);
+    for series in [
+        r#"zk_requests_total{operation="setData",outcome="lost"}"#,
+        r#"zk_server_errors_total{code="NoNode"}"#,
+        r#"zk_losses_total{cause="server-closed"}"#,
+        "zk_sessions_expired_total",
+    ] {
+        assert_eq!((before.get(series), after.get(series)), (Some(&0.0), Some(&1.0)), "{series}");
+    }
+    for series in after.keys().filter(|series| !series.starts_with("zk_request_seconds")) {
+        assert!(before.contains_key(series), "{series} was missing at first");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_of_batched_reads_and_transactions_count_by_code() {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap().with_small_nodes(100);
+    client.multi().create("/a", b"").await.unwrap();
+
+    client.multi().check("/a", None).create("/a", b"").create("/b", b"").await.unwrap_err();
+    for read in Vec::from_iter((0..200).map(|_| client.get_data("/missing").send())) {
+        read.await.unwrap_err();
+    }
+
+    assert!(cluster.requests().contains_key(&OpCode::MultiRead));
+    assert_eq!(client.metrics().server_errors, [(ErrorCode::NodeExists, 1), (ErrorCode::NoNode, 200)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn several_clients_share_a_page_with_escaped_labels() {
+    let cluster = Cluster::new();
+    let first = cluster.connect().await.unwrap();
+    let second = cluster.connect().await.unwrap();
+    first.get_data("/").await.unwrap();
+    second.close().await;
+
+    let mut page = PrometheusPage::new();
+    page.add(&[("zone", "süd"), ("client", "a")], first.metrics()).unwrap();
+    page.add(&[("client", "\"b\"\\\n")], second.metrics()).unwrap();
+
+    let text = page.to_string();
+    let connected = r#"
+# TYPE zk_connected gauge
+zk_connected{client="a",zone="süd"} 1
+zk_connected{client="\"b\"\\\n"} 0
+"#;
+    assert!(text.contains(connected), "{text}");
+    let samples = samples(&text);
+    assert_eq!(samples[r#"zk_request_seconds_bucket{client="a",zone="süd",operation="getData",le="+Inf"}"#], 1.0);
+    assert_eq!(samples.len(), scrape(&first).len() + scrape(&second).len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn labels_that_would_make_the_page_invalid_are_refused() {
+    let cluster = Cluster::new();
+    let metrics = cluster.connect().await.unwrap().metrics();
+    let mut page = PrometheusPage::new();
+    page.add(&[("a", "1"), ("b", "2")], metrics.clone()).unwrap();
+    let before = page.to_string();
+    let mut refusal = |labels: &[(&str, &str)]| page.add(labels, metrics.clone()).unwrap_err();
+
+    for name in ["", "1st", "my-client", "ü", "a\n"] {
+        assert_eq!(refusal(&[(name, "x")]), LabelError::InvalidName(name.into()));
+    }
+    for name in ["__name__", "operation", "outcome", "code", "cause", "le", "quantile"] {
+        assert_eq!(refusal(&[(name, "x")]), LabelError::ReservedName(name.into()));
+    }
+    assert_eq!(refusal(&[("a", "1"), ("a", "2")]), LabelError::DuplicateName("a".into()));
+    assert_eq!(refusal(&[("b", "2"), ("c", ""), ("a", "1")]), LabelError::DuplicateClient);
+    assert_eq!(page.to_string(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_client_exports_every_series_of_the_guides_alert_rules() {
+    let cluster = Cluster::new();
+    let samples = scrape(&cluster.connect().await.unwrap());
+
+    let rules = include_str!("../../src/guide/operating.md").lines().filter(|line| line.contains("expr:"));
+    let names: Vec<_> =
+        rules.flat_map(|rule| rule.split([' ', '(', '['])).filter(|word| word.starts_with("zk_")).collect();
+
+    assert!(!names.is_empty());
+    for name in names {
+        assert!(samples.contains_key(name), "{name}");
+    }
+}
