@@ -58,6 +58,13 @@
 //! contain their lengths, so a truncated one is never taken for complete. The time limits that
 //! [`Machine::handle_input`](crate::Machine::handle_input) documents also cover the TLS handshake,
 //! because the session learns of a connection only after it.
+//!
+//! # TLS 1.2 and busy connections
+//!
+//! rustls sends at most 2²⁴ records with one AES-GCM key, which takes under five hours at 1,000
+//! records a second. TLS 1.3 then changes the key. TLS 1.2 cannot, so rustls ends the connection.
+//! The client reconnects and keeps its session, but a write in flight fails as
+//! [`Lost`](crate::session::RequestError::Lost). To avoid that, enable TLS 1.3 on the servers.
 
 mod asn1;
 mod certificate;
