@@ -4,12 +4,14 @@
 //! each other in [`lifecycle`], which is where to begin reading: [`dial`] opens a link,
 //! [`handshake`] and [`auth`] make it ready, and [`lifecycle`] decides what becomes of its requests
 //! when it is lost. [`search`] looks for a better server meanwhile, by a [`probe`], and [`home`]
-//! returns to the only server that knows a local session.
+//! returns to the only server that knows a local session. [`failed_logins`] lets a session expire
+//! whose client can no longer log in.
 //!
 //! [`timing`] and [`remainder`] compute deadlines and pauses, and know nothing of sessions.
 
 pub(super) mod auth;
 mod dial;
+pub(super) mod failed_logins;
 pub(super) mod handshake;
 pub(super) mod home;
 mod lifecycle;

@@ -4,6 +4,7 @@
 //! Begin with `handshake`, and read `hosts` next.
 
 mod credentials;
+mod failed_logins;
 mod handshake;
 mod heartbeat;
 mod hosts;

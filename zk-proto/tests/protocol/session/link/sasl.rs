@@ -222,7 +222,7 @@ fn in_exchange(steps: &[Step]) -> Pair {
     Pair::after_handshake(with_sasl(steps), &Handshake::default())
 }
 
-fn with_sasl(steps: &[Step]) -> Config {
+pub(super) fn with_sasl(steps: &[Step]) -> Config {
     settings_with(|config| config.sasl = Some(Arc::new(Script(steps.to_vec()))))
 }
 
