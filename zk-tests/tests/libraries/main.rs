@@ -12,6 +12,7 @@ mod pump;
 mod readmes;
 mod search;
 mod secrets;
+mod slow_loops;
 mod storage;
 mod tls;
 

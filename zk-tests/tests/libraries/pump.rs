@@ -15,7 +15,7 @@ use std::{
 
 use bytes::{Buf, BytesMut};
 use zk_proto::{
-    Config, ConnectString, Instant, Machine, Next, Pump, Session,
+    Action, Config, ConnectString, Instant, LinkId, Links, Machine, Next, Pump, Session, Transmit, Wants,
     code::AddWatchMode,
     request::{AddWatch, Create2, GetData, SetData, Version},
     session::{DisconnectReason, End, Event, State, SubmitOptions},
@@ -110,6 +110,91 @@ fn a_slow_loop_with_input_in_every_turn_sends_requests_and_heartbeats() {
 
     assert_eq!((events, replied_in), (PASSES, Some(2)));
     assert!(watcher.valid_until().is_some_and(|until| until > place.now()));
+}
+
+/// Returns a connected session that has created `/large` of 1 MB and `/small` of 70 kB.
+fn with_large_nodes(place: &Place) -> (Session<u32>, Pump<Stream>) {
+    let mut session = session("zk1");
+    let mut pump = Pump::default();
+    for (path, size) in [("/large", 1_000_000), ("/small", 70_000)] {
+        session.submit(&Create2::new(path, &vec![0; size]), 0, SubmitOptions::default()).unwrap();
+    }
+    place.run(&mut session, &mut pump, StreamBehaviour { blocks: false, ..StreamBehaviour::default() });
+    reported(&mut session);
+    (session, pump)
+}
+
+#[test]
+fn replies_that_arrive_during_a_pause_do_not_time_out() {
+    let place = Place::new();
+    let (mut session, mut pump) = with_large_nodes(&place);
+    let options = SubmitOptions { timeout: Some(Duration::from_secs(2)), ..SubmitOptions::default() };
+    for path in ["/large", "/small"] {
+        session.submit(&GetData::new(path), 1, options.clone()).unwrap();
+    }
+    while session.in_flight_len() == 0 {
+        pump.turn(&mut session, place.now());
+    }
+
+    place.pass(Duration::from_secs(3));
+    place.run(&mut session, &mut pump, StreamBehaviour::default());
+
+    assert_eq!(reported(&mut session).1.len(), 2);
+}
+
+#[test]
+fn a_kept_value_does_not_pin_the_large_reply_before_it() {
+    let place = Place::new();
+    with_large_nodes(&place);
+    let (client, mut driver) = zk_proto::client::Builder::new("zk1").unwrap().build([8; 32]);
+    let mut pump = Pump::default();
+    let mut kept = Vec::new();
+    for _ in 0..15 {
+        let _large = client.get_data("/large").send();
+        let small = pin!(client.get_data("/small").send());
+        place.run(&mut driver, &mut pump, StreamBehaviour { blocks: false, ..StreamBehaviour::default() });
+        let Poll::Ready(read) = small.poll(&mut Context::from_waker(Waker::noop())) else { panic!("no reply") };
+        kept.push(read.unwrap().0);
+    }
+    drop((client, driver, pump));
+
+    let freed = -allocation_counter::measure(|| drop(kept)).bytes_current;
+
+    assert!((15 * 70_000..4 * 15 * 70_000).contains(&freed), "{freed}");
+}
+
+#[test]
+fn a_pump_calls_an_overridden_poll_action() {
+    /// Only its `poll_action` says that it has ended.
+    struct Ended;
+    impl Machine for Ended {
+        fn poll_action(&mut self, _: &mut Links, _: Instant) -> Action {
+            Action::End(End::Closed)
+        }
+        fn handle_connected(&mut self, _: LinkId, _: Instant) {}
+        fn handle_input(&mut self, _: LinkId, _: &mut BytesMut, _: Instant) {}
+        fn handle_disconnected(&mut self, _: LinkId, _: Instant) {}
+        fn handle_timeout(&mut self, _: Instant) {}
+        fn wants(&self) -> Wants {
+            Wants::Offline
+        }
+        fn wants_probe(&self) -> Option<(LinkId, zk_proto::Server)> {
+            None
+        }
+        fn wants_input(&self) -> bool {
+            true
+        }
+        fn poll_timeout(&self) -> Option<Instant> {
+            None
+        }
+        fn poll_transmit(&mut self, _: LinkId, _: Instant) -> Option<Transmit> {
+            None
+        }
+    }
+
+    let next = Pump::<Stream>::default().turn(&mut Ended, Instant::ORIGIN);
+
+    assert!(matches!(next, Next::End(End::Closed)), "{next:?}");
 }
 
 #[test]

@@ -7,7 +7,7 @@ mod forms;
 mod issuers;
 mod large;
 mod stores;
-mod world;
+pub(crate) mod world;
 
 use std::sync::Arc;
 use std::time::Duration;

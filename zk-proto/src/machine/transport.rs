@@ -1,0 +1,168 @@
+//! One stream of a [`Pump`](super::Pump), with its partial reads and writes.
+
+use core::{mem, time::Duration};
+use std::{
+    borrow::Cow,
+    io::{self, ErrorKind, IoSlice, Read, Write},
+};
+
+use bytes::{Buf, BytesMut};
+
+use crate::{Instant, LinkId, Links, Machine, Transmit};
+
+/// How much is read at once.
+const READ_BYTES: usize = 16 * 1024;
+
+/// The maximum number of reads in one turn, so that the rest of the loop also makes progress.
+const READS_A_TURN: usize = 8;
+
+/// A timer that is this late shows that the loop was paused. A turn then reads as much as a socket
+/// can hold, so that no request times out whose reply has arrived.
+const PAUSE: Duration = Duration::from_millis(100);
+const READS_AFTER_PAUSE: usize = (8 << 20) / READ_BYTES;
+
+/// Smaller chunks are copied into one write of up to this size.
+const GATHERED_BYTES: usize = 64 * 1024;
+
+/// Enough for that size: a payload has its own chunk from 4 KiB on, behind one with its header.
+const CHUNKS_A_WRITE: usize = 32;
+
+/// The stream and the buffers of one link.
+#[derive(Debug)]
+pub(super) struct Transport<S> {
+    pub(super) link: LinkId,
+    pub(super) stream: S,
+    is_open: bool,
+    /// Whether the machine stopped taking input. Some may be left, here or in its TLS layer.
+    is_stalled: bool,
+    input: BytesMut,
+    /// The bytes that the stream has not accepted and flushed yet.
+    pub(super) output: Option<Transmit>,
+}
+
+impl<S> Transport<S> {
+    pub(super) fn new(link: LinkId, stream: S) -> Self {
+        Self { link, stream, is_open: false, is_stalled: false, input: BytesMut::new(), output: None }
+    }
+
+    /// Returns whether the loop must wait for the stream to become writable.
+    pub(super) fn wants_writable(&self) -> bool {
+        !self.is_open || self.output.is_some()
+    }
+}
+
+impl<S: Read + Write> Transport<S> {
+    /// Passes received bytes to the machine.
+    pub(super) fn receive<M: Machine + ?Sized>(
+        &mut self,
+        machine: &mut M,
+        now: Instant,
+        has_news: &mut bool,
+    ) -> io::Result<()> {
+        if !self.is_open {
+            // An empty write fails if the stream is not connected yet.
+            match self.stream.write(&[]) {
+                Ok(_) => {
+                    self.is_open = true;
+                    machine.handle_connected(self.link, now);
+                }
+                Err(error) if is_unready(&error) || error.kind() == ErrorKind::NotConnected => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        }
+        // Frames that were left while the machine wanted none.
+        if machine.wants_input() && (self.is_stalled || !self.input.is_empty()) {
+            let before = self.input.len();
+            machine.handle_input(self.link, &mut self.input, now);
+            *has_news |= self.is_stalled || self.input.len() != before;
+            self.is_stalled = false;
+        }
+        let mut buffer = [0; READ_BYTES];
+        // Short reads are new input, not the backlog of a pause. They must not prolong the turn.
+        let mut short_reads = 0;
+        for reads in 0..READS_AFTER_PAUSE {
+            let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE <= now);
+            let may_read = reads < READS_A_TURN || (short_reads < READS_A_TURN && was_paused());
+            if !may_read || !machine.wants_input() {
+                break;
+            }
+            match self.stream.read(&mut buffer) {
+                Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "connection closed")),
+                Ok(count) => {
+                    short_reads += usize::from(count < READ_BYTES);
+                    self.pass_on(machine, &buffer[..count], now);
+                    *has_news = true;
+                }
+                Err(error) if is_unready(&error) => break,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.is_stalled |= *has_news && !machine.wants_input();
+        if self.input.is_empty() {
+            // An idle link keeps no memory.
+            drop(mem::take(&mut self.input));
+        }
+        Ok(())
+    }
+
+    /// Passes the bytes of one read to the machine.
+    fn pass_on<M: Machine + ?Sized>(&mut self, machine: &mut M, bytes: &[u8], now: Instant) {
+        // The machine has reserved room for a large frame, so that frame's end goes first. Growing
+        // the buffer would double it, and a small value behind the frame would keep it all alive.
+        let room = if self.input.len() >= READ_BYTES { self.input.capacity() - self.input.len() } else { 0 };
+        let (fitting, rest) = bytes.split_at(room.min(bytes.len()));
+        for part in [fitting, rest].into_iter().filter(|part| !part.is_empty()) {
+            self.input.extend_from_slice(part);
+            machine.handle_input(self.link, &mut self.input, now);
+        }
+    }
+
+    /// Writes and flushes the rest of the last bytes, until the stream would block.
+    pub(super) fn send(&mut self, links: &mut Links) -> io::Result<()> {
+        while let Some(bytes) = &mut self.output {
+            match write_and_flush(&mut self.stream, bytes) {
+                Ok(()) => {
+                    self.output = None;
+                    links.written(self.link);
+                }
+                Err(error) if is_unready(&error) => break,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// After an error, `bytes` has what is left to write.
+fn write_and_flush(stream: &mut impl Write, bytes: &mut Transmit) -> io::Result<()> {
+    while bytes.has_remaining() {
+        // A socket's `write_vectored` can raise `SIGPIPE`; its `write` does not.
+        match stream.write(&gather(bytes))? {
+            0 => return Err(ErrorKind::WriteZero.into()),
+            count => bytes.advance(count),
+        }
+    }
+    // A TLS stream accepts bytes that its socket has no room for yet.
+    stream.flush()
+}
+
+/// Returns the bytes for the next write in one piece.
+fn gather(bytes: &Transmit) -> Cow<'_, [u8]> {
+    let wanted = bytes.remaining().min(GATHERED_BYTES);
+    if bytes.chunk().len() >= wanted {
+        return Cow::Borrowed(bytes.chunk());
+    }
+    let mut chunks = [IoSlice::new(&[]); CHUNKS_A_WRITE];
+    let count = bytes.chunks_vectored(&mut chunks);
+    let mut gathered = Vec::with_capacity(wanted);
+    for chunk in &chunks[..count] {
+        gathered.extend_from_slice(&chunk[..chunk.len().min(wanted - gathered.len())]);
+    }
+    Cow::Owned(gathered)
+}
+
+fn is_unready(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::WouldBlock
+}

@@ -1,0 +1,181 @@
+//! The loops that call a machine, written as the manual describes them. Each stops at the end.
+
+use std::{
+    io::{Read, Write},
+    task::Context,
+};
+
+use bytes::{Buf, BytesMut};
+use zk_blocking::Dialer;
+use zk_proto::{Action, Instant, LinkId, Links, Machine, Next, Pump, Transmit, Wants};
+
+use super::{network::Network, programs::Program};
+
+/// What a turn tells the loop.
+#[derive(Clone, Copy)]
+pub(super) enum Turn {
+    Again,
+    /// Wait for the stream, the waker or this deadline.
+    Wait(Option<Instant>),
+    End,
+}
+
+pub(super) trait EventLoop<P: Program> {
+    const HAS_VIRTUAL_TIME: bool = true;
+    /// The passes within which a result or an event must arrive. A large write takes three, and so
+    /// does a burst of events. Several can queue up.
+    const MAX_DELAY: usize = 20;
+
+    fn new(machine: P::Machine, network: &Network) -> Self;
+    /// Lets the program work once, and takes one turn.
+    fn pass(&mut self, program: &mut P) -> Turn;
+}
+
+pub(super) struct PumpLoop<M> {
+    machine: M,
+    network: Network,
+    pump: Pump<Network>,
+}
+
+impl<M> PumpLoop<M> {
+    fn follow(&mut self, next: Next) -> Turn {
+        match next {
+            Next::Work => Turn::Again,
+            Next::Dial { link, .. } => {
+                self.pump.open(link, self.network.dial());
+                Turn::Again
+            }
+            Next::Wait { timeout, .. } => Turn::Wait(timeout.map(|timeout| self.network.now() + timeout)),
+            Next::End(_) => Turn::End,
+        }
+    }
+}
+
+impl<P: Program> EventLoop<P> for PumpLoop<P::Machine> {
+    fn new(machine: P::Machine, network: &Network) -> Self {
+        Self { machine, network: network.clone(), pump: Pump::new(network.waker()) }
+    }
+
+    fn pass(&mut self, program: &mut P) -> Turn {
+        program.work(&mut self.machine);
+        let next = self.pump.turn(&mut self.machine, self.network.now());
+        self.follow(next)
+    }
+}
+
+pub(super) struct DialerLoop<M> {
+    inner: PumpLoop<M>,
+    dialer: Dialer,
+}
+
+impl<P: Program> EventLoop<P> for DialerLoop<P::Machine> {
+    fn new(machine: P::Machine, network: &Network) -> Self {
+        Self { inner: EventLoop::<P>::new(machine, network), dialer: Dialer::new() }
+    }
+
+    fn pass(&mut self, program: &mut P) -> Turn {
+        let PumpLoop { machine, network, pump } = &mut self.inner;
+        program.work(machine);
+        let next = self.dialer.turn_with(pump, machine, network.now(), |_, _, _socket| Ok(network.dial()));
+        self.inner.follow(next)
+    }
+}
+
+/// A loop that makes each call of [`Machine`] itself.
+pub(super) struct StepLoop<M> {
+    machine: M,
+    network: Network,
+    link: Option<LinkId>,
+    input: BytesMut,
+    output: Option<Transmit>,
+}
+
+impl<M: Machine> StepLoop<M> {
+    fn open(&mut self, link: LinkId) {
+        self.network.dial();
+        self.link = Some(link);
+        self.machine.handle_connected(link, self.network.now());
+    }
+
+    /// Passes in received bytes. Returns whether the machine has stopped taking them.
+    fn receive(&mut self) -> bool {
+        let Some(link) = self.link else { return false };
+        let mut buffer = [0; 4096];
+        self.machine.handle_input(link, &mut self.input, self.network.now());
+        while self.machine.wants_input() {
+            let Ok(count) = self.network.read(&mut buffer) else { return false };
+            self.input.extend_from_slice(&buffer[..count]);
+            self.machine.handle_input(link, &mut self.input, self.network.now());
+        }
+        true
+    }
+
+    /// Writes the pending output. Returns whether the stream has accepted all of it.
+    fn flush(&mut self) -> bool {
+        while let Some(bytes) = self.output.as_mut().filter(|bytes| bytes.has_remaining()) {
+            let Ok(count) = self.network.write(bytes.chunk()) else { return false };
+            bytes.advance(count);
+        }
+        true
+    }
+}
+
+impl<P: Program> EventLoop<P> for StepLoop<P::Machine> {
+    fn new(machine: P::Machine, network: &Network) -> Self {
+        Self { machine, network: network.clone(), link: None, input: BytesMut::new(), output: None }
+    }
+
+    fn pass(&mut self, program: &mut P) -> Turn {
+        let now = self.network.now();
+        let is_stalled = self.receive();
+        program.work(&mut self.machine);
+        if self.machine.poll_timeout().is_some_and(|due| due <= now) {
+            self.machine.handle_timeout(now);
+        }
+        let link = match self.machine.wants() {
+            Wants::Link { id, .. } => id,
+            Wants::Offline => panic!("the connection is lost"),
+            Wants::Nothing(_) => return Turn::End,
+        };
+        if self.link != Some(link) {
+            self.open(link);
+        }
+        while self.flush() {
+            let Some(bytes) = self.machine.poll_transmit(link, now) else { break };
+            self.output = Some(bytes);
+        }
+        let has_work = self.machine.poll_work(&mut Context::from_waker(&self.network.waker()), now).is_ready();
+        if has_work || is_stalled { Turn::Again } else { Turn::Wait(self.machine.poll_timeout()) }
+    }
+}
+
+pub(super) struct ActionLoop<M> {
+    inner: StepLoop<M>,
+    links: Links,
+}
+
+impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
+    fn new(machine: P::Machine, network: &Network) -> Self {
+        Self { inner: EventLoop::<P>::new(machine, network), links: Links::new(network.waker()) }
+    }
+
+    fn pass(&mut self, program: &mut P) -> Turn {
+        let Self { inner, links } = self;
+        let now = inner.network.now();
+        let is_stalled = inner.receive();
+        program.work(&mut inner.machine);
+        loop {
+            if let Some(link) = inner.link.filter(|_| inner.flush()) {
+                links.written(link);
+            }
+            match inner.machine.poll_action(links, now) {
+                Action::Close(_) => panic!("the connection is lost"),
+                Action::Dial { link, .. } => inner.open(link),
+                Action::Write { bytes, .. } => inner.output = Some(bytes),
+                Action::Wait { timeout, .. } if !is_stalled => return Turn::Wait(timeout.map(|timeout| now + timeout)),
+                Action::Wait { .. } | Action::Work => return Turn::Again,
+                Action::End(_) => return Turn::End,
+            }
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The in-memory server behind a stream with short writes and optional TLS, in virtual time.
+
+use std::{
+    cell::RefCell,
+    collections::VecDeque,
+    io::{self, ErrorKind, Read, Write},
+    net::{TcpListener, TcpStream},
+    rc::Rc,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    task::{Wake, Waker},
+    thread,
+    time::Duration,
+};
+
+use bytes::{BufMut, BytesMut};
+use rustls::ServerConnection;
+use zk_proto::{
+    Instant, Machine, Session, Wants,
+    request::{Create2, Request, SetData, Version},
+    session::SubmitOptions,
+};
+use zk_testing::{
+    Identity, Server,
+    server::{ConnectionId, Options},
+};
+
+use super::Conditions;
+use crate::tls::world::{ServerProtocol, showing};
+
+/// The node that the program watches, and the node that it writes.
+pub(super) const WATCHED: &str = "/watched";
+pub(super) const WRITTEN: &str = "/written";
+
+/// A handle of the network. It is also the client's stream, because a run has only one connection.
+#[derive(Clone)]
+pub(super) struct Network {
+    state: Rc<RefCell<State>>,
+    now: Arc<Mutex<Instant>>,
+    woken: Arc<Flag>,
+    /// Accepts the connections of the loops that open real sockets.
+    listener: Rc<TcpListener>,
+}
+
+struct State {
+    conditions: Conditions,
+    server: Server,
+    connection: ConnectionId,
+    tls: Option<ServerConnection>,
+    dials: usize,
+    /// What the client has written in this pass.
+    to_server: Vec<u8>,
+    /// Plain text that the server has not handled yet.
+    server_input: BytesMut,
+    to_client: VecDeque<u8>,
+    /// Whether a write would have blocked since the last wait.
+    was_blocked: bool,
+    concurrent_call: Option<Box<dyn FnOnce() + Send>>,
+    /// The session that changes the watched node, and its connection.
+    writer: Session<u32>,
+    writer_connection: ConnectionId,
+}
+
+#[derive(Default)]
+struct Flag(AtomicBool);
+
+impl Wake for Flag {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, SeqCst);
+    }
+}
+
+impl Network {
+    pub(super) fn new(conditions: Conditions, identity: Option<&Identity>) -> Self {
+        let now = Instant::ORIGIN;
+        let mut server = Server::new(Options::default(), 1);
+        let tls = identity.map(|identity| {
+            let ServerProtocol::Tls(config) = showing(identity, None) else { unreachable!() };
+            ServerConnection::new(config).unwrap()
+        });
+        let mut state = State {
+            conditions,
+            connection: server.connect(([127, 0, 0, 1], 1).into(), now),
+            writer_connection: server.connect(([127, 0, 0, 1], 2).into(), now),
+            server,
+            tls,
+            dials: 0,
+            to_server: Vec::new(),
+            server_input: BytesMut::new(),
+            to_client: VecDeque::new(),
+            was_blocked: false,
+            concurrent_call: None,
+            writer: crate::pump::session("zk1"),
+        };
+        state.writer.handle_timeout(now);
+        let Wants::Link { id, .. } = state.writer.wants() else { panic!("a new session wants a link") };
+        state.writer.handle_connected(id, now);
+        state.submit(&Create2::new(WATCHED, b""), now);
+        state.submit(&Create2::new(WRITTEN, b""), now);
+        Self {
+            state: Rc::new(RefCell::new(state)),
+            now: Arc::new(Mutex::new(now)),
+            woken: Arc::default(),
+            listener: Rc::new(TcpListener::bind("127.0.0.1:0").unwrap()),
+        }
+    }
+
+    pub(super) fn connect_string(&self) -> String {
+        self.listener.local_addr().unwrap().to_string()
+    }
+
+    /// Returns the server's end of a real connection, if the client has opened one.
+    pub(super) fn accept(&self) -> Option<TcpStream> {
+        self.listener.set_nonblocking(true).unwrap();
+        let (socket, _) = self.listener.accept().ok()?;
+        socket.set_nonblocking(true).unwrap();
+        socket.set_nodelay(true).unwrap();
+        self.dial();
+        Some(socket)
+    }
+
+    pub(super) fn dial(&self) -> Self {
+        self.state.borrow_mut().dials += 1;
+        self.clone()
+    }
+
+    pub(super) fn dials(&self) -> usize {
+        self.state.borrow().dials
+    }
+
+    pub(super) fn has_client_session(&self) -> bool {
+        self.state.borrow().server.sessions().len() > 1
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        *self.now.lock().unwrap()
+    }
+
+    pub(super) fn clock(&self) -> impl Fn() -> Instant + Send + Sync + use<> {
+        let now = self.now.clone();
+        move || *now.lock().unwrap()
+    }
+
+    pub(super) fn waker(&self) -> Waker {
+        self.woken.clone().into()
+    }
+
+    /// Lets the server answer what the client has written. Then lets time pass.
+    pub(super) fn advance(&self, time: Duration) {
+        let mut state = self.state.borrow_mut();
+        state.serve(self.now());
+        let now = self.now() + time;
+        *self.now.lock().unwrap() = now;
+        state.server.handle_timeout(now);
+        state.run_writer(now);
+    }
+
+    pub(super) fn change_watched_node(&self) {
+        self.state.borrow_mut().submit(&SetData { path: WATCHED, data: b"".into(), version: Version::Any }, self.now());
+    }
+
+    /// Returns whether the waker, the stream or the deadline ends a wait. Resets the first two.
+    pub(super) fn ends_wait(&self, deadline: Option<Instant>) -> bool {
+        let mut state = self.state.borrow_mut();
+        let is_writable = std::mem::take(&mut state.was_blocked);
+        let is_woken = self.woken.0.swap(false, SeqCst);
+        is_woken || is_writable || !state.to_client.is_empty() || deadline.is_some_and(|due| due <= self.now())
+    }
+
+    /// Lets another thread make a call during the next write, or else at the end of the pass.
+    pub(super) fn call_concurrently(&self, call: impl FnOnce() + Send + 'static) {
+        self.state.borrow_mut().concurrent_call = Some(Box::new(call));
+    }
+
+    pub(super) fn run_concurrent_call(&self) {
+        if let Some(call) = self.state.borrow_mut().concurrent_call.take() {
+            thread::spawn(call).join().unwrap();
+        }
+    }
+}
+
+impl State {
+    fn submit(&mut self, request: &impl Request, now: Instant) {
+        self.writer.submit(request, 0, SubmitOptions::default()).unwrap();
+        self.run_writer(now);
+    }
+
+    fn run_writer(&mut self, now: Instant) {
+        self.writer.handle_timeout(now);
+        let Wants::Link { id, .. } = self.writer.wants() else { panic!("the writer has lost its link") };
+        while let Some(transmit) = self.writer.poll_transmit(id, now) {
+            let mut bytes = BytesMut::new();
+            bytes.put(transmit);
+            self.server.handle_input(self.writer_connection, &mut bytes, now);
+            while let Some(reply) = self.server.poll_transmit(self.writer_connection) {
+                bytes.put(reply);
+            }
+            self.writer.handle_input(id, &mut bytes, now);
+            while self.writer.poll_event().is_some() {}
+        }
+    }
+
+    fn serve(&mut self, now: Instant) {
+        let mut received = &self.to_server[..];
+        match &mut self.tls {
+            None => self.server_input.put(received),
+            Some(tls) => {
+                while !received.is_empty() && tls.read_tls(&mut received).unwrap() > 0 {
+                    let mut plain = vec![0; tls.process_new_packets().unwrap().plaintext_bytes_to_read()];
+                    tls.reader().read_exact(&mut plain).unwrap();
+                    self.server_input.put(&plain[..]);
+                }
+            }
+        }
+        self.to_server.clear();
+        self.server.handle_input(self.connection, &mut self.server_input, now);
+        while let Some(bytes) = self.server.poll_transmit(self.connection) {
+            match &mut self.tls {
+                None => self.to_client.write_all(&bytes).unwrap(),
+                Some(tls) => tls.writer().write_all(&bytes).unwrap(),
+            }
+        }
+        while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
+            tls.write_tls(&mut self.to_client).unwrap();
+        }
+    }
+}
+
+impl Read for Network {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let to_client = &mut self.state.borrow_mut().to_client;
+        if to_client.is_empty() { Err(ErrorKind::WouldBlock.into()) } else { to_client.read(buffer) }
+    }
+}
+
+impl Write for Network {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.run_concurrent_call();
+        let mut state = self.state.borrow_mut();
+        let room = state.conditions.write_bytes.min(state.conditions.pass_bytes - state.to_server.len());
+        if room == 0 {
+            state.was_blocked = true;
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        state.to_server.write(&bytes[..bytes.len().min(room)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,134 @@
+//! The loops in which the library owns the driver: `drive` on an `Io`, and `MioDriver`.
+
+use std::{
+    cell::Cell,
+    io::{self, IoSlice, Read, Write},
+    net::{SocketAddr, TcpStream},
+    pin::Pin,
+    rc::Rc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::BytesMut;
+use zk_blocking::MioDriver;
+use zk_proto::{
+    Instant,
+    client::{Driver, Io, drive},
+    session::End,
+};
+
+use super::{
+    loops::{EventLoop, Turn},
+    network::Network,
+    programs::ClientProgram,
+};
+
+pub(super) struct IoLoop {
+    driving: Pin<Box<dyn Future<Output = End>>>,
+    io: VirtualIo,
+}
+
+impl EventLoop<ClientProgram> for IoLoop {
+    fn new(driver: Driver, network: &Network) -> Self {
+        let io = VirtualIo { network: network.clone(), deadline: Rc::default() };
+        Self { driving: Box::pin(drive(driver, io.clone())), io }
+    }
+
+    fn pass(&mut self, program: &mut ClientProgram) -> Turn {
+        let polled = self.driving.as_mut().poll(&mut Context::from_waker(&self.io.network.waker()));
+        program.poll_tasks();
+        if polled.is_ready() { Turn::End } else { Turn::Wait(self.io.deadline.get()) }
+    }
+}
+
+#[derive(Clone)]
+struct VirtualIo {
+    network: Network,
+    deadline: Rc<Cell<Option<Instant>>>,
+}
+
+impl Io for VirtualIo {
+    type Stream = Network;
+    type Timer = ();
+
+    fn now(&self) -> Instant {
+        self.network.now()
+    }
+
+    async fn resolve(&self, _: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        Ok(vec![([127, 0, 0, 1], port).into()])
+    }
+
+    async fn connect(&self, _: SocketAddr) -> io::Result<Network> {
+        Ok(self.network.dial())
+    }
+
+    fn poll_read(&self, stream: &mut Network, _: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
+        let mut buffer = vec![0; input.capacity() - input.len()];
+        let Ok(count) = stream.read(&mut buffer) else { return Poll::Pending };
+        input.extend_from_slice(&buffer[..count]);
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_write(&self, stream: &mut Network, _: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        stream.write_vectored(chunks).map_or(Poll::Pending, |count| Poll::Ready(Ok(count)))
+    }
+
+    fn timer(&self) {}
+
+    fn poll_timer(&self, (): &mut (), _: &mut Context<'_>, deadline: Instant) -> Poll<()> {
+        self.deadline.set(Some(deadline));
+        if deadline <= self.now() { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+/// A `MioDriver` has a real clock and a real socket. Each pass relays that socket to the network.
+pub(super) struct MioLoop {
+    driver: MioDriver,
+    poll: mio::Poll,
+    network: Network,
+    accepted: Option<TcpStream>,
+}
+
+impl MioLoop {
+    fn relay(&mut self) {
+        if let Some(socket) = self.network.accept() {
+            self.accepted = Some(socket);
+        }
+        let Some(socket) = &mut self.accepted else { return };
+        let mut buffer = [0; 4096];
+        while let Ok(count @ 1..) = socket.peek(&mut buffer) {
+            let Ok(written) = self.network.write(&buffer[..count]) else { break };
+            socket.read_exact(&mut buffer[..written]).unwrap();
+        }
+        while let Ok(count) = self.network.read(&mut buffer) {
+            socket.write_all(&buffer[..count]).unwrap();
+        }
+    }
+}
+
+impl EventLoop<ClientProgram> for MioLoop {
+    const HAS_VIRTUAL_TIME: bool = false;
+    /// A busy system can delay packets.
+    const MAX_DELAY: usize = 200;
+
+    fn new(driver: Driver, network: &Network) -> Self {
+        let poll = mio::Poll::new().unwrap();
+        let driver = MioDriver::new(driver, poll.registry(), 0..1, network.waker()).unwrap();
+        Self { driver, poll, network: network.clone(), accepted: None }
+    }
+
+    fn pass(&mut self, program: &mut ClientProgram) -> Turn {
+        self.relay();
+        let mut events = mio::Events::with_capacity(4);
+        // An interrupted wait has no events.
+        _ = self.poll.poll(&mut events, Some(Duration::from_millis(1)));
+        for event in &events {
+            assert!(self.driver.handle(event));
+        }
+        let end = self.driver.turn();
+        program.poll_tasks();
+        if end.is_some() { Turn::End } else { Turn::Again }
+    }
+}
