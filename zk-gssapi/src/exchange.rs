@@ -2,31 +2,27 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, atomic::Ordering},
 };
 
 use bytes::Bytes;
 use libgssapi::{
     context::{ClientCtx, CtxFlags, SecurityContext},
-    name::Name,
-    oid::{GSS_MECH_KRB5, GSS_NT_HOSTBASED_SERVICE, GSS_NT_KRB5_PRINCIPAL},
+    error::Error,
+    util::Buf,
 };
 use zk_proto::sasl::{Mechanism, SaslFailure, Step, Work};
 
-use crate::{failure::Failure, helper::Helper, tickets::Tickets};
+use crate::{
+    failure::Failure,
+    helper::{Helper, lock},
+    login::{FirstStep, Login},
+    tickets::Credentials,
+};
 
 /// The maximum number of rounds. No mechanism needs so many, and a server must not continue for
 /// ever.
 const ROUNDS: u32 = 16;
-
-/// The principals of the client and the server.
-#[derive(Clone, Debug)]
-pub(crate) struct Login {
-    /// `service@host`.
-    pub(crate) service: String,
-    pub(crate) service_principal: Option<String>,
-    pub(crate) tickets: Tickets,
-}
 
 /// The mechanism. Passes the server's tokens to a thread, and returns the thread's results.
 pub(crate) struct Exchange {
@@ -39,12 +35,10 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    pub(crate) fn new(login: Login, helper: Arc<Helper>) -> Self {
-        Self {
-            state: Arc::new(Mutex::new(ExchangeState { login, rounds: 0, stage: Stage::Beginning })),
-            helper,
-            token: None,
-        }
+    pub(crate) fn new(login: Arc<Login>) -> Self {
+        let helper = login.helper.clone();
+        let state = ExchangeState { stage: Stage::Beginning, credentials: None, login, rounds: 0 };
+        Self { state: Arc::new(Mutex::new(state)), helper, token: None }
     }
 }
 
@@ -55,20 +49,26 @@ impl Mechanism for Exchange {
     }
 
     fn deferred(&mut self) -> Option<Work> {
-        let (state, token) = (self.state.clone(), self.token.take());
-        let outcome = self.helper.run(move || {
-            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-            state.step(token.as_deref())
-        });
+        let state = self.state.clone();
+        let token = self.token.take();
+        let outcome = self.helper.run(move || lock(&state).step(token.as_deref()));
         let lost = || Step::Abort(SaslFailure("GSSAPI: cannot create a thread for the library's calls".to_owned()));
         Some(Box::pin(async move { outcome.await.unwrap_or_else(lost) }))
+    }
+
+    fn retry_after_refusal(&mut self) -> bool {
+        // If a step is still running, the server has not refused its token.
+        let Ok(state) = self.state.try_lock() else { return false };
+        state.credentials.as_ref().is_some_and(|refused| state.login.discard(refused))
     }
 }
 
 struct ExchangeState {
-    /// Comes first, so that the context is dropped before the login's ticket cache.
+    /// Comes first, so that the context is dropped before its ticket cache.
     stage: Stage,
-    login: Login,
+    /// The credentials of the context, after the first step.
+    credentials: Option<Credentials>,
+    login: Arc<Login>,
     rounds: u32,
 }
 
@@ -90,11 +90,11 @@ impl ExchangeState {
         let stage = std::mem::replace(&mut self.stage, Stage::Over);
         let gets_ticket = matches!((&stage, token), (Stage::Beginning, None));
         let outcome = match (stage, token) {
-            (Stage::Beginning, None) => self.login.begin().and_then(|context| advance(context, None)),
+            (Stage::Beginning, None) => self.begin(),
             (Stage::Context(_), Some(_)) if self.rounds > ROUNDS => {
                 Err(Failure::Ours("too many rounds: the server does not finish the exchange"))
             }
-            (Stage::Context(context), Some(token)) => advance(context, Some(token)),
+            (Stage::Context(context), Some(token)) => advance(context, token),
             (Stage::Offer(context), Some(token)) => finish(context, token),
             (Stage::Beginning, Some(_)) | (Stage::Context(_) | Stage::Offer(_), None) | (Stage::Over, _) => {
                 Err(Failure::Ours("unexpected token from the server"))
@@ -107,36 +107,37 @@ impl ExchangeState {
                 step
             }
             Err(failure) => {
+                let has_just_expired = failure.is_context_expiry();
                 let (failure, retries) =
-                    if gets_ticket { self.login.tickets.diagnose(failure) } else { (failure, false) };
+                    if gets_ticket { self.login.tickets.diagnose(failure) } else { (failure, has_just_expired) };
                 let failure = SaslFailure(escaped(&format!("GSSAPI: {failure}{}", Context(&self.login))));
                 if retries { Step::Abort(failure) } else { Step::Fail(failure) }
             }
         }
     }
-}
 
-impl Login {
-    fn begin(&self) -> Result<ClientCtx, Failure> {
-        // The library would cut the name there, and use another principal.
-        let names = [Some(&self.service), self.service_principal.as_ref(), self.tickets.principal.as_ref()];
-        if names.into_iter().flatten().any(|name| name.contains('\0')) {
-            return Err(Failure::Ours("a principal's name contains NUL"));
-        }
-        let target = match &self.service_principal {
-            Some(principal) => Name::new(principal.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL)),
-            None => Name::new(self.service.as_bytes(), Some(GSS_NT_HOSTBASED_SERVICE)),
-        };
-        let target = target.map_err(|error| Failure::Library("the server's principal", error))?;
-        let credentials = self.tickets.acquire()?;
-        let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG | CtxFlags::GSS_C_SEQUENCE_FLAG;
-        Ok(ClientCtx::new(Some(credentials), target, flags, Some(GSS_MECH_KRB5)))
+    fn begin(&mut self) -> Result<(Step, Stage), Failure> {
+        let FirstStep { context, token, credentials } = self.login.begin()?;
+        self.credentials = Some(credentials);
+        after_context_step(context, token)
     }
 }
 
-fn advance(mut context: ClientCtx, token: Option<&[u8]>) -> Result<(Step, Stage), Failure> {
-    let answer = context.step(token, None).map_err(|error| Failure::Library("no security context", error))?;
-    let is_established = context.open().unwrap_or(false);
+fn advance(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
+    let answer = context.step(Some(token), None).map_err(Failure::of_context)?;
+    after_context_step(context, answer)
+}
+
+/// Returns a property of a context, or false if the library cannot tell. Fails if it has expired.
+fn inquire(property: Result<bool, Error>) -> Result<bool, Failure> {
+    match property.map_err(Failure::of_context) {
+        Err(failure) if !failure.is_context_expiry() => Ok(false),
+        outcome => outcome,
+    }
+}
+
+fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, Stage), Failure> {
+    let is_established = context.is_complete() && inquire(context.open())?;
     let answer = answer.map(|answer| Bytes::copy_from_slice(&answer));
     if !is_established {
         return match answer {
@@ -144,7 +145,7 @@ fn advance(mut context: ClientCtx, token: Option<&[u8]>) -> Result<(Step, Stage)
             None => Err(Failure::Ours("the library returned no token, but has not finished")),
         };
     }
-    let is_mutual = context.flags().is_ok_and(|flags| flags.contains(CtxFlags::GSS_C_MUTUAL_FLAG));
+    let is_mutual = inquire(context.flags().map(|flags| flags.contains(CtxFlags::GSS_C_MUTUAL_FLAG)))?;
     if !is_mutual {
         return Err(Failure::Ours("the server did not prove its identity"));
     }
@@ -178,12 +179,12 @@ struct Context<'a>(&'a Login);
 
 impl fmt::Display for Context<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Login { service, service_principal, tickets } = self.0;
+        let Login { target, tickets, .. } = self.0;
         write!(f, " (as {}", tickets.principal.as_deref().unwrap_or("the default principal"))?;
         if let Some(cache) = &tickets.cache {
             write!(f, " from {cache}")?;
         }
-        write!(f, ", with {})", service_principal.as_deref().unwrap_or(service))
+        write!(f, ", with {})", target.as_str())
     }
 }
 

@@ -27,6 +27,15 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    pub(crate) fn of_context(error: Error) -> Self {
+        Self::Library("no security context", error)
+    }
+
+    /// Returns whether the ticket has expired during the exchange.
+    pub(crate) fn is_context_expiry(&self) -> bool {
+        matches!(self, Self::Library(_, error) if error.major.bits() == MajorFlags::GSS_S_CONTEXT_EXPIRED.bits())
+    }
+
     /// Returns whether no key server is available.
     pub(crate) fn is_outage(&self) -> bool {
         matches!(self, Self::Library(_, error) if OUTAGE.contains(&(error.minor as i32)))

@@ -2,7 +2,6 @@
 
 use std::{
     collections::VecDeque,
-    fmt,
     future::Future,
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -66,12 +65,6 @@ impl Helper {
     }
 }
 
-impl fmt::Debug for Helper {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Helper").finish_non_exhaustive()
-    }
-}
-
 struct Cell<T>(Mutex<State<T>>);
 
 enum State<T> {
@@ -121,7 +114,7 @@ impl<T> Drop for Promise<T> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

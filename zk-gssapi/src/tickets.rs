@@ -10,7 +10,7 @@ use std::{
     os::unix::ffi::OsStrExt,
     path::Path,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -21,7 +21,7 @@ use libgssapi::{
     oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL, OidSet},
 };
 
-use crate::{failure::Failure, ffi::CredentialStore};
+use crate::{failure::Failure, ffi::CredentialStore, helper::lock};
 
 /// The library's number of the error `KRB5_FCC_NOFILE`. It reports an empty cache by this error,
 /// also when the cause is that the keytab cannot fill it.
@@ -34,9 +34,28 @@ pub(crate) struct Tickets {
     pub(crate) keytab: Option<StoreName>,
     pub(crate) cache: Option<StoreName>,
     /// The cache for a keytab without a named cache. It belongs to one keytab and one principal.
-    pub(crate) memory: Arc<MemoryCache>,
+    pub(crate) memory: Arc<Mutex<Arc<MemoryCache>>>,
+    /// Held while the library may fill a cache, so that two threads do not overwrite their tickets.
+    pub(crate) filling: Arc<Mutex<()>>,
     /// Whether this principal, keytab and cache have ever given a ticket for a server.
     pub(crate) has_worked: Arc<AtomicBool>,
+}
+
+/// The library's handle of a ticket cache.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    /// Comes first, so that it is dropped before its cache.
+    pub(crate) handle: Cred,
+    /// The cache, unless it is the user's.
+    pub(crate) own_cache: Option<Arc<MemoryCache>>,
+    /// Whether that cache was created for this login, so that it has no old ticket.
+    pub(crate) is_new: bool,
+}
+
+impl Credentials {
+    fn of_users_cache(handle: Cred) -> Self {
+        Self { handle, own_cache: None, is_new: false }
+    }
 }
 
 impl Tickets {
@@ -58,7 +77,7 @@ impl Tickets {
     }
 
     /// Returns the tickets. Blocks while key servers are asked.
-    pub(crate) fn acquire(&self) -> Result<Cred, Failure> {
+    pub(crate) fn acquire(&self) -> Result<Credentials, Failure> {
         if self.keytab.is_none() && self.cache.is_none() {
             return self.acquire_default();
         }
@@ -71,11 +90,12 @@ impl Tickets {
         outcome.map_err(|failure| self.explain(failure))
     }
 
-    fn acquire_default(&self) -> Result<Cred, Failure> {
+    fn acquire_default(&self) -> Result<Credentials, Failure> {
         let principal = self.principal.as_ref().map(|name| Name::new(name.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL)));
         let principal = principal.transpose().map_err(|error| Failure::Library("our principal", error))?;
         OidSet::singleton(GSS_MECH_KRB5)
             .and_then(|kerberos| Cred::acquire(principal.as_ref(), None, CredUsage::Initiate, Some(&kerberos)))
+            .map(Credentials::of_users_cache)
             .map_err(|error| Failure::Library("no tickets", error))
     }
 
@@ -84,22 +104,38 @@ impl Tickets {
         store: &CredentialStore,
         keytab: Option<&CStr>,
         cache: Option<&CStr>,
-    ) -> Result<Cred, Failure> {
-        let acquire = |cache| {
+    ) -> Result<Credentials, Failure> {
+        let acquire = |cache: &CStr| {
             let outcome = store.acquire(self.principal.as_deref(), keytab, cache);
             outcome.map_err(|error| Failure::Library("no tickets", error))
         };
         if let Some(cache) = cache {
-            return acquire(cache);
+            return acquire(cache).map(Credentials::of_users_cache);
         }
-        let credentials = acquire(self.memory.name())?;
-        if credentials.lifetime().is_ok_and(|lifetime| !lifetime.is_zero()) {
+        let acquire_own = |cache: Arc<MemoryCache>| {
+            let is_new = cache.is_unused();
+            Ok(Credentials { handle: acquire(cache.name())?, own_cache: Some(cache), is_new })
+        };
+        let cache = self.own_cache();
+        let credentials = acquire_own(cache.clone())?;
+        if credentials.handle.lifetime().is_ok_and(|lifetime| !lifetime.is_zero()) {
             return Ok(credentials);
         }
         // After a failure to replace tickets, the library may pause for 30 s, unless it has none.
-        drop(credentials);
-        store.destroy(self.memory.name());
-        acquire(self.memory.name())
+        self.discard(&cache);
+        acquire_own(self.own_cache())
+    }
+
+    fn own_cache(&self) -> Arc<MemoryCache> {
+        lock(&self.memory).clone()
+    }
+
+    /// Gives new handles an empty cache instead of this one. Existing handles keep their tickets.
+    pub(crate) fn discard(&self, cache: &Arc<MemoryCache>) {
+        let mut current = lock(&self.memory);
+        if Arc::ptr_eq(&current, cache) {
+            *current = Arc::default();
+        }
     }
 
     /// Checks that the library's default keytab and cache are the named ones.
@@ -168,6 +204,10 @@ impl fmt::Display for StoreName {
 pub(crate) struct MemoryCache(OnceLock<CString>);
 
 impl MemoryCache {
+    fn is_unused(&self) -> bool {
+        self.0.get().is_none()
+    }
+
     fn name(&self) -> &CStr {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         self.0.get_or_init(|| {

@@ -167,6 +167,10 @@ mod with_library {
             self.mechanism.step(token)
         }
 
+        fn retry_after_refusal(&mut self) -> bool {
+            self.mechanism.retry_after_refusal()
+        }
+
         fn deferred(&mut self) -> Option<Work> {
             let work = self.mechanism.deferred()?;
             let keytab_error = self.keytab_error.clone();

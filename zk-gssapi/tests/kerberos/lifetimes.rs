@@ -1,13 +1,13 @@
 //! The scenarios in which tickets expire and the key server is away.
 
-use std::{fs, sync::Arc, time::Duration};
+use std::{fs, net::TcpListener, sync::Arc, time::Duration};
 
 use zk_gssapi::Gssapi;
 use zk_proto::client::{Builder, Client, Error};
 
 use crate::{
     Adapter,
-    realm::{ClosedPort, MINUTE, Realm, SHORTLY},
+    realm::{ClosedPort, MINUTE, Realm, SHORTLY, replace_key_server},
     scenarios::{failure, proxy},
 };
 
@@ -83,4 +83,55 @@ pub(crate) async fn a_refused_key_ends_the_session(adapter: impl Adapter, realm:
 
     let text = client.timeout(MINUTE, failure(&client)).await.unwrap();
     assert!(text.contains("no tickets") && !text.contains("expired"), "{text}");
+}
+
+/// Returns each kind of login whose tickets, valid for a minute, come from a keytab.
+fn keytab_logins(realm: &Realm) -> [Gssapi; 3] {
+    realm.fill_default_keytab();
+    let named = || Gssapi::new().keytab(&realm.keytab).principal("minute@EXAMPLE.COM");
+    [named(), named().ticket_cache(realm.directory.join("filled")), Gssapi::new()]
+}
+
+/// Connects with each login, in less time than the library waits for a silent key server.
+async fn connect_each(adapter: impl Adapter, realm: &Realm, logins: &[Gssapi]) -> Vec<Client> {
+    let mut clients = Vec::new();
+    for gssapi in logins {
+        let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).sasl(Arc::new(gssapi.clone()));
+        let connected = builder.connect_timeout(Duration::from_secs(8)).connect().await;
+        clients.push(connected.unwrap_or_else(|error| panic!("{gssapi:?}: {error}")));
+    }
+    clients
+}
+
+pub(crate) async fn silent_key_servers_do_not_delay_a_login_with_valid_tickets(adapter: impl Adapter, realm: &Realm) {
+    let logins = keytab_logins(realm);
+    let clients = connect_each(adapter, realm, &logins).await;
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    replace_key_server(&realm.directory.join("krb5.conf"), silent.local_addr().unwrap());
+    clients[0].sleep(MINUTE * 3 / 5).await.unwrap();
+
+    // A login at another server of the ensemble has no ticket, and blocks in the library.
+    let elsewhere = logins[0].clone().service_principal("zookeeper/elsewhere@EXAMPLE.COM");
+    let blocked = clients[0].timeout(Duration::from_secs(1), adapter.connect(&realm.servers, elsewhere)).await;
+    assert!(blocked.is_err());
+
+    // The first round starts the refreshes, and the second runs while they block.
+    for _ in 0..2 {
+        connect_each(adapter, realm, &logins).await;
+    }
+}
+
+pub(crate) async fn a_login_refreshes_old_tickets_in_the_background(adapter: impl Adapter, realm: &Realm) {
+    let logins = keytab_logins(realm);
+    let clients = connect_each(adapter, realm, &logins).await;
+    clients[0].sleep(MINUTE * 3 / 5).await.unwrap();
+
+    connect_each(adapter, realm, &logins).await;
+
+    // The first tickets expire, and no key server is left to replace them.
+    clients[0].sleep(MINUTE / 4).await.unwrap();
+    let closed = ClosedPort::new();
+    closed.replace_key_server(&realm.directory.join("krb5.conf"));
+    clients[0].sleep(MINUTE / 4).await.unwrap();
+    connect_each(adapter, realm, &logins).await;
 }

@@ -9,6 +9,7 @@
 mod lifetimes;
 mod named;
 mod realm;
+mod rekey;
 mod scenarios;
 
 use std::{future::Future, sync::Arc};
@@ -90,6 +91,9 @@ scenarios! {
     reconnects_reuse_the_tickets_of_a_named_keytab: Tickets::Named,
     a_named_keytab_outlives_its_tickets_and_an_outage_of_the_key_server: Tickets::Named,
     every_login_outlives_tickets_of_a_minute_and_an_outage: Tickets::Named,
+    silent_key_servers_do_not_delay_a_login_with_valid_tickets: Tickets::Named,
+    a_login_refreshes_old_tickets_in_the_background: Tickets::Named,
+    a_refused_ticket_is_replaced_once_and_only_in_the_clients_own_cache: Tickets::Named,
     a_refused_key_ends_the_session: Tickets::Named,
     an_unusable_keytab_is_named: Tickets::Named,
     nul_in_a_name_is_an_error: Tickets::Named,

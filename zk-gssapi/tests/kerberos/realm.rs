@@ -2,7 +2,7 @@
 
 use std::{
     env, fs,
-    net::{TcpListener, TcpStream, UdpSocket},
+    net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
     path::{Path, PathBuf},
     process::Command,
     sync::{
@@ -19,13 +19,13 @@ use zk_testing::ensemble::{Builder, Kdc, Server};
 const USERS: [&str; 2] = ["bob", "ann"];
 const SHORT: &str = "short";
 const FOR_A_MINUTE: [&str; 2] = ["minute", "keyed"];
-const SERVICE: &str = "zookeeper/localhost";
+pub(crate) const SERVICE: &str = "zookeeper/localhost";
 const OTHER_SERVICE: &str = "zookeeper/elsewhere";
 
 const USERS_CACHE: &str = "users-cache";
 const DEFAULT_KEYTAB: &str = "default-keytab";
 
-const HOUR: Duration = Duration::from_secs(3600);
+pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 /// The lifetime of the tickets of `short`.
 pub(crate) const SHORTLY: Duration = Duration::from_secs(4);
@@ -111,12 +111,17 @@ impl ClosedPort {
 
     /// Makes this port the key server in a `krb5.conf`, and returns the file's previous text.
     pub(crate) fn replace_key_server(&self, configuration: &Path) -> String {
-        let before = fs::read_to_string(configuration).unwrap();
-        let closed = format!("  kdc = {}", self.udp.local_addr().unwrap());
-        let lines: Vec<_> = before.lines().map(|line| if line.contains(" kdc = ") { &closed } else { line }).collect();
-        fs::write(configuration, lines.join("\n")).unwrap();
-        before
+        replace_key_server(configuration, self.udp.local_addr().unwrap())
     }
+}
+
+/// Makes an address the key server in a `krb5.conf`, and returns the file's previous text.
+pub(crate) fn replace_key_server(configuration: &Path, address: SocketAddr) -> String {
+    let before = fs::read_to_string(configuration).unwrap();
+    let new = format!("  kdc = {address}");
+    let lines: Vec<_> = before.lines().map(|line| if line.contains(" kdc = ") { &new } else { line }).collect();
+    fs::write(configuration, lines.join("\n")).unwrap();
+    before
 }
 
 /// The servers that all scenarios share.

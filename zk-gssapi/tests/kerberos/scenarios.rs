@@ -16,7 +16,7 @@ use crate::{
     Adapter,
     realm::{ClosedPort, Realm, SHORTLY},
 };
-pub(crate) use crate::{lifetimes::*, named::*};
+pub(crate) use crate::{lifetimes::*, named::*, rekey::*};
 
 /// Waits until the client is connected again.
 pub(crate) async fn resumed(states: &mut States) {

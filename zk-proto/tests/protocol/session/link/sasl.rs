@@ -314,3 +314,41 @@ fn a_server_that_requires_authentication_refuses_the_first_request() {
     assert_eq!(reported[2..], ["c: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"], "{reported:?}");
     assert!(pair.app(|session| session.confirm('d')).is_err());
 }
+
+#[test]
+fn a_mechanism_with_new_credentials_survives_each_form_of_refusal() {
+    #[derive(Debug)]
+    struct Renewing;
+    impl Factory for Renewing {
+        fn start(&self, _: &Server, _: [u8; 16]) -> Box<dyn Mechanism> {
+            Box::new(Self)
+        }
+    }
+    impl Mechanism for Renewing {
+        fn step(&mut self, token: Option<Bytes>) -> Step {
+            if token.is_some() { Step::Done } else { Step::Send("ticket".into()) }
+        }
+
+        fn retry_after_refusal(&mut self) -> bool {
+            true
+        }
+    }
+    let mut pair = Pair::new(settings_with(|config| config.sasl = Some(Arc::new(Renewing))));
+
+    pair.connect(&Handshake::default());
+    pair.refuse_next(ErrorCode::AuthFailed);
+    for _ in 0..3 {
+        pair.connect(&Handshake::default());
+        pair.ask();
+        pair.cut();
+    }
+    for token in [None, Some("accepted")] {
+        pair.connect(&Handshake::default());
+        let asked = pair.ask();
+        pair.send(&challenge(&asked, token));
+    }
+
+    let reported = pair.reported();
+    assert_eq!(reported.iter().filter(|line| line.contains("new credentials")).count(), 3, "{reported:?}");
+    assert_eq!(reported.last().unwrap(), "Connected resumed");
+}

@@ -1,0 +1,175 @@
+//! The first step of a login, which gets the ticket for a server.
+//!
+//! Once tickets from a keytab have passed half of their lifetime, MIT Kerberos refreshes them
+//! whenever a program acquires credentials, and blocks while the key servers are silent. It does not
+//! refresh the tickets of a handle that the program already has. So a login reuses the handle of the
+//! previous one, and acquires a new handle in the background.
+//!
+//! Each server principal has its own handle and thread. The library locks a handle while it asks for
+//! a ticket, and a server without a ticket must not delay a server with one.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{Arc, Mutex},
+    thread,
+    time::{Duration, SystemTime},
+};
+
+use libgssapi::{
+    context::{ClientCtx, CtxFlags},
+    name::Name,
+    oid::{GSS_MECH_KRB5, GSS_NT_HOSTBASED_SERVICE, GSS_NT_KRB5_PRINCIPAL},
+    util::Buf,
+};
+
+use crate::{
+    failure::Failure,
+    helper::{Helper, lock},
+    tickets::{Credentials, Tickets},
+};
+
+/// The name of a server's principal.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Target {
+    /// `service@host`. The library finds the canonical host and its realm.
+    HostBased(String),
+    /// A whole principal, which is used unchanged.
+    Principal(String),
+}
+
+impl Target {
+    pub(crate) fn as_str(&self) -> &str {
+        let (Self::HostBased(name) | Self::Principal(name)) = self;
+        name
+    }
+
+    fn import(&self) -> Result<Name, Failure> {
+        let kind = match self {
+            Self::HostBased(_) => GSS_NT_HOSTBASED_SERVICE,
+            Self::Principal(_) => GSS_NT_KRB5_PRINCIPAL,
+        };
+        Name::new(self.as_str().as_bytes(), Some(kind))
+            .map_err(|error| Failure::Library("the server's principal", error))
+    }
+}
+
+/// The logins from one source of tickets, by server principal.
+#[derive(Default)]
+pub(crate) struct Logins(Mutex<HashMap<Target, Arc<Login>>>);
+
+impl Logins {
+    /// Returns the login for a server, and forgets unused logins without valid tickets.
+    pub(crate) fn get(&self, target: Target, tickets: &Tickets) -> Arc<Login> {
+        let mut logins = lock(&self.0);
+        logins.retain(|_, login| Arc::strong_count(login) > 1 || login.valid_credentials().is_some());
+        let login = logins.entry(target.clone()).or_insert_with(|| {
+            Arc::new(Login { target, tickets: tickets.clone(), helper: Arc::default(), kept: Mutex::default() })
+        });
+        login.clone()
+    }
+}
+
+impl fmt::Debug for Logins {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Logins").finish_non_exhaustive()
+    }
+}
+
+/// What all exchanges between one client principal and one server principal share.
+pub(crate) struct Login {
+    pub(crate) target: Target,
+    pub(crate) tickets: Tickets,
+    pub(crate) helper: Arc<Helper>,
+    kept: Mutex<Option<Kept>>,
+}
+
+/// Credentials that have given a ticket for the server. Tickets expire by the wall clock.
+struct Kept {
+    credentials: Credentials,
+    expires_at: SystemTime,
+    /// A login starts a refresh if the remaining lifetime is below this.
+    refresh_below: Duration,
+}
+
+impl Kept {
+    fn remaining(&self) -> Duration {
+        self.expires_at.duration_since(SystemTime::now()).unwrap_or_default()
+    }
+}
+
+/// A security context after its first step.
+pub(crate) struct FirstStep {
+    pub(crate) context: ClientCtx,
+    pub(crate) token: Option<Buf>,
+    pub(crate) credentials: Credentials,
+}
+
+impl Login {
+    /// Starts a security context. Blocks while key servers are asked for a missing ticket.
+    pub(crate) fn begin(self: &Arc<Self>) -> Result<FirstStep, Failure> {
+        // The library would cut the name there, and use another principal.
+        let names = [Some(self.target.as_str()), self.tickets.principal.as_deref()];
+        if names.into_iter().flatten().any(|name| name.contains('\0')) {
+            return Err(Failure::Ours("a principal's name contains NUL"));
+        }
+        if let Some(credentials) = self.valid_credentials() {
+            match first_step(self.target.import()?, credentials) {
+                Ok(step) => {
+                    self.refresh_if_due();
+                    return Ok(step);
+                }
+                Err(failure) if failure.is_outage() => return Err(failure),
+                // For example, the cache was emptied, or now belongs to another principal.
+                Err(_) => *lock(&self.kept) = None,
+            }
+        }
+        self.acquire_and_begin()
+    }
+
+    /// Forgets credentials whose ticket the server has refused. Returns whether the ticket may have
+    /// been an old one, and the next login gets a new one.
+    pub(crate) fn discard(&self, refused: &Credentials) -> bool {
+        *lock(&self.kept) = None;
+        let Some(cache) = &refused.own_cache else { return false };
+        self.tickets.discard(cache);
+        !refused.is_new
+    }
+
+    fn valid_credentials(&self) -> Option<Credentials> {
+        let kept = lock(&self.kept);
+        let valid = kept.as_ref().filter(|kept| !kept.remaining().is_zero())?;
+        Some(Credentials { is_new: false, ..valid.credentials.clone() })
+    }
+
+    /// Starts a security context with a new handle, and keeps the handle for later logins.
+    fn acquire_and_begin(&self) -> Result<FirstStep, Failure> {
+        // Held for the first step too: without a principal, the library fills the cache only then.
+        let _filling = lock(&self.tickets.filling);
+        let step = first_step(self.target.import()?, self.tickets.acquire()?)?;
+        let lifetime = step.credentials.handle.lifetime().unwrap_or_default();
+        *lock(&self.kept) = SystemTime::now().checked_add(lifetime).map(|expires_at| Kept {
+            credentials: step.credentials.clone(),
+            expires_at,
+            refresh_below: lifetime / 2,
+        });
+        Ok(step)
+    }
+
+    /// Starts a refresh each time the remaining lifetime has halved.
+    fn refresh_if_due(self: &Arc<Self>) {
+        let mut kept = lock(&self.kept);
+        let Some(kept) = kept.as_mut().filter(|kept| kept.remaining() < kept.refresh_below) else { return };
+        kept.refresh_below = kept.remaining() / 2;
+        let login = self.clone();
+        // After a failure, the old tickets stay. The first login after their expiry reports the cause.
+        _ = thread::Builder::new().name("zk-gssapi".to_owned()).spawn(move || drop(login.acquire_and_begin()));
+    }
+}
+
+fn first_step(target: Name, credentials: Credentials) -> Result<FirstStep, Failure> {
+    let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG | CtxFlags::GSS_C_SEQUENCE_FLAG;
+    let mut context = ClientCtx::new(Some(credentials.handle.clone()), target, flags, Some(GSS_MECH_KRB5));
+    let token = context.step(None, None).map_err(Failure::of_context)?;
+    Ok(FirstStep { context, token, credentials })
+}

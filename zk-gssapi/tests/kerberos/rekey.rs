@@ -1,0 +1,64 @@
+//! The scenario in which the server gets a new key. It starts its own key server and server.
+
+use std::{fs, path::Path, process::Command, sync::Arc};
+
+use zk_gssapi::Gssapi;
+use zk_proto::client::Builder;
+use zk_testing::ensemble::{self, Kdc};
+
+use crate::{
+    Adapter,
+    realm::{HOUR, MINUTE, Realm, SERVICE},
+    scenarios::failure,
+};
+
+pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_own_cache(
+    adapter: impl Adapter,
+    realm: &Realm,
+) {
+    let kdc = Kdc::start().unwrap();
+    fs::copy(kdc.configuration(), realm.directory.join("krb5.conf")).unwrap();
+    kdc.add(SERVICE, HOUR).unwrap();
+    kdc.add("app", HOUR).unwrap();
+    let server_keytab = kdc.keytab("server.keytab", &[SERVICE]).unwrap();
+    let keytab = kdc.keytab("app.keytab", &["app"]).unwrap();
+    let server = ensemble::Builder::new().kerberos(&kdc, SERVICE, &server_keytab).required_sasl().start().unwrap();
+    let servers = server.connect_string();
+    let login = || Gssapi::new().host("localhost").keytab(&keytab);
+    let running = adapter.connect(&servers, login()).await.unwrap();
+    let with_users_cache = adapter.connect(&servers, login().ticket_cache(realm.users_cache())).await.unwrap();
+    let users_tickets = fs::read(realm.users_cache()).unwrap();
+    let used_before = [login(), login()];
+    for gssapi in &used_before {
+        adapter.connect(&servers, gssapi.clone()).await.unwrap().close().await;
+    }
+    let [reused, refused_twice] = used_before;
+
+    server.stop().unwrap();
+    fs::remove_file(&server_keytab).unwrap();
+    change_server_key(&kdc, &server_keytab);
+    server.start_again().unwrap();
+
+    running.exists("/").resend().timeout(MINUTE).await.unwrap();
+    assert_eq!(running.metrics().sessions, 1);
+    adapter.connect(&servers, reused).await.unwrap();
+    running.timeout(MINUTE, failure(&with_users_cache)).await.unwrap();
+    assert!(fs::read(realm.users_cache()).unwrap() == users_tickets);
+
+    // The server does not get this key, so it refuses new tickets too.
+    change_server_key(&kdc, &realm.directory.join("undelivered.keytab"));
+    for (gssapi, dials) in [(refused_twice, 2), (login(), 1)] {
+        let client = Builder::new(&servers).unwrap().with_runtime(adapter).sasl(Arc::new(gssapi)).connect_lazy();
+        running.timeout(MINUTE, failure(&client)).await.unwrap();
+        assert_eq!(client.metrics().dials, dials);
+    }
+}
+
+/// Gives the server's principal a random key, and writes it to a keytab.
+fn change_server_key(kdc: &Kdc, keytab: &Path) {
+    let query = format!("ktadd -k {} {SERVICE}", keytab.display());
+    let path = format!("{}:/usr/sbin", std::env::var("PATH").unwrap());
+    let mut command = Command::new("kadmin.local");
+    command.env("PATH", path).envs(kdc.environment()).args(["-r", "EXAMPLE.COM", "-q", &query]);
+    assert!(command.output().unwrap().status.success() && keytab.exists());
+}
