@@ -1,5 +1,5 @@
 //! A loop that never waits for a socket, as in a game or a simulation: the session gets a turn in
-//! each frame, and the server cannot delay a frame. `docs/embedding/frames.md` explains it.
+//! each frame, and the server cannot delay a frame. `docs/embedding/event-loops.md` explains it.
 //!
 //! A piece moves, and the program publishes its position in an ephemeral node as often as the
 //! server replies.

@@ -1,5 +1,5 @@
 //! Drives a session in a single thread, with blocking sockets of the standard library.
-//! `docs/embedding/one-thread.md` explains it.
+//! `docs/embedding/event-loops.md` explains it.
 //!
 //! ```text
 //! # with a server in memory:

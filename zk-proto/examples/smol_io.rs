@@ -1,5 +1,5 @@
 //! Runs the client on smol. The adapter consists of [`OnSmol`] and [`SmolIo`].
-//! `docs/embedding/runtime.md` explains it.
+//! `docs/embedding/runtimes.md` explains it.
 //!
 //! ```text
 //! # with a server in memory:

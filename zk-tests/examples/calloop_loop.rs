@@ -1,5 +1,5 @@
 //! A program with a calloop loop of its own, in which a ZooKeeper client and the futures that use
-//! it live: one thread, no other runtime. `docs/embedding/calloop.md` explains it.
+//! it live: one thread, no other runtime. `docs/embedding/event-loops.md` explains it.
 //!
 //! ```text
 //! cargo run -q -p zk-tests --example calloop_loop                              # on a server in memory

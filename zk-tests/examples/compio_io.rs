@@ -1,5 +1,5 @@
 //! The client on compio, a runtime of completions: the system is given a buffer, and says later
-//! what became of it. `docs/embedding/completions.md` explains it.
+//! what became of it. `docs/embedding/runtimes.md` explains it.
 //!
 //! ```text
 //! cargo run -q -p zk-tests --example compio_io                              # on a server in memory

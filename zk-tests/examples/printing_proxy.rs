@@ -1,4 +1,4 @@
-//! A proxy between clients and a server that prints what both say. `docs/embedding/proxy.md`
+//! A proxy between clients and a server that prints what both say. `docs/embedding/bare-protocol.md`
 //! explains it.
 //!
 //! ```text

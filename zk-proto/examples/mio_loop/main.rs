@@ -1,5 +1,5 @@
 //! A service with its own mio loop, which also runs a ZooKeeper client: one thread, no runtime.
-//! `docs/embedding/mio.md` explains it. It shows the steps for any loop of readiness; with mio
+//! `docs/embedding/event-loops.md` explains it. It shows the steps for any loop of readiness; with mio
 //! itself, `zk_blocking::MioDriver` does them for you.
 //!
 //! The service greets each visitor with the data of a node, sends changes of the node to all

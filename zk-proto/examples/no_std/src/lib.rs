@@ -1,4 +1,4 @@
-//! A ZooKeeper session on a target without the standard library. `docs/embedding/no-std.md`
+//! A ZooKeeper session on a target without the standard library. `docs/embedding/bare-protocol.md`
 //! explains it.
 #![no_std]
 
