@@ -9,6 +9,7 @@ mod callers_code;
 mod codecs;
 mod costly_nodes;
 mod created_nodes;
+mod deletions;
 mod drive;
 mod every_recipe;
 mod footprint;
