@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Loses the next request of this operation.
-fn lose_next(scene: &Scene, op: OpCode, loss: Loss) {
+pub(crate) fn lose_next(scene: &Scene, op: OpCode, loss: Loss) {
     let mut fault = Some(Fault::Lose(loss));
     scene.set_filter(move |_, request| fault.take_if(|_| request.op == op));
 }
@@ -27,7 +27,7 @@ async fn with_late<T>(scene: &Scene, op: OpCode, work: impl Future<Output = T>) 
     result
 }
 
-fn named_lock(client: &Client) -> Lock {
+pub(crate) fn named_lock(client: &Client) -> Lock {
     Lock::new(client, "/l").unwrap().node_prefix("n_").unwrap()
 }
 

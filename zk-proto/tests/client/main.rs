@@ -19,6 +19,7 @@ mod load;
 mod lost_bursts;
 mod moved_sessions;
 mod network;
+mod node_prefix;
 mod outages;
 mod prelude;
 mod recipes;

@@ -190,6 +190,22 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
 }
 
 #[test]
+fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
+    let (mut world, client) = World::connected();
+    let lock = Lock::new(&client, "/lock").unwrap().node_prefix("job_").unwrap();
+    let mut waiter = world.start(lock.acquire());
+    world.reconnect();
+
+    while !world.ops().contains(&OpCode::Exists) {
+        serve_lock(&mut world, &[("job_0000000001", 11), ("job_0000000000", 10)], None);
+        assert!(waiter.is_pending());
+        world.turn();
+    }
+
+    assert_eq!(world.paths(), ["/lock/job_0000000000"]);
+}
+
+#[test]
 fn all_recipes_take_a_string_as_data() {
     let script = async |scene: Scene| -> Result<(), Box<dyn std::error::Error>> {
         let (client, host) = (&scene.client, String::from("host-7"));

@@ -1,0 +1,62 @@
+//! Completes a future even while its caller is not being polled.
+
+use std::{
+    future::poll_fn,
+    task::{Context, Poll},
+};
+
+use super::{
+    futures::{BoxFuture, first},
+    observable::{Observable, Status, Subscription, promise},
+};
+use crate::client::Client;
+
+/// Starts `future`, and lets a background task poll it from then on. Returns its output, or `None`
+/// if the client ends first. Dropping the call drops `future` or its output.
+pub(super) async fn eagerly<T: Send + 'static>(client: &Client, mut future: BoxFuture<'static, T>) -> Option<T> {
+    // The caller makes the first poll, so that a request keeps its place among the caller's others.
+    if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
+        return Some(output);
+    }
+    let (publisher, subscription) = promise(Progress { future: Some(future), output: None });
+    let caller = CancelOnDrop(subscription);
+    client.spawn(|_| async move {
+        first! {
+            () = publisher.unwanted() => {},
+            // Dropping the publisher wakes the caller.
+            output = poll_fn(|cx| poll_future(&publisher, cx)) => publisher.with(|shared| shared.output = Some(output)),
+        }
+    });
+    caller.0.find_or_end(|shared| shared.output.take()).await
+}
+
+/// State shared by the caller and the task.
+struct Progress<T> {
+    /// `None` during a poll, and once the future has completed or was cancelled.
+    future: Option<BoxFuture<'static, T>>,
+    output: Option<T>,
+}
+
+impl<T> Status for Progress<T> {
+    fn end(&mut self) {}
+}
+
+/// Polls the future outside the lock, because it may call wakers.
+fn poll_future<T>(progress: &Observable<Progress<T>>, cx: &mut Context<'_>) -> Poll<T> {
+    let Some(mut future) = progress.with(|shared| shared.future.take()) else { return Poll::Pending };
+    let polled = future.as_mut().poll(cx);
+    if polled.is_pending() {
+        progress.with(|shared| shared.future = Some(future));
+    }
+    polled
+}
+
+/// Drops the future without waiting for the task, so that a request that is still in the send queue
+/// is withdrawn.
+struct CancelOnDrop<T>(Subscription<Progress<T>>);
+
+impl<T> Drop for CancelOnDrop<T> {
+    fn drop(&mut self) {
+        drop(self.0.with(|shared| shared.future.take()));
+    }
+}

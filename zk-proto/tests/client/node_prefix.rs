@@ -1,0 +1,138 @@
+//! Contenders of one client whose nodes have the same prefix, and so cannot be told apart by name.
+
+use crate::{
+    late_writes::{lose_next, named_lock},
+    load::run_short,
+    network::server::Loss,
+    prelude::*,
+};
+
+type Acquire = Pin<Box<dyn Future<Output = LockGuard>>>;
+
+/// Starts an acquire, and does not poll it after it has sent its create.
+async fn start_acquire(scene: &Scene) -> Acquire {
+    ensure_path(&scene.other, "/l", None).await.unwrap();
+    let lock = named_lock(&scene.client);
+    let mut acquire = Box::pin(async move { lock.acquire().await.unwrap() });
+    assert!(poll_once(&mut acquire).await.is_none());
+    scene.sleep(1).await;
+    acquire
+}
+
+/// Asserts that `acquire` gets the lock with the node of this number, and no other node is left.
+async fn assert_keeps_node(scene: &Scene, acquire: Acquire, number: u32) {
+    let path = format!("/l/n_{number:010}");
+    scene.settle().await;
+    assert_eq!(scene.ephemerals(), [path.as_str()]);
+    assert_eq!(acquire.await.path(), path);
+}
+
+#[test]
+fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
+    for version in [Version::V3_4, Version::V3_5, Version::V3_9] {
+        for is_answered in [false, true] {
+            let script = async |scene: Scene| {
+                scene.connect().await;
+                // The client learns which kind of create the server supports.
+                scene.client.create("/l", b"").await.unwrap();
+                let unpolled = start_acquire(&scene).await;
+                if !is_answered {
+                    lose_next(&scene, OpCode::Create2, Loss::Reply);
+                }
+
+                drop(start_acquire(&scene).await);
+
+                assert_keeps_node(&scene, unpolled, 0).await;
+            };
+            run_unconnected(version, |builder| builder, script);
+        }
+    }
+}
+
+#[test]
+fn a_candidate_that_withdraws_spares_the_node_of_an_unpolled_acquire() {
+    run(async |scene| {
+        scene.limit_replies(10);
+        let unpolled = start_acquire(&scene).await;
+        let candidate = LeaderLatch::new(&scene.client, "/l").unwrap().node_prefix("n_").unwrap().campaign();
+        scene.sleep(1).await;
+        assert_eq!(scene.ephemerals().len(), 2);
+
+        drop(candidate);
+
+        assert_keeps_node(&scene, unpolled, 0).await;
+    });
+}
+
+#[test]
+fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
+    run(async |scene| {
+        let unpolled = start_acquire(&scene).await;
+        lose_next(&scene, OpCode::Create2, Loss::Reply);
+
+        let held = named_lock(&scene.client).acquire_timeout(10 * SECOND).await.unwrap();
+
+        assert!(held.is_none());
+        assert_keeps_node(&scene, unpolled, 0).await;
+    });
+}
+
+#[test]
+fn the_search_for_a_late_create_spares_the_node_of_an_unpolled_acquire() {
+    run_short(async |scene| {
+        scene.other.create("/l", b"").await.unwrap();
+        lose_next(&scene, OpCode::Create2, Loss::RequestInStall);
+        drop(named_lock(&scene.client).acquire().await.unwrap());
+
+        let unpolled = start_acquire(&scene).await;
+
+        assert_keeps_node(&scene, unpolled, 1).await;
+    });
+}
+
+#[test]
+fn an_acquire_that_is_cancelled_during_the_search_of_another_leaves_no_node() {
+    // The search passes the reserved node at some point, and is then not polled for a while.
+    for polls in 0..8 {
+        run(async |scene| {
+            let cancelled = start_acquire(&scene).await;
+            lose_next(&scene, OpCode::Create2, Loss::Reply);
+            let mut searching = start_acquire(&scene).await;
+            for _ in 0..polls {
+                scene.sleep(1_000).await;
+                assert!(poll_once(&mut searching).await.is_none());
+            }
+
+            drop(cancelled);
+            scene.settle().await;
+
+            let held = searching.await;
+            assert_eq!(scene.ephemerals(), [held.path()]);
+        });
+    }
+}
+
+#[test]
+fn a_try_right_after_a_cancelled_acquire_gets_the_lock() {
+    run(async |scene| {
+        scene.limit_replies(100);
+        scene.client.create("/l", b"").await.unwrap();
+
+        drop(start_acquire(&scene).await);
+
+        assert!(named_lock(&scene.client).try_acquire().await.unwrap().is_some());
+    });
+}
+
+#[test]
+fn an_acquire_that_is_cancelled_before_the_driver_runs_writes_nothing() {
+    run(async |scene| {
+        scene.client.create("/l", b"").await.unwrap();
+        let before = scene.zxid();
+
+        assert!(poll_once(named_lock(&scene.client).acquire()).await.is_none());
+        scene.settle().await;
+
+        assert_eq!(scene.zxid(), before);
+    });
+}
