@@ -191,3 +191,92 @@ fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
         assert_eq!(timed(&scene, postpone).await, Duration::ZERO);
     });
 }
+
+#[test]
+fn without_offers_a_worker_never_waits() {
+    // The client keeps the list of the longer queue.
+    for items in [1, 150] {
+        run(async |scene| {
+            let queue = after_two_failures(&scene, items).await.without_offers();
+
+            for _ in 0..5 {
+                assert_eq!(time_to_fail(&scene, &queue).await, Duration::ZERO);
+            }
+        });
+    }
+}
+
+/// Returns how long two workers need for 100 items, of which every tenth is bad. A good item takes
+/// one of them 20 ms, and the other 500 ms.
+fn time_for_unequal_workers(configure: fn(WorkQueue) -> WorkQueue) -> Duration {
+    run(async |scene| {
+        let producer = queue_of(&scene.other);
+        for number in 0..100 {
+            let item = if number % 10 == 0 { "bad" } else { "good" };
+            assert_eq!(producer.put(item.as_bytes()).await, Ok(Put::Done));
+        }
+        let work = |scene: Scene, millis| async move {
+            let queue = configure(queue_of(&scene.new_client()).divert_after(3));
+            while let Ok(delivery) = queue.take().await {
+                if delivery.item().data() == "bad" {
+                    delivery.nack().await.unwrap();
+                } else {
+                    scene.sleep(millis).await;
+                    assert_eq!(delivery.ack().await, Ok(Settled::Done));
+                }
+            }
+        };
+        let _workers = [20, 500].map(|millis| scene.spawn(work(scene.clone(), millis)));
+
+        let took = timed(&scene, drained(&scene)).await;
+
+        assert_eq!(producer.dead_letters().len().await, Ok(10));
+        took
+    })
+}
+
+async fn drained(scene: &Scene) {
+    while !scene.children("/q/entries").is_empty() {
+        scene.sleep(10).await;
+    }
+}
+
+#[test]
+fn without_offers_bad_items_do_not_idle_a_fast_worker() {
+    // The fast worker could do all good items alone, and the slow one may start the last.
+    let without_idling = Duration::from_millis(90 * 20 + 500);
+
+    assert!(time_for_unequal_workers(WorkQueue::without_offers) <= without_idling);
+    assert!(time_for_unequal_workers(|queue| queue) > without_idling);
+}
+
+/// Returns how many of 20 good items become dead letters, if two workers need 2 s for an item, and
+/// a third fails each item and then pauses.
+fn dead_letters_beside_slow_workers(pause_millis: u64) -> usize {
+    run(async |scene| {
+        let producer = queue_of(&scene.other);
+        assert_eq!(producer.put_all(&[&b"job"[..]; 20]).await, Ok(Put::Done));
+        let work = |scene: Scene, is_broken| async move {
+            let queue = queue_of(&scene.new_client()).divert_after(3);
+            while let Ok(delivery) = queue.take().await {
+                if is_broken {
+                    delivery.nack().await.unwrap();
+                    scene.sleep(pause_millis).await;
+                } else {
+                    scene.sleep(2_000).await;
+                    assert_eq!(delivery.ack().await, Ok(Settled::Done));
+                }
+            }
+        };
+        let _workers = [true, false, false].map(|is_broken| scene.spawn(work(scene.clone(), is_broken)));
+
+        drained(&scene).await;
+        producer.dead_letters().len().await.unwrap()
+    })
+}
+
+#[test]
+fn a_pause_after_a_failure_keeps_a_broken_worker_from_making_dead_letters() {
+    assert!(dead_letters_beside_slow_workers(0) > 10);
+    assert_eq!(dead_letters_beside_slow_workers(1_000), 0);
+}
