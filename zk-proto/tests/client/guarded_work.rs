@@ -25,6 +25,17 @@ impl Guard {
             Self::Delivery(guard) => guard.run(work).await,
         }
     }
+
+    async fn write(&self) -> Result<(), Error> {
+        let transaction = match self {
+            Self::Lock(guard) => guard.transaction(),
+            Self::Writer(guard) => guard.transaction(),
+            Self::Locks(guard) => guard.transaction(),
+            Self::Lease(guard) => guard.transaction(),
+            Self::Delivery(guard) => guard.transaction(),
+        };
+        transaction.set_data("/", b"", None).await.map(drop)
+    }
 }
 
 fn with_each_guard(script: impl AsyncFn(&Scene, Guard)) {
@@ -135,5 +146,76 @@ fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
 
         assert!(ended.is_err());
         assert_eq!(scene.ephemerals(), [held.path()]);
+    });
+}
+
+#[test]
+fn work_that_retries_a_transaction_stops_when_the_client_closes() {
+    with_each_guard(async |scene, guard| {
+        let work = async {
+            drop(scene.client.close());
+            for _ in 0..100 {
+                assert!(guard.write().await.is_err());
+            }
+            7
+        };
+
+        assert_eq!(guard.run(Box::pin(work)).await, Err(Loss::SessionOver));
+    });
+}
+
+#[test]
+fn a_transaction_of_an_expired_session_yields_once_before_it_fails() {
+    with_each_guard(async |scene, guard| {
+        scene.expire(&scene.client);
+        scene.settle().await;
+        let mut write = Box::pin(guard.write());
+
+        assert_eq!(poll_once(&mut write).await, None);
+        assert_eq!(poll_once(&mut write).await, Some(Err(Error::SessionChanged)));
+    });
+}
+
+#[test]
+fn work_that_completes_after_the_loss_returns_its_output() {
+    with_each_guard(async |scene, guard| {
+        let work = async {
+            scene.drop_driver();
+            7
+        };
+
+        assert_eq!(guard.run(Box::pin(work)).await, Ok(7));
+    });
+}
+
+#[test]
+fn the_future_of_run_does_not_grow_with_its_work() {
+    with_each_guard(async |_, guard| {
+        let buffer = [0_u8; 16_384];
+        let work = async move { buffer.len() };
+
+        let size = match &guard {
+            Guard::Lock(guard) => size_of_val(&guard.run(work)),
+            Guard::Writer(guard) => size_of_val(&guard.run(work)),
+            Guard::Locks(guard) => size_of_val(&guard.run(work)),
+            Guard::Lease(guard) => size_of_val(&guard.run(work)),
+            Guard::Delivery(guard) => size_of_val(&guard.run(work)),
+        };
+
+        assert!(size < 1_024, "{size} bytes");
+    });
+}
+
+#[test]
+fn two_locks_are_free_again_after_a_loss_once_both_guards_are_dropped() {
+    run_short(async |scene| {
+        let session = scene.client.session();
+        for _ in 0..2 {
+            let outer = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+            let inner = Lock::new(&scene.client, "/b").unwrap().acquire().await.unwrap();
+            assert_eq!(scene.client.session(), session);
+
+            assert_eq!(scene.offline(outer.run(inner.run(pending::<()>()))).await, Err(Loss::Presumed));
+        }
     });
 }

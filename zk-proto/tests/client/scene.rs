@@ -149,6 +149,12 @@ impl Scene {
         self.shared.is_blocked.set(is_blocked);
     }
 
+    /// Lets time pass while nothing runs, as blocking code does on a runtime with one thread.
+    #[cfg(feature = "tracing")]
+    pub(crate) fn block_for(&self, time: Duration) {
+        self.shared.now.set(self.now() + time);
+    }
+
     /// Lets each client react to a frame before it gets the next one.
     pub(crate) fn deliver_frames_singly(&self) {
         self.shared.delivers_singly.set(true);

@@ -573,6 +573,50 @@ fn work_that_outlives_its_term_is_traced() {
     }
 }
 
+fn late_work_warning(guard: &LockGuard) -> String {
+    format!("WARN `run` cannot stop its work: it blocks, or is not polled path=\"/app{}\"", guard.path())
+}
+
+#[test]
+fn work_that_outlives_its_guard_is_traced() {
+    for is_polled in [true, false] {
+        listen(async |scene, listener| {
+            let lock = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+            let locks = MultiLock::new(&scene.client, ["/b", "/c"]).unwrap().acquire().await.unwrap();
+            let mut running = Box::pin(lock.run(locks.run(std::future::pending::<()>())));
+            assert!(poll_once(&mut running).await.is_none());
+            // Other work that has ended does not hide the work that continues.
+            lock.run(scene.sleep(1)).await.unwrap();
+
+            let lost = [&lock, locks.get("/c").unwrap()];
+            for guard in lost {
+                scene.client.delete(guard.path()).await.unwrap();
+                scene.sleep(1).await;
+            }
+            if is_polled {
+                assert!((&mut running).await.is_err());
+            }
+            scene.settle().await;
+
+            let expected = if is_polled { vec![] } else { lost.map(late_work_warning).to_vec() };
+            assert_eq!(listener.take_matching("`run`"), expected);
+        });
+    }
+}
+
+#[test]
+fn work_that_blocks_the_driver_until_after_the_loss_is_traced_once_for_each_guard() {
+    listen(async |scene, listener| {
+        let lock = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+        let locks = MultiLock::new(&scene.client, ["/b"]).unwrap().acquire().await.unwrap();
+        let work = async { scene.block_for(Duration::from_millis(SESSION_MILLIS)) };
+
+        assert_eq!(locks.run(lock.run(lock.run(work))).await, Ok(Ok(Ok(()))));
+
+        assert_eq!(listener.take_matching("`run`"), [&lock, locks.get("/b").unwrap()].map(late_work_warning));
+    });
+}
+
 #[test]
 fn a_duplicate_registration_is_traced_and_counted_once_after_two_session_timeouts() {
     listen(async |scene, listener| {

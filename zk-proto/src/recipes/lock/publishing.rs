@@ -14,6 +14,7 @@
 //! * The election does its own logging, and deletes the node itself.
 
 use super::{
+    late_work::warn_of_late_work,
     node::GuardedNode,
     own_blocker::wake_waiting_acquires,
     shared::SharedState,
@@ -201,6 +202,7 @@ impl StatusPublisher {
         let is_released = !self.shared.is_wanted() || self.shared.get().deleter.is_some();
         if !is_released && !self.client.was_closed() {
             Report::LockLost(loss).emit(&self.client, &self.node.path);
+            warn_of_late_work(&self.client, &self.shared, &self.node.path);
         }
     }
 }

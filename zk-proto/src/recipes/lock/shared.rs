@@ -40,6 +40,15 @@ pub(super) struct SharedState {
     pub(super) has_ever_been_in_doubt: bool,
     /// Whether an acquire has [warned](super::own_blocker) that it waits behind this guard.
     pub(super) has_warned: bool,
+    pub(super) work: WorkState,
+}
+
+/// What a guard knows about the work of `run`, in order to [warn](super::late_work) about it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct WorkState {
+    /// How many calls of `run` are in progress.
+    pub(super) running: u32,
+    pub(super) has_warned: bool,
 }
 
 impl SharedState {

@@ -1,0 +1,72 @@
+//! Warns when the work of [`run`](super::LockGuard::run) continues after the loss of its guard.
+//!
+//! The driver warns if the work still exists some time after the loss. But the work may end sooner,
+//! or block the driver too, so `run` also checks when the work completes. Each guard warns once.
+
+use super::{shared::SharedState, status::LockStatus};
+use crate::{
+    client::Client,
+    recipes::support::{
+        observable::Observable,
+        protected::OwnNode,
+        report::{Report, WORK_GRACE},
+        session::sleep_while_open,
+    },
+};
+
+/// Counts the work of one call of `run` as running, until it is dropped.
+pub(crate) struct RunningWork<'a> {
+    own: &'a OwnNode,
+    shared: &'a Observable<SharedState>,
+}
+
+impl<'a> RunningWork<'a> {
+    pub(super) fn new(own: &'a OwnNode, shared: &'a Observable<SharedState>) -> Self {
+        shared.with(|shared| shared.work.running += 1);
+        Self { own, shared }
+    }
+
+    /// Notes that the work has completed, and warns if it has outlasted the guard.
+    pub(crate) fn complete(self) {
+        if !cfg!(feature = "tracing") {
+            return;
+        }
+        let client = self.own.client();
+        // Not `current_status`: it records a lapse, although an unread reply may still prevent it.
+        let is_lost = self.shared.with(|shared| matches!(shared.status, LockStatus::Lost(_)));
+        if (is_lost || client.is_lapse_due()) && !client.was_closed() {
+            warn_once(client, self.shared, self.own.path());
+        }
+    }
+}
+
+impl Drop for RunningWork<'_> {
+    fn drop(&mut self) {
+        self.shared.with(|shared| shared.work.running -= 1);
+    }
+}
+
+/// Warns if a guard that has just been lost still has work after [`WORK_GRACE`].
+pub(super) fn warn_of_late_work(client: &Client, shared: &Observable<SharedState>, path: &str) {
+    if !cfg!(feature = "tracing") || !has_work(shared) {
+        return;
+    }
+    let shared = shared.clone();
+    let path = path.to_owned();
+    client.spawn(|client| async move {
+        if sleep_while_open(&client, WORK_GRACE).await && has_work(&shared) {
+            warn_once(&client, &shared, &path);
+        }
+    });
+}
+
+fn has_work(shared: &Observable<SharedState>) -> bool {
+    shared.with(|shared| shared.work.running > 0)
+}
+
+fn warn_once(client: &Client, shared: &Observable<SharedState>, path: &str) {
+    let has_warned = shared.with(|shared| std::mem::replace(&mut shared.work.has_warned, true));
+    if !has_warned {
+        Report::WorkOutlivesGuard.emit(client, path);
+    }
+}
