@@ -6,3 +6,4 @@ mod questions;
 mod scripts;
 mod shells;
 mod terminal;
+mod typist;
