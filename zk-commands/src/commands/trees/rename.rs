@@ -7,7 +7,7 @@ use zk_proto::path;
 use super::diff::difference;
 use crate::{
     failure::{About, Exit, Failure},
-    input::node_path::NodePath,
+    input::{node_path::NodePath, question::Prompt},
     options::Options,
     session,
     tree::{
@@ -62,7 +62,7 @@ impl Mv {
         let Self { source: from, target: to, .. } = &self;
         for path in [from, to] {
             path::validate(path).map_err(Failure::usage).about(path)?;
-            path.confirm_tree(options)?;
+            path.confirm_tree(Prompt::new(options))?;
         }
         if relative_path(from, to).is_some() || relative_path(to, from).is_some() {
             return Err(Failure::usage(format_args!("{from} and {to} overlap: one contains the other")));

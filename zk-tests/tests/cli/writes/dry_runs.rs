@@ -1,4 +1,4 @@
-//! `--dry-run` of `import` and `acl set` prints what the command would do, and changes nothing.
+//! `--dry-run` prints what a command would do, and changes nothing.
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn a_dry_import_prints_each_kind_of_change() {
         let import = |options: &str| zk.run_with(&format!("import {options}"), nodes.to_string());
         let changes = "~ /t/changed data\n~ /t/changed acl world:anyone:cdrwa -> world:anyone:ra\n+ /t/new\n";
 
-        assert_eq!(import("--dry-run --overwrite /t/").ok(), format!("{changes}~ /t/new counter 0 -> 7\n"));
+        assert_eq!(import("--dry-run --overwrite /t").ok(), format!("{changes}~ /t/new counter 0 -> 7\n"));
         import("-n /t").fails(4, &["node exists"]);
         import("-n --overwrite --max-counter-steps 1 /t").fails_with_output(8, changes, &["/t/new: counter skipped"]);
         assert_eq!(values(&import("-n --json /u").ok())[0], json!({ "path": "/u", "change": "created" }));
@@ -47,4 +47,44 @@ fn a_dry_change_of_lists_prints_changes_risks_and_skipped_nodes() {
 
         assert_eq!(lists(), before);
     });
+}
+
+#[test]
+fn a_dry_run_refuses_the_arguments_that_the_real_run_refuses() {
+    let (server, zk) = in_memory();
+    let (other, at_other) = in_memory();
+    zk.ok("create -p /t/a");
+    at_other.ok("create /kept");
+    let before = server.dump("/");
+    for line in [
+        "acl set -R /t/ world:anyone:ra",
+        "acl set --version=-1 /t world:anyone:ra",
+        "rm -r /t/",
+        "rm --version=-1 /t/a",
+        "rm -f --version=-1 /none",
+        "import --overwrite /t/",
+        "mirror /t/ /u",
+        "mirror /t /u/",
+        &format!("mirror /t / --other {}", other.connect_string()),
+    ] {
+        let [dry, real] = ["--dry-run", ""].map(|option| zk.run_with(&format!("{line} {option}"), "[]"));
+
+        assert_eq!([dry.code, real.code], [Some(2); 2], "{line}: {dry}\n{real}");
+        assert_eq!(dry.stderr.lines().last(), real.stderr.lines().last(), "{line}");
+    }
+    assert_eq!(server.dump("/"), before);
+}
+
+#[test]
+fn a_dry_run_at_a_terminal_mentions_the_question_and_goes_on() {
+    if skip::without_program("script") {
+        return;
+    }
+    let (server, zk) = in_memory();
+    zk.ok("create -p /t/a");
+
+    let shown = zk.on_terminal("rm -r --dry-run /t/").ok();
+
+    assert!(shown.contains("zk asks") && shown.contains("/t/a") && !shown.contains("Go on?"), "{shown}");
+    assert!(server.get("/t/a").is_some());
 }

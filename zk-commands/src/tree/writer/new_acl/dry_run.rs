@@ -22,9 +22,6 @@ use crate::{
     },
 };
 
-/// The version with which a request applies to any version of the node.
-const ANY_VERSION: i32 = -1;
-
 /// Whether the command has `ADMIN` under an ACL. The key is the ACL's entries, as text.
 type AdminByAcl = HashMap<Vec<String>, bool>;
 
@@ -36,7 +33,7 @@ impl NewAcl<'_> {
         if !self.has_admin(self.root, &old_acl, &stat)? {
             return Err(Error::Server(ErrorCode::NoAuth)).about(self.root);
         }
-        if version.is_some_and(|version| version != ANY_VERSION && version != stat.aversion) {
+        if version.is_some_and(|version| version != stat.aversion) {
             return Err(Error::Server(ErrorCode::BadVersion)).about(self.root);
         }
         self.print_change(output, self.root, &old_acl)

@@ -1,0 +1,11 @@
+//! The option `--version` of conditional writes.
+
+use zk_proto::{client::Error, request::InvalidRequest};
+
+/// The version with which servers apply a request to any version of the node.
+const ANY_VERSION: i32 = -1;
+
+/// Refuses the version that the client would refuse in a write, which a dry run never sends.
+pub(crate) fn validate(version: Option<i32>) -> Result<(), Error> {
+    if version == Some(ANY_VERSION) { Err(Error::Invalid(Box::new(InvalidRequest::Version))) } else { Ok(()) }
+}
