@@ -165,3 +165,20 @@ fn set_with_create_creates_or_replaces_a_node() {
         assert_eq!(zk.ok("acl get /b"), "world:anyone:ra\n");
     });
 }
+
+#[test]
+fn set_with_create_protects_a_new_node_from_the_start() {
+    on_each_server("set-create-acl", |zk| {
+        let as_bob = |line: &str| zk.json(&format!("--auth digest:bob:pw {line}")).remove(0);
+
+        let created = as_bob("set --create --acl auth::cdrwa /secret first");
+        as_bob("set --create --acl world:anyone:r /secret second");
+
+        assert_eq!(created["stat"]["aversion"], 0);
+        assert_eq!(as_bob("get /secret")["data"], "second");
+        zk.run("get /secret").fails(5, &[]);
+        zk.run("set --acl world:anyone:r /secret x").fails(2, &["--create"]);
+        zk.run("set --acl world:anyone:r --version 1 /secret x").fails(2, &[]);
+        zk.run("set --create --acl nonsense /other x").fails(2, &[]);
+    });
+}
