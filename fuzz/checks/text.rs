@@ -6,7 +6,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use zk_proto::{Chroot, ConnectString, Server, Servers, Utf16, acl::Perms, admin::Word, record::Acl, wire::Text};
+use zk_proto::{
+    Chroot, ConnectString, Server, Servers, Utf16,
+    acl::Perms,
+    admin::{Member, Word},
+    record::Acl,
+    wire::Text,
+};
 
 /// Checks one input, whose bytes are the text.
 pub fn check(data: &[u8]) {
@@ -19,6 +25,10 @@ pub fn check(data: &[u8]) {
     assert_eq!(wire.as_str(), text);
     if let Some(parsed) = printed_alike::<ConnectString>(text) {
         assert!(parsed.servers.iter().all(|server| server.port != 0 && !server.host.is_empty()), "{text:?}");
+    }
+    if let Some(member) = Member::parse(text) {
+        let mut addresses = member.plain.into_iter().chain(member.secure);
+        assert!(addresses.all(|(host, port)| text.contains(host) && port != 0), "{text:?}");
     }
     printed_alike::<Servers>(text);
     printed_alike::<Server>(text);

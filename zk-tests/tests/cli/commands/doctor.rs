@@ -337,3 +337,20 @@ fn a_follower_that_lags_or_is_down_is_reported() {
     let text = report.about("server-down", &lagging)["text"].as_str().unwrap();
     assert!(text.ends_with("; if another server fails, the ensemble stops"), "{text}");
 }
+
+#[test]
+fn an_observer_is_recognized_by_either_of_its_client_addresses() {
+    let server = TestServer::builder().super_digest(&zk_blocking::acl::digest_id("super", "pw")).start().unwrap();
+    let voter = server.connect_string();
+    let closed = ClosedPort::new();
+    let observer = closed.address.to_string();
+    for addresses in [format!("{observer};0.0.0.0:2281"), format!("2181;{observer}"), format!(";{observer}")] {
+        let config = format!("server.1=zk1:1:2:participant;{voter}\nserver.2=zk2:1:2:observer;{addresses}");
+        Zk::on(&voter).run_with("--auth digest:super:pw set /zookeeper/config -", config).ok();
+
+        let report = Report::run(&Zk::on(format!("{voter},{observer}")), "");
+
+        let text = report.about("server-down", &observer)["text"].as_str().unwrap();
+        assert!(text.ends_with("it is an observer, which does not vote"), "{addresses}: {text}");
+    }
+}
