@@ -5,6 +5,7 @@ mod checking;
 mod destroying;
 mod dry_runs;
 mod exposing;
+mod joined_exports;
 mod migration;
 mod moving;
 mod new_lists;

@@ -1,0 +1,84 @@
+//! Exports that were saved together with standard error, as under `ssh -t` or `2>&1`.
+
+use super::*;
+
+const NOTE: &str = "zk: 1 ephemeral nodes were left out\n";
+
+/// `data/joined-exports/make` writes these files with a released program.
+#[test]
+fn the_joined_exports_of_each_release_are_imported() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/data/joined-exports");
+    for release in ["b406eb0", "6a56e9e", "ad585795", "acb670b1", "cbbb3e25", "f82d07eb", "04cd2c54"] {
+        for (output, acl) in [("file", "world:anyone:cdrwa"), ("terminal", "world:anyone:ra")] {
+            let (server, zk) = in_memory();
+            let file = format!("{folder}/{release}-{output}.txt");
+
+            zk.run_words(&["import", "/t", &file]).warns(&["1 ephemeral nodes were left out"]);
+
+            assert_eq!(zk.ok("ls /t"), "large\nprotected\n", "{file}");
+            assert_eq!(zk.ok("get /t"), "größe", "{file}");
+            assert_eq!(zk.ok("get /t/large"), "x".repeat(9000), "{file}");
+            assert_eq!(zk.ok("get /t/protected"), "text", "{file}");
+            assert_eq!(list_of(&server, "/t/protected"), [acl], "{file}");
+        }
+    }
+}
+
+#[test]
+fn joined_outputs_omit_the_advice_on_versions() {
+    let (_server, zk) = in_memory();
+    zk.run_with("shell", "create /t\nset /t new").ok();
+    let snapshot = format!("snapshot --export --counters '{}'", crate::server_files::files("3.9.3"));
+    for line in ["export --acl /t", &snapshot] {
+        let separate = zk.in_shell(&format!("zk {line}")).ok_without_versions();
+
+        let joined = zk.in_shell(&format!("zk {line} 2>&1")).ok();
+
+        assert!(joined.ends_with(&separate) && !joined.contains("data version"), "{joined}");
+    }
+}
+
+#[test]
+fn an_import_repeats_the_warnings_of_a_joined_export() {
+    let (_server, zk) = in_memory();
+    zk.run_with("shell", "create -p /t/a x --acl world:anyone:ra\ncreate -p -s /t/q/\nrm /t/q/0000000000").ok();
+
+    zk.in_shell("zk export /t 2>&1 | zk import /u").warns(&["/t/a is protected", "counter is lost"]);
+
+    assert_eq!(zk.ok("get /u/a"), "x");
+}
+
+#[test]
+fn a_note_is_removed_at_any_byte() {
+    let (_server, zk) = in_memory();
+    let export = "[\n{\"path\":\"/\",\"data\":\"é\"}\n]\n".as_bytes();
+    for at in 0..=export.len() {
+        let joined = [&export[..at], NOTE.as_bytes(), &export[at..]].concat();
+
+        zk.run_with(&format!("import /{at}"), joined).warns(&["left out"]);
+
+        assert_eq!(zk.ok(&format!("get /{at}")), "é");
+    }
+}
+
+#[test]
+fn data_that_looks_like_a_note_is_kept() {
+    let (_server, zk) = in_memory();
+    for data in [NOTE, NOTE.trim_end(), "zk: warning: x", &NOTE.repeat(5000)] {
+        zk.run_with("import --overwrite /t", format!("{:#}", json!([{ "path": "/", "data": data }]))).ok();
+
+        assert_eq!(zk.ok("get /t"), data);
+    }
+}
+
+#[test]
+fn a_failed_truncated_or_ambiguous_export_is_refused() {
+    let (server, zk) = in_memory();
+    zk.ok("create -p /t/unreadable --acl world:anyone:a");
+
+    zk.in_shell("zk export /t 2>&1 | zk import /u").fails(1, &["an error message"]);
+    zk.run_with("import /u", format!("[\n{{\"path\":\"/\"}}\n{NOTE}")).fails(1, &["EOF"]);
+    zk.run_with("import /u", format!(r#"[{{"path":"/","data":"zk: 10.{NOTE}0"}}]"#)).fails(1, &[]);
+
+    assert!(server.get("/u").is_none());
+}
