@@ -1,7 +1,7 @@
 //! Finds logs and snapshots, and sorts them by their transactions.
 
 use std::{
-    fs, io,
+    fs,
     path::{Path, PathBuf},
 };
 
@@ -36,6 +36,26 @@ impl Files {
         Ok(files)
     }
 
+    /// Finds the files in folders by their names alone, as a server does. Includes empty logs.
+    pub(super) fn find_by_name(folders: &[PathBuf]) -> Result<Self, Failure> {
+        let mut files = Self::default();
+        for folder in folders {
+            for path in entries(&version_folder(folder))? {
+                match zxid_in_name(&path) {
+                    Some(zxid) if has_name_of(&path, "snapshot") => files.snapshots.push((zxid, path)),
+                    Some(zxid) if has_name_of(&path, "log") => files.logs.push((zxid, path)),
+                    _ => {}
+                }
+            }
+        }
+        for list in [&mut files.logs, &mut files.snapshots] {
+            list.sort();
+            // `dataDir` and `dataLogDir` may be the same folder.
+            list.dedup();
+        }
+        Ok(files)
+    }
+
     /// Returns whether there is any transaction log.
     pub(crate) fn has_logs(&self) -> bool {
         !self.logs.is_empty()
@@ -59,11 +79,9 @@ impl Files {
     }
 
     fn add_folder(&mut self, folder: &Path) -> Result<(), Failure> {
-        let inner = folder.join("version-2");
-        let folder = if inner.is_dir() { &inner } else { folder };
-        let entries = fs::read_dir(folder).and_then(Iterator::collect::<io::Result<Vec<_>>>).about(folder.display())?;
+        let folder = version_folder(folder);
         let before = self.logs.len() + self.snapshots.len();
-        for path in entries.iter().map(fs::DirEntry::path) {
+        for path in entries(&folder)? {
             // A damaged file must not hide the others. It is reported when it is needed.
             match zxid_in_name(&path) {
                 Some(zxid) if has_name_of(&path, "snapshot") => self.snapshots.push((zxid, path)),
@@ -100,6 +118,16 @@ impl Files {
         }
         Ok(())
     }
+}
+
+/// Returns the folder `version-2` inside a folder, or else the folder itself.
+fn version_folder(folder: &Path) -> PathBuf {
+    let inner = folder.join("version-2");
+    if inner.is_dir() { inner } else { folder.to_owned() }
+}
+
+fn entries(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
+    fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()).about(folder.display())
 }
 
 /// Returns the number of the leader that made a transaction.

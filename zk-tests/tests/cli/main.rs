@@ -10,6 +10,7 @@ mod incomplete_files;
 mod input;
 mod interactive;
 mod prelude;
+mod restoring;
 mod security;
 mod server_files;
 mod server_memory;

@@ -1,0 +1,4 @@
+//! Backups of a server's files: `snapshot --check`, and the steps of `docs/backups.md`.
+
+mod check;
+mod runbook;

@@ -1,0 +1,123 @@
+//! Runs the commands of `docs/backups.md` on real servers.
+
+use zk_testing::ensemble::{Builder, Ensemble, Server};
+
+use crate::{prelude::*, server_files::folder};
+
+const PAGE: &str = include_str!("../../../../docs/backups.md");
+const TIME_LIMIT: Duration = Duration::from_secs(120);
+/// A `dataLogDir`, relative to the server's own folder.
+const LOG_DIR: &str = "./transactions";
+
+/// The page's blocks of commands, in their order.
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    BackUp,
+    CreateFolders,
+    ReplaceData,
+    PrintEpochs,
+    WriteEpochs,
+}
+
+impl Step {
+    /// Runs the commands for a server. `variables` may override its `LOG_DIR`.
+    pub(super) fn run(self, server: &Server, variables: &[(&str, &str)]) -> String {
+        let blocks: Vec<_> = PAGE.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
+        assert_eq!(blocks.len(), Self::WriteEpochs as usize + 1, "each block needs a step");
+        let mut shell = Zk::on(server.connect_string()).shell("sh");
+        shell.args(["-euc", blocks[self as usize]]);
+        shell.env("SERVER", server.connect_string());
+        shell.env("DATA_DIR", server.data_directory()).env("LOG_DIR", log_dir(server));
+        shell.env("OLD", folder(&format!("old-{}", server.port())).join("old files"));
+        let outcome = Outcome::of(shell.envs(variables.iter().copied()).output().unwrap());
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        outcome.text().to_string()
+    }
+}
+
+fn log_dir(server: &Server) -> PathBuf {
+    server.data_directory().with_file_name(LOG_DIR)
+}
+
+fn stop(ensemble: &Ensemble) {
+    ensemble.servers().iter().for_each(|server| server.stop().unwrap());
+}
+
+fn start(ensemble: &Ensemble, members: &[usize]) {
+    ensemble.start_again(members).unwrap();
+    ensemble.servers().iter().for_each(|server| server.wait_ready(TIME_LIMIT).unwrap());
+}
+
+fn replace_disk(ensemble: &Ensemble, member: usize) {
+    let server = ensemble.server(member);
+    fs::remove_dir_all(server.data_directory()).unwrap();
+    fs::remove_dir_all(log_dir(server)).unwrap();
+    Step::CreateFolders.run(server, &[("ID", &(member + 1).to_string())]);
+}
+
+/// Runs steps 2 to 5, after the first `lost` servers have lost their disks.
+fn restore(ensemble: &Ensemble, backup: &str, zxid: &str, lost: usize) {
+    (0..lost).for_each(|member| replace_disk(ensemble, member));
+    for server in ensemble.servers() {
+        Step::ReplaceData.run(server, &[("BACKUP", backup)]);
+    }
+    let survivors = &ensemble.servers()[lost..];
+    let printed: String = survivors.iter().map(|server| Step::PrintEpochs.run(server, &[])).collect();
+    let epochs: Vec<u64> = printed.lines().map(|line| line.parse().unwrap()).collect();
+    if lost == 0 && epochs.iter().min() == epochs.iter().max() {
+        return;
+    }
+    let epoch = if survivors.len() > lost {
+        epochs.iter().max().unwrap().to_string()
+    } else {
+        let estimate = PAGE.split('`').find(|code| code.starts_with("EPOCH=")).unwrap();
+        Zk::without_server().in_shell(&format!("ZXID={zxid}; {estimate}; printf %s $EPOCH")).ok()
+    };
+    for server in ensemble.servers() {
+        Step::WriteEpochs.run(server, &[("EPOCH", &epoch)]);
+    }
+}
+
+fn fencing_token(zk: &Zk) -> u64 {
+    zk.ok("--timeout 60s lock /lock -- printenv ZK_FENCING_TOKEN").trim().parse().unwrap()
+}
+
+#[test]
+#[ignore = "nightly"]
+fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
+    let builder = Builder::new().property("dataLogDir", LOG_DIR).property("preAllocSize", "64");
+    let ensemble = builder.start_ensemble(3).unwrap();
+    let zk = Zk::on(ensemble.connect_string());
+    zk.ok("create /config");
+    zk.ok("set /config good");
+    let node = zk.json("get /config");
+    let assert_restored = || {
+        for server in ensemble.servers() {
+            assert_eq!(Zk::on(server.connect_string()).json("get /config"), node);
+        }
+    };
+    for lost in 0..=3 {
+        let backup = format!("{}/the backup", folder("runbook").display());
+        let summary = Step::BackUp.run(ensemble.server(0), &[("BACKUP", &backup)]);
+        let zxid = summary.lines().find_map(|line| line.strip_prefix("zxid ")).unwrap();
+        // The backup does not know the next epoch.
+        stop(&ensemble);
+        start(&ensemble, &[0, 1, 2]);
+        zk.ok("set /config bad");
+        let before = fencing_token(&zk);
+
+        stop(&ensemble);
+        restore(&ensemble, &backup, zxid, lost);
+        start(&ensemble, &[0, 1, 2]);
+
+        let after = fencing_token(&zk);
+        println!("{lost} lost disks: fencing token {before:#x}, then {after:#x}");
+        assert!(after >> 32 > before >> 32);
+        assert_restored();
+    }
+
+    ensemble.server(0).kill().unwrap();
+    replace_disk(&ensemble, 0);
+    start(&ensemble, &[0]);
+    assert_restored();
+}
