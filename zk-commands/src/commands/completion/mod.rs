@@ -78,6 +78,10 @@ complete -c zk -f -n 'string match -qr -- "^[\x22\x27]?/" (commandline -ct)' -a 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Print a script that completes command lines
+///
+/// Completion adds a slash to nodes with children. It sends the credentials of --auth, --auth-file
+/// and their variable only if it can see that TLS is on, because an option that it cannot see, such
+/// as one in an alias, may require TLS. It ranks --client-config above variables.
 #[derive(Args, Debug)]
 #[command(after_help = USE)]
 pub(crate) struct Completion {

@@ -8,7 +8,7 @@ use zk_proto::{
     recipes::{Candidate, ElectionLayout, LeaderLatch, LeadershipLoss, OnSuspend, Term},
 };
 
-use super::lock::{RUN_HELP, in_session};
+use super::lock::{RUN_DETAILS, RUN_HELP, in_session};
 use crate::{
     child::{self, Ending, HeldNode, Run},
     failure::{About, Exit, Failure},
@@ -24,7 +24,7 @@ use crate::{
 ///
 /// When the command ends, the next candidate leads.
 #[derive(Args, Debug)]
-#[command(after_help = RUN_HELP)]
+#[command(after_help = RUN_HELP, after_long_help = format!("{RUN_HELP}\n\n{RUN_DETAILS}"))]
 pub(crate) struct Elect {
     /// The election
     path: NodePath,

@@ -44,6 +44,8 @@ use crate::{
 /// After an interruption, some nodes may exist only in the target: do not delete it. To finish,
 /// stop the programs that write to the trees, and run "zk cp -r --overwrite SOURCE TARGET", then
 /// "zk rm -r SOURCE".
+///
+/// Quotas do not move with the tree. For a moment, they count both the source and its copy.
 #[derive(Args, Debug)]
 #[command(after_long_help = writer::HELP)]
 pub(crate) struct Mv {

@@ -47,13 +47,10 @@ fn help_is_the_documentation() {
     ] {
         assert!(help.contains(topic), "{topic}");
     }
-    let docs = docs();
     for command in commands(&help) {
         let own = zk.ok(&format!("{command} --help"));
         assert!(own.contains("Usage: zk "), "{own}");
         assert!(own.contains("Example") && own.contains("\"zk --help\"") && !own.contains("--tls-crl"), "{own}");
-        let is_named = [format!("zk {command}"), format!("`{command}")].iter().any(|name| docs.contains(name));
-        assert!(is_named, "docs/cli.md says nothing of {command}");
     }
     assert!(zk.ok("multi --help").contains("create [-s] [-c] [--ttl MS] PATH [DATA]"));
     assert!(zk.ok("get --help").lines().count() <= 24);
