@@ -49,6 +49,30 @@ fn an_uncontended_lock_costs_one_round_trip() {
 }
 
 #[test]
+fn a_lock_on_a_new_path_costs_three_round_trips() {
+    let (mut world, client) = World::connected();
+    let lock = Lock::new(&client, "/lock").unwrap();
+    let mut acquire = Task::new(lock.acquire());
+    let mut next_requests = |world: &mut World| {
+        assert!(acquire.is_pending());
+        world.turn();
+        Vec::from_iter(world.asked.iter().map(|asked| asked.op))
+    };
+
+    assert_eq!(next_requests(&mut world), [OpCode::Create2, OpCode::GetChildren2]);
+    world.refuse(ErrorCode::NoNode);
+    world.refuse(ErrorCode::NoNode);
+    assert_eq!(next_requests(&mut world), [OpCode::CreateContainer]);
+    world.answer(&created("/lock", 41));
+    assert_eq!(next_requests(&mut world), [OpCode::Create2, OpCode::GetChildren2]);
+    let name = format!("{}0000000000", world.asked[0].path.strip_prefix("/lock/").unwrap());
+    world.answer(&created(&format!("/lock/{name}"), 42));
+    world.answer(&children(&[&name]));
+
+    assert_eq!(acquire.result().unwrap().fencing_token().0, 42);
+}
+
+#[test]
 fn creating_parents_with_an_ended_client_fails() {
     let builder = Builder::from_config(config()).on_expiry(OnExpiry::End);
     let (mut world, client) = World::connected_with(builder);
