@@ -42,6 +42,7 @@ pub fn drive<T, W: Clone>(
             handle(event, session);
         }
         match session.poll_action(&mut links, target.now()) {
+            // A loop with other work must also read here, without blocking.
             Action::Work => {}
             Action::Close(_) => target.close(),
             Action::Dial { link, server, timeout } => match target.open(&server, timeout) {
