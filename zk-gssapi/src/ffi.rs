@@ -48,7 +48,7 @@ type AcquireCredFrom = unsafe extern "C" fn(
     time_rec: *mut u32,
 ) -> u32;
 
-/// `krb5_context` or `krb5_ccache` of `krb5.h`.
+/// `krb5_context`, `krb5_ccache` or `krb5_keytab` of `krb5.h`.
 type Handle = *mut c_void;
 
 /// The functions for keytabs and ticket caches by name.
@@ -58,6 +58,10 @@ pub(crate) struct CredentialStore {
     free_context: unsafe extern "C" fn(context: Handle),
     cc_resolve: unsafe extern "C" fn(context: Handle, name: *const c_char, cache: *mut Handle) -> i32,
     cc_destroy: unsafe extern "C" fn(context: Handle, cache: Handle) -> i32,
+    /// Only MIT Kerberos has a default keytab for clients.
+    kt_client_default: Option<unsafe extern "C" fn(context: Handle, keytab: *mut Handle) -> i32>,
+    kt_have_content: unsafe extern "C" fn(context: Handle, keytab: Handle) -> i32,
+    kt_close: unsafe extern "C" fn(context: Handle, keytab: Handle) -> i32,
 }
 
 impl CredentialStore {
@@ -90,6 +94,9 @@ impl CredentialStore {
                 free_context: function(library, c"krb5_free_context")?,
                 cc_resolve: function(library, c"krb5_cc_resolve")?,
                 cc_destroy: function(library, c"krb5_cc_destroy")?,
+                kt_client_default: function(library, c"krb5_kt_client_default"),
+                kt_have_content: function(library, c"krb5_kt_have_content")?,
+                kt_close: function(library, c"krb5_kt_close")?,
             })
         }
     }
@@ -125,6 +132,27 @@ impl CredentialStore {
         // SAFETY: The library that `libgssapi` links has made the handle, and it has no other
         // owner.
         Ok(unsafe { Cred::from_c(credentials) })
+    }
+
+    /// Returns whether the default keytab for clients has a key.
+    pub(crate) fn has_default_keytab(&self) -> bool {
+        let Some(kt_client_default) = self.kt_client_default else { return false };
+        let mut context = ptr::null_mut();
+        let mut keytab = ptr::null_mut();
+        let mut has_key = false;
+        // SAFETY: A handle is used only after the call that makes it has succeeded, and is freed
+        // once.
+        unsafe {
+            if (self.init_context)(&raw mut context) != 0 {
+                return false;
+            }
+            if kt_client_default(context, &raw mut keytab) == 0 {
+                has_key = (self.kt_have_content)(context, keytab) == 0;
+                (self.kt_close)(context, keytab);
+            }
+            (self.free_context)(context);
+        }
+        has_key
     }
 
     /// Deletes the tickets in `cache`, if the library can open it.

@@ -113,6 +113,11 @@ impl Login {
         if names.into_iter().flatten().any(|name| name.contains('\0')) {
             return Err(Failure::Ours("a principal's name contains NUL"));
         }
+        // Without a keytab, there is no refresh to avoid. A new handle also follows a `kinit` as
+        // another principal.
+        if !self.tickets.has_keytab() {
+            return first_step(self.target.import()?, self.tickets.acquire()?);
+        }
         if let Some(credentials) = self.valid_credentials() {
             match first_step(self.target.import()?, credentials) {
                 Ok(step) => {

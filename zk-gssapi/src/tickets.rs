@@ -76,6 +76,11 @@ impl Tickets {
         (failure, retries)
     }
 
+    /// Returns whether the library can refresh the tickets itself.
+    pub(crate) fn has_keytab(&self) -> bool {
+        self.keytab.is_some() || CredentialStore::get().is_some_and(CredentialStore::has_default_keytab)
+    }
+
     /// Returns the tickets. Blocks while key servers are asked.
     pub(crate) fn acquire(&self) -> Result<Credentials, Failure> {
         if self.keytab.is_none() && self.cache.is_none() {

@@ -88,6 +88,7 @@ scenarios! {
     a_server_without_sasl_is_not_taken_for_one_with: Tickets::Cache,
     two_principals_share_a_process_and_leave_the_users_cache_alone: Tickets::Named,
     a_named_cache_is_read_and_a_keytab_fills_it: Tickets::Named,
+    a_login_follows_a_kinit_as_another_principal: Tickets::Named,
     reconnects_reuse_the_tickets_of_a_named_keytab: Tickets::Named,
     a_named_keytab_outlives_its_tickets_and_an_outage_of_the_key_server: Tickets::Named,
     every_login_outlives_tickets_of_a_minute_and_an_outage: Tickets::Named,

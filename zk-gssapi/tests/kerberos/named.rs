@@ -1,6 +1,6 @@
 //! The scenarios with keytabs and caches that only the program or its `jaas.conf` names.
 
-use std::{fs, sync::Arc};
+use std::{fs, process::Command, sync::Arc};
 
 use zk_gssapi::Gssapi;
 use zk_proto::client::{Builder, Client, Error};
@@ -70,6 +70,19 @@ pub(crate) async fn a_named_cache_is_read_and_a_keytab_fills_it(adapter: impl Ad
     assert_eq!(principal(adapter.connect(&realm.servers, with_type).await).await, ANN);
     let text = refused(adapter.connect(&realm.servers, by_cache.principal(BOB)).await);
     assert!(text.contains("does not match"), "{text}");
+}
+
+pub(crate) async fn a_login_follows_a_kinit_as_another_principal(adapter: impl Adapter, realm: &Realm) {
+    // A collection keeps the tickets of the former principal.
+    let collection = format!("DIR:{}", realm.directory.join("collection").display());
+    let gssapi = Gssapi::new().ticket_cache(&collection);
+
+    for user in [BOB, ANN] {
+        let kinit =
+            Command::new("kinit").env("KRB5CCNAME", &collection).arg("-kt").arg(&realm.keytab).arg(user).status();
+        assert!(kinit.unwrap().success());
+        assert_eq!(principal(adapter.connect(&realm.servers, gssapi.clone()).await).await, user);
+    }
 }
 
 pub(crate) async fn reconnects_reuse_the_tickets_of_a_named_keytab(adapter: impl Adapter, realm: &Realm) {

@@ -316,7 +316,7 @@ fn a_server_that_requires_authentication_refuses_the_first_request() {
 }
 
 #[test]
-fn a_mechanism_with_new_credentials_survives_each_form_of_refusal() {
+fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_server() {
     #[derive(Debug)]
     struct Renewing;
     impl Factory for Renewing {
@@ -333,7 +333,9 @@ fn a_mechanism_with_new_credentials_survives_each_form_of_refusal() {
             true
         }
     }
-    let mut pair = Pair::new(settings_with(|config| config.sasl = Some(Arc::new(Renewing))));
+    let mut config = Config::new(servers("a,b,c"));
+    config.sasl = Some(Arc::new(Renewing));
+    let mut pair = Pair::new(config);
 
     pair.connect(&Handshake::default());
     pair.refuse_next(ErrorCode::AuthFailed);
@@ -351,4 +353,12 @@ fn a_mechanism_with_new_credentials_survives_each_form_of_refusal() {
     let reported = pair.reported();
     assert_eq!(reported.iter().filter(|line| line.contains("new credentials")).count(), 3, "{reported:?}");
     assert_eq!(reported.last().unwrap(), "Connected resumed");
+
+    pair.cut();
+    for _ in 0..4 {
+        assert_eq!(pair.session().auth_failure(), None);
+        pair.connect(&Handshake::default());
+        pair.refuse_next(ErrorCode::AuthFailed);
+    }
+    assert_eq!(pair.reported().last().unwrap(), "Ended(AuthFailed)");
 }
