@@ -1,4 +1,4 @@
-//! Our recipes beside those of other libraries, kazoo and Apache Curator, on a real ZooKeeper.
+//! Our recipes beside those of kazoo, Apache Curator and `zookeeper-client`, on a real ZooKeeper.
 //!
 //! The test controls processes of the other libraries by requests, one a line. It never concludes
 //! from the time that passes that a client waits: it asks a peer for its state, and polls a future
@@ -19,6 +19,7 @@ mod rw_locks;
 mod semaphores;
 mod time_leases;
 mod values;
+mod zookeeper_client;
 
 /// Runs the other libraries. `languages` starts a process, which holds the session of a `peer`.
 /// Begin reading at `context`, which each test gets.

@@ -52,7 +52,7 @@ impl TestContext {
         Self { chroot: shared().chroot("peers").expect("the server makes a node"), peers: RefCell::default() }
     }
 
-    fn servers(&self) -> String {
+    pub(crate) fn servers(&self) -> String {
         format!("{}{}", shared().connect_string(), self.chroot)
     }
 

@@ -12,7 +12,7 @@ use zk_blocking::{Client, Wait};
 use super::peer::TIMEOUT;
 
 /// More requests than any recipe makes one after another before it waits.
-const MAX_REQUESTS: usize = 12;
+pub(crate) const MAX_REQUESTS: usize = 12;
 
 /// Waits for a future of our client. Panics if it takes too long.
 #[track_caller]

@@ -1,0 +1,149 @@
+//! Locks that are shared with the crate `zookeeper-client`, as the guide's chapter "Coming from
+//! another client" recommends.
+
+use std::pin::{Pin, pin};
+
+use smol::future::poll_once;
+use zk_blocking::{
+    Client,
+    recipes::{LeaderLatch, Lock, LockGuard, ensure_path},
+};
+use zookeeper_client::{Acls, LockClient, LockPrefix};
+
+use super::{prelude::*, support::polled_future::MAX_REQUESTS};
+
+const PATH: &str = "/lock";
+
+/// The constructors of `LockPrefix`.
+#[derive(Clone, Copy, Debug)]
+enum Prefix {
+    Curator { name: &'static str },
+    Shared { name: &'static str },
+    Custom { prefix: &'static str, name: &'static str },
+}
+
+impl Prefix {
+    fn name(self) -> &'static str {
+        let (Self::Curator { name } | Self::Shared { name } | Self::Custom { name, .. }) = self;
+        name
+    }
+}
+
+/// An instance that uses the other crate.
+struct Theirs {
+    client: zookeeper_client::Client,
+    prefix: Prefix,
+}
+
+impl Theirs {
+    fn connect(context: &TestContext, prefix: Prefix) -> Self {
+        block_on(ensure_path(&context.client(), PATH, None)).unwrap();
+        Self { client: block_on(zookeeper_client::Client::connect(&context.servers())).unwrap(), prefix }
+    }
+
+    async fn acquire(&self) -> LockClient<'_> {
+        let shared = format!("{PATH}/{}", self.prefix.name());
+        let prefix = match self.prefix {
+            Prefix::Curator { name } => LockPrefix::new_curator(PATH, name),
+            Prefix::Shared { .. } => LockPrefix::new_shared(&shared),
+            Prefix::Custom { prefix, name } => LockPrefix::new_custom(format!("{PATH}/{prefix}"), name),
+        };
+        self.client.lock(prefix.unwrap(), b"", Acls::anyone_all()).await.unwrap()
+    }
+
+    /// Polls until the future is done or waits for an event. Returns whether it waits.
+    fn is_waiting(&self, mut future: Pin<&mut impl Future>) -> bool {
+        (0..MAX_REQUESTS).all(|_| {
+            // This reply comes behind the replies to all that the future has sent.
+            block_on(self.client.sync(PATH)).unwrap();
+            block_on(poll_once(&mut future)).is_none()
+        })
+    }
+
+    /// Passes the lock from this instance to ours and back, and asserts that each has to wait.
+    fn assert_takes_turns_with(&self, mut ours: PolledFuture<impl std::fmt::Debug>) {
+        let held = block_on(self.acquire());
+        ours.assert_waiting();
+        drop(held);
+        let held = ours.finish();
+
+        let mut theirs = pin!(self.acquire());
+        assert!(self.is_waiting(theirs.as_mut()), "two holders");
+        drop(held);
+        block_on(theirs);
+    }
+}
+
+fn acquire(client: &Client, prefix: Option<&str>) -> PolledFuture<LockGuard> {
+    let mut lock = Lock::new(client, PATH).unwrap();
+    if let Some(prefix) = prefix {
+        lock = lock.node_prefix(prefix).unwrap();
+    }
+    PolledFuture::new(client, async move { lock.acquire().await.unwrap() })
+}
+
+#[test]
+fn the_recommended_prefix_excludes_the_other_crate_and_a_default_lock() {
+    let prefixes = [
+        Prefix::Curator { name: "latch-" },
+        Prefix::Curator { name: "job1" },
+        Prefix::Shared { name: "n-" },
+        Prefix::Shared { name: "" },
+        Prefix::Custom { prefix: "x-77-", name: "x-" },
+    ];
+    for_each(&prefixes, |prefix, context, client| {
+        let recommended = format!("{}lock-", prefix.name());
+        Theirs::connect(&context, prefix).assert_takes_turns_with(acquire(&client, Some(&recommended)));
+
+        let held = acquire(&client, Some(&recommended)).finish();
+        let mut default = acquire(&context.client(), None);
+        default.assert_waiting();
+        drop(held);
+        let _held = default.finish();
+        acquire(&client, Some(&recommended)).assert_waiting();
+    });
+}
+
+#[test]
+fn the_same_name_excludes_the_other_crate() {
+    let prefixes = [
+        Prefix::Curator { name: "job-" },
+        Prefix::Shared { name: "n-" },
+        Prefix::Custom { prefix: "x-77-", name: "x-" },
+    ];
+    for_each(&prefixes, |prefix, context, client| {
+        Theirs::connect(&context, prefix).assert_takes_turns_with(acquire(&client, Some(prefix.name())));
+    });
+}
+
+#[test]
+fn a_default_lock_excludes_curators_lock_name() {
+    let (context, client) = connected();
+
+    Theirs::connect(&context, Prefix::Curator { name: "lock-" }).assert_takes_turns_with(acquire(&client, None));
+}
+
+#[test]
+fn a_default_latch_excludes_curators_latch_name() {
+    let (context, client) = connected();
+    let latch = LeaderLatch::new(&client, PATH).unwrap();
+    let leader = PolledFuture::new(&client, async move {
+        let candidate = latch.campaign();
+        _ = candidate.gained().await.unwrap();
+        candidate
+    });
+
+    Theirs::connect(&context, Prefix::Curator { name: "latch-" }).assert_takes_turns_with(leader);
+}
+
+#[test]
+fn a_default_lock_and_another_name_both_hold() {
+    let (context, client) = connected();
+    let theirs = Theirs::connect(&context, Prefix::Curator { name: "job-" });
+
+    let held = block_on(theirs.acquire());
+    let _ours = acquire(&client, None).finish();
+    block_on(theirs.client.delete(held.lock_path(), None)).unwrap();
+
+    assert!(!theirs.is_waiting(pin!(theirs.acquire())));
+}
