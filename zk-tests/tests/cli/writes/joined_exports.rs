@@ -49,6 +49,22 @@ fn an_import_repeats_the_warnings_of_a_joined_export() {
 }
 
 #[test]
+fn an_export_that_skipped_a_snapshot_is_imported_only_if_it_is_complete() {
+    let (server, zk) = in_memory();
+    let stored = crate::server_files::files("3.8.0");
+    let copy = crate::server_files::folder("joined");
+    let run = |script: &str| zk.in_shell(&format!("cd '{}' && {script}", copy.display()));
+    run(&format!("cp '{stored}'/* . && truncate -s 200 snapshot.200000003")).ok();
+    let import = "zk snapshot --export . 2>&1 | zk import --no-acl";
+
+    run(&format!("{import} /complete")).warns(&["this snapshot is left out"]);
+    run(&format!("rm log.[23]* && {import} /partial")).fails(1, &["an error message"]);
+
+    assert!(server.get("/complete").is_some());
+    assert!(server.get("/partial").is_none());
+}
+
+#[test]
 fn a_note_is_removed_at_any_byte() {
     let (_server, zk) = in_memory();
     let export = "[\n{\"path\":\"/\",\"data\":\"é\"}\n]\n".as_bytes();
