@@ -1,6 +1,7 @@
 //! Finds logs and snapshots, and sorts them by their transactions.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -39,8 +40,14 @@ impl Files {
     /// Finds the files in folders by their names alone, as a server does. Includes empty logs.
     pub(super) fn find_by_name(folders: &[PathBuf]) -> Result<Self, Failure> {
         let mut files = Self::default();
+        let mut seen = BTreeSet::new();
         for folder in folders {
-            for path in entries(&version_folder(folder))? {
+            let folder = version_folder(folder);
+            // `dataDir` and `dataLogDir` may be the same folder, even under different names.
+            if !seen.insert(fs::canonicalize(&folder).about(folder.display())?) {
+                continue;
+            }
+            for path in entries(&folder)? {
                 match zxid_in_name(&path) {
                     Some(zxid) if has_name_of(&path, "snapshot") => files.snapshots.push((zxid, path)),
                     Some(zxid) if has_name_of(&path, "log") => files.logs.push((zxid, path)),
@@ -48,11 +55,8 @@ impl Files {
                 }
             }
         }
-        for list in [&mut files.logs, &mut files.snapshots] {
-            list.sort();
-            // `dataDir` and `dataLogDir` may be the same folder.
-            list.dedup();
-        }
+        files.logs.sort();
+        files.snapshots.sort();
         Ok(files)
     }
 
