@@ -117,7 +117,7 @@ fn with_large_nodes(place: &Place) -> (Session<u32>, Pump<Stream>) {
     let mut session = session("zk1");
     let mut pump = Pump::default();
     for (path, size) in [("/large", 1_000_000), ("/small", 70_000)] {
-        session.submit(&Create2::new(path, &vec![0; size]), 0, SubmitOptions::default()).unwrap();
+        session.submit(&Create2::new(path, vec![0; size]), 0, SubmitOptions::default()).unwrap();
     }
     place.run(&mut session, &mut pump, StreamBehaviour { blocks: false, ..StreamBehaviour::default() });
     reported(&mut session);
