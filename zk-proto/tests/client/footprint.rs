@@ -204,3 +204,23 @@ fn a_boxed_call_does_nothing_before_its_first_poll() {
         assert_eq!(requests(), requests_before);
     });
 }
+
+#[test]
+fn a_cache_of_one_node_does_not_grow_with_its_updates() {
+    let pinned_after = |updates| {
+        pinned_bytes(run(async |scene| {
+            scene.other.create("/a", b"").await.unwrap();
+            let cache = TreeCache::new(&scene.client, "/a").unwrap();
+            for _ in 0..updates {
+                scene.other.set_data("/a", b"new").await.unwrap();
+                scene.sleep(1).await;
+            }
+            assert_eq!(cache.get("/a").unwrap().stat.version, updates);
+            cache
+        }))
+    };
+
+    let growth = pinned_after(500).saturating_sub(pinned_after(50));
+
+    assert!(growth < 4096, "{growth} bytes");
+}
