@@ -145,3 +145,59 @@ fn a_release_wakes_no_acquire_of_another_lock() {
         assert_eq!(polls.get(), before);
     });
 }
+
+/// Asserts that of 20 simultaneous tries on `/l`, `winners` succeed and no other creates a node.
+#[track_caller]
+fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Client) -> Option<T>) {
+    let measure = |tries| {
+        run_short(async |scene| {
+            scene.other.multi().create("/l", b"").create("/l/leases", b"").create("/l/locks", b"").await.unwrap();
+            let guards = futures_util::future::join_all((0..tries).map(|_| try_acquire(&scene.client))).await;
+            assert_eq!(guards.iter().flatten().count(), winners.min(tries));
+            scene.requests().iter().filter(|request| request.op.is_write()).count()
+        })
+    };
+    assert_eq!(measure(20), winners * measure(1));
+}
+
+#[test]
+fn simultaneous_tries_of_one_client_create_no_node_that_cannot_win() {
+    let rw_lock = |client: &Client| RwLock::new(client, "/l").unwrap();
+    let semaphore = |client: &Client| Semaphore::new(client, "/l", 3).unwrap();
+    assert_only_winners_create(1, async |client| Lock::new(client, "/l").unwrap().try_acquire().await.unwrap());
+    assert_only_winners_create(1, async |client| rw_lock(client).try_write().await.unwrap());
+    assert_only_winners_create(20, async |client| rw_lock(client).try_read().await.unwrap());
+    assert_only_winners_create(3, async |client| semaphore(client).try_acquire().await.unwrap());
+    assert_only_winners_create(1, async |client| semaphore(client).try_acquire_many(2).await.unwrap());
+}
+
+#[test]
+fn a_try_that_is_cancelled_while_it_creates_its_node_does_not_block_the_next() {
+    run_short(async |scene| {
+        let lock = Lock::new(&scene.client, "/l").unwrap();
+        let mut cancelled = Box::pin(lock.try_acquire());
+        while scene.ephemerals().is_empty() {
+            assert!(poll_once(&mut cancelled).await.is_none());
+            scene.sleep(1).await;
+        }
+
+        drop(cancelled);
+
+        assert!(lock.try_acquire().await.unwrap().is_some());
+    });
+}
+
+#[test]
+fn a_try_to_read_waits_for_the_removal_of_a_writer_but_not_of_a_reader() {
+    run_short(async |scene| {
+        let lock = RwLock::new(&scene.client, "/l").unwrap();
+        drop(lock.write().await.unwrap());
+        let reader = lock.try_read().await.unwrap().unwrap();
+        scene.refuse_all(&[OpCode::Delete], ErrorCode::ThrottledOp);
+        drop(reader);
+
+        let took = timed(&scene, async { assert!(lock.try_read().await.unwrap().is_some()) }).await;
+
+        assert_eq!(took, Duration::ZERO);
+    });
+}

@@ -1,7 +1,12 @@
-//! Joins a parent's path and a child's name.
+//! Builds the paths and names of children.
 
 /// Returns the path of a child.
 pub(crate) fn child(parent: &str, name: &str) -> String {
     // Walks call this for every node. `concat` takes a tenth of the time of `format!`.
     if parent == "/" { ["/", name].concat() } else { [parent, "/", name].concat() }
+}
+
+/// Returns a name that a sequential node with this prefix could get.
+pub(crate) fn with_any_number(prefix: &str) -> String {
+    format!("{prefix}0000000000")
 }
