@@ -260,3 +260,18 @@ fn close_counts_neither_earlier_losses_nor_writes_that_a_recipe_retries() {
         assert_eq!((scene.faults().len(), scene.client.metrics().abandoned_writes), (2, 0));
     });
 }
+
+#[test]
+fn puts_that_closing_keeps_from_creating_a_parent_count_as_abandoned() {
+    run_short(async |scene| {
+        let queue = idle_queue(&scene).await.exact();
+        let mut puts = Box::pin(futures_util::future::join_all((0..20).map(|_| queue.put(b"item"))));
+        assert!(poll_once(&mut puts).await.is_none());
+
+        let (results, ()) = zip(puts, scene.client.close()).await;
+
+        assert!(results.iter().all(|result| matches!(result, Err(Error::Ended { .. }))), "{results:?}");
+        assert!(scene.children("/q").is_empty());
+        assert_eq!(scene.client.metrics().abandoned_writes, 20);
+    });
+}

@@ -22,6 +22,7 @@ mod network;
 mod node_prefix;
 mod outages;
 mod prelude;
+mod receipts;
 mod recipes;
 mod refusals;
 mod repeated_calls;

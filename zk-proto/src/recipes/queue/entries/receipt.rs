@@ -82,6 +82,10 @@ impl Receipt {
         self.session
     }
 
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
     /// Returns the operations that create the receipt.
     pub(crate) fn ops(&self) -> Vec<Op<'_>> {
         create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))

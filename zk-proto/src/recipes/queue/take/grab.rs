@@ -34,6 +34,7 @@ use crate::{
         },
     },
     record::Acl,
+    session::WriteKind,
 };
 
 /// The positions of the operations in [`Store::send_delete_with_receipt`].
@@ -233,6 +234,7 @@ impl Store {
         match result {
             Ok(()) => {
                 // The caller gets the item, so only the receipt node is left to delete.
+                self.client.delete_receipt_early(receipt.path());
                 receipt.on_drop = OnDrop::Delete;
                 Ok(DeleteOutcome::Done)
             }
@@ -247,7 +249,7 @@ impl Store {
 
     async fn send_delete_with_receipt(&self, receipt: &Receipt, item: &Item) -> Result<(), Error> {
         let multi = self.client.multi().delete(item.path(), item.version()).ops(receipt.ops());
-        multi.in_session(receipt.session()).await.map(|_| ())
+        multi.write_kind(WriteKind::WithKeptReceipt).in_session(receipt.session()).await.map(|_| ())
     }
 
     /// Handles an error after which the transaction was certainly not applied.

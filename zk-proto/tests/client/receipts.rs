@@ -1,0 +1,149 @@
+//! Bursts of writes with receipts must not make the transaction that ends the session too large.
+
+use std::cell::Cell;
+
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
+
+use crate::{prelude::*, scene::Loss};
+
+/// With the length of [`long_path`], so many receipts take 1.3 MB.
+const BURST: usize = 4_000;
+
+const MAX_BYTES: usize = 1 << 20;
+
+fn long_path(number: usize) -> String {
+    format!("/{number:0280}")
+}
+
+/// Returns the size of the largest transaction, had the session ended at the worst time of `work`.
+async fn peak_bytes(scene: &Scene, work: impl Future<Output = ()>) -> usize {
+    scene.limit_replies(10_000);
+    let peak = Cell::new(0);
+    let sample = async {
+        loop {
+            peak.set(peak.get().max(scene.ephemerals().iter().map(|path| 4 + path.len()).sum()));
+            scene.sleep(20).await;
+        }
+    };
+    smol::future::or(work, sample).await;
+    peak.get()
+}
+
+/// Returns an exact queue whose parents exist.
+async fn exact_queue(client: &Client, path: &str) -> Queue {
+    client.multi().create(path, b"").create(&format!("{path}-receipts"), b"").await.unwrap();
+    Queue::new(client, path).unwrap().exact()
+}
+
+async fn put_all(queue: &Queue, items: usize) {
+    assert!(join_all((0..items).map(|_| queue.put(b""))).await.iter().all(|put| *put == Ok(Put::Done)));
+}
+
+/// Gives the session more than 256 KiB of ephemeral paths.
+async fn create_many_ephemerals(scene: &Scene) {
+    for number in 0..9 {
+        scene.client.create(&format!("/{number:030000}"), b"").ephemeral().await.unwrap();
+    }
+}
+
+#[test]
+fn the_receipts_of_puts_stay_few_even_while_the_client_closes() {
+    run(async |scene| {
+        let queue = exact_queue(&scene.client, &long_path(0)).await;
+        let close = async {
+            scene.sleep(1).await;
+            scene.client.close().await;
+        };
+
+        let peak = peak_bytes(&scene, async { _ = zip(put_all(&queue, BURST), close).await }).await;
+
+        assert!(peak < MAX_BYTES, "{peak}");
+        assert_eq!(scene.children(queue.path()).len(), BURST);
+        assert_eq!(scene.client.metrics().abandoned_writes, 0);
+    });
+}
+
+#[test]
+fn the_receipts_of_takes_stay_few_below_a_chroot() {
+    run(async |scene| {
+        scene.other.create(&long_path(0), b"").await.unwrap();
+        let client = scene.client.chroot(&long_path(0)).unwrap();
+        let queues = join_all((0..BURST).map(async |number| {
+            let queue = exact_queue(&client, &format!("/{number}")).await;
+            put_all(&Queue::new(&client, queue.path()).unwrap(), 1).await;
+            queue
+        }))
+        .await;
+        let takes = FuturesUnordered::from_iter(queues.iter().map(Queue::take));
+
+        let peak = peak_bytes(&scene, takes.for_each(async |taken| assert!(matches!(taken, Ok(Taken::Item(_)))))).await;
+
+        assert!(peak < MAX_BYTES, "{peak}");
+    });
+}
+
+#[test]
+fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemerals() {
+    run(async |scene| {
+        scene.other.multi().create("/n", b"").create("/n-ops", b"").await.unwrap();
+        let update = Update::new(&scene.client, "/n").unwrap().effect(Effect::ExactlyOnce);
+        let request_after_write = async || {
+            let before = scene.requests().len();
+            assert!(update.run(|_| Change::set("new")).await.unwrap().applied().is_some());
+            scene.sleep(1).await;
+            scene.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)
+        };
+
+        // The recipe searches for its marker first.
+        assert_eq!(request_after_write().await, Some(OpCode::Sync));
+        create_many_ephemerals(&scene).await;
+        assert_eq!(request_after_write().await, Some(OpCode::Delete));
+    });
+}
+
+#[test]
+fn a_take_that_is_dropped_after_its_reply_puts_the_item_back_in_spite_of_many_ephemerals() {
+    run(async |scene| {
+        let queue = exact_queue(&scene.client, "/q").await;
+        put_all(&queue, 1).await;
+        create_many_ephemerals(&scene).await;
+        let mut take = Box::pin(queue.take());
+        while !scene.children("/q").is_empty() {
+            assert!(poll_once(&mut take).await.is_none());
+            scene.sleep(1).await;
+        }
+
+        drop(take);
+        scene.settle().await;
+
+        assert_eq!(scene.children("/q").len(), 1);
+    });
+}
+
+#[test]
+fn the_receipt_of_a_resent_put_stays_to_make_the_late_copy_fail() {
+    crate::load::run_short(async |scene| {
+        let queue = exact_queue(&scene.client, "/q").await;
+        create_many_ephemerals(&scene).await;
+        let mut fault = Some(Fault::Lose(Loss::RequestInStall));
+        scene.set_filter(move |_, request| fault.take_if(|_| request.op == OpCode::Multi));
+
+        put_all(&queue, 1).await;
+        scene.sleep(100).await;
+
+        assert_eq!(scene.children("/q-receipts").len(), 1);
+    });
+}
+
+#[test]
+fn a_burst_of_puts_fails_instead_of_piling_up_receipts_that_it_may_not_delete() {
+    run(async |scene| {
+        let queue = exact_queue(&scene.client, "/q").await;
+        scene.other.set_acl("/q-receipts", &[Acl::anyone(Perms::READ | Perms::CREATE)]).await.unwrap();
+
+        let puts = join_all((0..1_500).map(|_| queue.put(b""))).await;
+
+        assert_eq!(puts[1_499].as_ref().unwrap_err().code(), Some(ErrorCode::NoAuth));
+        assert_eq!(scene.ephemerals().len(), 1_025);
+    });
+}
