@@ -72,6 +72,8 @@ struct Link {
     up: BytesMut,
     down: BytesMut,
     asked: VecDeque<Asked>,
+    /// The positive xids in `asked`, which can have thousands of entries.
+    open_xids: BTreeSet<i32>,
     pings: usize,
     auths: usize,
     /// When the connect request was written.

@@ -143,6 +143,7 @@ impl Link {
         if index > 0 && !may_overtake {
             return None;
         }
+        self.open_xids.remove(&xid);
         self.asked.remove(index)
     }
 }

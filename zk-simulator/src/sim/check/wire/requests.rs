@@ -87,7 +87,7 @@ impl Link {
             _ if xid <= 0 => return Err(self.wrong(format!("writes {op} with xid {xid}"))),
             _ => self.has_asked = true,
         }
-        if self.asked.iter().any(|asked| asked.xid == xid && xid > 0) {
+        if xid > 0 && !self.open_xids.insert(xid) {
             return Err(self.wrong(format!("writes xid {xid} again before it was answered")));
         }
         self.asked.push_back(Asked { xid, op, path, body });
