@@ -182,6 +182,8 @@ impl Discovery {
     /// # Errors
     ///
     /// [`Error::Invalid`] when the service's name or the id cannot be part of a path.
+    ///
+    #[doc = burst_docs!(holds_node)]
     pub fn register(&self, instance: &ServiceInstance) -> Result<ServiceRegistration, Error> {
         ServiceRegistration::new(self, instance)
     }

@@ -181,6 +181,8 @@ impl Group {
     /// [`Error::Invalid`] when the layout puts `id` in the node's name, and `id` is not valid
     /// there; [`NodeExists`](ErrorCode::NodeExists) when ids must be unique, and a membership of
     /// this group, or of one of its clones, already has this id.
+    ///
+    #[doc = burst_docs!(holds_node)]
     pub fn join(&self, id: &str, payload: impl AsRef<[u8]>) -> Result<Membership, Error> {
         let name = LateName::new(&self.client, id, self.layout.name_format());
         path::validate_name(name.as_str())?;

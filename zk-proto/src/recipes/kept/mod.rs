@@ -291,6 +291,8 @@ impl KeptNode {
     }
 
     /// Begins to keep the node, in the background. This needs no connection yet.
+    ///
+    #[doc = burst_docs!(holds_node)]
     pub fn keep(self) -> Kept {
         let Self { client, mut spec, data } = self;
         if spec.is_protected {

@@ -247,6 +247,8 @@ impl<C: ValueCodec> SharedMap<C> {
     /// # Errors
     ///
     /// As [`set_if_missing`](Self::set_if_missing).
+    ///
+    #[doc = burst_docs!(conflicts)]
     pub async fn set(&self, key: &str, value: &C::Value) -> Result<Outcome<Option<Stat>>, Error> {
         self.write_if(key, value, Effect::AtMostOnce, |_| true).await
     }

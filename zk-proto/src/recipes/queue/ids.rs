@@ -122,6 +122,8 @@ impl IdQueue {
     ///
     /// When the client has ended, or the server refuses a request. Some items may have been removed
     /// by then.
+    ///
+    #[doc = burst_docs!(takes)]
     pub async fn remove(&self, id: &str) -> Result<usize, Error> {
         self.0.remove(&as_written(id)).await
     }
@@ -132,6 +134,8 @@ impl IdQueue {
     /// # Errors
     ///
     /// As [`WorkQueue::take`].
+    ///
+    #[doc = burst_docs!(takes)]
     pub async fn take(&self) -> Result<Delivery, Error> {
         self.0.take().await
     }
@@ -141,6 +145,8 @@ impl IdQueue {
     /// # Errors
     ///
     /// As [`WorkQueue::take`].
+    ///
+    #[doc = burst_docs!(takes)]
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, Error> {
         self.0.take_timeout(limit).await
     }
@@ -150,6 +156,8 @@ impl IdQueue {
     /// # Errors
     ///
     /// As [`WorkQueue::take`].
+    ///
+    #[doc = burst_docs!(takes)]
     pub async fn try_take(&self) -> Result<Option<Delivery>, Error> {
         self.0.try_take().await
     }

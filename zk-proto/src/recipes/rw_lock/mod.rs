@@ -148,6 +148,8 @@ impl RwLock {
     ///
     /// Fails if the client has ended, or the server returns an error such as
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth).
+    ///
+    #[doc = burst_docs!(contends)]
     pub async fn read(&self) -> Result<LockGuard, Error> {
         LockGuard::acquire(&self.readers()).await
     }
@@ -158,6 +160,8 @@ impl RwLock {
     /// # Errors
     ///
     /// The same as for [`read`](Self::read).
+    ///
+    #[doc = burst_docs!(contends)]
     pub async fn try_read(&self) -> Result<Option<LockGuard>, Error> {
         LockGuard::try_acquire(&self.readers()).await
     }
@@ -171,6 +175,8 @@ impl RwLock {
     /// # Errors
     ///
     /// The same as for [`read`](Self::read).
+    ///
+    #[doc = burst_docs!(contends)]
     pub async fn read_timeout(&self, limit: Duration) -> Result<Option<LockGuard>, Error> {
         // Boxed, because the future of `in_time` is three times the size of the one that it wraps.
         in_time(&self.contenders.client, limit, Box::pin(self.read())).await
@@ -181,6 +187,8 @@ impl RwLock {
     /// # Errors
     ///
     /// The same as for [`read`](Self::read).
+    ///
+    #[doc = burst_docs!(contends)]
     pub async fn write(&self) -> Result<WriteGuard, Error> {
         let held = LockGuard::acquire(&self.writers()).await?;
         Ok(WriteGuard::new(held, self.readers()))
@@ -192,6 +200,8 @@ impl RwLock {
     /// # Errors
     ///
     /// The same as for [`read`](Self::read).
+    ///
+    #[doc = burst_docs!(holds_node)]
     pub async fn try_write(&self) -> Result<Option<WriteGuard>, Error> {
         let held = LockGuard::try_acquire(&self.writers()).await?;
         Ok(held.map(|held| WriteGuard::new(held, self.readers())))
@@ -206,6 +216,8 @@ impl RwLock {
     /// # Errors
     ///
     /// The same as for [`read`](Self::read).
+    ///
+    #[doc = burst_docs!(contends)]
     pub async fn write_timeout(&self, limit: Duration) -> Result<Option<WriteGuard>, Error> {
         // Boxed, as in `read_timeout`.
         in_time(&self.contenders.client, limit, Box::pin(self.write())).await

@@ -1,0 +1,38 @@
+//! The docs of the methods that the burst table (`zk-simulator/tests/bursts`) lists as not linear.
+
+/// Expands to a section that states how many calls of a method may run at once.
+macro_rules! burst_docs {
+    (contends) => {
+        burst_docs!(
+            "Each call lists the nodes of the others, so `n` calls on one path cause traffic of the order of `n²`. \
+             Run at most a few dozen at once on one path. Each call also has an ephemeral node, so run at most a \
+             few thousand in one session."
+        )
+    };
+    (conflicts) => {
+        burst_docs!(
+            "Calls that write the same node make each other retry, so `n` of them take up to `n²` attempts. Run at \
+             most a few dozen at once on one node."
+        )
+    };
+    (takes) => {
+        burst_docs!(
+            "Calls on one queue compete for the same entries, so `n` of them take up to `n²` attempts, each of which \
+             may list the queue. Run at most a few dozen at once on one queue, and a few thousand in one session."
+        )
+    };
+    (holds_node) => {
+        burst_docs!(
+            "Each call can add ephemeral nodes to the session, whose paths must stay below 1 MiB in total. Keep at \
+             most a few thousand such nodes at once."
+        )
+    };
+    ($bound:literal) => {
+        concat!(
+            "# Many calls at once\n\n",
+            $bound,
+            " Use `stream::iter(jobs).map(run_job).buffer_unordered(16)`, as in \
+             [this example](crate::recipes#many-calls-at-once)."
+        )
+    };
+}
