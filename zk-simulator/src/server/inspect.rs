@@ -130,6 +130,12 @@ impl Server {
         Peaks { reply_bytes: self.connections.largest_frame, transaction_bytes: self.statistics.largest_transaction }
     }
 
+    /// Returns the largest size that the ephemeral paths of one session have had.
+    #[cfg(feature = "simulator")]
+    pub(crate) fn peak_ephemeral_bytes(&self) -> usize {
+        self.statistics.peak_ephemeral_bytes
+    }
+
     /// Returns the number of received requests of each operation. Frames without an operation do
     /// not count.
     pub fn requests(&self) -> BTreeMap<OpCode, u64> {

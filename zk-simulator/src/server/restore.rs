@@ -29,7 +29,7 @@ impl Server {
                 // An ephemeral node without its session would stay for ever. Real servers delete it
                 // when they start.
                 let Some(session) = self.sessions.get_mut(id) else { continue };
-                session.ephemerals.insert(path.clone());
+                session.add_ephemeral(path);
             }
             let stat = &node.stat;
             self.zxid = self.zxid.max(stat.czxid).max(stat.mzxid).max(stat.pzxid);

@@ -19,10 +19,24 @@ pub(super) struct Session {
     /// Whether this is a local session, created while the server was read-only.
     pub(super) is_local: bool,
     pub(super) ephemerals: BTreeSet<Arc<str>>,
+    /// The size of those paths in the transaction that ends the session, each with its length.
+    pub(super) ephemeral_bytes: usize,
     expires_ms: u64,
 }
 
 impl Session {
+    pub(super) fn add_ephemeral(&mut self, path: &Arc<str>) {
+        if self.ephemerals.insert(path.clone()) {
+            self.ephemeral_bytes += 4 + path.len();
+        }
+    }
+
+    pub(super) fn remove_ephemeral(&mut self, path: &str) {
+        if self.ephemerals.remove(path) {
+            self.ephemeral_bytes -= 4 + path.len();
+        }
+    }
+
     /// Returns when the session expires, if its time runs.
     pub(super) fn expires_ms(&self) -> Option<u64> {
         (self.expires_ms > 0).then_some(self.expires_ms)
@@ -67,6 +81,7 @@ impl Sessions {
             connection: None,
             is_local,
             ephemerals: BTreeSet::new(),
+            ephemeral_bytes: 0,
             expires_ms: 0,
         });
     }

@@ -17,13 +17,15 @@ pub(super) struct Statistics {
     pub(super) sent: u64,
     /// The size of the largest transaction that was applied.
     pub(super) largest_transaction: usize,
+    /// The highest `ephemeral_bytes` that any session has had.
+    pub(super) peak_ephemeral_bytes: usize,
     requests: [u64; OPS],
     unknown: u64,
 }
 
 impl Default for Statistics {
     fn default() -> Self {
-        Self { received: 0, sent: 0, largest_transaction: 0, requests: [0; OPS], unknown: 0 }
+        Self { received: 0, sent: 0, largest_transaction: 0, peak_ephemeral_bytes: 0, requests: [0; OPS], unknown: 0 }
     }
 }
 

@@ -71,7 +71,9 @@ impl Server {
                 let (stat, parent_acl) = created.ok_or(ErrorCode::DataInconsistency)?;
                 if let Owner::Session(session) = owner {
                     if let Some(session) = self.sessions.get_mut(session) {
-                        session.ephemerals.insert(path.clone());
+                        session.add_ephemeral(&path);
+                        let peak = &mut self.statistics.peak_ephemeral_bytes;
+                        *peak = session.ephemeral_bytes.max(*peak);
                     }
                 }
                 self.fire(List::Data, &path, EventType::NodeCreated, &acl, zxid);
@@ -102,7 +104,7 @@ impl Server {
         let deleted = self.tree.delete(path, zxid)?;
         if let Owner::Session(session) = deleted.owner {
             if let Some(session) = self.sessions.get_mut(session) {
-                session.ephemerals.remove(path);
+                session.remove_ephemeral(path);
             }
         }
         self.fire_deleted(path, &deleted.acl, zxid);

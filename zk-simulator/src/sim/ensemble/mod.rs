@@ -288,6 +288,11 @@ impl Ensemble {
         self.members.iter().map(|member| member.machine.peaks())
     }
 
+    /// Returns the largest size that the ephemeral paths of one session have had.
+    pub(crate) fn peak_ephemeral_bytes(&self) -> usize {
+        self.committed.peak_ephemeral_bytes()
+    }
+
     /// Returns the transactions since the last call. They stay in memory until then.
     pub(crate) fn take_history(&mut self) -> Vec<Transaction> {
         std::mem::take(&mut self.history)

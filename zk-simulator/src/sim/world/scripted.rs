@@ -1,6 +1,6 @@
 //! A world with one server, in which a script starts the clients and causes the faults.
 //!
-//! The project's table of costs uses it. It is no part of the API.
+//! The project's cost table and burst table use it. It is no part of the API.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -40,11 +40,13 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
     let mut world = World::new(seed, &config, &NoWorkload);
     // A real server reads requests as fast as they come.
     world.net.borrow_mut().send_buffer = usize::MAX;
+    let peak_ephemeral_bytes = Rc::new(Cell::new(0));
     let controls = Controls {
         net: world.net.clone(),
         jobs: world.executor.new_jobs(),
         rng: world.rng.fork().into(),
         next_process: OPERATOR.into(),
+        peak_ephemeral_bytes: peak_ephemeral_bytes.clone(),
     };
     let output = Rc::new(Cell::new(None));
     let slot = output.clone();
@@ -56,6 +58,7 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
     world.executor.new_jobs().borrow_mut().push((OPERATOR, Box::pin(main)));
     while world.now() < Instant::ORIGIN + TIME_LIMIT {
         world.run_until(world.now() + STEP)?;
+        peak_ephemeral_bytes.set(world.ensemble.peak_ephemeral_bytes());
         if let Some(output) = output.take() {
             return Ok(output);
         }
@@ -69,6 +72,8 @@ pub struct Controls {
     jobs: NewJobs,
     rng: RefCell<Rng>,
     next_process: Cell<u32>,
+    /// Copied from the server after each [`STEP`].
+    peak_ephemeral_bytes: Rc<Cell<usize>>,
 }
 
 impl Controls {
@@ -115,6 +120,12 @@ impl Controls {
     /// Returns the traffic since the last call.
     pub fn take_traffic(&self) -> Traffic {
         std::mem::take(&mut self.net.borrow_mut().traffic)
+    }
+
+    /// Returns the largest size that the ephemeral paths of one session have had on the server.
+    pub async fn peak_ephemeral_bytes(&self) -> usize {
+        self.sleep(2 * STEP).await;
+        self.peak_ephemeral_bytes.get()
     }
 
     /// Imitates a restart of the server: resets the connections, and refuses new ones for some

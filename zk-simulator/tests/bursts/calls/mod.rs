@@ -1,0 +1,102 @@
+//! The calls, each with the growth that is expected of it.
+
+mod data;
+mod locks;
+mod membership;
+mod queues;
+
+use std::{
+    error::Error,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use crate::{
+    burst::{
+        Call, Fallible,
+        Paths::{self, Separate, Shared},
+        Place, Setup,
+    },
+    row::{
+        Growth::{self, Linear, NodePerCall, Superlinear},
+        Row,
+    },
+};
+
+/// The rows of one call.
+type Expected = &'static [(Paths, Growth)];
+
+const LINEAR: Expected = &[(Shared, Linear)];
+const ALWAYS_LINEAR: Expected = &[(Shared, Linear), (Separate, Linear)];
+const SUPERLINEAR: Expected = &[(Shared, Superlinear)];
+/// Calls on one path conflict, and are retried.
+const CONFLICTS: Expected = &[(Shared, Superlinear), (Separate, Linear)];
+/// Each call creates a node, and lists those of the others on its path.
+const CONTENDS: Expected = &[(Shared, Superlinear), (Separate, NodePerCall)];
+/// Only the calls that can win create a node.
+const TRIES: Expected = &[(Shared, Linear), (Separate, NodePerCall)];
+const HOLDS_NODE: Expected = &[(Shared, NodePerCall)];
+
+/// A time limit that no call reaches.
+const HOUR: Duration = Duration::from_secs(3_600);
+
+pub(crate) fn rows() -> Vec<Row> {
+    let mut table = Table(Vec::new());
+    locks::add(&mut table);
+    queues::add(&mut table);
+    data::add(&mut table);
+    membership::add(&mut table);
+    table.0
+}
+
+struct Table(Vec<Row>);
+
+impl Table {
+    /// Begins the rows of a recipe. `open` runs before the burst, and its cost is not counted.
+    fn recipe<R, O: AsyncFn(Place) -> Fallible<R>>(&mut self, name: &'static str, open: O) -> Recipe<'_, O> {
+        Recipe { table: self, name, open }
+    }
+}
+
+struct Recipe<'a, O> {
+    table: &'a mut Table,
+    name: &'static str,
+    open: O,
+}
+
+impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
+    /// Adds the rows of a call. `call` also gets a unique name. Its result is dropped at once.
+    fn call<R: 'static, T, E: Into<Box<dyn Error>>>(
+        self,
+        name: &str,
+        expected: Expected,
+        call: impl AsyncFn(&R, String) -> Result<T, E> + Copy + Send + Sync + 'static,
+    ) -> Self
+    where
+        O: AsyncFn(Place) -> Fallible<R>,
+    {
+        let open = self.open;
+        let bind = move |recipe: Rc<R>| -> Call {
+            Box::new(move |unique| {
+                let recipe = recipe.clone();
+                Box::pin(async move { call(&recipe, unique).await.map(drop).map_err(Into::into) })
+            })
+        };
+        let setup: Setup = Arc::new(move |place| Box::pin(async move { Ok(bind(Rc::new(open(place).await?))) }));
+        for &(paths, growth) in expected {
+            self.table.0.push(Row { name: format!("{}::{name}", self.name), paths, growth, setup: setup.clone() });
+        }
+        self
+    }
+}
+
+fn wall_clock() -> SystemTime {
+    SystemTime::UNIX_EPOCH + HOUR
+}
+
+/// Creates the place's node with one child.
+async fn with_tree(at: Place) -> Fallible<Place> {
+    at.operator.multi().create(&at.path, b"").create(&format!("{}/child", at.path), b"").await?;
+    Ok(at)
+}

@@ -1,0 +1,151 @@
+//! Queues.
+
+use zk_proto::recipes::queue::*;
+
+use super::*;
+
+const ITEM: &[u8] = b"item";
+
+/// So many more items than calls let a consumer keep its child list throughout the burst.
+const BACKLOG: usize = 110;
+
+/// The items in a queue that is only read.
+const FEW: usize = 5;
+
+pub(super) fn add(table: &mut Table) {
+    puts(table);
+    takes(table);
+    claims(table);
+    reads(table);
+}
+
+fn done(put: Put) -> Fallible {
+    if put == Put::Done { Ok(()) } else { Err(format!("a put returned {put:?}").into()) }
+}
+
+async fn fill(items: usize, put: impl AsyncFn() -> Result<Put, zk_proto::client::Error>) -> Fallible {
+    futures_util::future::try_join_all((0..items).map(|_| put())).await?.into_iter().try_for_each(done)
+}
+
+async fn queue(at: &Place, items: usize) -> Fallible<Queue> {
+    let producer = Queue::new(&at.operator, &at.path)?;
+    fill(items, async || producer.put(ITEM).await).await?;
+    Ok(Queue::new(&at.client, &at.path)?)
+}
+
+async fn work_queue(at: &Place, items: usize) -> Fallible<WorkQueue> {
+    let producer = WorkQueue::new(&at.operator, &at.path)?;
+    fill(items, async || producer.put(ITEM).await).await?;
+    Ok(WorkQueue::new(&at.client, &at.path)?)
+}
+
+async fn id_queue(at: &Place, items: usize) -> Fallible<IdQueue> {
+    let producer = IdQueue::new(&at.operator, &at.path)?;
+    fill(items, async || producer.put("id", ITEM).await).await?;
+    Ok(IdQueue::new(&at.client, &at.path)?)
+}
+
+fn puts(table: &mut Table) {
+    let put = async |queue: &Queue, _| done(queue.put(ITEM).await?);
+    table.recipe("Queue", async |at| queue(&at, 0).await).call("put", LINEAR, put);
+    table.recipe("Queue(exact)", async |at| Ok(queue(&at, 0).await?.exact())).call("put", ALWAYS_LINEAR, put);
+    table
+        .recipe("Queue(limit)", async |at| Ok(queue(&at, 0).await?.limit(at.calls, WhenFull::Wait)))
+        .call("put", LINEAR, put);
+    table.recipe("PriorityQueue", async |at| Ok(PriorityQueue::new(&at.client, &at.path)?)).call(
+        "put",
+        LINEAR,
+        async |queue, _| done(queue.put(1, ITEM).await?),
+    );
+    table.recipe("DelayQueue", async |at| Ok(DelayQueue::new(&at.client, &at.path, wall_clock)?)).call(
+        "put",
+        LINEAR,
+        async |queue, _| done(queue.put(wall_clock(), ITEM).await?),
+    );
+    table
+        .recipe("WorkQueue", async |at| work_queue(&at, 0).await)
+        .call("put", LINEAR, async |queue, _| done(queue.put(ITEM).await?))
+        .call("put_with_priority", LINEAR, async |queue, _| done(queue.put_with_priority(1, ITEM).await?));
+    table.recipe("WorkQueue(exact)", async |at| Ok(work_queue(&at, 0).await?.exact())).call(
+        "put_all",
+        LINEAR,
+        async |queue, _| done(queue.put_all(&[ITEM, ITEM]).await?),
+    );
+    table
+        .recipe("IdQueue", async |at| id_queue(&at, 0).await)
+        .call("put", LINEAR, async |queue, id| done(queue.put(&id, ITEM).await?));
+}
+
+fn takes(table: &mut Table) {
+    table
+        .recipe("Queue", async |at| queue(&at, at.calls).await)
+        .call("take", CONFLICTS, async |queue, _| queue.take().await)
+        .call("take_timeout", SUPERLINEAR, async |queue, _| queue.take_timeout(HOUR).await)
+        .call("try_take", SUPERLINEAR, async |queue, _| queue.try_take().await);
+    table.recipe("Queue(in_turn)", async |at| Ok(queue(&at, at.calls).await?.in_turn())).call(
+        "take",
+        SUPERLINEAR,
+        async |queue, _| queue.take().await,
+    );
+    table.recipe("Queue(exact)", async |at| Ok(queue(&at, at.calls).await?.exact())).call(
+        "take",
+        CONFLICTS,
+        async |queue, _| queue.take().await,
+    );
+    table
+        .recipe("Queue(exact,kept)", async |at| {
+            let queue = queue(&at, at.calls + BACKLOG).await?.exact();
+            // The server might delete a container during one burst of a pair, and not the other.
+            at.operator.create(&format!("{}-receipts", at.path), b"").await?;
+            // The second take from a long queue keeps the child list.
+            _ = queue.take().await?;
+            _ = queue.take().await?;
+            Ok(queue)
+        })
+        .call("take", LINEAR, async |queue, _| queue.take().await);
+    table
+        .recipe("PriorityQueue", async |at| {
+            let queue = PriorityQueue::new(&at.client, &at.path)?;
+            fill(at.calls, async || queue.put(1, ITEM).await).await?;
+            Ok(queue)
+        })
+        .call("take", SUPERLINEAR, async |queue, _| queue.take().await);
+    table
+        .recipe("DelayQueue", async |at| {
+            let queue = DelayQueue::new(&at.client, &at.path, wall_clock)?;
+            fill(at.calls, async || queue.put(wall_clock(), ITEM).await).await?;
+            Ok(queue)
+        })
+        .call("take", SUPERLINEAR, async |queue, _| queue.take().await);
+}
+
+async fn ack(delivery: Option<Delivery>) -> Fallible {
+    if let Some(delivery) = delivery {
+        _ = delivery.ack().await?;
+    }
+    Ok(())
+}
+
+fn claims(table: &mut Table) {
+    table
+        .recipe("WorkQueue", async |at| work_queue(&at, at.calls).await)
+        .call("take+ack", CONTENDS, async |queue, _| queue.take().await?.ack().await)
+        .call("take+nack", CONTENDS, async |queue, _| queue.take().await?.nack().await)
+        .call("take+requeue_at_tail", CONTENDS, async |queue, _| queue.take().await?.requeue_at_tail().await)
+        .call("take_timeout+ack", SUPERLINEAR, async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
+        .call("try_take+ack", SUPERLINEAR, async |queue, _| ack(queue.try_take().await?).await);
+    table
+        .recipe("IdQueue", async |at| id_queue(&at, at.calls).await)
+        .call("take+ack", SUPERLINEAR, async |queue, _| queue.take().await?.ack().await)
+        .call("take_timeout+ack", SUPERLINEAR, async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
+        .call("try_take+ack", SUPERLINEAR, async |queue, _| ack(queue.try_take().await?).await)
+        .call("remove", CONFLICTS, async |queue, _| queue.remove("id").await);
+}
+
+fn reads(table: &mut Table) {
+    table
+        .recipe("Queue", async |at| queue(&at, FEW).await)
+        .call("peek", LINEAR, async |queue, _| queue.peek().await)
+        .call("len", LINEAR, async |queue, _| queue.len().await)
+        .call("is_empty", LINEAR, async |queue, _| queue.is_empty().await);
+}

@@ -1,0 +1,104 @@
+//! A row of the table, and the limits that it must keep.
+
+use crate::burst::{Burst, Cost, Fallible, Paths, Setup};
+
+/// The larger burst of a pair has so many times the calls of the smaller one.
+const FACTOR: usize = 10;
+
+/// The servers' default `jute.maxbuffer`, which limits the transaction that ends a session.
+const MAX_EPHEMERAL_BYTES: usize = 1 << 20;
+
+/// The size of a pair of bursts.
+#[derive(Clone, Copy)]
+struct Size {
+    /// The calls in the larger burst.
+    calls: usize,
+    /// In a linear row, the larger burst costs at most so many times as much as the smaller one.
+    max_ratio: usize,
+    max_ephemeral_bytes: usize,
+}
+
+const SMALL: Size = Size { calls: 200, max_ratio: 12, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES };
+/// For superlinear rows, which are slow.
+const TINY: Size = Size { calls: 60, ..SMALL };
+/// Leaves room for what only the calls of a large burst pay, such as the early delete of a receipt.
+const LARGE: Size = Size { calls: 30_000, max_ratio: 20, ..SMALL };
+/// For rows with a node per call. A new holder scans the send queue, so 30,000 take minutes.
+const MEDIUM: Size = Size { calls: LARGE.calls / FACTOR, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES / FACTOR, ..LARGE };
+
+/// How the cost of a burst grows. Unless it is `Linear`, the method's docs state a bound.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Growth {
+    Linear,
+    /// The traffic is linear, but each call holds an ephemeral node.
+    NodePerCall,
+    Superlinear,
+}
+
+pub(crate) struct Row {
+    pub(crate) name: String,
+    pub(crate) paths: Paths,
+    pub(crate) growth: Growth,
+    pub(crate) setup: Setup,
+}
+
+impl Row {
+    /// Prints the row's costs. Fails if they grow faster or slower than the row says.
+    pub(crate) fn check(&self, is_large: bool) -> Fallible {
+        let nightly_size = match self.growth {
+            Growth::Superlinear => return self.expect(TINY, Growth::Superlinear),
+            Growth::NodePerCall => MEDIUM,
+            Growth::Linear => LARGE,
+        };
+        // The small size goes first, because a large superlinear burst would not end.
+        self.expect(SMALL, Growth::Linear)?;
+        if is_large { self.expect(nightly_size, self.growth) } else { Ok(()) }
+    }
+
+    fn expect(&self, size: Size, expected: Growth) -> Fallible {
+        let measured = self.measure(size, false)?.max(self.measure(size, true)?);
+        if measured != expected {
+            return Err(format!("expected {expected:?} at {} calls, measured {measured:?}", size.calls).into());
+        }
+        Ok(())
+    }
+
+    /// Runs and prints a pair of bursts.
+    fn measure(&self, size: Size, has_stall: bool) -> Fallible<Growth> {
+        let calls = size.calls;
+        let cost = |calls| Burst { calls, paths: self.paths, has_stall }.measure(self.setup.clone());
+        let smaller = cost(calls / FACTOR)?;
+        let larger = cost(calls)?;
+        let growth = growth(&smaller, &larger, size);
+        let pair = |figure: fn(&Cost) -> usize| format!("{}/{}", figure(&smaller), figure(&larger));
+        print_line([
+            &self.name,
+            &format!("{:?}", self.paths),
+            if has_stall { "yes" } else { "no" },
+            &format!("{}/{calls}", calls / FACTOR),
+            &pair(|cost| cost.requests),
+            &pair(|cost| cost.bytes),
+            &pair(|cost| cost.peak_ephemeral_bytes),
+            &format!("{growth:?}"),
+        ]);
+        Ok(growth)
+    }
+}
+
+fn growth(smaller: &Cost, larger: &Cost, size: Size) -> Growth {
+    if larger.requests > size.max_ratio * smaller.requests || larger.bytes > size.max_ratio * smaller.bytes {
+        Growth::Superlinear
+    } else if larger.peak_ephemeral_bytes > size.max_ephemeral_bytes {
+        Growth::NodePerCall
+    } else {
+        Growth::Linear
+    }
+}
+
+pub(crate) fn print_header() {
+    print_line(["call", "paths", "stall", "calls", "requests", "bytes", "ephemeral bytes", "growth"]);
+}
+
+fn print_line([name, paths, stall, calls, requests, bytes, ephemeral, growth]: [&str; 8]) {
+    println!("{name:48} {paths:8} {stall:5} {calls:>10} {requests:>14} {bytes:>19} {ephemeral:>15} {growth}");
+}
