@@ -139,7 +139,7 @@ fn claims(table: &mut Table) {
         .call("take+ack", SUPERLINEAR, async |queue, _| queue.take().await?.ack().await)
         .call("take_timeout+ack", SUPERLINEAR, async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
         .call("try_take+ack", SUPERLINEAR, async |queue, _| ack(queue.try_take().await?).await)
-        .call("remove", CONFLICTS, async |queue, _| queue.remove("id").await);
+        .call("remove", CONTENDS, async |queue, _| queue.remove("id").await);
 }
 
 fn reads(table: &mut Table) {
