@@ -34,6 +34,8 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     for _ in 0..CLIENTS {
         clients.push(context.connect(&server.address().to_string()).await);
     }
+    // The server could delete a container before the last assertion on its children.
+    in_time(clients[0].create("/lock", b"")).await.unwrap();
     let mut held = in_time(Lock::new(&clients[0], "/lock").unwrap().acquire()).await.unwrap();
     // In this order, no contenders that watch the same node belong to one session, which would
     // share its watches.
