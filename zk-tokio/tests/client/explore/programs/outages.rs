@@ -10,6 +10,7 @@ use tokio::{
 use zk_testing::tokio::Cluster;
 use zk_tokio::{
     Client,
+    metrics::PrometheusPage,
     recipes::{Lock, WorkQueue},
 };
 
@@ -194,6 +195,23 @@ async fn metadata_store_calls_end() {
         Ok(())
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn shared_metrics_show_which_client_has_the_outage() {
+    for outage in Outage::ALL {
+        let (cluster, cut_off) = connected().await;
+        let (_other_cluster, healthy) = connected().await;
+
+        outage.begin(&cluster);
+        pass(60).await;
+
+        let mut page = PrometheusPage::new();
+        page.add(&[("client", "cut off")], cut_off.metrics()).unwrap();
+        page.add(&[("client", "healthy")], healthy.metrics()).unwrap();
+        let expected = "zk_connected{client=\"cut off\"} 0\nzk_connected{client=\"healthy\"} 1\n";
+        assert!(page.to_string().contains(expected), "{outage:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
