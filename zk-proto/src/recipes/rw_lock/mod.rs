@@ -197,6 +197,8 @@ impl RwLock {
     /// Acquires the lock for writing if no other contender holds it or waits for it. Returns `None`
     /// otherwise. The call still waits for a connection.
     ///
+    /// Concurrent tries affect each other as in [`Lock::try_acquire`](super::Lock::try_acquire).
+    ///
     /// # Errors
     ///
     /// The same as for [`read`](Self::read).
