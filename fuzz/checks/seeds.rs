@@ -104,7 +104,8 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
         add("storage", &format!("{index:02}"), fs::read(path).expect("the file is committed")[..len].to_vec());
     }
     // A header and a checksum or a count, then a length of 64 MiB with three bytes behind it.
-    let (one, claim) = (&1_u64.to_be_bytes()[..], &b"\x03\xff\xff\xffabc"[..]);
+    let one = &1_u64.to_be_bytes()[..];
+    let claim = &b"\x03\xff\xff\xffabc"[..];
     add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], one, claim].concat());
     add("storage", "snapshot-claims-many", [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], one, one, claim].concat());
     for recipe in 0..8 {

@@ -33,7 +33,8 @@ pub fn check(data: &[u8]) {
 }
 
 fn log(data: &[u8], piece: usize) -> Log {
-    let (mut decoder, mut input) = (LogDecoder::new(), BytesMut::new());
+    let mut decoder = LogDecoder::new();
+    let mut input = BytesMut::new();
     let mut items = Vec::new();
     for piece in data.chunks(piece.max(1)) {
         input.extend_from_slice(piece);
@@ -50,7 +51,8 @@ fn log(data: &[u8], piece: usize) -> Log {
 }
 
 fn snapshot(data: &[u8], piece: usize) -> Snapshot {
-    let (mut decoder, mut input) = (SnapshotDecoder::new(), BytesMut::new());
+    let mut decoder = SnapshotDecoder::new();
+    let mut input = BytesMut::new();
     let mut items = Vec::new();
     for piece in data.chunks(piece.max(1)) {
         input.extend_from_slice(piece);

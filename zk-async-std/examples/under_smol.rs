@@ -53,7 +53,8 @@ pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
 
         // Another task of the same executor, with the same client.
         let writer = executor.spawn({
-            let (client, path) = (client.clone(), path.clone());
+            let client = client.clone();
+            let path = path.clone();
             async move { client.set_data(&path, b"hello, smol").version(0).await }
         });
         let event = watcher.changed().await?;

@@ -100,7 +100,8 @@ impl Io for AsyncStdIo {
 
     #[cfg(target_os = "linux")]
     fn delivery(&self, stream: &TcpStream) -> Option<Delivery> {
-        let (local, peer) = (stream.local_addr().ok()?, stream.peer_addr().ok()?);
+        let local = stream.local_addr().ok()?;
+        let peer = stream.peer_addr().ok()?;
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let netlink = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(netlink::SOCK_DIAG)).ok()?;
         ask_inet_diag(File::from(netlink), local, peer).ok()
@@ -116,7 +117,8 @@ impl Io for AsyncStdIo {
 
     #[cfg(feature = "dns-srv")]
     async fn resolve_service(&self, name: &str) -> io::Result<Vec<zk_proto::Server>> {
-        let (name, name_server) = (name.to_owned(), self.name_server);
+        let name = name.to_owned();
+        let name_server = self.name_server;
         in_thread(move || zk_dns::look_up(&name, name_server)).await
     }
 
@@ -231,7 +233,8 @@ mod tests {
             drop(peer);
             let mut input = BytesMut::with_capacity(7);
             input.put_slice(b"...");
-            let (capacity, place) = (input.capacity(), input.as_ptr());
+            let capacity = input.capacity();
+            let place = input.as_ptr();
 
             assert_eq!(read(&io, &mut stream, &mut input).await.unwrap(), capacity - 3);
             assert_eq!((&input[..7], input.capacity(), input.as_ptr()), (&b"...abcd"[..], capacity, place));
@@ -261,7 +264,8 @@ mod tests {
     #[test]
     fn a_large_frame_is_read_into_the_input_buffer() {
         let mut input = BytesMut::with_capacity(10 * 64 * 1024 + 1);
-        let (place, capacity) = (input.as_ptr(), input.capacity());
+        let place = input.as_ptr();
+        let capacity = input.capacity();
 
         let frame = task::block_on(receive_large(&mut input));
 
@@ -327,7 +331,8 @@ mod tests {
         task::block_on(async {
             let io = AsyncStdIo::new();
             let mut timer = io.timer();
-            let (soon, late) = (io.now() + Duration::from_millis(20), io.now() + Duration::from_secs(3600));
+            let soon = io.now() + Duration::from_millis(20);
+            let late = io.now() + Duration::from_secs(3600);
 
             let early = poll_fn(|cx| Poll::Ready(io.poll_timer(&mut timer, cx, late))).await;
             wait(&io, &mut timer, soon).await;
@@ -343,8 +348,10 @@ mod tests {
     fn a_postponed_timer_does_not_fire_at_its_old_deadline() {
         task::block_on(async {
             let io = AsyncStdIo::new();
-            let (mut timer, mut other) = (io.timer(), io.timer());
-            let (first, last) = (io.now() + Duration::from_millis(10), io.now() + Duration::from_secs(3600));
+            let mut timer = io.timer();
+            let mut other = io.timer();
+            let first = io.now() + Duration::from_millis(10);
+            let last = io.now() + Duration::from_secs(3600);
             assert!(poll_fn(|cx| Poll::Ready(io.poll_timer(&mut timer, cx, first))).await.is_pending());
 
             wait(&io, &mut other, first + Duration::from_millis(1)).await;

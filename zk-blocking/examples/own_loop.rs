@@ -115,7 +115,8 @@ impl Service {
 
         let greeting = Greeting::default();
         let following: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin({
-            let (client, greeting) = (client.clone(), greeting.clone());
+            let client = client.clone();
+            let greeting = greeting.clone();
             async move {
                 if let Err(error) = follow(client, greeting).await {
                     println!("followed  until {error}");

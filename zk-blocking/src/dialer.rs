@@ -190,7 +190,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let connect: ConnectString = listener.local_addr().unwrap().to_string().parse().unwrap();
         let mut session: Session<()> = Session::new(Config::from(connect), [1; 32]);
-        let (mut pump, mut dialer) = (Pump::default(), Dialer::new());
+        let mut pump = Pump::default();
+        let mut dialer = Dialer::new();
 
         let cause = loop {
             dialer.turn_with(&mut pump, &mut session, Instant::ORIGIN, |_, _, stream| Ok(Breaking(stream)));

@@ -27,7 +27,8 @@ impl Runtime for AsksTestServer {
 
 #[test]
 fn a_client_connects_to_a_server_of_the_records() -> Result<(), Box<dyn std::error::Error>> {
-    let (server, names) = (TestServer::start()?, DnsServer::start("_zookeeper._tcp.example.com")?);
+    let server = TestServer::start()?;
+    let names = DnsServer::start("_zookeeper._tcp.example.com")?;
     names.list(&[("localhost", server.port())]);
 
     let builder = crate::builder("dns-srv://_zookeeper._tcp.example.com")?;

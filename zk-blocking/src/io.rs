@@ -215,7 +215,8 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
     #[cfg(target_os = "linux")]
     fn delivery(&self, connection: &Connection) -> Option<Delivery> {
         let stream = &connection.socket.stream;
-        let (local, peer) = (stream.local_addr().ok()?, stream.peer_addr().ok()?);
+        let local = stream.local_addr().ok()?;
+        let peer = stream.peer_addr().ok()?;
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let netlink = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(netlink::SOCK_DIAG)).ok()?;
         ask_inet_diag(std::fs::File::from(netlink), local, peer).ok()
@@ -227,7 +228,8 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
 
     #[cfg(feature = "dns-srv")]
     async fn resolve_service(&self, name: &str) -> io::Result<Vec<zk_proto::Server>> {
-        let (name, name_server) = (name.to_owned(), self.name_server);
+        let name = name.to_owned();
+        let name_server = self.name_server;
         in_thread(move || zk_dns::look_up(&name, name_server)).await
     }
 
@@ -236,7 +238,8 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
     }
 
     async fn connect_by_name(&self, host: &str, port: u16) -> io::Result<Connection> {
-        let (connect, host) = (self.connect.clone().ok_or(ErrorKind::Unsupported)?, host.to_owned());
+        let connect = self.connect.clone().ok_or(ErrorKind::Unsupported)?;
+        let host = host.to_owned();
         let stream = in_thread(move || connect(&host, port)).await?;
         stream.set_nonblocking(true)?;
         self.open(TcpStream::from_std(stream)).await
@@ -448,7 +451,8 @@ mod tests {
         assert!(bench.io.reactor.read_ahead());
         assert_eq!(bench.read_at(&mut connection, 1), Some(b"bytes".to_vec()));
 
-        let (mut cx, chunk) = (Context::from_waker(Waker::noop()), vec![0; 1 << 20]);
+        let mut cx = Context::from_waker(Waker::noop());
+        let chunk = vec![0; 1 << 20];
         while bench.io.poll_write(&mut connection, &mut cx, &[IoSlice::new(&chunk)]).is_ready() {}
         peer.write_all(b"more").unwrap();
         while connection.socket.stream.peek(&mut [0]).is_err() {}
@@ -464,7 +468,8 @@ mod tests {
         rustix::net::bind(&refusing, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let address = rustix::net::getsockname(&refusing).unwrap().try_into().unwrap();
         let io = MioIo::<false>::new(bench.io.reactor.clone(), None);
-        let (mut connecting, mut cx) = (pin!(io.connect(address)), Context::from_waker(Waker::noop()));
+        let mut connecting = pin!(io.connect(address));
+        let mut cx = Context::from_waker(Waker::noop());
         assert!(connecting.as_mut().poll(&mut cx).is_pending());
         bench.poll();
 

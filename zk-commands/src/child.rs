@@ -350,7 +350,8 @@ impl Running {
     /// Waits until the command has ended, or `other` has completed. Returns the output of `other`
     /// in the second case, also if both have happened.
     async fn exited_or<T>(&self, other: impl Future<Output = T>) -> Option<T> {
-        let (mut exited, mut other) = (pin!(self.exited()), pin!(other));
+        let mut exited = pin!(self.exited());
+        let mut other = pin!(other);
         poll_fn(|cx| match other.as_mut().poll(cx) {
             Poll::Ready(output) => Poll::Ready(Some(output)),
             Poll::Pending => exited.as_mut().poll(cx).map(|()| None),

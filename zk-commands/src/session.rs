@@ -58,7 +58,9 @@ impl Session {
     /// prints results.
     pub(crate) fn with_own_output(&self, options: &Options) -> Self {
         let Self { client, without_chroot, request_timeout, output: _, failures, builder } = self;
-        let (client, without_chroot, failures) = (client.clone(), without_chroot.clone(), failures.clone());
+        let client = client.clone();
+        let without_chroot = without_chroot.clone();
+        let failures = failures.clone();
         Self {
             client,
             without_chroot,

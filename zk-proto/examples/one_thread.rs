@@ -66,7 +66,8 @@ pub(crate) fn drive<T, W: Clone>(
 ) -> Result<End, Box<dyn Error>> {
     let began = SystemInstant::now();
     let now = || Instant::ORIGIN + began.elapsed();
-    let (mut pump, mut dialer) = (Pump::default(), Dialer::new());
+    let mut pump = Pump::default();
+    let mut dialer = Dialer::new();
     loop {
         // This turn sends the requests that the handler submits.
         while let Some(event) = session.poll_event() {

@@ -71,7 +71,8 @@ pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     assert_eq!(data, "hello");
 
     let writing = smol::spawn({
-        let (client, path) = (client.clone(), path.clone());
+        let client = client.clone();
+        let path = path.clone();
         async move { client.set_data(&path, b"hello, smol").version(stat.version).await }
     });
     let event = watcher.changed().await?;

@@ -163,7 +163,8 @@ impl Identity {
     ///
     /// When they cannot be written.
     pub fn write(&self, directory: &Path, name: &str) -> io::Result<(PathBuf, PathBuf)> {
-        let (certificates, key) = (directory.join(format!("{name}.pem")), directory.join(format!("{name}.key")));
+        let certificates = directory.join(format!("{name}.pem"));
+        let key = directory.join(format!("{name}.key"));
         fs::write(&certificates, &self.certificates)?;
         fs::write(&key, &self.key)?;
         Ok((certificates, key))

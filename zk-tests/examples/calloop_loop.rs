@@ -89,7 +89,8 @@ async fn follow(client: &Client) -> Outcome {
 
     // Another thread may wait for its reply, for this one goes on.
     let writing = smol::unblock({
-        let (client, path) = (client.clone(), path.clone());
+        let client = client.clone();
+        let path = path.clone();
         move || smol::block_on(async move { client.set_data(&path, b"hello, calloop").version(0).await })
     });
     let event = watcher.changed().await?;

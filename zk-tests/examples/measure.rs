@@ -72,9 +72,11 @@ fn measure_server(server: &Serving) -> Outcome<()> {
     client.create((0..NODES).map(path))?;
     tell(&format!("{NODES} nodes of {} bytes", DATA.len()), began.elapsed(), memory_bytes(process)? - before, NODES);
 
-    let (began, busy) = (Instant::now(), processor_time(process)?);
+    let began = Instant::now();
+    let busy = processor_time(process)?;
     client.read(READS)?;
-    let (elapsed, busy) = (began.elapsed(), processor_time(process)? - busy);
+    let elapsed = began.elapsed();
+    let busy = processor_time(process)? - busy;
     let rate = |time: Duration| READS as f64 / time.as_secs_f64();
     println!(
         "{READS} pipelined reads: {elapsed:.2?}, {:.0} a second; {:.0} a second of the server's processor time",
@@ -101,7 +103,8 @@ async fn measure_own_thread(server: &str) -> Outcome<()> {
     // All stay until the end of this part, so that none uses memory that others have freed.
     let mut idle = Vec::new();
     for (name, has_own_thread) in names.into_iter().zip([false, true]) {
-        let (began, before) = (Instant::now(), memory_bytes(process::id())?);
+        let began = Instant::now();
+        let before = memory_bytes(process::id())?;
         for _ in 0..IDLE {
             idle.push(connect(has_own_thread).await?);
         }
@@ -128,7 +131,8 @@ async fn measure_own_thread(server: &str) -> Outcome<()> {
     }
     for (name, (mut latencies, busy)) in names.into_iter().zip(figures) {
         latencies.sort_unstable();
-        let (median, busy) = (latencies[latencies.len() / 2], busy.div_f64(latencies.len() as f64));
+        let median = latencies[latencies.len() / 2];
+        let busy = busy.div_f64(latencies.len() as f64);
         println!("a read of a client {name}: {median:.2?} in the median, {busy:.2?} of processor time");
     }
     Ok(())

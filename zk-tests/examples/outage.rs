@@ -20,12 +20,14 @@ use zk_testing::{
 fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = env::args().collect();
     let [_, frames, kind] = &args[..] else { return Err("usage: outage FRAMES silent|down|absent".into()) };
-    let (frames, is_silent) = (Mutex::new(0..frames.parse::<u32>()?), kind == "silent");
+    let frames = Mutex::new(0..frames.parse::<u32>()?);
+    let is_silent = kind == "silent";
     // Only a plain proxy reserves its port, so that a client never finds another server there.
     static FRONT: OnceLock<Proxy> = OnceLock::new();
     let server = TestServer::start()?;
     let counting = Proxy::start_with(server.address(), move |mut client, server| {
-        let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+        let mut from = client.try_clone()?;
+        let mut to = server.try_clone()?;
         thread::spawn(move || io::copy(&mut from, &mut to));
         while frames.lock().unwrap().next().is_some() {
             client.write_all(&read_frame(server)?)?;

@@ -34,7 +34,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         let listener = TcpListener::bind(here)?;
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                let (server, printer) = (server.clone(), printer.clone());
+                let server = server.clone();
+                let printer = printer.clone();
                 thread::spawn(move || {
                     if let Err(error) = pass_on(&client, &server, &printer) {
                         eprintln!("{server}: {error}");
@@ -96,7 +97,9 @@ fn relay(
     greeting: &str,
     text: impl Fn(&mut Decoder) -> Text,
 ) {
-    let (mut input, mut buffer, mut greeting) = (BytesMut::new(), [0; 16 * 1024], Some(greeting));
+    let mut input = BytesMut::new();
+    let mut buffer = [0; 16 * 1024];
+    let mut greeting = Some(greeting);
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         input.extend_from_slice(&buffer[..count]);
         // Printed before it is passed on, so that no reply overtakes its request.

@@ -64,7 +64,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (done, mut pieces) = mpsc::channel(1);
     let mut workers = JoinSet::new();
     for name in ["anna", "bert", "cleo"] {
-        let (client, done) = (zk_tokio::connect(&server.connect_string()).await?, done.clone());
+        let client = zk_tokio::connect(&server.connect_string()).await?;
+        let done = done.clone();
         workers.spawn(async move { work(name, &client, done).await });
     }
     drop(done);

@@ -26,7 +26,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Makes the tree at `root` equal in both ensembles whenever one of them changes. Returns only on
 /// an error. It has no state of its own, so it can be stopped and started at any time.
 pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result<(), zk_tokio::Error> {
-    let (original, copy) = (TreeCache::new(source, root)?, TreeCache::new(target, root)?);
+    let original = TreeCache::new(source, root)?;
+    let copy = TreeCache::new(target, root)?;
     let mut wanted = original.synced().await?;
     let mut present = copy.synced().await?;
     loop {
@@ -77,7 +78,8 @@ fn differences<'a>(wanted: &'a CacheView, present: &'a CacheView) -> impl Iterat
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (north, south) = (TestServer::start()?, TestServer::start()?);
+    let north = TestServer::start()?;
+    let south = TestServer::start()?;
     let source = zk_tokio::connect(&north.connect_string()).await?;
     let target = zk_tokio::connect(&south.connect_string()).await?;
     source.create("/app/hosts/db", b"10.0.0.7").parents().await?;

@@ -58,7 +58,8 @@ fn bars(results: &Results, name: &str) -> Option<String> {
     let least = bars.iter().map(|(_, spread)| spread.least).reduce(f64::min)?.max(f64::MIN_POSITIVE);
     let most = bars.iter().map(|(_, spread)| spread.most).fold(least, f64::max);
     // The axis has whole decades, and the smallest bar must be visible.
-    let (first, last) = ((least / 1.5).log10().floor(), most.log10().ceil());
+    let first = (least / 1.5).log10().floor();
+    let last = most.log10().ceil();
     let space = WIDTH - LABELS - NUMBERS;
     let at = |value: f64| LABELS + space * (value.log10() - first) / (last - first).max(1.0);
     let height = TOP + STEP * bars.len() as f64 + 30.0;
@@ -100,7 +101,8 @@ fn bars(results: &Results, name: &str) -> Option<String> {
             "<rect class=\"{class}\" x=\"{LABELS}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{BAR}\" rx=\"2\"/>",
             (end - LABELS).max(2.0)
         );
-        let (from, to) = (at(spread.least), at(spread.most));
+        let from = at(spread.least);
+        let to = at(spread.most);
         _ = write!(
             svg,
             "<line class=\"range\" x1=\"{from:.1}\" y1=\"{middle:.1}\" x2=\"{to:.1}\" y2=\"{middle:.1}\"/>"

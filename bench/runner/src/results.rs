@@ -45,8 +45,10 @@ impl Results {
         let reported = self.rows.get(workload)?[client][metric].as_array()?;
         let mut values: Vec<f64> = reported.iter().filter_map(Value::as_f64).collect();
         values.sort_by(f64::total_cmp);
-        let (least, most) = (*values.first()?, *values.last()?);
-        let (low, high) = (values[(values.len() - 1) / 2], values[values.len() / 2]);
+        let least = *values.first()?;
+        let most = *values.last()?;
+        let low = values[(values.len() - 1) / 2];
+        let high = values[values.len() / 2];
         Some(Spread { median: f64::midpoint(low, high), least, most })
     }
 

@@ -117,7 +117,8 @@ pub(crate) fn real_server() -> Outcome<ensemble::Server> {
 /// missing.
 pub(crate) fn certificate() -> Outcome<(PathBuf, PathBuf)> {
     let folder = folder();
-    let (certificate, key) = (folder.join("certificate.pem"), folder.join("key.pem"));
+    let certificate = folder.join("certificate.pem");
+    let key = folder.join("key.pem");
     if !key.exists() {
         fs::create_dir_all(&folder)?;
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned(), "127.0.0.1".to_owned()])?;

@@ -37,7 +37,8 @@ fn workload(results: &Results, plan: &Plan, text: &mut String) {
     _ = writeln!(text, "\n### {}\n\n| client | {} |", plan.title, titles.join(" | "));
     _ = writeln!(text, "|---|{}", "---:|".repeat(titles.len()));
     for client in results.clients(plan.name) {
-        let (own, decimals) = (spread(client, judged.key), judged.decimals);
+        let own = spread(client, judged.key);
+        let decimals = judged.decimals;
         let mut cells = vec![
             own.map(|own| format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", own.median, own.least, own.most)),
         ];

@@ -55,7 +55,8 @@ fn accept(
     serve: impl Fn(TcpStream, &State) -> io::Result<()> + Clone + Send + 'static,
 ) {
     for stream in listener.incoming().flatten() {
-        let (state, serve) = (state.clone(), serve.clone());
+        let state = state.clone();
+        let serve = serve.clone();
         let served = move || {
             let _ = stream.set_nodelay(true);
             // A client may close its connection at any time.

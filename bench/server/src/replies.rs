@@ -52,7 +52,8 @@ impl<'a> Conversation<'a> {
             return self.handshake(frame, output);
         }
         let mut input = Input(frame);
-        let (xid, op) = (input.int(), input.int());
+        let xid = input.int();
+        let op = input.int();
         match op {
             op::GET_DATA => self.get_data(input, |data, stat| reply(output, xid, 0, &[&length(data), data, stat])),
             op::MULTI_READ => self.multi_read(xid, input, output),

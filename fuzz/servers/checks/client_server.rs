@@ -103,7 +103,8 @@ impl World {
     }
 
     fn step_on_one_path(&mut self) {
-        let (path, child) = ("/a", "/a/x");
+        let path = "/a";
+        let child = "/a/x";
         match self.rng.below(32) {
             0 => self.submit_watched(&GetData::new(path), Some(Read::Data)),
             1 => self.submit_watched(&Exists::new(path), Some(Read::Exists)),
@@ -162,7 +163,8 @@ impl World {
     }
 
     fn submit_watched<R: Watched>(&mut self, request: &R, read: Option<Read>) {
-        let (tag, path) = (self.tag(), request.path().to_owned());
+        let tag = self.tag();
+        let path = request.path().to_owned();
         if let Ok((id, watch)) = self.session.submit_watched(request, tag, tag, SubmitOptions::default()) {
             self.ledger.set(tag, watch, path.clone(), request.kind());
             self.ledger.took(tag, Open { id: Some(id), read: read.map(|read| (read, path)), watch: Some(tag) });
@@ -321,7 +323,8 @@ impl World {
         put(&mut input, None, &ConnectRequest { timeout_ms: 10_000, read_only: Some(false), ..Default::default() });
         match self.rng.below(3) {
             0 => {
-                let (acl, mode) = (Some(Acl::open()), CreateMode::Persistent);
+                let acl = Some(Acl::open());
+                let mode = CreateMode::Persistent;
                 put(&mut input, Some(OpCode::Create), &CreateRequest { path: name(), data: data(), acl, mode });
             }
             1 => put(&mut input, Some(OpCode::Delete), &DeleteRequest { path: name(), version: -1 }),

@@ -246,7 +246,9 @@ impl World {
         let mut input = BytesMut::new();
         put(&mut input, None, &ConnectRequest { timeout_ms: 40_000, read_only: Some(false), ..Default::default() });
         let mut create = |path: &str, data: Vec<u8>, mode: CreateMode| {
-            let (path, data, acl) = (Some(Text::from(path)), Some(data.into()), Some(Acl::open()));
+            let path = Some(Text::from(path));
+            let data = Some(data.into());
+            let acl = Some(Acl::open());
             put(&mut input, Some(OpCode::Create), &CreateRequest { path, data, acl, mode });
         };
         create("/r", Data::arbitrary(u)?.0, CreateMode::Persistent);

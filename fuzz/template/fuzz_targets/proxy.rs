@@ -15,7 +15,8 @@ fn forward(input: &mut BytesMut, output: &mut BytesMut) {
 
 fuzz_target!(|conversation: Conversation| {
     for sent in [conversation.client_bytes(), conversation.server_bytes()] {
-        let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
+        let mut input = BytesMut::new();
+        let mut output = BytesMut::new();
         for piece in sent.chunks(7) {
             input.extend_from_slice(piece);
             forward(&mut input, &mut output);

@@ -35,7 +35,8 @@ fn a_cut_connection_is_made_anew_by_smols_executor() {
     let executor = Arc::new(Executor::new());
     smol::block_on(executor.run(async {
         let (server, client) = connect(&executor).await;
-        let (session, mut states) = (client.session(), client.states());
+        let session = client.session();
+        let mut states = client.states();
 
         server.cut_connections();
         while !matches!(states.next().await, Some(State::Connected { resumed: true, .. })) {}

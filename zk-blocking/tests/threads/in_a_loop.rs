@@ -46,7 +46,8 @@ impl Loop {
 
     /// Runs the loop until a future is ready.
     fn run_until<F: IntoFuture>(&mut self, future: F) -> F::Output {
-        let (mut future, waker) = (pin!(future.into_future()), self.waker.clone());
+        let mut future = pin!(future.into_future());
+        let waker = self.waker.clone();
         loop {
             if let std::task::Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
                 return output;

@@ -77,7 +77,8 @@ fn clients_that_are_dropped_leave_nothing() {
     });
     leaves_nothing("a client that is dropped by its own work in the background", &server, || {
         let client = connect(&server);
-        let (last, kept) = (client.clone(), connect(&server));
+        let last = client.clone();
+        let kept = connect(&server);
         kept.spawn(|_| async move { drop(last) });
         drop((client, kept));
     });

@@ -19,9 +19,11 @@ fn many_threads_share_a_client_and_each_gets_its_own_replies() {
 
     thread::scope(|scope| {
         for thread in 0..THREADS {
-            let (client, barrier) = (client.clone(), &barrier);
+            let client = client.clone();
+            let barrier = &barrier;
             scope.spawn(move || {
-                let (path, expected) = (format!("/{thread}"), format!("data of {thread}"));
+                let path = format!("/{thread}");
+                let expected = format!("data of {thread}");
                 barrier.wait();
                 for version in 0..REQUESTS / 2 {
                     let (data, stat) = soon(client.get_data(&path)).unwrap();
@@ -96,7 +98,8 @@ fn events_reach_a_thread_that_listens_while_another_one_receives() {
 #[test]
 fn an_event_after_the_last_reply_is_not_left_lying() {
     let server = TestServer::start().unwrap();
-    let (client, other) = (connect(&server), connect(&server));
+    let client = connect(&server);
+    let other = connect(&server);
     soon(client.create("/a", b"")).unwrap();
 
     for _ in 0..20 {

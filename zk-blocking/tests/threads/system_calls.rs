@@ -83,7 +83,8 @@ fn trace_ping_pong() -> Calls {
 
     let marked = lines.lines().skip_while(|line| !line.contains(r#""begin\n""#)).skip(1);
     let marked = marked.take_while(|line| !line.contains(r#""end\n""#));
-    let (mut calls, mut began) = (Calls::default(), None);
+    let mut calls = Calls::default();
+    let mut began = None;
     for line in marked {
         // A line contains the thread's number, the time, and the call. A call that another thread
         // has interrupted has a second line when it continues.

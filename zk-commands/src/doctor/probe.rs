@@ -101,7 +101,8 @@ pub(crate) struct Clock {
 impl Clock {
     /// Compares the other clock with the times of this machine before and after it was read.
     fn compare(other_ms: i64, before: Duration, after: Duration) -> Self {
-        let (before, after) = (millis(before), millis(after));
+        let before = millis(before);
+        let after = millis(after);
         // The other clock has a resolution of one millisecond.
         Self { ahead_ms: other_ms - (before + (after - before) / 2), error_ms: (after - before) / 2 + 1 }
     }

@@ -29,7 +29,8 @@ impl DnsServer {
         let by_udp = UdpSocket::bind(address)?;
         let records = Records::default();
 
-        let (known, listed) = (wire_name(name), records.clone());
+        let known = wire_name(name);
+        let listed = records.clone();
         thread::spawn(move || -> io::Result<()> {
             let mut query = [0; UDP_BYTES];
             loop {
@@ -44,7 +45,8 @@ impl DnsServer {
                 by_udp.send_to(&answer, client)?;
             }
         });
-        let (known, listed) = (wire_name(name), records.clone());
+        let known = wire_name(name);
+        let listed = records.clone();
         thread::spawn(move || -> io::Result<()> {
             for client in by_tcp.incoming() {
                 let mut client = client?;

@@ -170,7 +170,8 @@ pub(crate) fn run(adapter: &str, scenario: &str, tickets: Tickets) {
         .env("ZK_GSSAPI_KEYTAB", keytab)
         .env("ZK_GSSAPI_DIRECTORY", &directory);
     if tickets == Tickets::Named {
-        let (cache, keytab) = (cache.display(), client_keytab.display());
+        let cache = cache.display();
+        let keytab = client_keytab.display();
         let defaults =
             format!("[libdefaults]\n default_ccache_name = {cache}\n default_client_keytab_name = {keytab}\n");
         fs::write(&configuration, defaults + &fs::read_to_string(&configuration).unwrap()).unwrap();

@@ -53,7 +53,8 @@ pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
 async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
     let (path, _) = client.create("/counter-", b"0").ephemeral().sequential().await?;
     for task in 0..TASKS {
-        let (client, path) = (client.clone(), path.clone());
+        let client = client.clone();
+        let path = path.clone();
         executor.spawn(async move {
             match count(&client, &path).await {
                 Ok(conflicts) => println!("task {task}    {conflicts} conflicts"),
@@ -62,7 +63,8 @@ async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
         });
     }
     let thread = thread::spawn({
-        let (client, path) = (client.clone(), path.clone());
+        let client = client.clone();
+        let path = path.clone();
         move || block_on(count(&client, &path))
     });
 
@@ -82,7 +84,8 @@ async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
 
 /// Counts, and returns how often another task was faster.
 async fn count(client: &Client, path: &str) -> Outcome<usize> {
-    let (mut counted, mut conflicts) = (0, 0);
+    let mut counted = 0;
+    let mut conflicts = 0;
     while counted < EACH {
         let (data, stat) = client.get_data(path).await?;
         let next = from_utf8(&data)?.parse::<i32>()? + 1;

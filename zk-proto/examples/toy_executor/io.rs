@@ -77,7 +77,8 @@ impl Io for ToyIo {
                 let (sender, found) = mpsc::channel();
                 // This executor always uses an equal waker for a task, so the first one stays
                 // valid.
-                let (host, waker) = (host.to_owned(), cx.waker().clone());
+                let host = host.to_owned();
+                let waker = cx.waker().clone();
                 thread::spawn(move || {
                     // This fails when the attempt was dropped.
                     _ = sender.send((&*host, port).to_socket_addrs().map(Vec::from_iter));

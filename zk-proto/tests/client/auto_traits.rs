@@ -73,7 +73,8 @@ macro_rules! methods {
             $({
                 type Receiver = $type $(<$($parameter),*>)?;
                 $(spawn_sync(async move {
-                    let (mut receiver, $text) = (any::<Receiver>(), String::new());
+                    let mut receiver = any::<Receiver>();
+                    let $text = String::new();
                     receiver.$method($($argument),*).await;
                 });)+
             })*

@@ -46,7 +46,8 @@ fn json_says_that_data_is_gzip() {
 #[test]
 fn gzip_reads_and_writes_up_to_its_limit() {
     let codec = Gzip::new(Utf8).max_unpacked_bytes(1000);
-    let (longest, too_long) = ("a".repeat(1000), "a".repeat(1001));
+    let longest = "a".repeat(1000);
+    let too_long = "a".repeat(1001);
 
     assert_eq!(codec.read(&codec.try_write(&longest).unwrap()), Ok(longest));
     assert_refused(codec.try_write(&too_long), "more than 1000 bytes");

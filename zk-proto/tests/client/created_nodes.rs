@@ -99,7 +99,8 @@ fn no_recipe_leaves_an_open_node() {
 #[test]
 fn calls_get_the_default_unless_they_give_a_list_even_the_open_one() {
     run_with(protected, async |scene| {
-        let (client, open) = (&scene.client, Acl::open());
+        let client = &scene.client;
+        let open = Acl::open();
         client.create("/a", b"").await.unwrap();
         client.request(Create(Create2::new("/b", b""))).await.unwrap();
         client.create("/c", b"").acl(&open).await.unwrap();
@@ -116,7 +117,8 @@ fn calls_get_the_default_unless_they_give_a_list_even_the_open_one() {
 #[test]
 fn the_list_of_a_multi_covers_nodes_that_are_added_before_and_after_it() {
     run_with(protected, async |scene| {
-        let (ours, open) = (list(1), Acl::open());
+        let ours = list(1);
+        let open = Acl::open();
         let multi = scene.client.multi().create("/a", b"").op(Op::create("/b", b"")).acl(&ours);
         let multi = multi.create("/c", b"").ops([Op::create("/d", b"")]);
         multi.create_with(Create2::new("/e", b"").acl(&open)).await.unwrap();
@@ -174,7 +176,9 @@ fn the_choice_by_path_sees_the_path_of_the_server() {
 #[test]
 fn an_open_node_does_not_open_its_parents() {
     run_with(protected, async |scene| {
-        let (client, open, theirs) = (&scene.client, Acl::open(), list(1));
+        let client = &scene.client;
+        let open = Acl::open();
+        let theirs = list(1);
         client.create("/a/b", b"").acl(&open).parents().await.unwrap();
         ensure_path(client, "/c/d", Some(&open)).await.unwrap();
         client.create("/e/f", b"").parents().parents_acl(&theirs).await.unwrap();
@@ -203,7 +207,8 @@ fn the_list_of_a_recipe_covers_its_parents_but_not_the_chroot_or_a_chosen_path()
             let kept = KeptNode::new(&client, "/shared/a/b").unwrap().acl(&list(1)).keep();
             kept.established().await.unwrap();
 
-            let (parent, node) = ("/app/shared/a", "/app/shared/a/b");
+            let parent = "/app/shared/a";
+            let node = "/app/shared/a/b";
             expect_tree(&scene, [("/app", list(0)), ("/app/shared", list(2)), (parent, list(1)), (node, list(1))]);
         },
     );

@@ -300,7 +300,8 @@ fn no_call_waits_for_a_write_that_has_landed() {
         let kept = KeptNode::new(client, "/k").unwrap().mode(KeptMode::Persistent).keep();
         kept.established().await.unwrap();
         client.create("/d", b"").await.unwrap();
-        let (barrier, double) = (Barrier::new(client, "/b").unwrap(), DoubleBarrier::new(client, "/d", 1).unwrap());
+        let barrier = Barrier::new(client, "/b").unwrap();
+        let double = DoubleBarrier::new(client, "/d", 1).unwrap();
         // Its create is not among the calls: no node shows which client has set a barrier.
         barrier.set().await.unwrap();
         let calls = [

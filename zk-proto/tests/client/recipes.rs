@@ -167,7 +167,8 @@ fn serve_lock(world: &mut World, nodes: &[(&str, i64)], unanswered: Option<OpCod
 fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted() {
     let (mut world, client) = World::connected();
     let lock = Lock::new(&client, "/lock").unwrap().node_prefix("job_").unwrap();
-    let (first, second) = ("job_0000000000", "job_0000000001");
+    let first = "job_0000000000";
+    let second = "job_0000000001";
     let mut holder = world.start(lock.acquire());
     world.answer(&created(&format!("/lock/{first}"), 10));
     let held = loop {
@@ -232,7 +233,8 @@ fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
 #[test]
 fn all_recipes_take_a_string_as_data() {
     let script = async |scene: Scene| -> Result<(), Box<dyn std::error::Error>> {
-        let (client, host) = (&scene.client, String::from("host-7"));
+        let client = &scene.client;
+        let host = String::from("host-7");
         let _holders = (
             Lock::new(client, "/a")?.text(&host).acquire().await?,
             RwLock::new(client, "/b")?.text(&host).read().await?,

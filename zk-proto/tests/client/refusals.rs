@@ -15,7 +15,8 @@ const MINUTE: u64 = 60_000;
 impl Scene {
     /// Sets a hard limit for the number of nodes at and below `/a`.
     async fn set_quota(&self, nodes: usize) {
-        let (other, limits) = (&self.other, format!("count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit={nodes}"));
+        let other = &self.other;
+        let limits = format!("count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit={nodes}");
         ensure_path(other, "/a", None).await.unwrap();
         delete_recursive(other, "/zookeeper/quota/a").await.unwrap();
         other.create("/zookeeper/quota/a/zookeeper_limits", &limits).parents().await.unwrap();
@@ -248,7 +249,8 @@ fn throttled_calls_back_off_and_keep_their_time_limits() {
 
 /// Makes every call that can do without a write, after `refuse_writes`.
 async fn calls_without_writes(scene: Scene, refuse_writes: impl AsyncFnOnce(&Scene)) {
-    let (client, other) = (&scene.client, &scene.other);
+    let client = &scene.client;
+    let other = &scene.other;
     let lease = |client, holder| TimeLease::new(client, "/a/lease", holder, || SystemTime::UNIX_EPOCH).unwrap();
     ensure_path(other, "/a/barrier", None).await.unwrap();
     other.create("/a/value", b"first").await.unwrap();

@@ -46,7 +46,8 @@ fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
 #[test]
 fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
     for_denied_views(async |scene, path, call| {
-        let (began, requests) = (scene.now(), scene.requests().len());
+        let began = scene.now();
+        let requests = scene.requests().len();
 
         for _ in 0..10 {
             assert_eq!(zip(call(), call()).await, (NO_AUTH, NO_AUTH));

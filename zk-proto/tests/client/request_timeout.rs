@@ -22,7 +22,8 @@ async fn after<T>(scene: &Scene, expected: Duration, call: impl IntoFuture<Outpu
 #[test]
 fn calls_end_at_the_default_unless_they_have_a_limit_of_their_own() {
     run_with(limited, async |scene| {
-        let (client, below) = (&scene.client, scene.client.chroot("/a").unwrap());
+        let client = &scene.client;
+        let below = scene.client.chroot("/a").unwrap();
         let unlimited = scene.offline(async {
             let unlimited = client.create("/waits", b"").timeout(Duration::MAX).send();
             assert_eq!(after(&scene, LIMIT, client.create("/a", b"")).await, Err(NOT_SENT));
@@ -78,8 +79,10 @@ macro_rules! assert_time_out {
 #[test]
 fn calls_of_recipes_that_wait_for_no_other_client_end_at_the_default() {
     run_with(limited, async |scene| {
-        let (client, session) = (&scene.client, scene.client.session());
-        let (lock, rw_lock) = (Lock::new(client, "/a").unwrap(), RwLock::new(client, "/b").unwrap());
+        let client = &scene.client;
+        let session = scene.client.session();
+        let lock = Lock::new(client, "/a").unwrap();
+        let rw_lock = RwLock::new(client, "/b").unwrap();
         let writer = rw_lock.write().await.unwrap();
         let several = MultiLock::new(client, ["/c", "/d"]).unwrap();
         let semaphore = Semaphore::new(client, "/e", 1).unwrap();
@@ -115,11 +118,14 @@ fn calls_of_recipes_that_wait_for_no_other_client_end_at_the_default() {
 #[test]
 fn calls_of_queues_end_at_the_default_and_leave_the_items() {
     run_with(limited, async |scene| {
-        let (client, session) = (&scene.client, scene.client.session());
+        let client = &scene.client;
+        let session = scene.client.session();
         let queue = Queue::new(client, "/queue").unwrap();
-        let (work, ids) = (WorkQueue::new(client, "/work").unwrap(), IdQueue::new(client, "/ids").unwrap());
+        let work = WorkQueue::new(client, "/work").unwrap();
+        let ids = IdQueue::new(client, "/ids").unwrap();
         _ = (queue.put(b"").await.unwrap(), work.put_all(&[b"", b""]).await.unwrap());
-        let (first, second) = (work.take().await.unwrap(), work.take().await.unwrap());
+        let first = work.take().await.unwrap();
+        let second = work.take().await.unwrap();
 
         let calls = async {
             for queue in [queue.clone(), queue.clone().exact(), queue.clone().limit(9, WhenFull::Wait).put_again()] {
@@ -184,9 +190,11 @@ fn a_put_waits_for_room_beyond_the_default() {
 #[test]
 fn nodes_are_deleted_after_their_release_has_timed_out() {
     run_with(limited, async |scene| {
-        let (client, session) = (&scene.client, scene.client.session());
+        let client = &scene.client;
+        let session = scene.client.session();
         let lock = async |path| Lock::new(client, path).unwrap().acquire().await.unwrap();
-        let (released, dropped) = (lock("/a").await, lock("/b").await);
+        let released = lock("/a").await;
+        let dropped = lock("/b").await;
         let several = MultiLock::new(client, ["/c", "/d"]).unwrap().acquire().await.unwrap();
         let member = Group::new(client, "/e").unwrap().join("us", b"").unwrap();
         member.joined().await.unwrap();
@@ -247,8 +255,8 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
             candidate.gained().await.unwrap();
             _ = Queue::new(&scene.other, "/queue").unwrap().put(b"").await.unwrap();
             _ = WorkQueue::new(&scene.other, "/work").unwrap().put(b"").await.unwrap();
-            let (queue, work) =
-                (Queue::new(client, "/queue").unwrap().exact(), WorkQueue::new(client, "/work").unwrap());
+            let queue = Queue::new(client, "/queue").unwrap().exact();
+            let work = WorkQueue::new(client, "/work").unwrap();
             _ = (queue.take().await.unwrap(), work.take().await.unwrap());
             KeptNode::new(client, "/kept/a").unwrap().keep().established().await.unwrap();
             drop(Partitioner::new(client, "/partitioner", ["p"]).unwrap().join("us").unwrap().next().await.unwrap());

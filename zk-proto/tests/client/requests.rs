@@ -44,7 +44,8 @@ fn message<T>(result: Result<T, CallError>) -> String {
 #[test]
 fn an_error_names_the_operation_the_path_and_the_chroot() {
     run(async |scene| {
-        let (client, below) = (&scene.client, scene.client.chroot("/app").unwrap());
+        let client = &scene.client;
+        let below = scene.client.chroot("/app").unwrap();
         assert_eq!(client.create("/app", b"").acl(&Acl::read_only()).detailed().await.unwrap().0, "/app");
 
         let CallError { operation, path, error, .. } = client.get_data("/a").watch().detailed().await.unwrap_err();

@@ -330,7 +330,8 @@ pub(crate) fn run_unconnected<F: Future>(
         next_reply: Cell::new(Instant::ORIGIN),
     });
     let _report = Report(shared.clone());
-    let (client, other) = (shared.add_process(configure), shared.add_process(|builder| builder));
+    let client = shared.add_process(configure);
+    let other = shared.add_process(|builder| builder);
     let scene = Scene { client, other, shared: shared.clone() };
     let mut script = pin!(shared.executor.run(async {
         scene.other.connected().await.unwrap();
@@ -403,7 +404,9 @@ impl Process {
 
     /// Does what is due. Returns whether there was anything.
     fn turn(&mut self, index: usize, shared: &Shared, cx: &mut Context<'_>) -> bool {
-        let (server, link, now) = (&mut *shared.server.borrow_mut(), &mut self.link, shared.now.get());
+        let server = &mut *shared.server.borrow_mut();
+        let link = &mut self.link;
+        let now = shared.now.get();
         let Some(driver) = &mut self.driver else {
             server.close(mem::take(&mut link.connection));
             return link.id.take().is_some();

@@ -231,7 +231,8 @@ fn a_state_prints_in_words_and_says_whether_it_is_connected() {
 #[test]
 fn times_convert_once_the_driver_has_an_origin() {
     let (mut world, client) = World::connected();
-    let (valid_until, origin) = (client.valid_until().unwrap(), std::time::Instant::now());
+    let valid_until = client.valid_until().unwrap();
+    let origin = std::time::Instant::now();
     assert_eq!(client.to_clock::<std::time::Instant>(valid_until), None);
 
     world.driver.set_origin(origin);

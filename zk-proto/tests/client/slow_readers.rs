@@ -56,7 +56,8 @@ fn an_event_has_data_that_was_set_during_its_pass() {
 fn a_stalled_reader_keeps_nothing_of_a_node_that_came_and_went() {
     run(async |scene| {
         let cache = TreeCache::new(&scene.client, "/t").unwrap();
-        let (_stalled, mut events) = (cache.events(), cache.events());
+        let _stalled = cache.events();
+        let mut events = cache.events();
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
 
         scene.other.create("/t", b"").await.unwrap();

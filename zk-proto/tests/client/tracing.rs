@@ -357,7 +357,8 @@ impl Listener {
 fn a_lock_is_traced_when_it_is_acquired_and_when_it_is_lost() {
     listen(async |scene, listener| {
         let held = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
-        let (path, token) = (format!("/app{}", held.path()), held.fencing_token().0);
+        let path = format!("/app{}", held.path());
+        let token = held.fencing_token().0;
         assert!(listener.take().contains(&format!("DEBUG lock acquired path={path:?} token={token}")));
 
         scene.other.delete(&path).await.unwrap();
@@ -387,7 +388,9 @@ fn what_the_program_ends_itself_is_no_loss() {
         let queue = WorkQueue::new(client, "/queue").unwrap();
         _ = queue.put(b"").await.unwrap();
         let lock = async |path| Lock::new(client, path).unwrap().acquire().await.unwrap();
-        let (released, dropped, _closed) = (lock("/a").await, lock("/b").await, lock("/c").await);
+        let released = lock("/a").await;
+        let dropped = lock("/b").await;
+        let _closed = lock("/c").await;
         let several = MultiLock::new(client, ["/d", "/e"]).unwrap().acquire().await.unwrap();
         let writer = RwLock::new(client, "/f").unwrap().write().await.unwrap();
         let lease = Semaphore::new(client, "/g", 1).unwrap().acquire().await.unwrap();
@@ -630,7 +633,8 @@ fn a_duplicate_registration_is_traced_and_counted_once_after_two_session_timeout
         scene.sleep(2 * SESSION_MILLIS - 1).await;
         assert_eq!((listener.take_matching("kept node"), failures()), (vec![], 0));
         scene.sleep(2).await;
-        let (path, owner) = ("/app/services/orders/one", scene.other.session().unwrap());
+        let path = "/app/services/orders/one";
+        let owner = scene.other.session().unwrap();
         let warning = format!("WARN kept node blocked by another client's node path={path:?} owner={owner}");
         assert_eq!((listener.take_matching("kept node"), failures()), (vec![warning], 1));
 

@@ -15,7 +15,8 @@ async fn fill(scene: &Scene, nodes: usize, bytes: usize) {
 
 /// Returns how many `getData` and `exists` a change causes.
 async fn reads(scene: &Scene, change: impl IntoFuture) -> (usize, usize) {
-    let (data, stats) = (scene.sent(OpCode::GetData), scene.sent(OpCode::Exists));
+    let data = scene.sent(OpCode::GetData);
+    let stats = scene.sent(OpCode::Exists);
     change.await;
     scene.sleep(1_000).await;
     (scene.sent(OpCode::GetData) - data, scene.sent(OpCode::Exists) - stats)
@@ -73,10 +74,11 @@ fn a_node_cache_reads_large_data_again_only_if_it_differs() {
 fn a_comparison_notices_a_restore_that_uses_the_same_zxids_and_versions() {
     run(async |scene| {
         fill(&scene, 1, 1_000).await;
-        let (tree, node) =
-            (TreeCache::new(&scene.client, "/t").unwrap(), NodeCache::new(&scene.client, "/t/0").unwrap());
+        let tree = TreeCache::new(&scene.client, "/t").unwrap();
+        let node = NodeCache::new(&scene.client, "/t/0").unwrap();
         let backup = scene.backup();
-        let (first, second) = (vec![b'1'; 1_000], vec![b'2'; 1_000]);
+        let first = vec![b'1'; 1_000];
+        let second = vec![b'2'; 1_000];
         let writer = scene.new_client();
         let lost = writer.set_data("/t/0", first).await.unwrap();
         scene.settle().await;
@@ -108,8 +110,8 @@ fn a_comparison_notices_that_a_node_has_become_unreadable() {
 fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
     run(async |scene| {
         fill(&scene, 3_000, 1).await;
-        let (tree, list) =
-            (TreeCache::new(&scene.client, "/t").unwrap(), ChildrenCache::new(&scene.client, "/t").unwrap());
+        let tree = TreeCache::new(&scene.client, "/t").unwrap();
+        let list = ChildrenCache::new(&scene.client, "/t").unwrap();
         let synced = (tree.synced().await.unwrap().synced(), list.synced().await.unwrap().synced());
 
         let sets = scene.other.multi().ops(paths(2_000).map(|path| Op::set_data(path, b"y", None)));
@@ -238,8 +240,8 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
 fn a_tree_that_one_transaction_replaces_is_read_once_and_its_list_stays_whole() {
     run(async |scene| {
         fill(&scene, 300, 1).await;
-        let (tree, list) =
-            (TreeCache::new(&scene.client, "/t").unwrap(), ChildrenCache::new(&scene.other, "/t").unwrap());
+        let tree = TreeCache::new(&scene.client, "/t").unwrap();
+        let list = ChildrenCache::new(&scene.other, "/t").unwrap();
         tree.synced().await.unwrap();
         let mut view = list.synced().await.unwrap();
         let deletes = paths(300).chain(["/t".into()]).map(|path| Op::delete(path, None));

@@ -358,7 +358,8 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
 
             let checks = checks_in(seconds * 20_000, if locks > 0 { 160 } else { 0 }, scene).await;
 
-            let (requests, heartbeats) = (checks + scene.client.metrics().heartbeats.count() - pings, 80);
+            let requests = checks + scene.client.metrics().heartbeats.count() - pings;
+            let heartbeats = 80;
             let most = if has_caches { heartbeats * 3 / 2 } else { heartbeats * 5 / 4 };
             assert!(checks >= heartbeats && requests <= most, "{checks} of {requests} with {locks} locks");
         });

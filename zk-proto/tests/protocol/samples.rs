@@ -46,7 +46,8 @@ pub(crate) fn samples() -> Vec<Sample> {
     ] {
         let outer = samples.iter().find(|sample| sample.record.name == outer).expect("such a record was captured");
         let value = path.iter().fold(&outer.value, |value, step| child(value, step));
-        let (vector, value) = (outer.vector.clone(), value.clone());
+        let vector = outer.vector.clone();
+        let value = value.clone();
         let record = record_type(inner).expect("every record is in the table");
         samples.push(Sample { vector, record, bytes: encode(record, &value), value });
     }

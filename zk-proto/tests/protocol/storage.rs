@@ -120,7 +120,9 @@ fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
     fn write(states: &[Tree], now: &mut usize, step: usize, path: &str, snapshot: &mut Tree) {
         let state = &states[(*now).min(states.len() - 1)];
         let Some(node) = state.get(path) else { return };
-        let (data, acl, stat) = (node.data.clone(), node.acl.clone(), node.stat);
+        let data = node.data.clone();
+        let acl = node.acl.clone();
+        let stat = node.stat;
         snapshot.add(SnapshotItem::Node { path: path.to_string().into(), data, acl, stat }).unwrap();
         *now += step;
         for (child, _) in state.nodes().filter(|(child, _)| zk_proto::path::parent(child) == Some(path)) {
@@ -265,7 +267,8 @@ fn other_files_are_refused_by_name() {
 
 /// Returns where each record of a log begins, and where the last one ends.
 fn boundaries(file: &[u8]) -> Vec<usize> {
-    let (mut decoder, mut input) = (LogDecoder::new(), BytesMut::from(file));
+    let mut decoder = LogDecoder::new();
+    let mut input = BytesMut::from(file);
     let mut boundaries = vec![16];
     while decoder.decode(&mut input).unwrap().is_some() {
         boundaries.push(usize::try_from(decoder.offset()).unwrap());
@@ -296,7 +299,8 @@ fn records(release: &str) -> Vec<LogRecord> {
 }
 
 fn log(file: &[u8]) -> (Vec<LogItem>, Result<(), StorageError>) {
-    let (mut decoder, mut input) = (LogDecoder::new(), BytesMut::from(file));
+    let mut decoder = LogDecoder::new();
+    let mut input = BytesMut::from(file);
     let mut items = Vec::new();
     loop {
         match decoder.decode(&mut input) {
@@ -308,7 +312,8 @@ fn log(file: &[u8]) -> (Vec<LogItem>, Result<(), StorageError>) {
 }
 
 fn snapshot(file: &[u8]) -> Result<(Tree, SnapshotEnd), StorageError> {
-    let (mut decoder, mut input) = (SnapshotDecoder::new(), BytesMut::from(file));
+    let mut decoder = SnapshotDecoder::new();
+    let mut input = BytesMut::from(file);
     let mut tree = Tree::of_snapshot(Scope::All);
     while let Some(item) = decoder.decode(&mut input)? {
         tree.add(item).map_err(|kind| StorageError { offset: decoder.offset(), kind })?;

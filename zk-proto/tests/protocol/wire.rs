@@ -172,7 +172,8 @@ fn frames_are_split_correctly_from_pieces_of_any_size() {
     let stream: Vec<u8> = frames.iter().flat_map(|frame| [&len_field(frame)[..], frame].concat()).collect();
 
     for piece in [1, 2, 3, 5, 7, 16, 1000, stream.len()] {
-        let (mut input, mut found) = (BytesMut::new(), Vec::new());
+        let mut input = BytesMut::new();
+        let mut found = Vec::new();
         for bytes in stream.chunks(piece) {
             input.extend_from_slice(bytes);
             while let Some(frame) = split_frame(&mut input, longest).unwrap() {

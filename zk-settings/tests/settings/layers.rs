@@ -94,7 +94,8 @@ fn in_each_pair(directory: &Directory, higher: Setting, lower: Setting, check: i
     let mut pairs = 0;
     for (high, low) in LAYERS.into_iter().flat_map(|high| LAYERS[high + 1..].iter().map(move |low| (high, *low))) {
         let Some(both) = in_effect(directory, &[(high, higher, "high"), (low, lower, "low")]) else { continue };
-        let (both, alone) = (both.unwrap(), in_effect(directory, &[(high, higher, "high")]).unwrap().unwrap());
+        let both = both.unwrap();
+        let alone = in_effect(directory, &[(high, higher, "high")]).unwrap().unwrap();
         assert!(check(both.clone(), alone), "{higher:?} in {high} over {lower:?} in {low}: {both:?}");
         pairs += 1;
     }

@@ -131,7 +131,8 @@ impl Service {
         let mut child =
             command.current_dir(&directory.0).env("ZK_SERVERS", servers).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (id, (watchdog, dropped)) = (child.id(), mpsc::channel());
+        let id = child.id();
+        let (watchdog, dropped) = mpsc::channel();
         thread::spawn(move || {
             if dropped.recv_timeout(LIFETIME) == Err(RecvTimeoutError::Timeout) {
                 signal(id, "-KILL");

@@ -52,7 +52,8 @@ pub(crate) fn assert_refused(result: Result<impl Debug, SettingsError>, parts: &
 /// Returns a text as different editors save it.
 pub(crate) fn as_saved(text: &str) -> Vec<Vec<u8>> {
     let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
-    let (windows, marked) = (text.replace('\n', "\r\n"), format!("\u{feff}{text}"));
+    let windows = text.replace('\n', "\r\n");
+    let marked = format!("\u{feff}{text}");
     vec![
         utf_16(&format!("\u{feff}{windows}"), u16::to_le_bytes),
         utf_16(&marked, u16::to_be_bytes),

@@ -434,7 +434,8 @@ mod tests {
     #[test]
     fn a_client_that_reads_no_events_is_dropped_at_the_output_limit() {
         let mut bench = Bench::with(|options| options.output_limit_bytes = 10_000);
-        let (watcher, changer) = (bench.connect(), bench.connect());
+        let watcher = bench.connect();
+        let changer = bench.connect();
         let watch = AddWatchRequest { path: text("/"), mode: AddWatchMode::Persistent };
         assert_eq!(bench.call(watcher, OpCode::AddWatch, &watch).header.err, ErrorCode::Ok);
 

@@ -135,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_paused_process_catches_up_and_a_killed_one_does_not() {
-        let (mut executor, mut rng) = (Executor::default(), Rng::new(1));
+        let mut executor = Executor::default();
+        let mut rng = Rng::new(1);
         let done = Rc::new(RefCell::new(Vec::new()));
         for process in 1..=3 {
             let done = done.clone();

@@ -8,7 +8,8 @@ use super::{Phase, Process};
 
 /// Waits for a future, and drops it if `stop` ends first.
 pub(super) async fn unless<T>(future: impl Future<Output = T>, stop: impl Future) -> Option<T> {
-    let (mut future, mut stop) = (pin!(future), pin!(stop));
+    let mut future = pin!(future);
+    let mut stop = pin!(stop);
     poll_fn(|cx| match future.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(Some(output)),
         Poll::Pending => stop.as_mut().poll(cx).map(|_| None),

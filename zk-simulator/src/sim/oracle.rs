@@ -263,7 +263,8 @@ impl Oracle {
     /// When the transaction contradicts the history.
     pub(crate) fn commit(&mut self, transaction: &Transaction) -> Result<(), Violation> {
         let Transaction { zxid, at, session, effects, is_late } = transaction;
-        let (zxid, session) = (*zxid, *session);
+        let zxid = *zxid;
+        let session = *session;
         if zxid <= self.last {
             return Err(wrong(zxid, format!("it comes behind {}", self.last)));
         }

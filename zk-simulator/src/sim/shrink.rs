@@ -58,7 +58,8 @@ impl SmallestFailure<'_> {
 
     /// Searches for the last fault that is needed.
     fn cut_faults(&mut self) {
-        let (mut least, mut most) = (0, self.failure.faults);
+        let mut least = 0;
+        let mut most = self.failure.faults;
         while least < most {
             let limit = least + (most - least) / 2;
             if self.try_change(|config| config.fault_limit = Some(limit)) { most = limit } else { least = limit + 1 }

@@ -106,7 +106,9 @@ impl Run {
         self.tally.events_of_setup.set(self.events());
         self.world.take_traffic();
         self.world.set_capacity(self.condition.capacity(self.scale));
-        let (world, condition, scale) = (self.world.clone(), self.condition, self.scale);
+        let world = self.world.clone();
+        let condition = self.condition;
+        let scale = self.scale;
         self.world.spawn(async move {
             world.sleep(Duration::from_millis(fault_millis as u64)).await;
             condition.cause_fault(&world, scale).await;

@@ -45,7 +45,8 @@ impl Args {
     ///
     /// With a message that names the wrong flag.
     pub(crate) fn parse(args: impl Iterator<Item = String>) -> Result<Option<Self>, String> {
-        let (workload, config) = ("mixed".to_owned(), Config::default());
+        let workload = "mixed".to_owned();
+        let config = Config::default();
         let mut parsed = Self { seeds: 0..10_000, workload, config, is_default: true, prints_digests: false };
         let mut args = args;
         while let Some(flag) = args.next() {
@@ -117,7 +118,8 @@ fn number<T: FromStr>(text: &str) -> Result<T, String> {
 
 fn range(text: &str) -> Result<std::ops::RangeInclusive<usize>, String> {
     let (least, most) = text.split_once("..=").unwrap_or((text, text));
-    let (least, most) = (number(least)?, number(most)?);
+    let least = number(least)?;
+    let most = number(most)?;
     if least == 0 || least > most {
         return Err("there must be one at least".to_owned());
     }
@@ -126,7 +128,8 @@ fn range(text: &str) -> Result<std::ops::RangeInclusive<usize>, String> {
 
 /// Returns the flags for everything in a configuration that is not the default.
 pub(crate) fn flags(config: &Config) -> String {
-    let (default, mut flags) = (Config::default(), String::new());
+    let default = Config::default();
+    let mut flags = String::new();
     for (name, now, usual) in
         [("clients", &config.clients, &default.clients), ("servers", &config.servers, &default.servers)]
     {

@@ -69,7 +69,9 @@ struct Sum {
 fn simulate(args: &Args) -> ExitCode {
     let workload = sim::workload(&args.workload).expect("the name was looked at");
     let begun = Instant::now();
-    let (next, done, is_over) = (AtomicU64::new(args.seeds.start), AtomicU64::new(0), AtomicBool::new(false));
+    let next = AtomicU64::new(args.seeds.start);
+    let done = AtomicU64::new(0);
+    let is_over = AtomicBool::new(false);
     let sum = Mutex::new(Sum::default());
     let count = args.seeds.end - args.seeds.start;
     let work = || {
@@ -114,7 +116,8 @@ fn simulate(args: &Args) -> ExitCode {
         eprint!("\r\x1b[K");
     }
     let sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let (done, seconds) = (done.load(Ordering::Relaxed), begun.elapsed().as_secs_f64());
+    let done = done.load(Ordering::Relaxed);
+    let seconds = begun.elapsed().as_secs_f64();
     if let Some(failure) = sum.failure {
         print_failure(&failure, &args.config, workload);
         return ExitCode::FAILURE;

@@ -111,7 +111,8 @@ impl TestContext {
             let adapter = adapter.clone();
             Arc::new(move |driver| adapter.runtime().start(driver))
         };
-        let (kind, pieces) = (setting.kind(), setting.pieces());
+        let kind = setting.kind();
+        let pieces = setting.pieces();
         Self { kind, pieces, adapter, start, start_bent: None, proxy: None, chroot: String::new() }
     }
 

@@ -196,7 +196,8 @@ fn trial<A: Adapter>(
     scenario: &'static Scenario,
     times: &ScenarioTimes,
 ) -> Trial {
-    let (name, times) = (name(setting, group, scenario), times.clone());
+    let name = name(setting, group, scenario);
+    let times = times.clone();
     Trial::ignorable_test(name.clone(), move || {
         if let Some(reason) = unsupported_reason(setting, group, scenario) {
             return Ok(Completion::ignored_with(reason));

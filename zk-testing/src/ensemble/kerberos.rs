@@ -133,7 +133,8 @@ impl Kdc {
     }
 
     fn krb5_conf(&self) -> String {
-        let (realm, port) = (Self::REALM, self.port);
+        let realm = Self::REALM;
+        let port = self.port;
         // Uses names as they are given, and soon gives up a key server that does not answer.
         format!(
             "[libdefaults]\n default_realm = {realm}\n dns_lookup_realm = false\n dns_lookup_kdc = false\n \
@@ -144,7 +145,8 @@ impl Kdc {
     }
 
     fn kdc_conf(&self) -> String {
-        let (realm, port) = (Self::REALM, self.port);
+        let realm = Self::REALM;
+        let port = self.port;
         // The key server listens on TCP only, because a socket on the UDP port of that number
         // reserves it.
         let [database, stash, acl] = ["principal", "stash", "acl"].map(|file| self.path(file).display().to_string());

@@ -98,7 +98,8 @@ impl Session {
 
 /// Sends a frame, and returns the next frame of the server.
 fn exchange(stream: &mut TcpStream, write: impl FnOnce(&mut Encoder<'_>)) -> io::Result<Vec<u8>> {
-    let (mut body, mut frame) = (BytesMut::new(), BytesMut::new());
+    let mut body = BytesMut::new();
+    let mut frame = BytesMut::new();
     write(&mut Encoder::new(&mut body));
     Encoder::new(&mut frame).buffer(Some(&body));
     stream.write_all(&frame)?;

@@ -18,7 +18,8 @@ pub(super) fn read(path: &Path) -> io::Result<Tree> {
 
 fn read_from(path: &Path) -> io::Result<Tree> {
     let mut file = File::open(path)?;
-    let (mut decoder, mut input) = (SnapshotDecoder::new(), BytesMut::new());
+    let mut decoder = SnapshotDecoder::new();
+    let mut input = BytesMut::new();
     let mut tree = Tree::of_snapshot(Scope::All);
     let mut piece = vec![0; PIECE_BYTES];
     loop {

@@ -54,7 +54,8 @@ fn an_expired_session_is_refused_and_its_nodes_are_gone() {
 #[test]
 fn a_cut_connection_can_be_replaced() {
     let server = TestServer::start().unwrap();
-    let (mut one, mut two) = (Client::connect(server.address()), Client::connect(server.address()));
+    let mut one = Client::connect(server.address());
+    let mut two = Client::connect(server.address());
 
     assert!(server.cut_session(one.session_id()));
     assert!(one.is_hung_up());
@@ -142,7 +143,8 @@ fn nodes_and_watches_can_be_looked_at() {
 fn a_client_that_does_not_read_costs_no_other_and_gets_all_in_the_end() {
     const READS: usize = 300;
     let server = TestServer::start().unwrap();
-    let (mut slow, mut other) = (Client::connect(server.address()), Client::connect(server.address()));
+    let mut slow = Client::connect(server.address());
+    let mut other = Client::connect(server.address());
     let large = "x".repeat(500_000);
     other.create("/large", &large, CreateMode::Persistent);
     for _ in 0..READS {

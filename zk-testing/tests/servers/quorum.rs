@@ -63,7 +63,8 @@ fn a_follower_that_is_cut_off_from_its_leader_serves_again_when_that_is_healed()
     let ensemble = Builder::new().tick_time(Duration::from_millis(200)).proxied_peers().start_ensemble(3)?;
     let peers = ensemble.peers().expect("the ways are proxied");
     let leader = ensemble.leader().expect("a quorum has a leader");
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
 
     for fault in ["/silenced", "/severed"] {
         if fault == "/silenced" {

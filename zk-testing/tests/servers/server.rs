@@ -98,7 +98,8 @@ fn the_shared_server_gives_each_test_its_own_chroot() -> io::Result<()> {
     if skip::without_server() {
         return Ok(());
     }
-    let (one, other) = (shared().chroot("test")?, shared().chroot("test")?);
+    let one = shared().chroot("test")?;
+    let other = shared().chroot("test")?;
 
     assert_ne!(one, other);
     assert!(shared().node_exists(&one)?);

@@ -117,7 +117,8 @@ fn a_world_without_faults_has_none() {
 
 #[test]
 fn a_run_fails_when_a_reply_or_a_transaction_exceeds_the_budget() {
-    let (mut small_replies, mut small_transactions) = (Config::default(), Config::default());
+    let mut small_replies = Config::default();
+    let mut small_transactions = Config::default();
     small_replies.budget.reply_bytes = 1_000;
     small_transactions.budget.transaction_bytes = 1_000;
 

@@ -82,7 +82,8 @@ pub(super) fn cause_server_faults(
     rng: &mut Rng,
     hold: impl Fn(Duration),
 ) -> io::Result<()> {
-    let (ensemble, count) = (&testbed.ensemble, testbed.ensemble.servers().len());
+    let ensemble = &testbed.ensemble;
+    let count = testbed.ensemble.servers().len();
     let leader = ensemble.leader().unwrap_or(0);
     let follower = (leader + rng.between(1, count.saturating_sub(1).max(1))) % count;
     let span = rng.millis(2_000, 8_000);

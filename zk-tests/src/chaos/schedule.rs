@@ -129,7 +129,8 @@ fn draw(deck: &mut Vec<Fault>, all: &[Fault], rng: &mut Rng) -> Fault {
 
 #[test]
 fn every_fault_comes_before_one_comes_again() {
-    let (mut deck, mut rng) = (Vec::new(), Rng::new(7));
+    let mut deck = Vec::new();
+    let mut rng = Rng::new(7);
     for _ in 0..3 {
         let mut drawn = Fault::CLIENT_FAULTS.map(|_| draw(&mut deck, &Fault::CLIENT_FAULTS, &mut rng));
         drawn.sort();

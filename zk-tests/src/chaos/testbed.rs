@@ -57,7 +57,8 @@ impl Testbed {
                 rate: plan.rate / u32::try_from(plan.adapters.len()).map_err(io::Error::other)?,
                 mistake: plan.mistake.clone(),
             };
-            let (child, incarnation) = (Mutex::new(None), AtomicU32::new(0));
+            let child = Mutex::new(None);
+            let incarnation = AtomicU32::new(0);
             Ok(ClientProcess { adapter: *adapter, proxies, config, child, incarnation })
         };
         let processes = plan.adapters.iter().enumerate().map(process).collect::<io::Result<_>>()?;

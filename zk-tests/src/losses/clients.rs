@@ -40,7 +40,8 @@ impl Clients {
     pub(crate) fn start(servers: &str) -> io::Result<Self> {
         let mut command = Command::new(env::current_exe()?);
         let mut child = command.env(SERVERS, servers).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let (commands, output) = (child.stdin.take(), child.stdout.take());
+        let commands = child.stdin.take();
+        let output = child.stdout.take();
         let (Some(commands), Some(output)) = (commands, output) else { return Err(io::Error::other("no pipes")) };
         let clients = Self { child, commands, lines: read_lines(output) };
         match clients.next_line(Duration::from_secs(60)) {

@@ -65,7 +65,8 @@ fn judge(cases: &[Vec<Fault>], named: &[(&[Fault], NamedCause)]) -> bool {
         cases.iter().filter(|case| named.iter().all(|(faults, _)| *faults != case.as_slice())).collect();
     wrong.iter().for_each(|(faults, named)| println!("{faults:?}: wrongly {named:?}"));
     harmless.iter().for_each(|faults| println!("{faults:?}: no client has named a cause"));
-    let (all, right) = (named.len(), named.len() - wrong.len());
+    let all = named.len();
+    let right = named.len() - wrong.len();
     let certain = wrong.iter().filter(|(_, named)| named.is_certain).count();
     println!("{right} of {all} named a cause that was there, {certain} a wrong one with certainty");
     harmless.is_empty() && right * 100 >= all * 95 && certain == 0

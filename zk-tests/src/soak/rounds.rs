@@ -42,7 +42,8 @@ pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
     let completed: [AtomicU64; SCENARIOS.len()] = array::from_fn(|_| AtomicU64::new(0));
     // Has room for all rounds, so that storing a sample allocates no memory.
     let mut samples = Vec::with_capacity(usize::try_from(args.duration.as_secs()).unwrap_or(0) + 1);
-    let (mut leaked_memory, mut leaked_clients) = (Vec::new(), Vec::new());
+    let mut leaked_memory = Vec::new();
+    let mut leaked_clients = Vec::new();
     let tokio = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
 
     let start = Instant::now();
@@ -56,7 +57,9 @@ pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
         };
         thread::scope(|scope| {
             for task in 0..TASKS {
-                let (context, tokio, seed) = (&context, &tokio, 3 * (TASKS * samples.len() as u64 + task));
+                let context = &context;
+                let tokio = &tokio;
+                let seed = 3 * (TASKS * samples.len() as u64 + task);
                 scope.spawn(move || tokio.block_on(context.run(Tokio, seed, format!("tokio-{task}"))));
                 scope.spawn(move || block_on(context.run(AsyncStd, seed + 1, format!("async-std-{task}"))));
                 scope.spawn(move || Box::pin(context.run(Blocking, seed + 2, format!("blocking-{task}"))).wait());

@@ -116,7 +116,8 @@ impl<R: Runtime + Clone> Task<'_, R> {
     async fn watches(&mut self) -> Result<(), Error> {
         let client = self.connect().await?;
         let (node, _) = client.create(&self.path("watched-"), b"0").ephemeral().sequential().await?;
-        let (mut once, mut stay) = (Vec::new(), Vec::new());
+        let mut once = Vec::new();
+        let mut stay = Vec::new();
         for _ in 0..20 {
             once.push(client.get_data(&node).watch().await?.2);
             once.push(client.exists(&format!("{node}-{}", self.rng.below(10))).watch().await?.1);
@@ -181,9 +182,11 @@ impl<R: Runtime + Clone> Task<'_, R> {
     }
 
     async fn locks(&mut self) -> Result<(), Error> {
-        let (one, two) = (self.connect().await?, self.connect().await?);
+        let one = self.connect().await?;
+        let two = self.connect().await?;
         let path = self.path("lock");
-        let (first, second) = (Lock::new(&one, &path)?, Lock::new(&two, &path)?);
+        let first = Lock::new(&one, &path)?;
+        let second = Lock::new(&two, &path)?;
         for _ in 0..3 {
             let held = first.acquire().await?;
             with_timeout(self.rng.millis(0, 10), second.acquire()).await.transpose()?;

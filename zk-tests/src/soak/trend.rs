@@ -77,7 +77,8 @@ fn rise(points: &[(f64, f64)]) -> f64 {
     let count = points.len() as f64;
     let (Some(first), Some(last)) = (points.first(), points.last()) else { return 0.0 };
     let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / count;
-    let (x, y) = (mean(|point| point.0), mean(|point| point.1));
+    let x = mean(|point| point.0);
+    let y = mean(|point| point.1);
     let spread: f64 = points.iter().map(|point| (point.0 - x).powi(2)).sum();
     if spread == 0.0 {
         return 0.0;

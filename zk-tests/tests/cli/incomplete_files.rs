@@ -25,7 +25,8 @@ fn time_of_creation(path: &str) -> String {
 
 #[test]
 fn a_data_dir_without_its_logs_has_no_moments_and_no_history() {
-    let (data, logs) = (without("data", &LOGS), without("logs", &SNAPSHOTS));
+    let data = without("data", &LOGS);
+    let logs = without("logs", &SNAPSHOTS);
 
     for at in ["2100-01-01", "0x100000005", "0x300000002"] {
         offline(&["snapshot", &data, "--at", at, "--export"]).fails(1, &["dataLogDir"]);
@@ -76,7 +77,8 @@ fn a_damaged_snapshot_does_not_hide_an_older_one() {
     let expected = offline(&["snapshot", &files("3.8.0"), "--export", "--counters"]).ok_without_versions();
     let whole = fs::read(Path::new(&files("3.8.0")).join(SNAPSHOTS[2])).unwrap();
     for damaged in [&whole[..200], b"", b"\x1f\x8b\x08", b"something else", &[0; 100]] {
-        let (with_logs, without_logs) = (without("damaged", &[]), without("damaged-alone", &LOGS));
+        let with_logs = without("damaged", &[]);
+        let without_logs = without("damaged-alone", &LOGS);
         for folder in [&with_logs, &without_logs] {
             fs::write(Path::new(folder).join(SNAPSHOTS[2]), damaged).unwrap();
         }

@@ -74,7 +74,8 @@ fn times_may_be_relative_or_in_a_zone() {
     let folder = files(NEW);
     let log = |options: &[&str]| offline(&[&["log", &folder], options].concat()).ok();
     let time = |line: &str| line.split(' ').next().unwrap().to_string();
-    let (in_utc, in_india) = (log(&["--since", "0x1e"]), log(&["--since", "0x1e", "--time-zone", "Asia/Kolkata"]));
+    let in_utc = log(&["--since", "0x1e"]);
+    let in_india = log(&["--since", "0x1e", "--time-zone", "Asia/Kolkata"]);
     let local = time(&in_india).strip_suffix("+05:30").unwrap().to_string();
 
     assert_ne!(format!("{local}Z"), time(&in_utc));
@@ -209,10 +210,12 @@ fn an_exported_snapshot_names_the_quotas_that_it_lacks() {
 
 #[test]
 fn differences_are_printed_node_by_node() {
-    let (old, new) = (folder("old"), folder("new"));
+    let old = folder("old");
+    let new = folder("new");
     fs::copy(Path::new(&files(NEW)).join("log.1"), old.join("log.1")).unwrap();
     fs::copy(Path::new(&files(NEW)).join("snapshot.20"), new.join("snapshot.20")).unwrap();
-    let (old, new) = (old.to_str().unwrap(), new.to_str().unwrap());
+    let old = old.to_str().unwrap();
+    let new = new.to_str().unwrap();
     assert_eq!(offline(&["snapshot", "--diff", old, &format!("{new}/snapshot.20")]).ok(), "");
 
     let differences = offline(&["snapshot", "--diff", "--at", "0x8", old, &files(OLD)]).ok();

@@ -81,7 +81,10 @@ fn run_clients(name: &str, servers: &[&Server], work: impl Fn(usize, &Client, &s
     let clients: Vec<_> = addresses.iter().map(|address| connect(address)).collect();
     thread::scope(|scope| {
         let run = |number: usize| {
-            let (start, work, client, address) = (&start, &work, &clients[number], &addresses[number]);
+            let start = &start;
+            let work = &work;
+            let client = &clients[number];
+            let address = &addresses[number];
             scope.spawn(move || {
                 start.wait();
                 work(number, client, address);
@@ -152,7 +155,8 @@ fn ten_clients_read_nodes_again_that_have_grown_on_an_ensemble() {
     let ensemble = with_heap(256).start_ensemble(3).unwrap();
     let writer = connect(&ensemble.connect_string());
     let paths = create(&writer, &[100; 2_000]);
-    let (have_read, have_grown) = (Barrier::new(CLIENTS), Barrier::new(CLIENTS));
+    let have_read = Barrier::new(CLIENTS);
+    let have_grown = Barrier::new(CLIENTS);
 
     run_clients("grown", &ensemble.servers().iter().collect::<Vec<_>>(), |number, client, _| {
         let cache = TreeCache::new(client, "/t").unwrap();

@@ -61,7 +61,8 @@ impl Zk {
     pub(crate) fn run_with(&self, line: &str, input: impl Into<Vec<u8>>) -> Outcome {
         let mut command = self.command(&line.split_whitespace().collect::<Vec<_>>());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (mut stdin, input) = (child.stdin.take().unwrap(), input.into());
+        let mut stdin = child.stdin.take().unwrap();
+        let input = input.into();
         // The program may end before it has read everything.
         let writing = thread::spawn(move || _ = stdin.write_all(&input));
         let outcome = Outcome::of(child.wait_with_output().unwrap());

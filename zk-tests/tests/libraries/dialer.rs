@@ -61,7 +61,8 @@ struct Loop {
 impl Loop {
     fn new(servers: &str) -> Self {
         let network = Scripted::default();
-        let (pump, dialer) = (Pump::new(Waker::noop().clone()), PumpDialer::new(network.clone()));
+        let pump = Pump::new(Waker::noop().clone());
+        let dialer = PumpDialer::new(network.clone());
         Self { place: Place::new(), network, session: session(servers), pump, dialer, opened: None, wanted_since: None }
     }
 
@@ -171,7 +172,8 @@ fn a_tls_server_is_not_dialled_for_a_bare_session() {
 #[test]
 fn a_tls_server_is_dialled_if_the_machine_or_the_loop_has_tls() {
     fn dial(mut dialer: Dialer, mut machine: impl Machine) -> TcpStream {
-        let (mut pump, began) = (Pump::<TcpStream>::default(), std::time::Instant::now());
+        let mut pump = Pump::<TcpStream>::default();
+        let began = std::time::Instant::now();
         while pump.streams().next().is_none() {
             assert!(began.elapsed() < Duration::from_secs(30), "no stream is opened");
             dialer.turn_with(&mut pump, &mut machine, Instant::ORIGIN, |_, _, stream| Ok(stream));

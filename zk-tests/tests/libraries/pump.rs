@@ -31,7 +31,8 @@ pub(crate) fn session(servers: &str) -> Session<u32> {
 
 /// Returns how often the session was connected, and the data that its reads have returned.
 fn reported(session: &mut Session<u32>) -> (u32, Vec<Vec<u8>>) {
-    let (mut connected, mut read) = (0, Vec::new());
+    let mut connected = 0;
+    let mut read = Vec::new();
     while let Some(event) = session.poll_event() {
         match event {
             Event::State(State::Connected { .. }) => connected += 1,
@@ -82,15 +83,18 @@ fn a_slow_loop_with_input_in_every_turn_sends_requests_and_heartbeats() {
     const PASSES: u32 = 1_000;
     let behaviour = StreamBehaviour { blocks: false, ..StreamBehaviour::default() };
     let place = Place::new();
-    let (mut writer, mut writers_pump) = (session("zk1"), Pump::default());
-    let (mut watcher, mut pump) = (session("zk1"), Pump::default());
+    let mut writer = session("zk1");
+    let mut writers_pump = Pump::default();
+    let mut watcher = session("zk1");
+    let mut pump = Pump::default();
     let watch = AddWatch { path: "/", mode: AddWatchMode::Persistent };
     watcher.submit_watched(&watch, 0, Default::default(), SubmitOptions::default()).unwrap();
     place.run(&mut watcher, &mut pump, behaviour);
     assert_eq!(reported(&mut watcher).0, 1);
     watcher.submit(&GetData::new("/"), 1, SubmitOptions::default()).unwrap();
 
-    let (mut events, mut replied_in) = (0, None);
+    let mut events = 0;
+    let mut replied_in = None;
     for pass in 0..PASSES {
         place.pass(PASS);
         let write = SetData { path: "/", data: b"".into(), version: Version::Any };
@@ -227,7 +231,8 @@ fn a_loop_that_cannot_open_streams_gets_the_verdict_of_its_error() {
         ("zk1,zk2", None, ("network-lost", false)),
     ] {
         let place = Place::new();
-        let (mut session, mut pump) = (session(servers), Pump::default());
+        let mut session = session(servers);
+        let mut pump = Pump::default();
         place.run(&mut session, &mut pump, StreamBehaviour::default());
         let (link, _) = pump.streams().next().unwrap();
         session.handle_disconnected(link, place.now());
@@ -307,7 +312,8 @@ fn only_a_driver_without_a_waker_shortens_the_wait() {
         }
     }
     let build = || zk_proto::client::Builder::new("zk1").unwrap().build([7; 32]);
-    let ((_first, polled), (_second, woken)) = (build(), build());
+    let (_first, polled) = build();
+    let (_second, woken) = build();
 
     assert_eq!(wait(polled, Pump::default()), Duration::from_millis(10));
     assert!(wait(woken, Pump::new(Waker::noop().clone())) > Duration::from_secs(1));

@@ -116,7 +116,8 @@ async fn fail_to_call(printed: &mut Printed, server: &TestServer, client: &Clien
 fn credentials_of_a_scheme() {
     let server = TestServer::start().unwrap();
     let mut printed = Printed::default();
-    let (known, unknown) = (AuthInfo::digest("bob", SECRET), AuthInfo::new("unheard-of", SECRET.as_bytes()));
+    let known = AuthInfo::digest("bob", SECRET);
+    let unknown = AuthInfo::new("unheard-of", SECRET.as_bytes());
     printed.value(&(&known, &unknown));
     fail_to_connect(&mut printed, builder(&server.connect_string()).auth(unknown.clone()));
 

@@ -165,7 +165,8 @@ fn clients_view(tree: &Tree) -> Nodes {
 fn records(server: &Server) -> Vec<LogRecord> {
     let mut records = Vec::new();
     for path in files(server, "log") {
-        let (mut decoder, mut input) = (LogDecoder::new(), BytesMut::new());
+        let mut decoder = LogDecoder::new();
+        let mut input = BytesMut::new();
         for piece in fs::read(&path).unwrap().chunks(1000) {
             input.extend_from_slice(piece);
             while let Some(item) = decoder.decode(&mut input).unwrap() {
@@ -180,7 +181,8 @@ fn records(server: &Server) -> Vec<LogRecord> {
 }
 
 fn snapshot(path: &Path) -> (Tree, SnapshotEnd) {
-    let (mut decoder, mut input) = (SnapshotDecoder::new(), BytesMut::new());
+    let mut decoder = SnapshotDecoder::new();
+    let mut input = BytesMut::new();
     let mut tree = Tree::of_snapshot(Scope::All);
     for piece in fs::read(path).unwrap().chunks(1000) {
         input.extend_from_slice(piece);

@@ -135,7 +135,8 @@ async fn a_leaf_costs_one_read_and_reads_share_requests_only_with_the_promise() 
     let count = |op| server.requests().get(&op).copied().unwrap_or_default();
     let reads = || [OpCode::GetData, OpCode::GetChildren, OpCode::GetChildren2, OpCode::MultiRead].map(count);
 
-    let (small, larger) = (plain.with_small_nodes(4), plain.with_small_nodes(5_000));
+    let small = plain.with_small_nodes(4);
+    let larger = plain.with_small_nodes(5_000);
     // The root's data and list are alone, and 310 reads of data fill three bundles.
     let table = [
         ("walk", &plain, [311, 11, 0, 0]),
@@ -148,7 +149,8 @@ async fn a_leaf_costs_one_read_and_reads_share_requests_only_with_the_promise() 
         ("stats", &small, [1, 1, 0, 5]),
     ];
     for (reader, client, expected) in table {
-        let (before, walk) = (reads(), TreeWalk::new(client, "/t").unwrap());
+        let before = reads();
+        let walk = TreeWalk::new(client, "/t").unwrap();
         let nodes = match reader {
             "walk" => walked(walk).await,
             "paths" => walked(walk.paths_only()).await,

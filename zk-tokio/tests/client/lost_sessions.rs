@@ -75,7 +75,8 @@ async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
 #[test]
 fn a_default_exists_after_any_fault_although_siblings_appear() {
     explore(|cluster: Cluster| async move {
-        let (first, second) = (cluster.connect().await?, cluster.connect().await?);
+        let first = cluster.connect().await?;
+        let second = cluster.connect().await?;
         let value = SharedValue::new(&first, "/config/rate", Utf8)?;
         let map = SharedMap::new(&second, "/config", Utf8)?;
         let default = "100".to_owned();

@@ -57,7 +57,8 @@ fn compare(session_timeout: Duration, blocked: Duration) {
         let kept = Holdings::acquire(apart, "/kept").await;
         let lost = Holdings::acquire(among_tasks, "/lost").await;
         let entry = |root: &str| server.children(&format!("{root}/group")).unwrap();
-        let (kept_entry, lost_entry) = (entry("/kept"), entry("/lost"));
+        let kept_entry = entry("/kept");
+        let lost_entry = entry("/lost");
         assert_eq!((kept_entry.len(), lost_entry.len()), (1, 1));
         let owner = |root: &str, entry: &[String]| {
             server.get(&format!("{root}/group/{}", entry[0])).map(|(_, stat)| stat.ephemeral_owner)
@@ -140,7 +141,8 @@ fn connect_fails_with_the_error_of_the_system_without_file_descriptors() {
         let output = child.env(CHILD, "1").output().unwrap();
         return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
     }
-    let (server, runtime) = (TestServer::start().unwrap(), runtime::Runtime::new().unwrap());
+    let server = TestServer::start().unwrap();
+    let runtime = runtime::Runtime::new().unwrap();
     let _files: Vec<_> = std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()).collect();
 
     let error = runtime.block_on(builder(&server, SESSION_TIMEOUT).dedicated_thread().connect()).unwrap_err();

@@ -128,8 +128,8 @@ fn taking_from_a_queue_costs_the_same_however_long_it_is() {
 fn a_priority_queue_in_which_others_put_costs_the_same_however_long_it_is() {
     let name = |number| format!("e-1{:08X}-{:036}-{number:010}", number % 7, number);
     assert_no_dearer("/a", name, |context| {
-        let (queue, other) =
-            (PriorityQueue::new(&context.client, "/a").unwrap(), PriorityQueue::new(&context.client, "/a").unwrap());
+        let queue = PriorityQueue::new(&context.client, "/a").unwrap();
+        let other = PriorityQueue::new(&context.client, "/a").unwrap();
         context.cost(|| async {
             assert_eq!(other.put(-5, b"urgent").await, Ok(Put::Done));
             let item = queue.take().await.unwrap().into_item();
@@ -162,7 +162,8 @@ fn a_changed_node_costs_a_tree_cache_the_same_in_a_large_tree() {
         context.runtime.block_on(cache.synced()).unwrap();
         let changed = "/a/n77";
         context.cost(|| async {
-            let (data, mut view) = (next_data(), cache.snapshot());
+            let data = next_data();
+            let mut view = cache.snapshot();
             context.client.set_data(changed, data.as_bytes()).await.unwrap();
             while view.get(changed).unwrap().data != data {
                 view = cache.changed(&view).await.unwrap();
@@ -178,7 +179,8 @@ fn a_new_child_costs_a_children_cache_the_same_among_many() {
         let cache = ChildrenCache::new(&context.client, "/a").unwrap();
         context.runtime.block_on(cache.synced()).unwrap();
         context.cost(|| async {
-            let (name, mut view) = (next_data(), cache.snapshot());
+            let name = next_data();
+            let mut view = cache.snapshot();
             context.client.create(&format!("/a/{name}"), b"new").await.unwrap();
             while view.get(&name).is_none() {
                 view = cache.changed(&view).await.unwrap();
@@ -194,7 +196,8 @@ fn a_value_that_was_set_costs_a_map_the_same_among_many() {
         let map = SharedMap::new(&context.client, "/a", Utf8).unwrap();
         context.runtime.block_on(map.ready()).unwrap();
         context.cost(|| async {
-            let (data, mut view) = (next_data(), map.current());
+            let data = next_data();
+            let mut view = map.current();
             context.client.set_data("/a/n77", data.as_bytes()).await.unwrap();
             while view.get("n77") != Some(&data) {
                 view = map.changed(&view).await.unwrap();
@@ -209,7 +212,8 @@ fn a_new_member_costs_the_others_the_same_in_a_large_group() {
         let members = Group::new(&context.client, "/a").unwrap().members().unwrap();
         context.runtime.block_on(members.synced()).unwrap();
         context.cost(|| async {
-            let (id, mut view) = (next_data(), members.snapshot());
+            let id = next_data();
+            let mut view = members.snapshot();
             context.client.create(&format!("/a/{id}"), b"new").await.unwrap();
             while view.by_id(&id).next().is_none() {
                 view = members.changed(&view).await.unwrap();
@@ -240,7 +244,8 @@ fn a_new_instance_costs_its_observers_the_same_in_a_large_service() {
         let directory = Discovery::new(&context.client, "/").unwrap().directory("a").unwrap();
         context.runtime.block_on(directory.synced()).unwrap();
         context.cost(|| async {
-            let (id, mut view) = (next_data(), directory.snapshot());
+            let id = next_data();
+            let mut view = directory.snapshot();
             let json = format!(r#"{{"name":"a","id":"{id}","address":"10.0.0.1","port":80}}"#);
             context.client.create(&format!("/a/{id}"), json.as_bytes()).await.unwrap();
             while !view.iter().any(|instance| instance.id == id) {

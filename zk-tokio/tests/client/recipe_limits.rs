@@ -27,7 +27,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Returns a cluster, a client, and an operator whom delays do not affect.
 async fn start() -> (Cluster, Client, Client) {
     let cluster = Cluster::new();
-    let (client, operator) = (cluster.connect().await.unwrap(), cluster.reliable().connect().await.unwrap());
+    let client = cluster.connect().await.unwrap();
+    let operator = cluster.reliable().connect().await.unwrap();
     (cluster, client, operator)
 }
 
@@ -212,7 +213,8 @@ async fn a_wait_that_is_given_up_keeps_no_waker() {
 async fn a_lost_partition_is_released_during_an_outage() {
     let (cluster, client, _) = start().await;
     let share = Partitioner::new(&client, "/partitions", ["p0", "p1"]).unwrap().join("a").unwrap();
-    let (in_doubt, lost) = (share.next().await.unwrap(), share.next().await.unwrap());
+    let in_doubt = share.next().await.unwrap();
+    let lost = share.next().await.unwrap();
     begin_outage(&cluster);
 
     assert_eq!(timeout(MINUTE, in_doubt.release()).await, Ok(Ok(())));
@@ -271,7 +273,8 @@ async fn a_worker_without_a_list_keeps_the_items_that_it_moves_protected() {
 #[tokio::test(start_paused = true)]
 async fn a_requeued_item_stays_read_only() {
     let (_cluster, client, _) = start().await;
-    let (queue, acl) = (WorkQueue::new(&client, "/queue").unwrap(), [Acl::anyone(Perms::READ)]);
+    let queue = WorkQueue::new(&client, "/queue").unwrap();
+    let acl = [Acl::anyone(Perms::READ)];
     _ = queue.put(b"job").await.unwrap();
     let delivery = queue.take().await.unwrap();
     client.set_acl(delivery.item().path(), &acl).await.unwrap();
@@ -354,7 +357,8 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
     let mut writes = Vec::new();
 
     for job in 0..200 {
-        let (path, state) = (format!("/jobs/{job}"), format!("/jobs/{job}/state"));
+        let path = format!("/jobs/{job}");
+        let state = format!("/jobs/{job}/state");
         writes.push(operator.multi().create(&path, b"").create(&state, b"").set_data("/jobs/old", b"", None).send());
         if let Ok(view) = timeout(SECOND / 100, cache.synced()).await {
             return assert!(view.unwrap().get("/jobs/old/state").is_some());
@@ -465,7 +469,8 @@ async fn a_release_that_lost_its_session_is_published_in_the_next() {
 #[tokio::test(start_paused = true)]
 async fn transactions_and_updates_fail_where_another_attempt_cannot_succeed() {
     let (_cluster, client, _) = start().await;
-    let (policy, missing) = (RetryPolicy::default(), client.chroot("/apps/missing").unwrap());
+    let policy = RetryPolicy::default();
+    let missing = client.chroot("/apps/missing").unwrap();
     let mut calls = 0;
 
     let failed = transact(&client, policy, async |_: &mut Transaction| {

@@ -96,7 +96,9 @@ impl<S: Read + Write> Wire<S> {
             requests
         };
         let mut at = 0;
-        let (mut to_send, mut to_receive, mut room) = (count, count, window);
+        let mut to_send = count;
+        let mut to_receive = count;
+        let mut room = window;
         while to_receive > 0 {
             let mut now = to_send.min(room);
             to_send -= now;
@@ -157,7 +159,8 @@ impl<S: Read + Write> Wire<S> {
 impl Frames {
     /// Returns how many replies end in these bytes, which follow the earlier ones.
     fn count(&mut self, bytes: &[u8]) -> usize {
-        let (mut frames, mut at) = (0, 0);
+        let mut frames = 0;
+        let mut at = 0;
         while at < bytes.len() {
             if self.missing > 0 {
                 let step = self.missing.min(bytes.len() - at);

@@ -82,7 +82,8 @@ impl Wire {
 
     /// Makes this many requests. Sends half a window at once when there is room for it.
     async fn window(&mut self, request: &[u8], count: usize, window: usize) -> io::Result<()> {
-        let (mut to_send, mut in_flight) = (count, 0);
+        let mut to_send = count;
+        let mut in_flight = 0;
         while to_send > 0 || in_flight > 0 {
             if to_send > 0 && in_flight <= window / 2 {
                 let now = to_send.min(window - in_flight);

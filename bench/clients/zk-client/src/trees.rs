@@ -15,7 +15,8 @@ const PROMISE: usize = 4096;
 /// Measures reads of different nodes, without and with the promise of small nodes.
 pub(crate) async fn bundles(client: &Client, order: &Order) {
     let paths: Vec<String> = tree_paths(order.operations).collect();
-    let (some, small) = (&paths[..paths.len() / 2], client.with_small_nodes(PROMISE));
+    let some = &paths[..paths.len() / 2];
+    let small = client.with_small_nodes(PROMISE);
     // Warms up the server, which compiles its code while it runs.
     read_each(&small, &paths).await;
 

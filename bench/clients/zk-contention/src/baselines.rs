@@ -17,7 +17,8 @@ pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Outcome {
     loop {
         let create = client.create(&prefix, b"").mode(CreateMode::EphemeralSequential);
         let (created, names) = join!(create.into_future(), sorted_children(&client, &path));
-        let ((own, _), mut names) = (created?, names?);
+        let (own, _) = created?;
+        let mut names = names?;
         let mut predecessor = None;
         loop {
             names.retain(|name| name.as_str() < path::name(&own));
@@ -86,7 +87,8 @@ fn ephemeral(path: &str) -> Op<'_> {
 /// Claims the first free item: sends an attempt for as many items as there are workers. Each also
 /// creates the worker's marker, so only one succeeds.
 pub(crate) async fn work_in_order(worker: Worker) -> Outcome {
-    let (client, items) = (&worker.client, items(&worker).await?);
+    let client = &worker.client;
+    let items = items(&worker).await?;
     let marker = format!("{}/worker-{}", worker.path, worker.number);
     let mut rest = &items[..];
     while !rest.is_empty() {
@@ -114,9 +116,11 @@ pub(crate) async fn work_in_order(worker: Worker) -> Outcome {
 
 /// Takes the worker's own share of the items, so that no claim fails.
 pub(crate) async fn work_in_shares(worker: Worker) -> Outcome {
-    let (client, items) = (&worker.client, items(&worker).await?);
+    let client = &worker.client;
+    let items = items(&worker).await?;
     for Item { entry, claim } in items.iter().skip(worker.number).step_by(worker.total) {
-        let (claimed, read) = (client.create(claim, b"").ephemeral().send(), client.get_data(entry).send());
+        let claimed = client.create(claim, b"").ephemeral().send();
+        let read = client.get_data(entry).send();
         claimed.await?;
         read.await?;
         client.multi().delete(entry, None).delete(claim, None).await?;

@@ -101,7 +101,8 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
     if rows.is_empty() {
         return None;
     }
-    let (width, height) = (PANEL_WIDTH * COLUMNS as f64, TOP + PANEL_HEIGHT * rows.len().div_ceil(COLUMNS) as f64);
+    let width = PANEL_WIDTH * COLUMNS as f64;
+    let height = TOP + PANEL_HEIGHT * rows.len().div_ceil(COLUMNS) as f64;
     let title = title();
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" height=\"{height}\" \
@@ -121,7 +122,8 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
         );
     }
     for (index, row) in rows.into_iter().enumerate() {
-        let (x, y) = (PANEL_WIDTH * (index % COLUMNS) as f64, TOP + PANEL_HEIGHT * (index / COLUMNS) as f64);
+        let x = PANEL_WIDTH * (index % COLUMNS) as f64;
+        let y = TOP + PANEL_HEIGHT * (index / COLUMNS) as f64;
         _ = write!(svg, "<g transform=\"translate({x} {y})\">");
         panel(row, &series(results, row), &mut svg);
         svg.push_str("</g>");
@@ -132,7 +134,10 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
 
 /// Draws a line for each client of a row. The vertical axis has whole decades.
 fn panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
-    let (left, right, top, bottom) = (56.0, PANEL_WIDTH - 20.0, 32.0, PANEL_HEIGHT - 30.0);
+    let left = 56.0;
+    let right = PANEL_WIDTH - 20.0;
+    let top = 32.0;
+    let bottom = PANEL_HEIGHT - 30.0;
     let decades = || series.iter().flat_map(|(_, points)| points).map(|point| point.rate.log10());
     let first = decades().fold(f64::MAX, f64::min).floor();
     let last = decades().fold(first + 1.0, f64::max).ceil();
@@ -153,7 +158,8 @@ fn panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
         );
     }
     for workers in MARKED_WORKERS.into_iter().filter(|workers| *workers <= most_workers) {
-        let (x, y) = (x_of(workers), bottom + 18.0);
+        let x = x_of(workers);
+        let y = bottom + 18.0;
         _ = write!(svg, "<text class=\"note\" x=\"{x:.1}\" y=\"{y}\" text-anchor=\"middle\">{workers}</text>");
     }
     // This client comes first in a row, and is drawn on top.

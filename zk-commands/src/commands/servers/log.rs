@@ -129,7 +129,8 @@ impl Log {
 
     /// Prints a note if the logs begin after `since`, as when the server has purged older ones.
     fn note_late_start(&self, first: &LogRecord, since: Option<Moment>) {
-        let (zxid, time) = (first.header.zxid, first.header.time);
+        let zxid = first.header.zxid;
+        let time = first.header.time;
         // The first transaction of a single server, and that of an ensemble.
         let is_first_ever = matches!(zxid.0, 1 | 0x1_0000_0001);
         if since.is_some_and(|since| !since.includes(zxid, time)) && !is_first_ever {

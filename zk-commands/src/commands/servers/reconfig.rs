@@ -56,7 +56,8 @@ impl Reconfig {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         let Change { join, leave, members } = &self.change;
         let leave = leave.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let (join, members) = (join.join(","), members.join(","));
+        let join = join.join(",");
+        let members = members.join(",");
         session::run(options, |session| {
             let mut request = session.client.reconfig();
             if !join.is_empty() {

@@ -85,7 +85,8 @@ impl Download {
         let mut nodes = skip_unreadable(self.acls.contents(&reader, walk, &self.path, true), session).peekable();
         // The nodes above the current one, with their directories.
         let mut above: Vec<(String, PathBuf)> = Vec::new();
-        let (mut ephemeral, mut protected) = (0_u64, 0_u64);
+        let mut ephemeral = 0_u64;
+        let mut protected = 0_u64;
         while let Some(found) = nodes.next() {
             let (Position { path, depth, .. }, content) = found?;
             progress.step();

@@ -135,7 +135,8 @@ impl Find {
                 let (position, found) = found?;
                 progress.step();
                 if self.matches(&position.path, &found, lists.as_deref(), now) {
-                    let (path, stat) = (&position.path, &found.stat);
+                    let path = &position.path;
+                    let stat = &found.stat;
                     let value = || json!({ "path": path, "stat": json::stat(stat) });
                     session.output.result(value, || if self.long { long(path, stat) } else { path.clone() })?;
                 }

@@ -56,7 +56,8 @@ impl Du {
                 };
                 sizes.resize(sizes.len().max(depth + 2), TreeSize::default());
                 let below = std::mem::take(&mut sizes[depth + 1]);
-                let (bytes, nodes) = (own + below.bytes, 1 + below.nodes);
+                let bytes = own + below.bytes;
+                let nodes = 1 + below.nodes;
                 sizes[depth].bytes += bytes;
                 sizes[depth].nodes += nodes;
                 if depth <= self.depth {

@@ -132,7 +132,8 @@ impl<'a> WritePlan<'a> {
         });
         // A real child may have children, which would end a trial of many nodes.
         let ops = |path: &str, is_alone: bool| {
-            let (needs, mut ops) = (self.needed_perms(path, parents), Vec::new());
+            let needs = self.needed_perms(path, parents);
+            let mut ops = Vec::new();
             let real = parents.get(path).and_then(|below| below.first_deleted.clone()).filter(|_| is_alone);
             if needs.contains(Perms::WRITE) {
                 ops.push(Op::set_data(path, b"", None).into_owned());
@@ -169,7 +170,8 @@ impl<'a> WritePlan<'a> {
     /// Refuses a node that does not fit into a request, by the client's limit or by the server's.
     fn check_sizes(&self) -> Result<(), Failure> {
         let Some(largest) = self.steps.iter().max_by_key(|step| request_bytes(step)) else { return Ok(()) };
-        let (bytes, limit) = (request_bytes(largest), self.max_request_bytes);
+        let bytes = request_bytes(largest);
+        let limit = self.max_request_bytes;
         if bytes > limit {
             let message = format!("the request would have {bytes} bytes, and the limit is {limit} (--max-size)");
             return Err(self.refusal(&largest.path, Exit::Other, message));

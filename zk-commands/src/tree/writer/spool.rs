@@ -29,7 +29,8 @@ pub(super) struct Spool {
 
 impl Spool {
     pub(super) fn put(&mut self, data: &[u8]) -> Result<Spooled, Failure> {
-        let (start, len) = (self.memory.len(), data.len());
+        let start = self.memory.len();
+        let len = data.len();
         if start + len <= MEMORY_BYTES {
             self.memory.extend_from_slice(data);
             return Ok(Spooled { start: start as u64, len, is_in_file: false });

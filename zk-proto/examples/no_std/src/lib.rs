@@ -36,7 +36,10 @@ pub fn drive<T, W: Clone>(
     target: &mut impl Target,
     mut handle: impl FnMut(Event<T, W>, &mut Session<T, W>),
 ) -> End {
-    let (mut links, mut input, mut buffer, mut open) = (Links::default(), BytesMut::new(), [0; 512], None);
+    let mut links = Links::default();
+    let mut input = BytesMut::new();
+    let mut buffer = [0; 512];
+    let mut open = None;
     loop {
         while let Some(event) = session.poll_event() {
             handle(event, session);

@@ -203,7 +203,9 @@ fn a_server_that_answers_after_three_seconds_is_reached() {
         let config = zk_proto::Config::new(list.parse().unwrap());
         let mut world = World::new(net, config);
         world.net.set(&ADDRESSES, Listener::Mute);
-        let (mut link, mut since, mut waited) = (0, 0, 0);
+        let mut link = 0;
+        let mut since = 0;
+        let mut waited = 0;
         while !world.is_connected() {
             world.advance(MOMENT);
             waited += 1;

@@ -6,7 +6,8 @@ use super::each_request::{each_fault, each_refusal, each_request};
 use crate::prelude::*;
 
 async fn lock(scene: Scene, new: fn(&Client) -> Lock) {
-    let (ours, theirs) = (new(&scene.client), new(&scene.other));
+    let ours = new(&scene.client);
+    let theirs = new(&scene.other);
     let rival = theirs.acquire().await.unwrap();
     assert!(scene.call(async || ours.try_acquire().await).await.is_none());
     assert_eq!(scene.call(async || ours.participants().await).await[0].path, rival.path());
@@ -39,7 +40,8 @@ fn a_lock_without_unique_names() {
 #[test]
 fn contenders_of_one_client_without_unique_names() {
     each_refusal(async |scene| {
-        let (lock, holders) = (Lock::new(&scene.client, "/a").unwrap().node_prefix("n_").unwrap(), Cell::new(0));
+        let lock = Lock::new(&scene.client, "/a").unwrap().node_prefix("n_").unwrap();
+        let holders = Cell::new(0);
         let work = async || {
             let held = scene.call(async || lock.acquire().await).await;
             assert_eq!(holders.replace(1), 0, "two hold the lock");
@@ -55,7 +57,8 @@ fn contenders_of_one_client_without_unique_names() {
 fn a_lock_with_a_fast_handover() {
     each_refusal(async |scene| {
         let new = |client| Lock::new(client, "/a").unwrap().fast_handover();
-        let (ours, theirs) = (new(&scene.client), new(&scene.other));
+        let ours = new(&scene.client);
+        let theirs = new(&scene.other);
         let holders = Cell::new(1);
         let first = theirs.acquire().await.unwrap();
         let hold = async |guard: LockGuard, millis| {
@@ -99,7 +102,8 @@ fn several_locks() {
 async fn semaphore(scene: Scene, layout: SemaphoreLayout, max: Maximum) {
     scene.other.create("/max", &2_i32.to_be_bytes()).await.unwrap();
     let new = |client| Semaphore::new(client, "/a", max.clone()).unwrap().layout(layout);
-    let (ours, theirs) = (new(&scene.client), new(&scene.other));
+    let ours = new(&scene.client);
+    let theirs = new(&scene.other);
     let mut leases = scene.call(async || ours.acquire_many(2).await).await;
     assert!(theirs.try_acquire().await.unwrap().is_none());
     scene.evict(leases[0].path()).await;
@@ -167,7 +171,8 @@ fn an_election() {
 fn a_time_lease() {
     each_fault(async |scene| {
         let new = |client, holder| TimeLease::new(client, "/a/0", holder, || SystemTime::UNIX_EPOCH).unwrap();
-        let (ours, theirs) = (new(&scene.client, "us"), new(&scene.other, "them"));
+        let ours = new(&scene.client, "us");
+        let theirs = new(&scene.other, "them");
         let several = MultiTimeLease::new(&scene.client, "/a", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
         assert!(scene.call(async || several.try_obtain(SECOND).await).await.is_some());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
@@ -212,7 +217,8 @@ fn a_barrier() {
 fn a_double_barrier() {
     each_refusal(async |scene| {
         let new = |client| DoubleBarrier::new(client, "/a", 2).unwrap();
-        let (ours, theirs) = (new(&scene.client), new(&scene.other));
+        let ours = new(&scene.client);
+        let theirs = new(&scene.other);
         // A refused attempt may leave a node for a moment, which the next one would count.
         let enter = async |limit| match scene.tolerate(ours.enter_timeout(limit).await) {
             Some(entered) => entered,
@@ -318,8 +324,8 @@ fn checks_for_withheld_events() {
         |_| &[],
         async |scene| {
             scene.other.create("/a/b", b"first").parents().await.unwrap();
-            let (node, tree) =
-                (NodeCache::new(&scene.client, "/a/b").unwrap(), TreeCache::new(&scene.client, "/a").unwrap());
+            let node = NodeCache::new(&scene.client, "/a/b").unwrap();
+            let tree = TreeCache::new(&scene.client, "/a").unwrap();
             let lock = Lock::new(&scene.client, "/lock").unwrap();
             let held = scene.call(async || lock.acquire().await).await;
             let release = async {

@@ -86,7 +86,8 @@ fn run_plan<F: Future<Output = ()>>(
     plan: Vec<(usize, Fault)>,
 ) -> Vec<Request> {
     let checked = async |scene: Scene| {
-        let (planned, session) = (plan.len(), scene.client.session());
+        let planned = plan.len();
+        let session = scene.client.session();
         if let [(_, Fault::Lose(Loss::ReplyOfLateCommit))] = plan[..] {
             scene.server().keep_history();
         }

@@ -163,7 +163,8 @@ async fn take_and_release(scene: &Scene, recipe: &Exclusive) {
 }
 
 async fn follow(scene: &Scene, recipe: &Followed) {
-    let (client, other) = (&scene.client, &scene.other);
+    let client = &scene.client;
+    let other = &scene.other;
     let view = (recipe.follow)(client);
     let expect = async |text: Option<&str>| {
         scene.settle().await;
@@ -215,7 +216,8 @@ async fn wait(scene: &Scene, recipe: &Waiting) {
 
 /// Checks that writes take effect as often as they say: two alone, and one beside a rival's.
 async fn count(scene: &Scene, name: &str, new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize, is_exact: bool) {
-    let (ours, theirs) = (new(&scene.client), new(&scene.other));
+    let ours = new(&scene.client);
+    let theirs = new(&scene.other);
     let alone = [effects_of(scene, ours().await), effects_of(scene, ours().await)];
     if is_exact && scene.faults().len() == 1 && scene.is_in_doubt() && !scene.has_expired() {
         // Without a marker, nothing keeps a late create from landing after a later deletion.

@@ -293,7 +293,8 @@ impl Scene {
 
     /// Begins to take. Fails the test if that returns a holder without a node.
     pub(super) fn contend(&self, take: &Action<Box<dyn Holder>>, client: &Client) -> Task<Fallible<Box<dyn Holder>>> {
-        let (scene, taking) = (self.clone(), take(client));
+        let scene = self.clone();
+        let taking = take(client);
         self.spawn(async move {
             let holder = taking.await?;
             assert!(scene.data(&holder.node()).is_some(), "the holder's node is gone");

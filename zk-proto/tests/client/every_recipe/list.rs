@@ -295,7 +295,8 @@ recipes! {
         delete_recursive(client, "/a").await?;
         ensure_path(client, "/a", None).await?;
         written(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
-        let (mut walk, mut count) = (TreeWalk::new(client, "/a")?, 0);
+        let mut walk = TreeWalk::new(client, "/a")?;
+        let mut count = 0;
         while let Some(walked) = walk.next().await {
             count += walked?.node.map(|_| 1)?;
         }

@@ -60,7 +60,8 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
 /// Loses a guard while one question is asked all the time. With `goes_on`, the holder may stay.
 async fn script(scene: &Scene, recipe: &Exclusive, way: Way, question: Option<usize>, goes_on: bool) -> Effects {
     let holder = scene.hold(recipe, &scene.client).await;
-    let (node, created) = (holder.node(), scene.created(&holder.node()));
+    let node = holder.node();
+    let created = scene.created(&holder.node());
     // Otherwise a candidate would lead again at once.
     let _successor = scene.blocked(scene.spawn((recipe.rival)(&scene.other))).await;
     let (getter, wait) = match question.map(|index| holder.questions().swap_remove(index).1) {

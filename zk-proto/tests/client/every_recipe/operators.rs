@@ -56,12 +56,14 @@ pub(super) fn check(recipe: &Recipe) {
 }
 
 async fn script(scene: &Scene, recipe: &Recipe, damage: Damage) -> bool {
-    let (client, other) = (&scene.client, &scene.other);
+    let client = &scene.client;
+    let other = &scene.other;
     let is_overwrite = matches!(damage, Damage::Overwrite(_));
     match recipe {
         Recipe::Exclusive(recipe) => {
             let holder = scene.hold(recipe, client).await;
-            let (node, created) = (holder.node(), scene.created(&holder.node()));
+            let node = holder.node();
+            let created = scene.created(&holder.node());
             let waiter = scene.blocked(scene.contend(&recipe.rival, other)).await;
             let applies = damage.apply(scene).await;
             if holder.says_held() {
@@ -84,7 +86,8 @@ async fn script(scene: &Scene, recipe: &Recipe, damage: Damage) -> bool {
             let control = (recipe.follow)(other);
             scene.settle().await;
             // A follower reads a release once, and keeps it while the pointer stays.
-            let (shown, found) = ((view.shown)(), (control.shown)());
+            let shown = (view.shown)();
+            let found = (control.shown)();
             assert!(
                 shown == found || (&shown, &found) == (&Shown::text("good"), &Shown::Doubt),
                 "{shown:?}, {found:?}"

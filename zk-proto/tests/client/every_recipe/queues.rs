@@ -30,7 +30,8 @@ impl Scene {
 }
 
 async fn queue(scene: Scene, configure: fn(Queue) -> Queue) {
-    let (ours, theirs) = (configure(Queue::new(&scene.client, "/a").unwrap()), Queue::new(&scene.other, "/a").unwrap());
+    let ours = configure(Queue::new(&scene.client, "/a").unwrap());
+    let theirs = Queue::new(&scene.other, "/a").unwrap();
     scene.put("/a", async || ours.put(b"first").await).await;
     assert_eq!(theirs.put(b"second").await, Ok(Put::Done));
     assert_eq!(scene.call(async || ours.len().await).await, 2);
@@ -141,7 +142,8 @@ fn queues_by_priority_and_by_time() {
 
 async fn work_queue(scene: Scene, configure: fn(WorkQueue) -> WorkQueue) {
     let new = |client| configure(WorkQueue::new(client, "/a").unwrap());
-    let (ours, theirs) = (new(&scene.client), new(&scene.other));
+    let ours = new(&scene.client);
+    let theirs = new(&scene.other);
     scene.put("/a/entries", async || ours.put(b"item").await).await;
 
     scene.tolerate(scene.call(async || ours.take().await).await.requeue_at_tail().await);
@@ -185,7 +187,8 @@ fn workers_that_compete() {
         assert_eq!(new(&scene.other).put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
         scene.other.create("/a/taken", b"").await.unwrap();
         // Both have listed the claims before either claims an item.
-        let (first, second) = (new(&scene.client), new(&scene.client));
+        let first = new(&scene.client);
+        let second = new(&scene.client);
         let take = async |queue: &WorkQueue| scene.call(async || queue.take().await).await;
 
         let (one, two) = zip(take(&first), take(&second)).await;

@@ -32,7 +32,8 @@ impl Restore {
 
     /// Restores a backup. A new client writes to the server before the earlier ones reach it.
     async fn and_refill(self, scene: &Scene, backup: Backup, refill: impl AsyncFnOnce(&Client)) {
-        let (session, seen) = (scene.client.session(), scene.zxid());
+        let session = scene.client.session();
+        let seen = scene.zxid();
         scene.restore(backup, self.is_ensemble);
         let operator = scene.new_client();
         refill(&operator).await;
@@ -134,7 +135,8 @@ fn followed(recipe: &Followed) {
         });
     }
     table("emptied and refilled", async |scene, restore| {
-        let (backup, view) = (scene.backup(), (recipe.follow)(&scene.client));
+        let backup = scene.backup();
+        let view = (recipe.follow)(&scene.client);
         write(scene, "old").await;
         assert_eq!((view.shown)(), Shown::text("old"));
         restore.and_refill(scene, backup, async |operator| (recipe.write)(operator, "new").await).await;
@@ -147,7 +149,8 @@ fn followed(recipe: &Followed) {
 
 fn kept(keep: fn(&Client) -> Box<dyn Keeper>) {
     table("the node is missing", async |scene, restore| {
-        let (backup, keeper) = (scene.backup(), keep(&scene.client));
+        let backup = scene.backup();
+        let keeper = keep(&scene.client);
         scene.expect_present(&*keeper).await;
         restore.to(scene, backup).await;
         scene.expect_present(&*keeper).await;
@@ -163,7 +166,8 @@ fn kept(keep: fn(&Client) -> Box<dyn Keeper>) {
     });
     table("a node is kept again", async |scene, restore| {
         let first = keep(&scene.client);
-        let (path, backup) = (scene.expect_present(&*first).await, scene.backup());
+        let path = scene.expect_present(&*first).await;
+        let backup = scene.backup();
         let created = scene.created(&path);
         drop(first);
         scene.settle().await;
@@ -265,7 +269,8 @@ fn a_lost_guard_does_not_stand_for_a_new_node_with_its_zxid() {
         |builder| builder.give_up_after(Duration::from_secs(5)),
         async |scene| {
             scene.other.create("/a", b"").await.unwrap();
-            let (lock, backup) = (Lock::new(&scene.client, "/a").unwrap().node_prefix("n_").unwrap(), scene.backup());
+            let lock = Lock::new(&scene.client, "/a").unwrap().node_prefix("n_").unwrap();
+            let backup = scene.backup();
             for _ in 0..5 {
                 scene.other.set_data("/", b"").await.unwrap();
             }

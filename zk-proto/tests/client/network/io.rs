@@ -129,7 +129,8 @@ impl Network {
 
     /// Lets all servers answer what has arrived. Returns whether anything had.
     pub(crate) fn serve(&self) -> bool {
-        let (now, state) = (self.now(), self.state());
+        let now = self.now();
+        let state = self.state();
         let mut is_busy = false;
         for socket in &state.sockets {
             let Socket { address, connection, is_closed_by_server, .. } = &mut *socket.borrow_mut();

@@ -167,7 +167,8 @@ impl JournaledServer {
     /// Does to the server what happens before the connection breaks.
     fn lose(&mut self, id: ConnectionId, loss: Loss, request: &[u8], now: Instant) {
         let is_ours = |session: &SessionInfo| session.connection == Some(id);
-        let (session, before) = (self.sessions().into_iter().find(is_ours).unwrap().id, self.zxid());
+        let session = self.sessions().into_iter().find(is_ours).unwrap().id;
+        let before = self.zxid();
         if !matches!(loss, Loss::Request | Loss::RequestAndSession | Loss::RequestInStall) {
             self.handle_frame(id, framed(request), now);
         }

@@ -105,7 +105,8 @@ fn nothing_secret_shows() {
     let mut shown = vec![format!("{config:?}"), format!("{:?}", pair.session())];
     pair.dial();
     pair.open();
-    let (link, now) = (pair.link_id(), pair.now);
+    let link = pair.link_id();
+    let now = pair.now;
     for step in ["greeting", "auth", "again"] {
         shown.push(pair.app(|session| format!("{:?}", session.poll_transmit(link, now).map(seen))));
         let next = if step == "greeting" { Handshake::default().frame() } else { reply(-4, 0, ErrorCode::Ok, &[]) };

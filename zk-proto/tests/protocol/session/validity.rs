@@ -18,7 +18,8 @@ fn validity_counts_from_the_moment_the_latest_answered_message_was_handed_out() 
     pair.pass(2 * SECOND);
     pair.submit(&GetData::new("/a"), 'a');
     pair.pass(SECOND);
-    let (asked, handed_out) = (pair.ask(), pair.now);
+    let asked = pair.ask();
+    let handed_out = pair.now;
     pair.pass(SECOND);
     assert_eq!(valid(&pair), accepted + VALID, "it is not answered");
     pair.answer(&asked, &data(b""));

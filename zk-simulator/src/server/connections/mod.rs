@@ -310,7 +310,8 @@ mod tests {
     #[test]
     fn a_ready_connection_is_polled_once() {
         let mut connections = Connections::default();
-        let (one, two) = (add(&mut connections), add(&mut connections));
+        let one = add(&mut connections);
+        let two = add(&mut connections);
         for id in [two, one, two] {
             connections.mark_ready(id.slot);
         }

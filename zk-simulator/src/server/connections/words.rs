@@ -119,7 +119,8 @@ impl Server {
             if let Some((id, session)) = connection.session().and_then(|id| Some((id, self.sessions.get(id)?))) {
                 let record = connection.record;
                 let name = record.last.map_or("NA", |last| short_name(last.op));
-                let (established, timeout) = (record.established_ms, session.timeout_ms);
+                let established = record.established_ms;
+                let timeout = session.timeout_ms;
                 write!(text, ",sid={id},lop={name},est={established},to={timeout}")?;
                 if let Some(last) = record.last {
                     if last.xid >= 0 {

@@ -19,7 +19,8 @@ impl Server {
         let Some(connection) = self.connections.get_mut(slot) else { return };
         let is_keeper = self.options.version.is_keeper();
         let is_understood = !is_keeper || packet.scheme.as_deref() == Some("digest");
-        let (known, peer) = (&connection.identities, connection.peer.ip());
+        let known = &connection.identities;
+        let peer = connection.peer.ip();
         let identities = authenticate(&packet, known, peer, self.options.super_digest.as_deref());
         let identities = identities.filter(|_| is_understood);
         let is_refused = identities.is_none();

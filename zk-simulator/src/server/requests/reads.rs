@@ -169,7 +169,9 @@ impl<'a> Reader<'a, '_> {
         if !is_known || writes != 0 && writes != request.entries.len() {
             return Err(ErrorCode::MarshallingError).into();
         }
-        let (mut results, mut err, mut weight) = (Vec::new(), ErrorCode::Ok, 0);
+        let mut results = Vec::new();
+        let mut err = ErrorCode::Ok;
+        let mut weight = 0;
         for entry in &request.entries {
             let (path, op) = match &entry.body {
                 MultiOp::GetData(GetDataRequest { path: Some(path), .. }) => (path, OpCode::GetData),

@@ -172,7 +172,8 @@ mod tests {
     #[test]
     fn a_client_with_the_password_is_authenticated() {
         let mut bench = bench(&["sasl"]);
-        let (connection, mut bob) = (bench.connect(), mechanism("secret"));
+        let connection = bench.connect();
+        let mut bob = mechanism("secret");
 
         let challenge = bench.call(connection, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
         let response = token(bob.step(challenge.token.0));
@@ -190,7 +191,8 @@ mod tests {
             options.version = Version::V3_4;
             options.sasl_users.add("bob", "secret");
         });
-        let (connection, mut bob) = (bench.connect(), mechanism("wrong"));
+        let connection = bench.connect();
+        let mut bob = mechanism("wrong");
         let challenge = bench.call(connection, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
 
         assert_eq!(bench.exchange(connection, OpCode::Sasl, &token(bob.step(challenge.token.0))), []);
@@ -200,7 +202,8 @@ mod tests {
     #[test]
     fn a_response_to_another_challenge_is_refused() {
         let mut bench = bench(&[]);
-        let (one, other) = (bench.connect(), bench.connect());
+        let one = bench.connect();
+        let other = bench.connect();
         let mut bob = mechanism("secret");
         let challenge = bench.call(one, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
         let response = token(bob.step(challenge.token.0));

@@ -250,7 +250,9 @@ impl Tree {
         node.version = version;
         node.mzxid = zxid;
         node.mtime = time;
-        let (stat, acl, after) = (node.stat(), node.acl.clone(), node.data_len());
+        let stat = node.stat();
+        let acl = node.acl.clone();
+        let after = node.data_len();
         self.quota_changed(path, before, after);
         if let Some(parent) = parent(path).filter(|_| self.is_keeper && path != "/").and_then(|path| self.get_mut(path))
         {

@@ -124,7 +124,8 @@ impl Tree {
     }
 
     fn count_anew(&mut self, covered: &str) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         if self.get(covered).is_some() && !covered.is_empty() {
             for (_, node) in self.below(covered) {
                 count += 1;

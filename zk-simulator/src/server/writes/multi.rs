@@ -77,7 +77,10 @@ fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation,
                 CreateMode::Container => (Kind::Container, -1),
                 _ => (Kind::Plain, -1),
             };
-            let (path, data, acl, mode) = (request.path, request.data, request.acl, request.mode);
+            let path = request.path;
+            let data = request.data;
+            let acl = request.acl;
+            let mode = request.mode;
             Operation::Create(Create { kind, path, data, acl, mode, ttl })
         }
         MultiOp::Delete(request) => Operation::Delete(request),

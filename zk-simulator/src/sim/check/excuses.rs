@@ -97,7 +97,8 @@ mod tests {
 
     /// Returns a refusal of `/a/b` for process 1 at time 10.
     fn refused(code: ErrorCode) -> Excuses {
-        let (mut excuses, at) = (Excuses::default(), Instant::from_nanos(10));
+        let mut excuses = Excuses::default();
+        let at = Instant::from_nanos(10);
         excuses.handle_refusal(Refused { process: 1, session: SESSION, path: "/a/b".into(), code, at });
         excuses
     }

@@ -70,7 +70,8 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
         return Err(wrong(format!("{path} was created and never deleted, and is not there")));
     }
     for path in ensemble.paths() {
-        let (node, state) = (ensemble.node(&path), oracle.node(&path));
+        let node = ensemble.node(&path);
+        let state = oracle.node(&path);
         let is_same = match (&node, state) {
             (Some(node), Some(state)) => state.is_shown_by(&node.stat) && state.data == node.data,
             (None, None) => true,

@@ -82,7 +82,8 @@ impl Stream {
         self.may_catch_up = unreported.iter().any(|due| due.1 == WatchedEventKind::NodeChildrenChanged);
         let early = std::mem::take(&mut self.early);
         let is_reported = |count: &usize| {
-            let (reported, due) = (&early[early.len() - count..], self.due.get(first..first + count));
+            let reported = &early[early.len() - count..];
+            let due = self.due.get(first..first + count);
             due.is_some_and(|due| {
                 reported.iter().zip(due).all(|((kind, path, zxid), due)| is_it(due, *kind, path, *zxid))
             })

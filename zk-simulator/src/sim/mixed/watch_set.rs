@@ -89,7 +89,8 @@ impl WatchSet {
         let root = client.root().clone();
         self.next += 1;
         let path = root.to_server(path).into_owned();
-        let (session, may_repeat) = (client.session(), process.has_deferred_watches());
+        let session = client.session();
+        let may_repeat = process.has_deferred_watches();
         self.armed.insert(self.next, ActiveWatch { watcher, root, path, session, known, since, may_repeat });
         if let Some(waker) = &self.waker {
             waker.wake_by_ref();

@@ -128,7 +128,8 @@ impl Net {
     pub(super) fn transmit_up(&mut self, id: u32, mut bytes: Bytes) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         while !bytes.is_empty() {
-            let (mut count, mut done) = (bytes.len(), self.now);
+            let mut count = bytes.len();
+            let mut done = self.now;
             if let Some(capacity) = self.capacity.filter(|_| connection.process != OPERATOR) {
                 let end = connection.usage.end_of_request(&bytes);
                 count = end.map_or(count, |(count, _)| count);
@@ -154,7 +155,8 @@ impl Net {
     pub(super) fn transmit_down(&mut self, id: u32, mut bytes: Bytes) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         while !bytes.is_empty() {
-            let (mut count, mut done) = (bytes.len(), self.now);
+            let mut count = bytes.len();
+            let mut done = self.now;
             if let Some(capacity) = self.capacity.filter(|_| connection.process != OPERATOR) {
                 // On a fast link, a piece in a millisecond is enough.
                 count = count.min(SEGMENT_BYTES.max(capacity.bytes_per_second / 1_000));
@@ -172,7 +174,8 @@ impl Net {
     pub(crate) fn check_held_replies(&self) -> Result<(), Violation> {
         let limit = self.capacity.map_or(usize::MAX, |capacity| capacity.bytes_per_second * HELD_SECONDS);
         self.connections.values().try_for_each(|connection| {
-            let (held, process) = (connection.down.len(), connection.process);
+            let held = connection.down.len();
+            let process = connection.process;
             ensure(held <= limit, "held replies", || {
                 format!("a server holds {held} bytes for client P{process}, more than {limit}")
             })
@@ -186,7 +189,8 @@ mod tests {
 
     #[test]
     fn the_end_of_a_request_is_found_wherever_it_is_split() {
-        let (bytes, mut usage) = (b"\0\0\0\x0b\0\0\0\x01\0\0\0\x05abc\0\0", Usage::default());
+        let bytes = b"\0\0\0\x0b\0\0\0\x01\0\0\0\x05abc\0\0";
+        let mut usage = Usage::default();
         for split in 0..15 {
             assert_eq!(usage.end_of_request(&bytes[..split]), None);
             assert_eq!(usage.end_of_request(&bytes[split..]), Some((15 - split, true)));

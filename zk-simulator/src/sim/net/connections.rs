@@ -189,7 +189,8 @@ impl Net {
     /// in transit.
     pub(crate) fn cut(&mut self, id: u32, close: Close) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let (up, down) = (connection.up.len(), connection.down.len());
+        let up = connection.up.len();
+        let down = connection.down.len();
         let kept = [up, down].map(|len| if close == Close::Reset { 0 } else { self.rng.between(0, len) });
         let [up_at, down_at] = [(); 2].map(|()| self.now + connection.latency + self.rng.millis(0, 20));
         connection.up.cut(kept[0], close, up_at);

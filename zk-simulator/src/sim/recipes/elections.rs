@@ -125,7 +125,8 @@ impl Script for Entrants {
         let Some(index) = ELECTIONS.iter().position(|election| election.epoch == &*change.path) else { return Ok(()) };
         let text = String::from_utf8_lossy(oracle.data_at(&change.path, change.zxid));
         let mut numbers = text.split(' ').map(|number| number.parse().unwrap_or(0));
-        let (epoch, token) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        let epoch = numbers.next().unwrap_or(0);
+        let token = numbers.next().unwrap_or(0);
         let (last, before) = self.epochs[index].replace((epoch, token));
         let is_next = epoch == last + 1 && token > before;
         ensure(is_next, "epoch", || format!("epoch {epoch} of {token} follows epoch {last} of {before}"))
@@ -136,7 +137,8 @@ impl Script for Entrants {
             let wrong = |what: String| Err(Violation::new(Self::CHECK, format!("{}: {what}", election.path)));
             let line: Vec<&str> = oracle.children(election.path).collect();
             let first = line.iter().copied().min_by_key(|path| oracle.node(path).map(|node| node.czxid));
-            let (mut standing, mut leading) = (0, Vec::new());
+            let mut standing = 0;
+            let mut leading = Vec::new();
             for (process, _, role) in self.last.borrow().iter().filter(|(_, election, _)| *election == index) {
                 match role {
                     Role::Candidate(candidate) => match candidate.leadership() {
@@ -205,7 +207,8 @@ impl Worker<Entrants> {
 
     /// Keeps roles in elections, but no handle of the client, until all processes must leave.
     async fn stay_as(self, roles: Vec<(usize, Role)>) {
-        let (process, shared) = (self.process.clone(), self.shared.clone());
+        let process = self.process.clone();
+        let shared = self.shared.clone();
         shared.last.borrow_mut().extend(roles.into_iter().map(|(election, role)| (process.number(), election, role)));
         drop(self);
         process.reached(Phase::Leaving).await;
@@ -258,7 +261,8 @@ impl Worker<Entrants> {
 
     /// Follows the changes of its leadership for a while, and acts while it leads.
     async fn follow(&self, campaign: &Campaign) {
-        let (mut known, mut newest) = (campaign.candidate.leadership(), None);
+        let mut known = campaign.candidate.leadership();
+        let mut newest = None;
         for _ in 0..self.between(1, 12) {
             if self.is_settling() {
                 return;
@@ -337,7 +341,8 @@ impl Worker<Entrants> {
 
     /// Does one random thing that leaders do, or interferes as operators do.
     async fn act(&self, campaign: &Campaign, term: &Term) {
-        let (election, candidate) = (&ELECTIONS[campaign.election], &campaign.candidate);
+        let election = &ELECTIONS[campaign.election];
+        let candidate = &campaign.candidate;
         match self.below(14) {
             0 => _ = self.client.delete(term.path()).await,
             1 => wipe(&self.client, election.path).await,

@@ -321,12 +321,14 @@ impl Worker<Ledger> {
     /// Adds to a random number.
     async fn add(&self, audit: &mut Audit) {
         let index = self.below(SHARED);
-        let ((path, layout, is_twice), record) = (NUMBERS[index], &self.shared.numbers[index]);
+        let (path, layout, is_twice) = NUMBERS[index];
+        let record = &self.shared.numbers[index];
         let effect =
             if is_twice { Effect::AtLeastOnce } else { self.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce]) };
         let retry = self.rng(policy);
         let number = self.atomic(path).layout(layout).effect(effect).retry(retry);
-        let (delta, declines) = (self.choose(&[1, 1, 1, 2]), self.once_in(20));
+        let delta = self.choose(&[1, 1, 1, 2]);
+        let declines = self.once_in(20);
 
         let session = self.client.session();
         let scope = self.scope(&[path]);
@@ -378,7 +380,8 @@ impl Worker<Ledger> {
     async fn add_beside_others(self, number: AtomicNumber) {
         let _call = self.begin("to add");
         self.sleep(Duration::from_millis(self.choose(&[0, 0, 5, 30]))).await;
-        let (delta, record) = (self.choose(&[1, 2, 3]), &self.shared.numbers[SHARED]);
+        let delta = self.choose(&[1, 2, 3]);
+        let record = &self.shared.numbers[SHARED];
         let limit = if self.once_in(5) { self.millis(0, 30) } else { Duration::from_secs(3_600) };
         record.borrow_mut().perhaps += delta;
         let scope = self.scope(&[NUMBERS[SHARED].0]);
@@ -415,7 +418,9 @@ impl Worker<Ledger> {
     /// Transfers an amount from one account to the other.
     async fn transfer(&self, audit: &mut Audit) {
         let [from, to] = ACCOUNTS;
-        let (retry, amount, looks_elsewhere) = (self.rng(policy), self.choose(&[-1, 1]), self.once_in(4));
+        let retry = self.rng(policy);
+        let amount = self.choose(&[-1, 1]);
+        let looks_elsewhere = self.once_in(4);
         let transferring = transact(&self.client, retry, async |nodes: &mut Transaction| {
             if looks_elsewhere {
                 nodes.read(ABSENT).await?;

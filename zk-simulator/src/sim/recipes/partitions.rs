@@ -123,7 +123,8 @@ impl Script for Shares {
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let wrong = |what: String| Err(Violation::new(Self::CHECK, what));
-        let (living, assigned) = (self.members.living(), self.assigned.all());
+        let living = self.members.living();
+        let assigned = self.assigned.all();
         let is_active = |member: &&Member| matches!(member.share.membership().state(), KeptState::Present(_));
         let active: Vec<&Member> = living.iter().map(|member| &member.value).filter(is_active).collect();
         living.iter().try_for_each(|member| check_member(member, &active))?;
@@ -152,7 +153,8 @@ impl Script for Shares {
 
 /// Checks at rest that a member knows all members that have a node.
 fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violation> {
-    let (state, membership) = (member.share.state(), member.share.membership().state());
+    let state = member.share.state();
+    let membership = member.share.membership().state();
     let are = |reported: &[Arc<str>], agree: bool| {
         let others = active.iter().filter(|other| (other.set == member.set) == agree);
         let mut ids: Vec<&str> = others.map(|other| other.id.as_str()).collect();
@@ -205,7 +207,8 @@ impl Worker<Shares> {
                 format!("{id} cannot join: {error}")
             });
         });
-        let (share, number) = (share.ok()?, self.shared.joins.get() + 1);
+        let share = share.ok()?;
+        let number = self.shared.joins.get() + 1;
         self.shared.joins.set(number);
         self.note(|| format!("joins as {id}, share {number}"));
         Some(self.shared.members.add(self, Member { number, id, set, share }))
@@ -252,7 +255,8 @@ impl Worker<Shares> {
 
     /// Returns why the partition must be returned, unless the member stops by itself.
     async fn use_partition(&self, partition: &Partition, guarded: &str) -> Option<PartitionEnd> {
-        let (held, mut known) = (partition.held(), LockStatus::Held);
+        let held = partition.held();
+        let mut known = LockStatus::Held;
         while !self.is_settling() {
             match self.below(16) {
                 0 => self.delete_as_operator(held.path(), "lock deleted").await,

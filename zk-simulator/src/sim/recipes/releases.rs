@@ -244,7 +244,8 @@ impl Worker<Publications> {
                 2..=5 => self.switch(&releases, &followed).await,
                 6 | 7 => _ = self.count_if(self.call(&[PATH], releases.prune()).await > Some(0), "pruned"),
                 8 => {
-                    let (polls, version) = (self.below(12), self.next_version());
+                    let polls = self.below(12);
+                    let version = self.next_version();
                     self.count_if(for_some_polls(releases.publish(&version), polls).await.is_none(), "dropped");
                 }
                 9..=13 => self.publish_after(&releases, &followed.current()).await,

@@ -59,7 +59,8 @@ impl Workload for Sizes {
 
 /// Draws the size of each node.
 fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
-    let (count, longest_run) = (rng.between(30, 120), rng.choose(&[1, 40]));
+    let count = rng.between(30, 120);
+    let longest_run = rng.choose(&[1, 40]);
     let mut sizes = Vec::new();
     while sizes.len() < count {
         // Few runs of the larger sizes, which take long to simulate.
@@ -189,7 +190,8 @@ impl Worker<Nodes> {
     /// Checks the results of writes of unique data, and their order. A dropped future has no
     /// result.
     fn check_batched(&self, results: Vec<(String, Option<Result<OpResult, Error>>)>) {
-        let (mut last_zxid, mut last_version) = (None, None);
+        let mut last_zxid = None;
+        let mut last_version = None;
         for (data, result) in results {
             let zxids = self.oracle(|oracle| oracle.writes_of(data.as_bytes()).to_vec());
             let is_true = match &result {

@@ -150,7 +150,8 @@ impl Worker<Holders> {
 
     /// Obtains a lease again and again.
     async fn work(self, path: &'static str, clock: Clock) {
-        let (name, own_clock) = (format!("P{}", self.number()), clock.clone());
+        let name = format!("P{}", self.number());
+        let own_clock = clock.clone();
         let lease = TimeLease::new(&self.client, path, &name, move || own_clock.get()).expect("the path is fine");
         let work = async || {
             let _call = self.begin(format!("to obtain or give up {path}"));
@@ -188,7 +189,9 @@ impl Worker<Holders> {
     }
 
     async fn obtain(&self, lease: &TimeLease, path: &'static str, clock: &Clock) -> bool {
-        let (duration, key, beliefs) = (self.millis(0, 8_000), (path, self.number()), &self.shared.beliefs);
+        let duration = self.millis(0, 8_000);
+        let key = (path, self.number());
+        let beliefs = &self.shared.beliefs;
         clock.time.set(self);
         // A holder that asks for a shorter lease may have the shorter one before it learns of that.
         if beliefs.borrow().get(&key).is_some_and(|(until, _)| clock.get() + duration < *until) {

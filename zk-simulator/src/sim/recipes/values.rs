@@ -254,7 +254,8 @@ impl Worker<Values> {
     async fn write(self, path: &str) {
         let value = SharedValue::new(&self.client, path, Decimal).expect("the path is fine");
         let write = async || {
-            let (seen, new) = (value.current(), self.below(5) as u64);
+            let seen = value.current();
+            let new = self.below(5) as u64;
             let _call = self.begin(format!("to write {path}"));
             let scope = self.scope(&[path]);
             match self.below(10) {
@@ -329,7 +330,8 @@ impl Worker<Maps> {
     async fn write(self) {
         let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is fine");
         let write = async || {
-            let (key, new) = (self.choose(&KEYS), self.below(5) as u64);
+            let key = self.choose(&KEYS);
+            let new = self.below(5) as u64;
             let path = format!("{MAP}/{key}");
             let _call = self.begin(format!("to write {key}"));
             let scope = self.scope(&[&path]);

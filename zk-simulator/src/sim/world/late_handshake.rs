@@ -48,7 +48,8 @@ impl World {
         let Some(session) = self.inspect(process).and_then(|inspection| inspection.session) else { return false };
         self.ensemble.stall(endpoint.server, session);
         self.late_handshake = Some(LateHandshake { process, server: endpoint.server, is_abandoned: false });
-        let (cut, end) = (self.rng.millis(500, 3_000), self.rng.millis(5_000, LONGEST_STALL_MS));
+        let cut = self.rng.millis(500, 3_000);
+        let end = self.rng.millis(5_000, LONGEST_STALL_MS);
         self.schedule(cut, SimEvent::Recovery(Recovery::CutOff(id)));
         self.schedule(end, SimEvent::Recovery(Recovery::LateHandshake));
         let until = self.now() + end;

@@ -24,7 +24,8 @@ const MARGIN: Duration = Duration::from_secs(1);
 
 /// The permissions that an operator takes away. `ADMIN` stays, so that they can be given back.
 const DENIED: [i32; 6] = {
-    let (read, writes) = (Perms::READ.0, Perms::WRITE.0 | Perms::CREATE.0 | Perms::DELETE.0);
+    let read = Perms::READ.0;
+    let writes = Perms::WRITE.0 | Perms::CREATE.0 | Perms::DELETE.0;
     [read, read, read | writes, read | writes, writes, Perms::DELETE.0]
 };
 
@@ -71,11 +72,13 @@ impl Refusals {
 impl World {
     /// Begins the next refusal, and schedules the one after it.
     pub(super) fn refuse(&mut self) {
-        let (now, last) = (self.now(), Instant::ORIGIN + self.config.trouble - MARGIN);
+        let now = self.now();
+        let last = Instant::ORIGIN + self.config.trouble - MARGIN;
         let Some(pause) = self.refusals.pause().filter(|_| now < last) else { return };
         self.schedule(pause, SimEvent::NextRefusal);
         let Refusals { kinds, rng, .. } = &mut self.refusals;
-        let (refusal, mut rng) = (rng.choose(kinds), rng.fork());
+        let refusal = rng.choose(kinds);
+        let mut rng = rng.fork();
         let is_wanted = self.config.faults.refusals().any(|wanted| wanted == refusal)
             && self.config.fault_limit.is_none_or(|limit| self.net.borrow().faults < limit);
         if !is_wanted {
@@ -126,7 +129,8 @@ impl World {
 
     /// Lets one server or all of them throttle requests.
     fn overload(&mut self, until: Instant, rng: &mut Rng) {
-        let (one, percent) = (rng.below(self.ensemble.len()), rng.choose(&[5, 30, 30, 100]));
+        let one = rng.below(self.ensemble.len());
+        let percent = rng.choose(&[5, 30, 30, 100]);
         let servers = if rng.once_in(2) { one..one + 1 } else { 0..self.ensemble.len() };
         self.net.borrow_mut().note(|| format!("servers {servers:?} throttle {percent} % until {until:?}"));
         servers.for_each(|server| self.ensemble.overload(server, percent, until, rng.fork()));
@@ -151,7 +155,8 @@ impl World {
         self.net.borrow_mut().note(|| format!("{top} gets {limit}"));
         let nodes = [quota.clone(), format!("{quota}/zookeeper_limits"), format!("{quota}/zookeeper_stats")];
         for (path, data) in nodes.iter().zip([String::new(), limit, String::new()]) {
-            let (data, acl) = (Some(data.into()), Some(Acl::open()));
+            let data = Some(data.into());
+            let acl = Some(Acl::open());
             self.write(OpCode::Create, &CreateRequest { path: text(path), data, acl, mode: CreateMode::Persistent });
         }
         Some(Restriction::Quota(nodes))

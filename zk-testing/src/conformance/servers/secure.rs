@@ -61,7 +61,8 @@ impl SecureServer {
                 SecureKind::Memory(builder.start().unwrap())
             }
             Kind::Real => {
-                let (keys, trusted) = (directory.join("keys.pem"), directory.join("trusted.pem"));
+                let keys = directory.join("keys.pem");
+                let trusted = directory.join("trusted.pem");
                 fs::write(&keys, identity.key_store()).unwrap();
                 fs::write(&trusted, authority.pem()).unwrap();
                 let demand = match clients {

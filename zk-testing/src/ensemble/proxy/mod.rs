@@ -199,7 +199,8 @@ impl Listening {
         let address = listener.local_addr()?;
         let is_over = Arc::new(AtomicBool::new(false));
         let accept = {
-            let (is_over, relay) = (Arc::clone(&is_over), Arc::clone(relay));
+            let is_over = Arc::clone(&is_over);
+            let relay = Arc::clone(relay);
             move || {
                 for client in listener.incoming() {
                     if is_over.load(Ordering::Relaxed) {

@@ -91,8 +91,10 @@ impl Relay {
         let server = TcpStream::connect_timeout(&self.target, DIAL_TIMEOUT)?;
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
-        let (from_client, to_client) = (client.try_clone()?, client.try_clone()?);
-        let (from_server, to_server) = (server.try_clone()?, server.try_clone()?);
+        let from_client = client.try_clone()?;
+        let to_client = client.try_clone()?;
+        let from_server = server.try_clone()?;
+        let to_server = server.try_clone()?;
         let id = {
             let mut state = self.state();
             state.last_id += 1;

@@ -31,7 +31,8 @@ const WAKE_DELAY: Duration = Duration::from_millis(1);
 pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
     driver.set_origin(shared.clock.origin());
     driver.set_origin(shared.clock.origin().into_std());
-    let (clock, runtime) = (shared.clock, Handle::current());
+    let clock = shared.clock;
+    let runtime = Handle::current();
     let clock_of_callers = move || {
         // Tokio's clock panics in the destructor of a thread-local, which aborts the process.
         if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {

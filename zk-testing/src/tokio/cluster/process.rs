@@ -46,7 +46,8 @@ impl Cluster {
         if let Some(recording) = Recording::current() {
             recording.add_process(name);
         }
-        let (cluster, name) = (self.clone(), name.to_owned());
+        let cluster = self.clone();
+        let name = name.to_owned();
         self.runtime.spawn(reporting_panics(async move {
             loop {
                 let life = Arc::new(Life { name: Some(name.clone()), ..Life::default() });
@@ -116,7 +117,8 @@ impl Life {
     /// Polls the future of a task, except in a pause and for `delay` after it. Returns `None` when
     /// the life ends first.
     pub(super) async fn run<F: Future>(&self, future: F, delay: Duration) -> Option<F::Output> {
-        let (mut future, mut pause) = (pin!(future), pin!(sleep_until(Instant::now())));
+        let mut future = pin!(future);
+        let mut pause = pin!(sleep_until(Instant::now()));
         let mut is_registered = false;
         poll_fn(|cx| {
             let mut state = self.state();

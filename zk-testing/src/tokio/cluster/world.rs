@@ -62,7 +62,8 @@ impl Shared {
     pub(super) fn start(server: Server, recording: Option<Arc<Recording>>) -> Arc<Self> {
         let clock = Clock(tokio::time::Instant::now());
         let shared = Arc::new(Self { clock, world: Mutex::new(World::new(server, clock, recording)) });
-        let (weak, timer) = (Arc::downgrade(&shared), sleep(Duration::ZERO));
+        let weak = Arc::downgrade(&shared);
+        let timer = sleep(Duration::ZERO);
         tokio::spawn(async move {
             let mut timer = pin!(timer);
             poll_fn(|cx| {

@@ -164,7 +164,8 @@ impl Report<'_> {
     }
 
     pub(super) fn missed(&self, missed: Injection) -> Failure {
-        let (name, moment) = (self.run.plan.name(), missed.moment);
+        let name = self.run.plan.name();
+        let moment = missed.moment;
         let mut lines = vec![format!("the run {name} did not meet its fault: this test has no {moment} that it fits")];
         lines.extend(self.steps());
         lines.push(format!("a name fits one version of one test: explore it again, without {VARIABLE} or `only`"));
@@ -215,7 +216,9 @@ impl Report<'_> {
             }
             next = index + 1;
             let mark = if step.fault.is_some() { '>' } else { ' ' };
-            let (time, client, outcome) = (seconds(step.at), client(step), readable(&outcome(step)));
+            let time = seconds(step.at);
+            let client = client(step);
+            let outcome = readable(&outcome(step));
             let line = format!("{mark} {time:>time_width$} s  {client:client_width$}  {what:width$}   {outcome}");
             lines.push(line.trim_end().to_owned());
         }

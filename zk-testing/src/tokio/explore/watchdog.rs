@@ -47,8 +47,12 @@ impl Watchdog {
         let task = fs::canonicalize("/proc/thread-self").ok();
         let used = move || task.as_deref().and_then(processor_time).unwrap_or_default();
         let watch = move || {
-            let (mut seen, mut steps, mut is_reported) = (Weak::new(), 0, false);
-            let (mut stalled, mut used_before, mut report_time) = (Duration::ZERO, Duration::ZERO, REPORT_TIME);
+            let mut seen = Weak::new();
+            let mut steps = 0;
+            let mut is_reported = false;
+            let mut stalled = Duration::ZERO;
+            let mut used_before = Duration::ZERO;
+            let mut report_time = REPORT_TIME;
             while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
                 let current = current.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 let Some(recording) = current.upgrade() else { continue };

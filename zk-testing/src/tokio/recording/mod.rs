@@ -289,7 +289,9 @@ impl Recording {
     }
 
     fn add_note(&self, log: &mut Log, client: usize, what: &str, outcome: &str) -> Option<StepId> {
-        let (what, outcome, situation) = (Description::of(what), outcome.to_owned(), Situation::default());
+        let what = Description::of(what);
+        let outcome = outcome.to_owned();
+        let situation = Situation::default();
         self.push(log, Step { at: self.elapsed(), client, moment: None, situation, fault: None, what, outcome })
     }
 

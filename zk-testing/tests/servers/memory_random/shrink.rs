@@ -19,7 +19,8 @@ pub(crate) fn shorter(settings: &Settings, steps: &[Step], kind: &str) -> (Vec<S
     let mut shown = None;
     let mut part = steps_left.len().div_ceil(2);
     while part > 0 && Instant::now() < deadline {
-        let (mut start, mut is_shorter) = (0, false);
+        let mut start = 0;
+        let mut is_shorter = false;
         while start < steps_left.len() && Instant::now() < deadline {
             let mut attempt = steps_left.clone();
             attempt.drain(start..(start + part).min(steps_left.len()));

@@ -32,7 +32,9 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
         }
     }
     created.sort_by_key(|op| op.acked());
-    let (mut compared, mut expected, mut created_so_far) = (0, BTreeMap::new(), created.iter().peekable());
+    let mut compared = 0;
+    let mut expected = BTreeMap::new();
+    let mut created_so_far = created.iter().peekable();
     let lists = history.ops.values().filter_map(|op| match (&op.call, op.returned()) {
         (Call::List { .. }, Some(Returned::Names(names))) => Some((op, names, op.acked()?)),
         _ => None,

@@ -82,7 +82,8 @@ type Numbered<'a, N> = (&'a Op, N);
 /// Takes operations with their ends and numbers. Returns each with the operation of the greatest
 /// number among those that had ended when it began, if any had.
 fn with_latest_before<'a, N: Copy + Ord>(ops: &[(&'a Op, Time, N)]) -> Vec<(Numbered<'a, N>, Numbered<'a, N>)> {
-    let (mut by_start, mut by_end) = (ops.to_vec(), ops.to_vec());
+    let mut by_start = ops.to_vec();
+    let mut by_end = ops.to_vec();
     by_start.sort_by_key(|(op, ..)| op.start_time);
     by_end.sort_by_key(|(_, end, _)| *end);
     let mut ended = by_end.into_iter().peekable();

@@ -76,7 +76,8 @@ fn refused() -> Outcome {
 /// Asserts that a checker finds this many violations, and checked at least one thing.
 #[track_caller]
 fn assert_finds(count: usize, checker: Checker, steps: impl IntoIterator<Item = Step>) {
-    let (mut history, mut violations) = (History::default(), Vec::new());
+    let mut history = History::default();
+    let mut violations = Vec::new();
     steps.into_iter().for_each(|step| step(&mut history));
     let compared = checker(&history, &mut violations);
     assert_eq!(violations.len(), count, "{violations:#?}");
@@ -245,7 +246,8 @@ fn an_item_of_a_queue_is_consumed_once() {
 
 #[test]
 fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
-    let (old, new) = (revision(10, 1, 1), revision(30, 2, 3));
+    let old = revision(10, 1, 1);
+    let new = revision(30, 2, 3);
     for (count, mut steps) in [
         (0, vec![read(4, 7, 7, "/a", new), read(5, 8, 9, "/a", old), read(6, 7, 9, "/a", new)]),
         (1, vec![read(4, 7, 7, "/a", new), read(5, 7, 9, "/a", old)]),
@@ -279,7 +281,8 @@ fn data_is_written_once_and_is_not_lost() {
     use values::check;
     let first = || write(1, (1, 2), "/a", 10, 1);
     let failed = |id: u64, outcome| op(id, 1, (2 * id - 1, 2 * id), set("/a"), outcome);
-    let (written, again) = (revision(10, 1, 1), revision(20, 2, 1));
+    let written = revision(10, 1, 1);
+    let again = revision(20, 2, 1);
 
     // A write in doubt may be there, and an acknowledged one must be.
     let steps = [first(), failed(2, unknown()), write(3, (5, 6), "/a", 30, 3), read(4, 2, 4, "/a", revision(20, 2, 2))];
@@ -296,7 +299,10 @@ fn data_is_written_once_and_is_not_lost() {
 
 #[test]
 fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
-    let (client_id, at, session, recursive) = (1, 1, 1, false);
+    let client_id = 1;
+    let at = 1;
+    let session = 1;
+    let recursive = false;
     for (count, to, before, events) in [(0, 3, 0, 0), (0, 5, 2, 2), (0, 7, 3, 6), (1, 5, 0, 1), (1, 5, 3, 3)] {
         let path = "/a".into();
         let seen =
@@ -304,7 +310,8 @@ fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
         assert_finds(count, watches::check, [observed(seen)]);
     }
     for (count, read, fired) in [(0, (1, 1), false), (0, (1, 2), true), (0, (1, 1), true), (1, (1, 2), false)] {
-        let (path, what) = ("/a".into(), "data".into());
+        let path = "/a".into();
+        let what = "data".into();
         let seen = Observation::OneShotWatch { client_id, at, session, path, what, left: (1, 1), read, fired };
         assert_finds(count, watches::check, [observed(seen)]);
     }

@@ -39,7 +39,8 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
         }
     }
     for (path, revision) in final_state.nodes.iter().filter(|(path, _)| acked.contains_key(path.as_str())) {
-        let (acked, in_doubt) = (&acked[path.as_str()], in_doubt.get(path.as_str()).map_or(0, BTreeSet::len));
+        let acked = &acked[path.as_str()];
+        let in_doubt = in_doubt.get(path.as_str()).map_or(0, BTreeSet::len);
         if acked.values().any(|op| op.writes().any(|(other, write)| other == path && write.czxid != revision.czxid)) {
             // The node was recreated, so its versions begin anew.
             continue;

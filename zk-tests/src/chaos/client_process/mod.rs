@@ -77,7 +77,8 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
 
     let runtime = AdapterRuntime::new(config.adapter)?;
     let mut rng = Rng::new(config.seed);
-    let (workers, watchers) = (Arc::new(()), Arc::new(()));
+    let workers = Arc::new(());
+    let watchers = Arc::new(());
     let mut clients = Vec::new();
     for number in 0..config.clients {
         let builder = Builder::new(&config.servers).map_err(io::Error::other)?;

@@ -78,8 +78,10 @@ fn connections_and_ephemeral_nodes_are_listed_by_session() {
 
 #[test]
 fn every_server_of_the_list_is_asked_and_named() {
-    let (one, two) = (TestServer::start().unwrap(), TestServer::start().unwrap());
-    let (first, second) = (one.connect_string(), two.connect_string());
+    let one = TestServer::start().unwrap();
+    let two = TestServer::start().unwrap();
+    let first = one.connect_string();
+    let second = two.connect_string();
     let zk = Zk::on(format!("{first},{second}"));
 
     assert_eq!(zk.ok("ruok"), format!("{first}\timok\n{second}\timok\n"));

@@ -79,7 +79,8 @@ fn workers_have_ended_when_a_signal_releases_the_lock() {
 fn workers_that_outlive_a_command_are_reported_and_ended_orphans_are_reaped() {
     let (_server, zk) = in_memory();
     let mut running = zk.start(&format!("lock /a -- sh {}", job("job-ends", "(WORKER &); (WORKER &)")));
-    let ((first, _), (second, _)) = (worker_and_node(&mut running), worker_and_node(&mut running));
+    let (first, _) = worker_and_node(&mut running);
+    let (second, _) = worker_and_node(&mut running);
     let kill = |process: &str| Command::new("sh").args(["-c", &format!("kill -9 {process}")]).status();
     kill(&first).unwrap();
     wait_until(|| fs::metadata(format!("/proc/{first}")).is_err());
@@ -110,7 +111,8 @@ fn workers_have_ended_after_a_kill_of_the_command_and_after_a_second_signal() {
     let line = format!("lock /a --grace 500ms -- sh {}", job("job-killed", "echo $$; WORKER &"));
     for is_killed in [true, false] {
         let mut running = zk.start(&line);
-        let (command, (worker, _)) = (running.line(), worker_and_node(&mut running));
+        let command = running.line();
+        let (worker, _) = worker_and_node(&mut running);
 
         if is_killed {
             send_signal(&command, "KILL");

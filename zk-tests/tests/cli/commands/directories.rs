@@ -52,14 +52,16 @@ fn a_directory_becomes_a_tree_and_the_same_directory_again() {
 #[test]
 fn nothing_is_replaced_unless_that_is_wanted() {
     let (_server, zk) = in_memory();
-    let (old, new) = (with_files("old-conf", &FILES), with_files("new-conf", &[("solrconfig.xml", b"new")]));
+    let old = with_files("old-conf", &FILES);
+    let new = with_files("new-conf", &[("solrconfig.xml", b"new")]);
     let config = old.join("solrconfig.xml");
     fs::set_permissions(&config, Permissions::from_mode(0o600)).unwrap();
     // Only root may give files away.
     _ = chown(&config, Some(1), Some(2));
     let owner = || fs::metadata(&config).map(|file| (file.uid(), file.gid())).unwrap();
     let owner_before = owner();
-    let (old, new) = (old.display(), new.display());
+    let old = old.display();
+    let new = new.display();
     zk.ok(&format!("upload {old} /a --acl world:anyone:crwa"));
 
     zk.run(&format!("upload {new} /a")).fails(4, &["/a: node exists"]);
@@ -81,7 +83,8 @@ fn a_download_stays_in_its_directory_and_reports_nodes_that_cannot_be_files() {
     for path in ["dir/file", "file", "zknode.data/a", "..\\..\\up", "~", &long, "z"] {
         zk.ok(&format!("create -p /t/{path} new"));
     }
-    let (outside, target) = (with_files("outside", &[("file", b"old")]), folder("links"));
+    let outside = with_files("outside", &[("file", b"old")]);
+    let target = folder("links");
     symlink(&outside, target.join("dir")).unwrap();
     symlink(outside.join("file"), target.join("file")).unwrap();
 
@@ -130,7 +133,8 @@ fn an_upload_checks_all_files_before_it_writes() {
 #[test]
 fn a_protected_tree_stays_protected_on_its_way_through_files() {
     on_each_server("protected-files", |zk| {
-        let (bob, target) = ("--auth digest:bob:pw", folder("protected").join("conf"));
+        let bob = "--auth digest:bob:pw";
+        let target = folder("protected").join("conf");
         zk.ok(&format!("{bob} create /conf --acl auth::cdrwa"));
         zk.ok(&format!("{bob} create /conf/password secret --acl auth::cdrwa"));
 

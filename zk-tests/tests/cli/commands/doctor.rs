@@ -88,7 +88,8 @@ fn a_healthy_server_is_measured_and_keeps_no_node() {
             assert!(server[figure].as_f64().is_some_and(|ms| ms > 0.0), "{figure}: {server}");
         }
         for figure in ["readMs", "syncMs", "writeMs"] {
-            let (median, longest) = (server[figure]["median"].as_f64(), server[figure]["longest"].as_f64());
+            let median = server[figure]["median"].as_f64();
+            let longest = server[figure]["longest"].as_f64();
             assert!(median > Some(0.0) && longest >= median, "{figure}: {server}");
         }
         for clock in ["clock", "leaderClock"] {
@@ -134,7 +135,8 @@ fn unrelated_servers_are_a_problem_but_two_names_of_one_server_are_not() {
     if skip::without_server() {
         return;
     }
-    let ((one, _), (other, _)) = (in_memory(), in_memory());
+    let (one, _) = in_memory();
+    let (other, _) = in_memory();
     let real = zk_testing::ensemble::shared();
     for options in ["", "--no-write"] {
         for second in [other.connect_string(), real.connect_string()] {
@@ -215,7 +217,8 @@ fn a_sync_limit_beyond_the_wait_for_late_writes_is_reported() {
 
 #[test]
 fn only_the_slow_server_is_reported_as_slow() {
-    let (slow, quick) = (TestServer::start().unwrap(), TestServer::start().unwrap());
+    let slow = TestServer::start().unwrap();
+    let quick = TestServer::start().unwrap();
     slow.delay_replies(Duration::from_millis(150));
     let zk = Zk::on(format!("{},{}", quick.connect_string(), slow.connect_string()));
 

@@ -83,7 +83,8 @@ fn a_watch_ends_quietly_when_its_output_is_closed() {
 #[test]
 fn waiting_ends_when_a_node_comes_changes_or_goes() {
     on_each_server("wait", |zk| {
-        let (there, done) = (zk.start("wait /a"), zk.start("--json wait /a --data done"));
+        let there = zk.start("wait /a");
+        let done = zk.start("--json wait /a --data done");
         zk.ok("create /a begun");
         assert!(there.end().0.success());
         zk.ok("set /a done");

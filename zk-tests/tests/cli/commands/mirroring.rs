@@ -77,7 +77,8 @@ fn ephemeral_nodes_are_neither_copied_nor_deleted() {
         for line in ["create /a", "create /a/members", "create /b", "create /b/members"] {
             zk.ok(line);
         }
-        let (mut one, mut two) = (zk.start("create -e /a/members/1"), zk.start("create -e /b/members/2"));
+        let mut one = zk.start("create -e /a/members/1");
+        let mut two = zk.start("create -e /b/members/2");
         one.line();
         two.line();
 
@@ -115,8 +116,10 @@ fn write(client: &Client, is_over: &AtomicBool) -> BTreeMap<String, Option<Strin
 #[test]
 fn a_server_that_does_not_tell_of_changes_is_followed_by_comparing() {
     for version in [Version::V3_4, Version::V3_5] {
-        let (old, new) = (TestServer::builder().version(version).start().unwrap(), TestServer::start().unwrap());
-        let (zk, target) = (Zk::on(old.connect_string()), Zk::on(new.connect_string()));
+        let old = TestServer::builder().version(version).start().unwrap();
+        let new = TestServer::start().unwrap();
+        let zk = Zk::on(old.connect_string());
+        let target = Zk::on(new.connect_string());
         zk.ok("create /app 1");
 
         let mut following = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
@@ -138,7 +141,8 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
     let old = TestServer::start().unwrap();
     let new_root = shared().chroot("mirror-move").unwrap();
     let new = format!("{}{new_root}", shared().connect_string());
-    let (zk, target) = (Zk::on(old.connect_string()), Zk::on(&new));
+    let zk = Zk::on(old.connect_string());
+    let target = Zk::on(&new);
     zk.ok("create /app");
     let client = zk_blocking::connect(&old.connect_string()).unwrap();
     let is_over = AtomicBool::new(false);

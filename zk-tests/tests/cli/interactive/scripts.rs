@@ -190,7 +190,8 @@ fn zkclis_watches_quotas_and_sessions_work() {
 
 #[test]
 fn a_short_s_with_servers_keeps_its_meaning_and_no_message_has_a_secret() {
-    let ((_one, zk), (other, elsewhere)) = (in_memory(), in_memory());
+    let (_one, zk) = in_memory();
+    let (other, elsewhere) = in_memory();
     elsewhere.ok("create /b there");
     let script = format!("get -s {0} /b\nset -s {0} /b 1\nls -s {0}\n", other.connect_string());
     assert_eq!(zk.run_with("shell", script).ok(), "there\nb\nzookeeper\n");

@@ -5,11 +5,14 @@ use crate::prelude::*;
 #[test]
 fn tls_is_spoken_with_the_files_that_are_named() {
     let authority = Authority::new("an authority");
-    let (identity, own) = (authority.issue(["127.0.0.1"]), authority.issue(["a client"]));
+    let identity = authority.issue(["127.0.0.1"]);
+    let own = authority.issue(["a client"]);
     let server = TestServer::builder().mutual_tls(&identity, &authority.pem()).start().unwrap();
     let ca = file("ca.pem", authority.pem().as_bytes());
-    let (cert, key) = (file("own.pem", own.certificates.as_bytes()), file("own.key", own.key.as_bytes()));
-    let (zk, secure) = (Zk::on(server.connect_string()), format!("--tls-ca {ca} --tls-cert {cert} --tls-key {key}"));
+    let cert = file("own.pem", own.certificates.as_bytes());
+    let key = file("own.key", own.key.as_bytes());
+    let zk = Zk::on(server.connect_string());
+    let secure = format!("--tls-ca {ca} --tls-cert {cert} --tls-key {key}");
 
     zk.ok(&format!("{secure} create /a secret"));
     let mut by_environment = zk.command(&["get", "/a"]);
@@ -62,7 +65,8 @@ fn one_authenticates_by_sasl() {
 
 #[test]
 fn an_id_is_that_of_the_password() {
-    let (zk, id) = (Zk::without_server(), zk_blocking::acl::digest_id("bob", "hunter2") + "\n");
+    let zk = Zk::without_server();
+    let id = zk_blocking::acl::digest_id("bob", "hunter2") + "\n";
 
     assert_eq!(zk.ok("digest bob:hunter2"), id);
     assert_eq!(zk.run_with("digest -", "bob:hunter2\n").ok(), id);

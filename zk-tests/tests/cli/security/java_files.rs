@@ -27,7 +27,8 @@ fn options_replace_variables_and_these_replace_properties() {
         server.connect_string()
     );
     let config = file("kafka.properties", properties.as_bytes());
-    let (zk, both) = (Zk::on(""), format!("--client-config {config} --jaas {jaas}"));
+    let zk = Zk::on("");
+    let both = format!("--client-config {config} --jaas {jaas}");
     let ann = [("ZK_SASL", "digest-md5:ann:hunter3"), ("ZK_CLIENT_CONFIG", &config)];
     let create = format!("create /a {}", "x".repeat(300));
 
@@ -62,8 +63,8 @@ fn passwords_of_stores_and_keys_come_from_variables_and_files() {
     let own = authority.issue(["a client"]);
     let server = TestServer::builder().mutual_tls(&authority.issue(["127.0.0.1"]), &authority.pem()).start().unwrap();
     let zk = Zk::on(server.connect_string());
-    let (ca, cert) =
-        (file("stores-ca.pem", authority.pem().as_bytes()), file("stores.pem", own.certificates.as_bytes()));
+    let ca = file("stores-ca.pem", authority.pem().as_bytes());
+    let cert = file("stores.pem", own.certificates.as_bytes());
     let store = encrypted("own.p12", &own.key_store(), "pkcs12 -export -iter 10");
     let key = encrypted("own-encrypted.key", &own.key, "pkcs8 -topk8 -iter 10");
     let password = file("password.txt", b"hunter2\r\n");

@@ -68,7 +68,8 @@ fn only_the_identity_of_the_higher_layer_reaches_the_server() {
 fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
     let authority = Authority::new("an authority");
     let server = TestServer::builder().tls(&authority.issue(["127.0.0.1"])).start().unwrap();
-    let (secure, (_plain_server, plain)) = (Zk::on(server.connect_string()), in_memory());
+    let secure = Zk::on(server.connect_string());
+    let (_plain_server, plain) = in_memory();
     let ca = file("layers-ca.pem", authority.pem().as_bytes());
     let own = file("layers-own.pem", authority.issue(["a client"]).key_store().as_bytes());
     let list = file("layers.crl", authority.revoke([]).as_bytes());

@@ -12,7 +12,9 @@ fn pipe(name: &str) -> String {
 
 #[test]
 fn no_file_is_endless_or_outlasts_the_timeout() {
-    let (zk, silent, some) = (Zk::without_server(), pipe("silent-pipe"), file("some-file", b""));
+    let zk = Zk::without_server();
+    let silent = pipe("silent-pipe");
+    let some = file("some-file", b"");
 
     for (options, variable) in [
         ("--auth-file @", ""),
@@ -46,7 +48,8 @@ fn the_limit_of_credentials_applies_after_unpacking() {
 
 #[test]
 fn credentials_from_a_pipe_serve_every_session_of_a_command() {
-    let ((_server, zk), path) = (in_memory(), pipe("auth-pipe"));
+    let (_server, zk) = in_memory();
+    let path = pipe("auth-pipe");
     let writer = path.clone();
     thread::spawn(move || fs::write(writer, "digest:bob:hunter2\n"));
 

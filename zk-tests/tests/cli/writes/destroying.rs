@@ -9,7 +9,8 @@ fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {
         zk.ok("create -p /app/v2/db host=db1");
         zk.ok("create /app/other keep");
         let before = zk.ok("ls -l -R /");
-        let (one, alias) = (zk.servers(), zk.servers().replace("127.0.0.1", "localhost"));
+        let one = zk.servers();
+        let alias = zk.servers().replace("127.0.0.1", "localhost");
 
         for line in [
             format!("-s {one}/app/v2 mirror / / --other {one}/app"),
@@ -153,7 +154,8 @@ fn the_root_of_a_chroot_is_replaced_by_a_script_and_after_a_yes() {
         for answer in answers {
             let (server, zk) = in_memory();
             zk.run_with("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
-            let (before, line) = (server.dump("/all"), line.replace('@', zk.servers()));
+            let before = server.dump("/all");
+            let line = line.replace('@', zk.servers());
 
             let shown = match answer {
                 None => notes(zk.run(&line)),
@@ -311,7 +313,8 @@ fn a_node_that_changes_between_read_and_write_keeps_the_change() {
 fn a_failure_names_its_side_and_server() {
     let [(old, zk), (new, on_new)] = [in_memory(), in_memory()];
     let closed = Zk::without_server();
-    let (old, new) = (old.connect_string(), new.connect_string());
+    let old = old.connect_string();
+    let new = new.connect_string();
     zk.ok("create -p /a/b");
     on_new.ok("create /a --acl world:anyone:r");
 

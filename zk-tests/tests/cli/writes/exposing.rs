@@ -77,7 +77,8 @@ fn a_reader_of_the_old_and_the_new_list_can_read_throughout() {
     let (server, zk) = strict_server();
     let export = |data, owner| json!([{ "path": "/", "data": data, "acl": [owned_by(owner), owned_by("app")] }]);
     zk.run_with("import /t", export("old", "bob").to_string()).ok();
-    let (server, app) = (Arc::new(server), owned_by("app"));
+    let server = Arc::new(server);
+    let app = owned_by("app");
     let watched = server.clone();
     let relay =
         relay(

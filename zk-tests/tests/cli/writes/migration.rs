@@ -84,7 +84,8 @@ fn a_name_that_ends_with_a_time_does_not_fail_an_import() {
 #[test]
 fn trees_move_between_keeper_and_zookeeper_with_their_lists_and_counters() {
     for version in [Version::Keeper, Version::Keeper26] {
-        let (keeper, (zookeeper, zk)) = (TestServer::builder().version(version).start().unwrap(), in_memory());
+        let keeper = TestServer::builder().version(version).start().unwrap();
+        let (zookeeper, zk) = in_memory();
         let on_keeper = Zk::on(keeper.connect_string());
         create_sequences(&on_keeper);
         on_keeper.run_with("multi", "set /old/log/e-0000000005 x\n".repeat(10)).ok();
@@ -262,7 +263,8 @@ fn a_running_application_moves_between_two_real_ensembles() {
     // comparison.
     let builder = builder.system_property("znode.container.checkIntervalMs", "3600000");
     let [old, new] = [(); 2].map(|()| builder.start().unwrap());
-    let (zk, on_new) = (Zk::on(old.connect_string()), Zk::on(new.connect_string()));
+    let zk = Zk::on(old.connect_string());
+    let on_new = Zk::on(new.connect_string());
     zk.ok("create -p /app/ids");
     zk.ok(&format!("create /app/private --acl {}", owned_by("bob")));
     zk.ok(&format!("{BOB} create /app/private/last --acl auth::cdrwa"));

@@ -72,7 +72,8 @@ fn change_during_moves((change, is_shown): Change, may_be_late: bool) {
         for at in (1..).step_by(sized(7, 1)) {
             let (server, zk) = in_memory();
             create_tree(&zk);
-            let (other, mut requests) = (zk_blocking::connect(&server.connect_string()).unwrap(), 0);
+            let other = zk_blocking::connect(&server.connect_string()).unwrap();
+            let mut requests = 0;
             let (sender, changes) = std::sync::mpsc::channel();
             let relay = relay(server.address(), move |op| {
                 requests += 1;
@@ -148,7 +149,8 @@ fn its_own_deletions_and_nodes_that_it_may_not_write_do_not_stop_a_move() {
 fn an_interrupted_move_says_how_to_finish_it() {
     let (server, zk) = in_memory();
     create_wide_tree(&zk);
-    let (server, export) = (Arc::new(server), zk.ok("export /a"));
+    let server = Arc::new(server);
+    let export = zk.ok("export /a");
     let watched = server.clone();
     let relay = relay(server.address(), move |_| match watched.get("/a/39") {
         Some(_) => Reply::Pass,

@@ -8,7 +8,8 @@ use zk_testing::TestServer;
 #[test]
 fn the_time_of_each_adapter_converts_to_that_of_the_system() {
     let server = TestServer::start().unwrap();
-    let (servers, tokio) = (&server.connect_string(), tokio::runtime::Runtime::new().unwrap());
+    let servers = &server.connect_string();
+    let tokio = tokio::runtime::Runtime::new().unwrap();
     let connects: [&dyn Fn() -> Client; 5] = [
         &|| tokio.block_on(zk_tokio::connect(servers)).unwrap(),
         &|| tokio.block_on(zk_tokio::builder(servers).unwrap().dedicated_thread().connect()).unwrap(),

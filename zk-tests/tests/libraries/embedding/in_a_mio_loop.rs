@@ -55,7 +55,8 @@ impl Visitor {
 #[test]
 fn visitors_are_greeted_echoed_and_told_of_changes() {
     with_service(|service, client, _| {
-        let (mut first, mut second) = (Visitor::of(service), Visitor::of(service));
+        let mut first = Visitor::of(service);
+        let mut second = Visitor::of(service);
 
         first.stream.write_all(b"one\ntwo\n").unwrap();
         assert_eq!((first.hears(), first.hears()), ("one".into(), "two".into()));

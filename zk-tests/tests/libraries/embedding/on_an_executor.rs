@@ -57,7 +57,8 @@ fn the_toy_executor_watches_the_clock() {
     let driving = drive(driver, io);
     executor.spawn(async { _ = driving.await });
     executor.spawn({
-        let (server, is_done) = (server.clone(), is_done.clone());
+        let server = server.clone();
+        let is_done = is_done.clone();
         async move {
             let mut states = client.states();
             while !matches!(states.next().await, Some(State::Connected { .. })) {}

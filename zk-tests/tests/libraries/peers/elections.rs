@@ -82,7 +82,8 @@ impl Kind {
 fn candidates_lead_in_turn() {
     for_each(&Kind::ALL, |kind, context, client| {
         let observing_client = context.client();
-        let (first, last) = (context.peer(kind.library()), context.peer(kind.library()));
+        let first = context.peer(kind.library());
+        let last = context.peer(kind.library());
         let observation = kind.observer(&observing_client).observe();
         let wait_for_leader = |id: &str| {
             let mut seen = observation.now();
@@ -127,7 +128,8 @@ fn candidates_lead_in_turn() {
 #[test]
 fn the_end_of_a_process_ends_its_leadership() {
     for_each(&Kind::ALL, |kind, context, client| {
-        let (killable_peer, peer) = (context.killable_peer(kind.library()), context.peer(kind.library()));
+        let killable_peer = context.killable_peer(kind.library());
+        let peer = context.peer(kind.library());
         kind.request(&killable_peer, "stand victim");
         kind.request(&killable_peer, "lead");
         let candidacy = kind.latch(&client, "ours").campaign();

@@ -29,8 +29,10 @@ fn contenders(client: &Client) -> Vec<String> {
 #[test]
 fn waiters_of_all_libraries_get_the_lock_in_order() {
     let context = TestContext::new();
-    let (one, two) = (context.client(), context.client());
-    let (curator, kazoo) = (context.curator(), context.kazoo());
+    let one = context.client();
+    let two = context.client();
+    let curator = context.curator();
+    let kazoo = context.kazoo();
     assert_eq!(curator.request("lock acquire /lock"), "held");
     let mut first = acquire(&one, LockLayout::Curator);
     first.assert_waiting();
@@ -58,7 +60,8 @@ fn waiters_of_all_libraries_get_the_lock_in_order() {
 #[test]
 fn all_libraries_list_the_same_contenders() {
     let (context, client) = connected();
-    let (curator, kazoo) = (context.curator(), context.kazoo());
+    let curator = context.curator();
+    let kazoo = context.kazoo();
     let held = block_on(lock(&client, LockLayout::Curator).data(b"ours").acquire()).unwrap();
     let waiting = curator.start_request("lock acquire /lock");
     waiting.assert_waiting();
@@ -84,7 +87,8 @@ fn all_libraries_list_the_same_contenders() {
 #[test]
 fn our_client_and_curator_revoke_each_others_locks() {
     let (context, client) = connected();
-    let (curator, other) = (context.curator(), context.curator());
+    let curator = context.curator();
+    let other = context.curator();
 
     curator.request("lock revocable /lock");
     curator.request("lock acquire /lock");
@@ -129,7 +133,8 @@ fn an_election_of_another_library_is_a_lock() {
 #[test]
 fn other_nodes_below_a_lock_only_block_curator() {
     let (context, client) = connected();
-    let (curator, kazoo) = (context.curator(), context.kazoo());
+    let curator = context.curator();
+    let kazoo = context.kazoo();
     client.create("/lock", b"").wait().unwrap();
     client.create("/lock/config", b"").wait().unwrap();
     assert_eq!(curator.request("lock acquire /lock"), "held", "letters come behind numbers");
@@ -189,7 +194,8 @@ fn a_peer_gets_the_lock_of_our_expired_session() {
 #[test]
 fn a_killed_waiter_lets_no_waiter_overtake() {
     for_each(&Library::ALL, |library, context, client| {
-        let (killable_peer, peer) = (context.killable_peer(library), context.peer(library));
+        let killable_peer = context.killable_peer(library);
+        let peer = context.peer(library);
         let held = block_on(lock(&client, layout(library)).acquire()).unwrap();
         let middle = killable_peer.start_request("lock acquire /lock");
         middle.assert_waiting();
@@ -207,7 +213,8 @@ fn a_killed_waiter_lets_no_waiter_overtake() {
 #[test]
 fn our_cancelled_waiter_lets_no_waiter_overtake() {
     for_each(&Library::ALL, |library, context, client| {
-        let (first, last) = (context.peer(library), context.peer(library));
+        let first = context.peer(library);
+        let last = context.peer(library);
         assert_eq!(first.request("lock acquire /lock"), "held");
         let mut middle = acquire(&client, layout(library));
         middle.assert_waiting();

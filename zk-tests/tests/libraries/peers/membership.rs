@@ -32,7 +32,8 @@ fn wait_for_members(members: &Members, expected: &[&str]) -> Vec<String> {
 #[test]
 fn our_members_and_curators_see_each_others_data() {
     let context = TestContext::new();
-    let (client, peer) = (context.client(), context.curator());
+    let client = context.client();
+    let peer = context.curator();
     let group = group(&client, GroupLayout::Curator);
     let members = group.members().unwrap();
     let ours = group.join("ours", "from us").unwrap();
@@ -54,7 +55,8 @@ fn our_members_and_kazoos_see_each_other() {
     for (layout, kind, payload) in
         [(GroupLayout::KazooParty, "party", ""), (GroupLayout::KazooShallowParty, "shallow", "x")]
     {
-        let (client, peer) = (context.client(), context.kazoo());
+        let client = context.client();
+        let peer = context.kazoo();
         let path = format!("/{kind}");
         let group = Group::new(&client, &path).unwrap().layout(layout);
         let members = group.members().unwrap();
@@ -113,7 +115,8 @@ fn our_client_recreates_the_node_when_curators_session_ends() {
 #[test]
 fn curator_recreates_the_node_when_our_session_ends() {
     let context = TestContext::new();
-    let (client, proxied_client) = (context.client(), context.proxied_client());
+    let client = context.client();
+    let proxied_client = context.proxied_client();
     let curator = context.curator();
     let kept = KeptNode::new(&proxied_client.client, "/node").unwrap().data("ours").keep();
     block_on(kept.established()).unwrap();
@@ -153,7 +156,8 @@ fn wait_until(directory: &ServiceDirectory, is_met: impl Fn(&ServiceView) -> boo
 #[test]
 fn curator_reads_our_instances() {
     let context = TestContext::new();
-    let (client, peer) = (context.client(), context.curator());
+    let client = context.client();
+    let peer = context.curator();
     let registration = discovery(&client).register(&ours("one")).unwrap();
     let lasting = discovery(&client).register(&ours("two").service_type(ServiceType::Permanent)).unwrap();
     block_on(registration.registered()).unwrap();
@@ -173,7 +177,8 @@ fn curator_reads_our_instances() {
 #[test]
 fn our_client_reads_curators_instances() {
     let context = TestContext::new();
-    let (client, peer) = (context.client(), context.curator());
+    let client = context.client();
+    let peer = context.curator();
     let directory = discovery(&client).directory("web").unwrap();
 
     peer.request("service register /s web one host 80 text");
@@ -198,7 +203,8 @@ fn our_client_reads_curators_instances() {
 #[test]
 fn instances_disappear_when_their_sessions_end() {
     let context = TestContext::new();
-    let (client, observer) = (context.client(), context.curator());
+    let client = context.client();
+    let observer = context.curator();
     let killable_peer = context.killable_peer(Library::Curator);
     killable_peer.request("service register /s web theirs host 80 text");
     let proxied_client = context.proxied_client();

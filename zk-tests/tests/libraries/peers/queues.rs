@@ -54,7 +54,8 @@ fn a_simple_queue_is_filled_and_emptied_by_either_side() {
 fn each_item_is_taken_by_one_of_many() {
     const ITEMS: usize = 60;
     let (context, client) = connected();
-    let (one, two) = (context.curator(), context.curator());
+    let one = context.curator();
+    let two = context.curator();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Simple);
     for item in 0..ITEMS {
         assert_eq!(block_on(queue.put(item.to_string().as_bytes())).unwrap(), Put::Done);
@@ -102,7 +103,8 @@ fn kazoos_queue_is_filled_and_emptied_by_either_side() {
 #[test]
 fn curators_queue_is_filled_and_emptied_by_either_side() {
     let (context, client) = connected();
-    let (putter, taker) = (context.curator(), context.curator());
+    let putter = context.curator();
+    let taker = context.curator();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Curator);
     putter.request("queue open /queue");
     putter.request("queue put /queue one");
@@ -123,7 +125,8 @@ fn curators_queue_is_filled_and_emptied_by_either_side() {
 #[test]
 fn curators_priorities_order_items_for_either_side() {
     let (context, client) = connected();
-    let (putter, taker) = (context.curator(), context.curator());
+    let putter = context.curator();
+    let taker = context.curator();
     let queue = PriorityQueue::new(&client, "/queue").unwrap().layout(PriorityLayout::Curator);
     putter.request("priority open /queue");
     for (priority, by_ours) in [(5, true), (-1, false), (i32::MIN, true), (1000, false), (0, true), (-300, true)] {
@@ -146,11 +149,13 @@ fn curators_priorities_order_items_for_either_side() {
 #[test]
 fn items_are_delayed_for_either_side() {
     let (context, client) = connected();
-    let (putter, taker) = (context.curator(), context.curator());
+    let putter = context.curator();
+    let taker = context.curator();
     let now = SystemTime::now();
     let millis = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
-    let (past, soon_due, late) =
-        (now - Duration::from_secs(9), now + Duration::from_millis(300), now + Duration::from_secs(3_600));
+    let past = now - Duration::from_secs(9);
+    let soon_due = now + Duration::from_millis(300);
+    let late = now + Duration::from_secs(3_600);
     let queue = DelayQueue::new(&client, "/queue", SystemTime::now).unwrap();
     putter.request("delay open /queue");
     putter.request(&format!("delay put /queue late {}", millis(late)));
@@ -189,7 +194,8 @@ fn take(client: &Client, queue: WorkQueue) -> PolledFuture<Delivery> {
 #[test]
 fn our_client_and_kazoo_respect_each_others_claims() {
     let (context, client) = connected();
-    let (kazoo, other) = (context.kazoo(), context.kazoo());
+    let kazoo = context.kazoo();
+    let other = context.kazoo();
     let queue = kazoos(&client);
     assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
     kazoo.request("locking put /queue two");
@@ -223,7 +229,8 @@ fn our_client_and_kazoo_respect_each_others_claims() {
 #[test]
 fn kazoo_and_curator_ignore_the_marker_of_a_worker() {
     let (context, client) = connected();
-    let (kazoo, curator) = (context.kazoo(), context.curator());
+    let kazoo = context.kazoo();
+    let curator = context.curator();
     assert_eq!(block_on(kazoos(&client).put(b"one")).unwrap(), Put::Done);
     let theirs = WorkQueue::new(&client, "/other").unwrap().layout(WorkLayout::Curator);
     assert_eq!(block_on(theirs.put(b"two")).unwrap(), Put::Done);
@@ -277,7 +284,8 @@ fn kazoo_takes_the_item_of_our_expired_session() {
 #[test]
 fn our_client_and_curator_respect_each_others_claims() {
     let (context, client) = connected();
-    let (putter, taker) = (context.curator(), context.curator());
+    let putter = context.curator();
+    let taker = context.curator();
     let queue = curators(&client);
     putter.request("queue open /queue /claims");
     putter.request("queue put /queue one");

@@ -116,7 +116,8 @@ fn readers_and_writers_get_the_lock_in_order() {
         their_read.assert_waiting();
         writing.release();
         // Both readers get the lock, and the writer behind them waits.
-        let (ours, theirs) = (our_read.acquired(), their_read.acquired());
+        let ours = our_read.acquired();
+        let theirs = their_read.acquired();
         our_write.assert_waiting();
         ours.release();
         our_write.assert_waiting();
@@ -129,7 +130,9 @@ fn readers_and_writers_get_the_lock_in_order() {
 fn our_downgraded_writer_admits_only_readers() {
     for_each(&Library::ALL, |library, context, client| {
         let lock = RwLock::new(&client, "/lock").unwrap().layout(layout(library));
-        let (reader, writer, late) = (context.peer(library), context.peer(library), context.peer(library));
+        let reader = context.peer(library);
+        let writer = context.peer(library);
+        let late = context.peer(library);
         let writing = block_on(lock.write()).unwrap();
         let mut early = acquire_by_peer_at(&reader, "/lock", Read);
         early.assert_waiting();
@@ -174,7 +177,8 @@ fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
 #[test]
 fn waiters_get_the_lock_when_a_session_ends() {
     for_each(&Library::ALL, |library, context, client| {
-        let (killable_peer, reader) = (context.killable_peer(library), context.peer(library));
+        let killable_peer = context.killable_peer(library);
+        let reader = context.peer(library);
         let lock = |client: &Client| RwLock::new(client, "/lock").unwrap().layout(layout(library));
         acquire_by_peer_at(&killable_peer, "/lock", Write).acquired();
         let mut reading = acquire_by_client(&client, lock(&client), Read);

@@ -51,7 +51,8 @@ fn contender(context: &TestContext, kind: Kind) -> Contender {
         }
         Kind::CuratorsMutex => {
             let peer = context.curator();
-            let (acquire, release) = ("semaphore-mutex acquire", "semaphore-mutex release");
+            let acquire = "semaphore-mutex acquire";
+            let release = "semaphore-mutex release";
             Box::new(move |path| acquire_by_peer(&peer, &format!("{acquire} {path}"), format!("{release} {path}")))
         }
         Kind::Kazoo => {
@@ -97,7 +98,8 @@ fn leases_are_shared_in_the_order_of_arrival() {
         for lease in both {
             lease.release().wait().unwrap();
         }
-        let (ours, last) = (ours.acquired(), last.acquired());
+        let ours = ours.acquired();
+        let last = last.acquired();
         assert_eq!(peers[0].request("semaphore try /leases 3"), "no");
         for release in [theirs, ours, last] {
             release.release();
@@ -118,7 +120,8 @@ fn try_simultaneously(semaphore: &Semaphore) -> Vec<Lease> {
 fn simultaneous_tries_get_the_leases_that_curator_has_left() {
     let (context, client) = connected();
     let semaphore = Semaphore::new(&client, "/leases", 5).unwrap();
-    let (holder, waiter) = (context.curator(), context.curator());
+    let holder = context.curator();
+    let waiter = context.curator();
     let _theirs = acquire_by_peer_at(&holder, "/leases", 5).acquired();
 
     let mut ours = try_simultaneously(&semaphore);
@@ -150,7 +153,8 @@ fn simultaneous_tries_of_our_client_and_curator_keep_the_limit() {
 fn leases_are_free_when_a_session_ends() {
     for_each(&Library::ALL, |library, context, client| {
         let semaphore = |client: &Client| Semaphore::new(client, "/leases", 1).unwrap().layout(layout(library));
-        let (killable_peer, second) = (context.killable_peer(library), context.killable_peer(library));
+        let killable_peer = context.killable_peer(library);
+        let second = context.killable_peer(library);
         acquire_by_peer_at(&killable_peer, "/leases", 1).acquired();
         // The second peer may have its lease already when it is killed too.
         let mut middle = acquire_by_peer_at(&second, "/leases", 1);
@@ -175,7 +179,8 @@ fn leases_are_free_when_a_session_ends() {
 fn our_cancelled_waiter_is_skipped() {
     for_each(&Library::ALL, |library, context, client| {
         let semaphore = Semaphore::new(&client, "/leases", 1).unwrap().layout(layout(library));
-        let (first, last) = (context.peer(library), context.peer(library));
+        let first = context.peer(library);
+        let last = context.peer(library);
         let held = acquire_by_peer_at(&first, "/leases", 1).acquired();
         let mut middle = acquire_by_client(&client, semaphore);
         middle.assert_waiting();
@@ -209,7 +214,8 @@ fn our_client_and_kazoo_refuse_another_maximum() {
 #[test]
 fn a_shared_count_sets_the_number_of_leases() {
     let (context, client) = connected();
-    let (curator, teller) = (context.curator(), context.curator());
+    let curator = context.curator();
+    let teller = context.curator();
     teller.request("count start /count 1");
     acquire_by_peer_at(&curator, "/leases", 2).acquired();
     let semaphore = Semaphore::new(&client, "/leases", Maximum::Node("/count".into())).unwrap();

@@ -52,7 +52,8 @@ fn one_side_does_not_obtain_a_lease_of_the_other() {
 #[test]
 fn a_lease_that_has_run_out_is_obtained_by_the_other_side() {
     let (context, client) = connected();
-    let (kazoo, killable_peer) = (context.kazoo(), context.killable_peer(Library::Kazoo));
+    let kazoo = context.kazoo();
+    let killable_peer = context.killable_peer(Library::Kazoo);
     assert_eq!(killable_peer.request("lease obtain /lease victim 1800"), "yes");
     // The process is gone, but its lease has not expired.
     killable_peer.kill();

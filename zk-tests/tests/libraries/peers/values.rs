@@ -26,7 +26,8 @@ where
 #[test]
 fn a_count_is_set_and_seen_by_all() {
     let (context, client) = connected();
-    let (curator, kazoo) = (context.curator(), context.kazoo());
+    let curator = context.curator();
+    let kazoo = context.kazoo();
     curator.request("count start /value 7");
     let ours = SharedValue::new(&client, "/value", Count).unwrap();
     assert!(block_on(ours.set_if_missing(&1)).unwrap().applied().is_none(), "Curator was first");
@@ -103,7 +104,8 @@ fn number(client: &Client, layout: NumberLayout) -> AtomicNumber {
 /// Lets both libraries count, by turns and at the same time. `recipe` has a `get` and an `add`.
 fn our_client_and_peers_count_together(library: Library, recipe: &str, layout: NumberLayout) {
     let (context, client) = connected();
-    let (one, two) = (context.peer(library), context.peer(library));
+    let one = context.peer(library);
+    let two = context.peer(library);
     let number = number(&client, layout);
     let applied = |outcome: Outcome<_>| outcome.applied().expect("nothing was lost");
 

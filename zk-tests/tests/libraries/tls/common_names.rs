@@ -88,7 +88,8 @@ fn a_common_name_does_not_replace_the_other_checks() {
 #[test]
 #[ignore = "starts a real server"]
 fn a_real_server_and_the_client_use_the_same_stores_of_plain_keytool() {
-    let (identity, roots) = ("generated-ec.p12", "trust-generated.jks");
+    let identity = "generated-ec.p12";
+    let roots = "trust-generated.jks";
     let server = ensemble::Builder::new()
         .tls(path(identity), path(roots))
         .property("ssl.keyStore.password", PASSWORD)

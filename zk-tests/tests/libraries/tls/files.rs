@@ -12,7 +12,8 @@ fn is_accepted(tls: &Tls) -> bool {
 
 #[test]
 fn a_store_and_its_password_are_read_again() {
-    let (file, password) = (TempFile::new("store", read("generated-ec.p12")), TempFile::new("password", PASSWORD));
+    let file = TempFile::new("store", read("generated-ec.p12"));
+    let password = TempFile::new("password", PASSWORD);
     let tls = trusting_root().identity_store(KeyStore::file(&file.0).password_file(&password.0)).build().unwrap();
     assert!(!is_accepted(&tls), "the first certificate is self-signed");
 
@@ -27,7 +28,8 @@ fn a_store_and_its_password_are_read_again() {
 #[test]
 fn a_key_and_its_password_are_read_again() {
     let chain = TempFile::new("renewed-chain", read("client.pem"));
-    let (key, password) = (TempFile::new("renewed-key", read("client.key")), TempFile::new("key-password", "old"));
+    let key = TempFile::new("renewed-key", read("client.key"));
+    let password = TempFile::new("key-password", "old");
     let tls = trusting_root().identity_files(&chain.0, &key.0).key_password_file(&password.0).build().unwrap();
 
     chain.write(read("client-rsa.pem"));
@@ -67,7 +69,8 @@ fn changed_roots_are_read_again_and_incomplete_ones_are_ignored() {
 
 #[test]
 fn a_key_that_does_not_fit_counts_once_and_the_old_one_stays_in_use() {
-    let (certificates, key) = (TempFile::new("chain", read("client.pem")), TempFile::new("key", read("client.key")));
+    let certificates = TempFile::new("chain", read("client.pem"));
+    let key = TempFile::new("key", read("client.key"));
     let tls = trusting_root().identity_files(&certificates.0, &key.0).build().unwrap();
 
     key.write(read("server.key"));
@@ -88,7 +91,8 @@ fn unchanged_files_are_not_decrypted_again_even_if_they_are_unusable() {
 
     for name in ["openssl-with-root.p12", "two-keys.p12"] {
         file.write(read(name));
-        let (changed, unchanged) = (allocations(), allocations());
+        let changed = allocations();
+        let unchanged = allocations();
         assert!(unchanged < changed / 2, "{name}: {unchanged} of {changed} allocations");
     }
 }

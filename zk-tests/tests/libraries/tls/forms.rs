@@ -75,7 +75,8 @@ fn a_text_is_accepted_instead_of_the_name_of_a_file() {
 fn the_matching_certificate_and_key_are_found_among_several() {
     let authority = Authority::new("an authority");
     let server = authority.issue(["zk1"]);
-    let (client, other) = (authority.issue(["a client"]), authority.issue(["another"]));
+    let client = authority.issue(["a client"]);
+    let other = authority.issue(["another"]);
     let everything = [&authority.pem(), &other.key, &client.key, &*client.certificates].concat();
 
     let options = Tls::builder().roots(&everything).identity(&everything, &everything);

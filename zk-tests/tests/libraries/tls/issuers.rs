@@ -49,7 +49,8 @@ fn only_an_authority_or_a_root_of_version_1_may_sign() {
 
 #[test]
 fn the_newest_list_of_each_scope_counts() {
-    let (root, lists) = (&objects("signers.pem")[0], objects("scoped-lists.pem"));
+    let root = &objects("signers.pem")[0];
+    let lists = objects("scoped-lists.pem");
 
     for (chosen, is_revoked) in [([0, 1], true), ([3, 0], true), ([1, 2], true), ([2, 3], false), ([1, 3], false)] {
         let options = Tls::builder().roots(root).revocations(chosen.map(|index| &*lists[index]).concat());
@@ -121,7 +122,8 @@ fn of_issuers_under_one_name_the_client_sends_the_valid_one_that_has_signed() {
 #[test]
 fn a_name_with_an_underscore_is_verified_but_not_sent() {
     let sent_name = |host: &str| {
-        let (mut hello, mut acceptor) = (Vec::new(), Acceptor::default());
+        let mut hello = Vec::new();
+        let mut acceptor = Acceptor::default();
         trusting().build().unwrap().connection(&host.parse().unwrap()).unwrap().write_tls(&mut hello).unwrap();
         let mut rest = &hello[..];
         while acceptor.read_tls(&mut rest).unwrap() > 0 {}

@@ -229,7 +229,8 @@ fn invalid_options_are_reported_by_build() {
     let authority = Authority::new("an authority");
     let identity = authority.issue(["x"]);
     let trusting = || Tls::builder().roots(authority.pem());
-    let (foreign, nothing) = (authority.issue(["y"]), "no PEM at all");
+    let foreign = authority.issue(["y"]);
+    let nothing = "no PEM at all";
 
     for (builder, expected) in [
         (Tls::builder().roots_file("/no/such/file.pem"), "/no/such/file.pem"),

@@ -101,7 +101,8 @@ async fn measure(new: fn(&Client) -> Consumer, sessions: usize, tasks: usize, it
         consumers.extend(vec![new(&cluster.connect().await.unwrap()); tasks]);
     }
     cluster.delay_replies(ROUND_TRIP);
-    let (log, mut running) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
+    let log = Arc::new(Mutex::new(Vec::new()));
+    let mut running = JoinSet::new();
     for (id, consumer) in consumers.into_iter().enumerate() {
         let log = log.clone();
         running.spawn(async move {
@@ -145,7 +146,8 @@ async fn a_single_worker_needs_one_round_trip_to_take_and_one_to_acknowledge() {
 
 #[tokio::test(start_paused = true)]
 async fn more_workers_do_more_work_in_order() {
-    let (five, twenty) = (measure(in_order, 5, 1, 150).await, measure(in_order, 20, 1, 350).await);
+    let five = measure(in_order, 5, 1, 150).await;
+    let twenty = measure(in_order, 20, 1, 350).await;
 
     assert!(five.rate >= 1.0 && five.is_ordered, "{five:?}");
     assert!(twenty.rate >= 3.6 && twenty.requests <= 18.0 && twenty.is_ordered, "{twenty:?}");
@@ -153,7 +155,8 @@ async fn more_workers_do_more_work_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
-    let (five, twenty) = (measure(among_64, 5, 1, 250).await, measure(among_64, 20, 1, 650).await);
+    let five = measure(among_64, 5, 1, 250).await;
+    let twenty = measure(among_64, 20, 1, 650).await;
 
     assert!(five.rate >= 2.1, "{five:?}");
     assert!(twenty.rate >= 7.5 && twenty.requests <= 7.0, "{twenty:?}");
@@ -161,7 +164,8 @@ async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
 
 #[tokio::test(start_paused = true)]
 async fn more_consumers_take_more_if_they_choose_at_random() {
-    let (one, in_order) = (measure(plain, 1, 1, 50).await, measure(plain, 20, 1, 100).await);
+    let one = measure(plain, 1, 1, 50).await;
+    let in_order = measure(plain, 20, 1, 100).await;
     let at_random = measure(among_8, 20, 1, 350).await;
 
     assert!(one.rate >= 0.5 && one.requests <= 2.0, "{one:?}");
@@ -171,7 +175,8 @@ async fn more_consumers_take_more_if_they_choose_at_random() {
 
 #[tokio::test(start_paused = true)]
 async fn more_tasks_of_one_client_get_more_done() {
-    let (consumers, workers) = (measure(plain, 1, 20, 700).await, measure(in_order, 1, 20, 400).await);
+    let consumers = measure(plain, 1, 20, 700).await;
+    let workers = measure(in_order, 1, 20, 400).await;
 
     assert!(consumers.rate >= 10.0 && consumers.requests <= 2.0, "{consumers:?}");
     assert!(workers.rate >= 2.0 && workers.is_ordered, "{workers:?}");
@@ -181,7 +186,8 @@ async fn more_tasks_of_one_client_get_more_done() {
 #[ignore = "for the nightly run"]
 async fn a_hundred_sessions_are_no_slower_than_twenty() {
     for (new, items) in [(in_order as fn(&Client) -> Consumer, 600), (among_8, 600), (among_64, 2_000)] {
-        let (twenty, hundred) = (measure(new, 20, 1, items).await, measure(new, 100, 1, items).await);
+        let twenty = measure(new, 20, 1, items).await;
+        let hundred = measure(new, 100, 1, items).await;
 
         assert!(hundred.rate >= twenty.rate && hundred.requests <= 50.0, "{twenty:?}, {hundred:?}");
     }

@@ -94,7 +94,8 @@ async fn an_idle_client_notices_a_paused_server_and_comes_back() -> Outcome {
 #[tokio::test(start_paused = true)]
 async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Outcome {
     let cluster = Cluster::new();
-    let (crashing, observer) = (cluster.connect().await?, cluster.connect().await?);
+    let crashing = cluster.connect().await?;
+    let observer = cluster.connect().await?;
     crashing.create("/worker", b"").ephemeral().await?;
     let (_, mut watcher) = observer.exists("/worker").watch().await?;
     pass(101).await;
@@ -122,7 +123,8 @@ async fn a_fault_that_is_aimed_at_a_heartbeat_meets_one() -> Outcome {
 #[tokio::test(start_paused = true)]
 async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> Outcome {
     let cluster = Cluster::new();
-    let (writer, reader) = (cluster.connect().await?, cluster.connect().await?);
+    let writer = cluster.connect().await?;
+    let reader = cluster.connect().await?;
     writer.create("/node", b"1").await?;
     let cache = NodeCache::new(&reader, "/node")?;
     cache.when(|node| node.data().map(drop)).await?;
@@ -157,7 +159,8 @@ async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> Outcome {
 
 #[tokio::test(start_paused = true)]
 async fn only_delayed_replies_take_virtual_time_and_a_cut_loses_them() -> Outcome {
-    let (cluster, start) = (Cluster::new(), Instant::now());
+    let cluster = Cluster::new();
+    let start = Instant::now();
     let client = cluster.connect().await?;
     for _ in 0..10 {
         client.create("/quick/n", b"").sequential().parents().await?;
@@ -177,7 +180,8 @@ async fn only_delayed_replies_take_virtual_time_and_a_cut_loses_them() -> Outcom
 #[tokio::test(start_paused = true)]
 async fn time_passes_for_a_loop_that_polls() -> Outcome {
     let cluster = Cluster::new();
-    let (client, late) = (cluster.connect().await?, cluster.connect().await?);
+    let client = cluster.connect().await?;
+    let late = cluster.connect().await?;
     tokio::spawn(async move {
         pass(1).await;
         late.create("/ready", b"").await

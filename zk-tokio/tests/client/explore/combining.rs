@@ -167,11 +167,14 @@ async fn run(feature: Feature, way: Way, seed: u64) -> (Duration, Vec<Seen>) {
     // The first request with several reads is a trial, which other requests wait for.
     client.multi_read().get_data("/number").await.unwrap();
     let network = tokio::spawn(vary_latency(cluster.clone(), round_trip, jitter, Rng::new(seed)));
-    let (caller, began, mut seen) = (feature(client, way), Instant::now(), Vec::new());
+    let caller = feature(client, way);
+    let began = Instant::now();
+    let mut seen = Vec::new();
     for round in rounds {
         let mut tasks = Vec::new();
         for call in round {
-            let (made, limit) = (caller(call), call.dropped_after.unwrap_or(Duration::from_secs(3_600)));
+            let made = caller(call);
+            let limit = call.dropped_after.unwrap_or(Duration::from_secs(3_600));
             tasks.push((call, tokio::spawn(timeout(limit, made))));
             if !spacing.is_zero() {
                 sleep(spacing).await;

@@ -90,7 +90,8 @@ fn the_server_follows_the_rules_of_an_unconfigured_real_one() {
 #[test]
 fn a_budget_limits_the_runs_and_spreads_them_over_the_test() {
     for budget in [1, 2, 3, 30] {
-        let (mut runs, hit) = (0, RefCell::new(BTreeSet::new()));
+        let mut runs = 0;
+        let hit = RefCell::new(BTreeSet::new());
 
         let summary = Explorer::new().budget(budget).run(|cluster: Cluster| {
             runs += 1;
@@ -134,7 +135,8 @@ fn pairs_find_what_single_faults_do_not() {
 #[test]
 fn a_loop_may_poll_through_the_outage_of_another_client() {
     with_only(Fault::Isolated).run(async |cluster: Cluster| -> Outcome {
-        let (poller, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
+        let poller = prepare(&cluster, &[]).await?;
+        let client = cluster.connect().await?;
         tokio::spawn(async move { ensure(&client, "/ready").await });
         while poller.exists("/ready").await?.is_none() {}
         Ok(())
@@ -144,7 +146,8 @@ fn a_loop_may_poll_through_the_outage_of_another_client() {
 #[test]
 fn polls_do_not_count_while_a_fault_lasts() {
     Explorer::new().only("c2r1-isolated").run(async |cluster: Cluster| -> Outcome {
-        let (poller, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
+        let poller = prepare(&cluster, &[]).await?;
+        let client = cluster.connect().await?;
         tokio::spawn(async move { ensure(&client, "/ready").await });
         let mut polls = 0;
         while poller.exists("/ready").await?.is_none() {
@@ -159,7 +162,8 @@ fn polls_do_not_count_while_a_fault_lasts() {
 #[test]
 fn a_second_cluster_is_explored_with_the_first() {
     let summary = Explorer::new().run(async |north: Cluster| -> Outcome {
-        let (source, target) = (north.connect().await?, Cluster::new().connect().await?);
+        let source = north.connect().await?;
+        let target = Cluster::new().connect().await?;
         ensure(&source, "/a").await?;
         Ok(ensure(&target, "/a").await?)
     });
@@ -223,7 +227,8 @@ fn each_fault_has_its_effect_on_a_write_and_then_heals() {
     ];
     for (fault, result, answered, seen, healed) in table {
         run(&format!("c1r2-{fault}"), async |cluster: Cluster| {
-            let (client, start) = (cluster.connect().await?, Instant::now());
+            let client = cluster.connect().await?;
+            let start = Instant::now();
             client.create("/mine", b"").ephemeral().await?;
 
             let created = client.create("/node", b"").await.map(drop);
@@ -243,7 +248,8 @@ fn a_session_ends_only_after_its_timeout_and_then_it_does() {
     let faults = ["r2-expired", "r2-paused", "r2-isolated", "i1-expired", "i1-leftover", "e1-expired", "e1-isolated"];
     for fault in faults {
         run(&format!("c1{fault}"), async |cluster: Cluster| {
-            let (client, other) = (cluster.connect().await?, cluster.reliable().connect().await?);
+            let client = cluster.connect().await?;
+            let other = cluster.reliable().connect().await?;
             client.create("/mine", b"").ephemeral().await?;
             let watching = client.clone();
             tokio::spawn(async move { watching.exists("/news").watch().await.ok()?.1.changed().await.ok() });
@@ -263,7 +269,8 @@ fn a_session_ends_only_after_its_timeout_and_then_it_does() {
 #[test]
 fn a_slow_event_costs_no_connection() {
     run("c2e1-slow", async |cluster: Cluster| {
-        let (writer, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
+        let writer = prepare(&cluster, &[]).await?;
+        let client = cluster.connect().await?;
         let (_, mut watcher) = client.exists("/news").watch().await?;
         pass(103).await;
 
@@ -281,7 +288,8 @@ fn a_slow_event_costs_no_connection() {
 #[test]
 fn a_slow_request_is_lost_with_its_connection() {
     run("c2r2-slow,c2e1-isolated", async |cluster: Cluster| {
-        let (writer, client) = (prepare(&cluster, &[]).await?, cluster.connect().await?);
+        let writer = prepare(&cluster, &[]).await?;
+        let client = cluster.connect().await?;
         let _watcher = client.exists("/news").watch().await?;
 
         let (slow, news) = tokio::join!(async { client.create("/slow", b"").await }, async {
@@ -304,7 +312,8 @@ fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
         let (sender, version) = std::sync::mpsc::channel();
         versions.push(version);
         async move {
-            let (writer, client) = (prepare(&cluster, &[("/a", "")]).await?, cluster.connect().await?);
+            let writer = prepare(&cluster, &[("/a", "")]).await?;
+            let client = cluster.connect().await?;
             for _ in 0..3 {
                 writer.set_data("/a", b"").await?;
             }
@@ -319,7 +328,8 @@ fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
 fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
     for (way, seconds) in [("sync", 0), ("write", 0), ("wait", 3)] {
         run("c2r2-lagging", async |cluster: Cluster| {
-            let (writer, client) = (prepare(&cluster, &[("/a", "1")]).await?, cluster.connect().await?);
+            let writer = prepare(&cluster, &[("/a", "1")]).await?;
+            let client = cluster.connect().await?;
             let mut earlier = client.add_watch("/b", AddWatchMode::Persistent).await?;
             writer.set_data("/a", b"2").await?;
 
@@ -347,7 +357,8 @@ fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
 #[test]
 fn no_fault_hides_from_a_client_what_it_has_written_or_heard_of() {
     Explorer::new().run(async |cluster: Cluster| -> Outcome {
-        let (writer, client) = (prepare(&cluster, &[("/old", "")]).await?, cluster.connect().await?);
+        let writer = prepare(&cluster, &[("/old", "")]).await?;
+        let client = cluster.connect().await?;
         assert!(retry(|| client.exists("/old")).await?.is_some());
         retry(|| client.set_data("/old", b"mine")).await?;
         let (_, mut watcher) = retry(|| client.exists("/news").watch()).await?;
@@ -373,10 +384,12 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
     ];
     for (name, expected, sessions) in table {
         run(name, async |cluster: Cluster| {
-            let (start, (log, mut logged)) = (Instant::now(), mpsc::unbounded_channel());
+            let start = Instant::now();
+            let (log, mut logged) = mpsc::unbounded_channel();
             let outer = cluster.clone();
             let worker = cluster.process("worker", move |process| {
-                let (log, outer) = (log.clone(), outer.clone());
+                let log = log.clone();
+                let outer = outer.clone();
                 async move {
                     let clients = [process.connect().await?, outer.connect().await?];
                     let ticks = process.spawn(async move {
@@ -415,7 +428,8 @@ async fn idle_workers(cluster: Cluster, has_checks: bool, seconds: u64) -> Outco
     for name in ["a", "b"] {
         let client = cluster.connect().await?.chroot("/app")?;
         let kept = KeptNode::new(&client, &format!("/workers/{name}"))?.keep();
-        let (lock, queue) = (Lock::new(&client, &format!("/{name}"))?, WorkQueue::new(&client, "/jobs")?);
+        let lock = Lock::new(&client, &format!("/{name}"))?;
+        let queue = WorkQueue::new(&client, "/jobs")?;
         tokio::spawn(async move { (kept, lock.acquire().await, queue.take().await) });
     }
     pass(seconds).await;

@@ -34,7 +34,8 @@ async fn waiting_producers_do_not_list_the_queue_for_each_item() {
     for limit in [100, 900, 5_000] {
         let (cluster, client) = connected().await;
         let queue = filled(&client, limit).await;
-        let (mut clients, mut producers) = (Vec::new(), JoinSet::new());
+        let mut clients = Vec::new();
+        let mut producers = JoinSet::new();
         for _ in 0..10 {
             let client = cluster.connect().await.unwrap();
             let queue = limited(&client, limit);
@@ -63,7 +64,8 @@ async fn foreign_children_take_no_room() {
     for version in [Version::V3_5, Version::V3_8, Version::V3_9] {
         let cluster = Cluster::from_builder(TestServer::builder().version(version)).unwrap();
         let client = cluster.connect().await.unwrap();
-        let (queue, producer) = (filled(&client, 29).await, limited(&client, 30));
+        let queue = filled(&client, 29).await;
+        let producer = limited(&client, 30);
         let put = async || timeout(Duration::from_secs(70), producer.put(b"x")).await.ok();
 
         for foreign in ["/q/entries/a", "/q/entries/b"] {

@@ -50,7 +50,8 @@ where
 {
     let mut measured = Vec::new();
     for workers in WORKERS {
-        let (cluster, tally) = (Cluster::new(), Tally::default());
+        let cluster = Cluster::new();
+        let tally = Tally::default();
         let mut clients = vec![cluster.connect().await.unwrap()];
         while clients.len() < workers {
             clients.push(if shares_session { clients[0].clone() } else { cluster.connect().await.unwrap() });
@@ -234,7 +235,8 @@ async fn a_waiter_whose_node_was_deleted_goes_to_the_end_of_the_queue() {
     // The second time, the server withholds the event.
     for is_hidden in [false, true] {
         let (cluster, client, guard) = held_lock().await;
-        let (evicted, behind) = (Waiter::join(&cluster).await, Waiter::join(&cluster).await);
+        let evicted = Waiter::join(&cluster).await;
+        let behind = Waiter::join(&cluster).await;
         if is_hidden {
             hide(&client, &evicted.node).await;
             sleep(ROUND_TRIP * 20).await;
@@ -300,7 +302,8 @@ async fn a_waiter_gets_no_lock_from_the_end_of_its_own_session() {
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_has_waited_learns_what_happens_to_its_node() {
     let (cluster, client, guard) = held_lock().await;
-    let (first, second) = (Waiter::join(&cluster).await, Waiter::join(&cluster).await);
+    let first = Waiter::join(&cluster).await;
+    let second = Waiter::join(&cluster).await;
     revoke(&client, &second.node).await.unwrap();
     let session = first.client.session().unwrap();
     drop(guard);

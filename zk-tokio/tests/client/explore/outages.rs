@@ -11,7 +11,8 @@ use crate::explore::{Outcome, Version, count, pass, prepare, retry};
 /// Checks that only an outage exposes a bug, that its run repeats, and that the corrected twin
 /// passes. Returns the report.
 fn found_by_outage<F: Future<Output = Outcome>>(test: impl Fn(Cluster, Version) -> F) -> String {
-    let (buggy, explorer) = (|cluster| test(cluster, Version::Buggy), Explorer::new().with(Fault::Outage));
+    let buggy = |cluster| test(cluster, Version::Buggy);
+    let explorer = Explorer::new().with(Fault::Outage);
     explore(buggy);
     let failure = explorer.try_run(buggy).unwrap_err();
     let again = Explorer::new().only(failure.name()).try_run(buggy).unwrap_err();

@@ -122,7 +122,8 @@ async fn creates_and_then_fills(cluster: Cluster, version: Version) -> Outcome {
 
 /// A controller takes over the tasks of a failed host, of which it has heard in another way.
 async fn sweeps_without_sync(cluster: Cluster, version: Version) -> Outcome {
-    let (host, sweeper) = (prepare(&cluster, &[("/host", "")]).await?, cluster.connect().await?);
+    let host = prepare(&cluster, &[("/host", "")]).await?;
+    let sweeper = cluster.connect().await?;
     host.create("/host/task", b"").await?;
 
     let tasks = match version {
@@ -135,7 +136,8 @@ async fn sweeps_without_sync(cluster: Cluster, version: Version) -> Outcome {
 
 /// A client lists the endpoints and reads each, while one of them leaves.
 async fn reads_each_child(cluster: Cluster, version: Version) -> Outcome {
-    let (endpoint, client) = (prepare(&cluster, &[("/web/a", "")]).await?, cluster.connect().await?);
+    let endpoint = prepare(&cluster, &[("/web/a", "")]).await?;
+    let client = cluster.connect().await?;
     tokio::spawn(async move {
         pass(1).await;
         endpoint.delete("/web/a").await
@@ -216,7 +218,8 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
         let terms = terms.clone();
         async move {
             let lock = Lock::new(&client, "/leader")?;
-            let (held, mut connected) = (retry(|| lock.acquire()).await?, Instant::now());
+            let held = retry(|| lock.acquire()).await?;
+            let mut connected = Instant::now();
             for _ in 0..20 {
                 if matches!(client.state(), State::Connected { session, .. } if session == held.session()) {
                     connected = Instant::now();
@@ -235,7 +238,8 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
         }
     };
     prepare(&cluster, &[("/leader", "")]).await?;
-    let (first, second) = (cluster.connect().await?, cluster.reliable().connect().await?);
+    let first = cluster.connect().await?;
+    let second = cluster.reliable().connect().await?;
 
     tokio::try_join!(lead(first), lead(second))?;
     assert!(terms.lock().unwrap().is_sorted(), "two leaders");
@@ -257,7 +261,8 @@ async fn writes_without_a_fence(cluster: Cluster, version: Version) -> Outcome {
         Ok::<_, Error>(Some(token))
     };
     prepare(&cluster, &[("/controller", ""), ("/state", "0")]).await?;
-    let (first, second) = (cluster.connect().await?, cluster.reliable().connect().await?);
+    let first = cluster.connect().await?;
+    let second = cluster.reliable().connect().await?;
 
     let (first, second) = tokio::try_join!(control(first), control(second))?;
     let written: i64 = text(&cluster, "/state").unwrap_or_default().parse()?;

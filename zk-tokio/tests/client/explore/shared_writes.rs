@@ -75,7 +75,8 @@ async fn a_dropped_addition_affects_no_other() {
     // It is dropped during the read, and during the write.
     for (wait, before) in [(ROUND_TRIP / 2, 0), (ROUND_TRIP * 3 / 2, 1)] {
         let (_cluster, _, number) = number_with("0").await;
-        let (dropped, kept) = (start(&number, 1), start(&number, 2));
+        let dropped = start(&number, 1);
+        let kept = start(&number, 2);
         sleep(wait).await;
 
         dropped.abort();
@@ -151,7 +152,8 @@ async fn after_a_lost_reply_all_callers_have_the_outcome_of_their_effect() {
 #[tokio::test(start_paused = true)]
 async fn an_addition_that_comes_after_a_failed_attempt_has_attempts_of_its_own() {
     let (cluster, _, number) = number_with("0").await;
-    let (number, rival) = (number.retry(RetryPolicy::never()), cluster.connect().await.unwrap());
+    let number = number.retry(RetryPolicy::never());
+    let rival = cluster.connect().await.unwrap();
     let first = start(&number, 1);
     sleep(ROUND_TRIP / 2).await;
     rival.set_data("/n", b"50").await.unwrap();
@@ -326,7 +328,8 @@ async fn writes_are_as_fast_as_single_ones_after_a_loss_or_failure_and_then_shar
     let (cluster, _client, batcher) = with_batcher().await;
     // Returns the round trips and the requests of a hundred writes.
     let round = async |first: &str| {
-        let (began, before) = (Instant::now(), transactions(&cluster));
+        let began = Instant::now();
+        let before = transactions(&cluster);
         let paths = [first].into_iter().chain(["/a"; 99]);
         for write in paths.map(|path| begin(&batcher, Op::set_data(path, b"", None))).collect::<Vec<_>>() {
             _ = write.await;
@@ -353,9 +356,11 @@ async fn callers_that_drop_or_neglect_their_futures_hold_up_no_other() {
     let (cluster, _client, batcher) = with_batcher().await;
     let create = |name| Op::create(format!("/a/{name}"), b"");
 
-    let (dropped_in_flight, _neglected) = (begin(&batcher, create("1")), begin(&batcher, create("2")));
+    let dropped_in_flight = begin(&batcher, create("1"));
+    let _neglected = begin(&batcher, create("2"));
     sleep(ROUND_TRIP / 2).await;
-    let (withdrawn, last) = (begin(&batcher, create("3")), begin(&batcher, create("4")));
+    let withdrawn = begin(&batcher, create("3"));
+    let last = begin(&batcher, create("4"));
     drop((dropped_in_flight, withdrawn));
 
     timeout(ROUND_TRIP * 2, last).await.unwrap().unwrap();

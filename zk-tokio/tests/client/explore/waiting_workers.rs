@@ -72,7 +72,8 @@ impl Fleet {
 
     /// Starts a loop of `take_timeout(limit)`.
     fn start(&mut self, queue: WorkQueue, job: Duration, limit: Duration) {
-        let (waits, origin) = (self.waits.clone(), self.origin);
+        let waits = self.waits.clone();
+        let origin = self.origin;
         self.workers.spawn(async move {
             while let Ok(taken) = queue.take_timeout(limit).await {
                 let Some(delivery) = taken else { continue };
@@ -292,7 +293,8 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
     let settings: [(Setting, _, _); 2] = [(|queue| queue, None, 1), (|queue| queue.divert_after(3), Some(1), 2)];
     for (setting, count, copies) in settings {
         let fleet = Fleet::new(Cluster::new(), setting).await;
-        let (client, mut takes) = (fleet.cluster.connect().await.unwrap(), JoinSet::new());
+        let client = fleet.cluster.connect().await.unwrap();
+        let mut takes = JoinSet::new();
         for queue in vec![fleet.queue(&client); 20] {
             takes.spawn(async move { queue.take().await.unwrap() });
         }

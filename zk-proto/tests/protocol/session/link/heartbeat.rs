@@ -129,7 +129,8 @@ fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
 /// Starts to dial, and reports the step that the link has reached.
 fn enter(pair: &mut Pair, stage: Stage) {
     pair.dial();
-    let (link, now) = (pair.link_id(), pair.now);
+    let link = pair.link_id();
+    let now = pair.now;
     pair.app(|session| session.handle_stage(link, stage, now));
 }
 

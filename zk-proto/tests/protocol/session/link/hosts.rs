@@ -9,7 +9,8 @@ fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
     let mut pair = Pair::new(config("ensemble"));
     pair.dial();
     for _ in 0..5 {
-        let (link, now) = (pair.link_id(), pair.now);
+        let link = pair.link_id();
+        let now = pair.now;
         pair.app(|session| session.handle_stage(link, Stage::Connect { addresses: 5 }, now));
         pair.open();
 
@@ -82,7 +83,8 @@ fn a_link_that_worked_is_replaced_at_once_by_one_to_the_next_server() {
     let mut pair = Pair::after_handshake(config("a,b,c"), &Handshake::default());
     pair.complete_read("/a", 'a');
     pair.pass(Duration::from_secs(1));
-    let (before, server) = (pair.now, pair.session().server().unwrap().clone());
+    let before = pair.now;
+    let server = pair.session().server().unwrap().clone();
 
     pair.cut();
 

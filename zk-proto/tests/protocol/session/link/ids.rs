@@ -11,7 +11,8 @@ fn nothing_that_bears_an_old_name_reaches_the_session() {
     pair.reconnect();
     pair.reported();
     pair.flush();
-    let (link, deadline) = (pair.link_id(), pair.session().poll_timeout());
+    let link = pair.link_id();
+    let deadline = pair.session().poll_timeout();
     assert_ne!(link, old);
 
     pair.send_on(old, &event(EventType::NodeDataChanged, "/a", 7));

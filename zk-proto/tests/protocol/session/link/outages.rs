@@ -277,7 +277,8 @@ fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
         running.idle(idle * SECOND);
         running.cut();
 
-        let (new, running) = (time_to_connect(Pair::new(config), delay), time_to_connect(running, delay));
+        let new = time_to_connect(Pair::new(config), delay);
+        let running = time_to_connect(running, delay);
 
         assert!(running <= new + 30 * SECOND, "{list}, {delay:?}: {running:?} against {new:?}");
     }

@@ -482,7 +482,8 @@ fn equal_reads_share_a_result() {
 
     answer(&mut pair, &asked, &[Ok(b"1"), Err(ErrorCode::NoNode)]);
 
-    let (a, b) = (('a', "1".to_owned()), ('b', "Server(NoNode)".to_owned()));
+    let a = ('a', "1".to_owned());
+    let b = ('b', "Server(NoNode)".to_owned());
     assert_eq!(outcomes(&mut pair), [a.clone(), b.clone(), a.clone(), a, b]);
 }
 

@@ -70,7 +70,8 @@ fn while_nothing_can_be_written_replies_are_taken_and_what_is_new_waits_within_i
 
 #[test]
 fn operations_that_own_their_paths_are_sent_like_those_that_borrow() {
-    let (path, acl) = (String::from("/a"), [Acl::anyone(Perms::READ)]);
+    let path = String::from("/a");
+    let acl = [Acl::anyone(Perms::READ)];
     let create = Create2::new(&path, &b"x"[..]).mode(CreateMode::PersistentSequentialWithTtl).acl(&acl);
     let borrowed = vec![
         Op::Create(create.ttl(Duration::from_secs(7))),

@@ -103,7 +103,8 @@ fn a_reply_that_makes_no_progress_costs_the_link() {
 
         // A byte now and then does not count as progress. Nor does the progress that suffices for a
         // short reply count for a long one.
-        let (mut reported, mut rounds) = (Vec::new(), 0);
+        let mut reported = Vec::new();
+        let mut rounds = 0;
         while reported.is_empty() {
             pair.pass(9 * SECOND);
             if pair.link().is_some() {

@@ -122,7 +122,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     /// Makes a call on both sessions.
     pub(crate) fn app<R: Debug>(&mut self, call: impl Fn(&mut Session<T, W>) -> R) -> R {
-        let (left, right) = (call(&mut self.whole), call(&mut self.bytewise));
+        let left = call(&mut self.whole);
+        let right = call(&mut self.bytewise);
         self.assert_same(&left, &right);
         left
     }
@@ -213,7 +214,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     /// Lets time pass and answers every ping. Returns the other requests.
     pub(crate) fn idle(&mut self, duration: Duration) -> Vec<ReceivedRequest> {
-        let (end, mut asked) = (self.now + duration, Vec::new());
+        let end = self.now + duration;
+        let mut asked = Vec::new();
         loop {
             for request in self.asked() {
                 if request.op == OpCode::Ping { self.pong() } else { asked.push(request) }
@@ -451,7 +453,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
             )
         };
         assert_eq!(view(&self.whole), view(&self.bytewise), "at one byte a read, seed {}", self.seed);
-        let (left, right) = (format!("{left:?}"), format!("{right:?}"));
+        let left = format!("{left:?}");
+        let right = format!("{right:?}");
         assert_eq!(left, right, "at one byte a read, seed {}", self.seed);
     }
 }
@@ -476,7 +479,8 @@ fn line<T: Debug, W: Debug>(event: &Event<T, W>) -> String {
         Event::Reply { tag, result: Err(error) } => format!("{}: {error:?}", name(tag)),
         Event::Watch { watch, event } => format!("{}: {:?} {}", name(watch), event.kind, event.path),
         Event::State(State::Connected { resumed, read_only, .. }) => {
-            let (which, only) = (if *resumed { "resumed" } else { "new" }, if *read_only { " read-only" } else { "" });
+            let which = if *resumed { "resumed" } else { "new" };
+            let only = if *read_only { " read-only" } else { "" };
             format!("Connected {which}{only}")
         }
         Event::State(State::Suspended { cause, .. }) => format!("Suspended({cause:?})"),

@@ -53,7 +53,8 @@ impl World {
     }
 
     pub(crate) fn submit<R: Request>(&mut self, request: &R, read: Option<(Read, &str)>) {
-        let (tag, options) = (self.tag(), self.options(read.is_some()));
+        let tag = self.tag();
+        let options = self.options(read.is_some());
         let read = read.map(|(read, path)| (read, self.server_path(&options, path)));
         let promise = if options.resend { self.rng.choose(&[0, 1000, 1000, usize::MAX]) } else { usize::MAX };
         if let Ok(id) = self.session.submit_small(request, promise, tag, options) {
@@ -62,7 +63,8 @@ impl World {
     }
 
     fn submit_watched<R: Watched>(&mut self, request: &R, read: Option<Read>) {
-        let (tag, options) = (self.tag(), self.options(read.is_some()));
+        let tag = self.tag();
+        let options = self.options(read.is_some());
         let path = self.server_path(&options, request.path());
         if let Ok((id, watch)) = self.session.submit_watched(request, tag, tag, options) {
             self.ledger.set(tag, watch, path.clone(), request.kind());

@@ -345,7 +345,8 @@ impl Ensemble {
 
     /// Sends an event to the connection, once for each list that has a watch on the node.
     fn fire(&self, connection: &mut Connection, kind: EventType, path: &str) {
-        let (mut data, mut child) = (false, false);
+        let mut data = false;
+        let mut child = false;
         if kind == EventType::NodeChildrenChanged {
             child = fire(&mut connection.child, path, PERSISTENT);
         } else {

@@ -213,7 +213,8 @@ impl Ledger {
                 watch.known.insert(path.to_owned(), seen);
                 continue;
             };
-            let (known, shown) = (watch.view(known), watch.view(seen));
+            let known = watch.view(known);
+            let shown = watch.view(seen);
             if known.0 == shown.0 && known.1 != shown.1 && shown.1.is_some_and(|zxid| self.hidden.contains(&zxid)) {
                 self.late.insert(*name);
             } else {

@@ -61,11 +61,14 @@ struct Link {
 impl World {
     pub(crate) fn new(mut rng: Rng, behaviour: ServerBehaviour) -> Self {
         let config = config(&mut rng);
-        let (session, ensemble) = (Session::new(config, rng.seed()), Ensemble::new(rng.once_in(2)));
+        let session = Session::new(config, rng.seed());
+        let ensemble = Ensemble::new(rng.once_in(2));
         let ledger = Ledger::new(behaviour == ServerBehaviour::Honest);
         // Most of the time of a world goes into writing it down, and a fuzzer does not read it.
         let transcript = (!rng.is_fuzzed).then(String::new);
-        let (links, now, next_tag) = (BTreeMap::new(), Instant::ORIGIN, 0);
+        let links = BTreeMap::new();
+        let now = Instant::ORIGIN;
+        let next_tag = 0;
         Self { rng, behaviour, session, ensemble, links, ledger, now, next_tag, transcript }
     }
 
@@ -308,8 +311,10 @@ impl World {
     fn look(&mut self) {
         let numbers = (self.session.backlog_len(), self.session.in_flight_len(), self.session.watch_count());
         if self.transcript.is_some() {
-            let (wants, probe) = (self.session.wants(), self.session.wants_probe());
-            let (deadline, valid_until) = (self.session.poll_timeout(), self.session.valid_until());
+            let wants = self.session.wants();
+            let probe = self.session.wants_probe();
+            let deadline = self.session.poll_timeout();
+            let valid_until = self.session.valid_until();
             self.note(format_args!("{wants:?} {probe:?} {deadline:?} {numbers:?} {valid_until:?}"));
         }
         let limits = &self.session.config().limits;

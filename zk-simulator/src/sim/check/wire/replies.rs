@@ -50,7 +50,8 @@ impl Link {
             return Ok(());
         }
         let response: ConnectResponse = self.decode(&mut Decoder::new(frame))?;
-        let (session, timeout_ms) = (response.session_id, response.timeout_ms);
+        let session = response.session_id;
+        let timeout_ms = response.timeout_ms;
         notes.note(|| format!("{self} < connect response {session}, {timeout_ms} ms"));
         self.is_read_only = response.read_only == Some(true);
         let is_refused = timeout_ms <= 0;

@@ -38,7 +38,8 @@ impl Link {
         notes: &mut Notes<'_>,
     ) -> Result<(), Violation> {
         let request: ConnectRequest = self.decode(&mut Decoder::new(frame))?;
-        let (session, seen) = (request.session_id, request.last_zxid_seen);
+        let session = request.session_id;
+        let seen = request.last_zxid_seen;
         notes.note(|| format!("{self} > connect request {session}, seen {seen}"));
         self.stage = Stage::Connecting(session);
         self.seen_at_connect = seen;

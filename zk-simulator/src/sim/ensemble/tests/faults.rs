@@ -22,8 +22,10 @@ const SETTLED: Duration = Duration::from_secs(1);
 #[test]
 fn a_server_that_lags_shows_old_data_until_a_sync() {
     let mut bench = Bench::new();
-    let (leader, follower) = (bench.leader(), bench.followers()[0]);
-    let (writer, reader) = (bench.connect(leader), bench.connect(follower));
+    let leader = bench.leader();
+    let follower = bench.followers()[0];
+    let writer = bench.connect(leader);
+    let reader = bench.connect(follower);
     bench.create(writer, "/a", CreateMode::Persistent);
     bench.set(writer, "/a", "old");
     bench.sync(reader);
@@ -42,8 +44,10 @@ fn a_server_that_lags_shows_old_data_until_a_sync() {
 #[test]
 fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
     let mut bench = Bench::new();
-    let (fast, slow) = (bench.followers()[0], bench.followers()[1]);
-    let (early, late) = (bench.connect(fast), bench.connect(slow));
+    let fast = bench.followers()[0];
+    let slow = bench.followers()[1];
+    let early = bench.connect(fast);
+    let late = bench.connect(slow);
     bench.ensemble.set_lag(fast, Duration::from_millis(100));
     bench.ensemble.set_lag(slow, Duration::from_millis(500));
     bench.send(early, OpCode::Create, &create("/committed", CreateMode::Persistent));
@@ -67,7 +71,8 @@ fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
 #[test]
 fn another_server_becomes_leader_and_begins_an_epoch() {
     let mut bench = Bench::new();
-    let (old, at) = (bench.leader(), bench.followers()[0]);
+    let old = bench.leader();
+    let at = bench.followers()[0];
     let client = bench.connect(at);
     bench.create(client, "/a", CreateMode::Persistent);
 
@@ -104,8 +109,10 @@ fn a_new_leader_gives_sessions_their_full_timeout() {
 #[test]
 fn a_crashed_server_accepts_no_connections_and_the_others_go_on() {
     let mut bench = Bench::new();
-    let (one, other) = (bench.followers()[0], bench.followers()[1]);
-    let (lost, kept) = (bench.connect(one), bench.connect(other));
+    let one = bench.followers()[0];
+    let other = bench.followers()[1];
+    let lost = bench.connect(one);
+    let kept = bench.connect(other);
 
     bench.ensemble.crash(one, bench.now);
 
@@ -117,7 +124,8 @@ fn a_crashed_server_accepts_no_connections_and_the_others_go_on() {
 #[test]
 fn without_a_majority_no_client_is_served_and_no_session_expires() {
     let mut bench = Bench::new();
-    let (leader, followers) = (bench.leader(), bench.followers());
+    let leader = bench.leader();
+    let followers = bench.followers();
     let (client, session) = bench.connect_with(leader, &connect_request());
 
     bench.ensemble.crash(followers[0], bench.now);
@@ -136,8 +144,10 @@ fn without_a_majority_no_client_is_served_and_no_session_expires() {
 #[test]
 fn a_server_that_is_cut_off_serves_reads_until_it_gives_up() {
     let mut bench = Bench::new();
-    let (leader, at) = (bench.leader(), bench.followers()[0]);
-    let (writer, client) = (bench.connect(leader), bench.connect(at));
+    let leader = bench.leader();
+    let at = bench.followers()[0];
+    let writer = bench.connect(leader);
+    let client = bench.connect(at);
     bench.create(writer, "/a", CreateMode::Persistent);
     bench.sync(client);
 
@@ -193,8 +203,10 @@ fn pings_that_a_cut_off_server_answers_do_not_keep_a_session_alive() {
 #[test]
 fn a_leader_that_is_cut_off_decides_nothing_and_is_replaced() {
     let mut bench = Bench::new();
-    let (old, at) = (bench.leader(), bench.followers()[0]);
-    let (client, other) = (bench.connect(old), bench.connect(at));
+    let old = bench.leader();
+    let at = bench.followers()[0];
+    let client = bench.connect(old);
+    let other = bench.connect(at);
     bench.ensemble.isolate(old, bench.now);
 
     bench.send(client, OpCode::Create, &create("/a", CreateMode::Persistent));
@@ -233,7 +245,8 @@ fn a_leader_that_rejoins_in_time_goes_on() {
 fn a_server_that_is_cut_off_may_serve_read_only_clients() {
     let local = |options: &mut EnsembleOptions| options.read_only = Some(ReadOnly::LocalSessions);
     let mut bench = Bench::with(local);
-    let (leader, at) = (bench.leader(), bench.followers()[0]);
+    let leader = bench.leader();
+    let at = bench.followers()[0];
     let (writer, global) = bench.connect_with(leader, &connect_request());
     bench.create(writer, "/a", CreateMode::Persistent);
     bench.advance(LAG);

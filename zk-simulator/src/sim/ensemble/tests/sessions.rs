@@ -14,7 +14,8 @@ use crate::server::testing::{NOTHING, connect_request, create};
 #[test]
 fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
     let mut bench = Bench::new();
-    let (leader, at) = (bench.leader(), bench.followers()[0]);
+    let leader = bench.leader();
+    let at = bench.followers()[0];
     let (old, session) = bench.connect_with(leader, &connect_request());
     bench.ensemble.handle_disconnected(old);
     bench.ensemble.set_lag(at, Duration::ZERO);
@@ -28,7 +29,8 @@ fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
 #[test]
 fn a_server_drops_the_writes_and_connection_of_a_session_that_has_moved() {
     let mut bench = Bench::new();
-    let (one, other) = (bench.followers()[0], bench.followers()[1]);
+    let one = bench.followers()[0];
+    let other = bench.followers()[1];
     let (old, session) = bench.connect_with(one, &connect_request());
     let (new, _) = bench.resume_session(other, &session.unwrap());
     assert!(bench.data(old, "/zookeeper").is_some(), "reads go on");
@@ -46,7 +48,8 @@ fn a_server_drops_the_writes_and_connection_of_a_session_that_has_moved() {
 #[test]
 fn writes_in_transit_are_refused_when_the_session_moves() {
     let mut bench = Bench::new();
-    let (one, other) = (bench.followers()[0], bench.followers()[1]);
+    let one = bench.followers()[0];
+    let other = bench.followers()[1];
     let (old, session) = bench.connect_with(one, &connect_request());
     bench.ensemble.set_lag(one, Duration::from_millis(900));
     bench.ensemble.set_lag(other, Duration::from_millis(1));
@@ -62,7 +65,8 @@ fn writes_in_transit_are_refused_when_the_session_moves() {
 #[test]
 fn an_expired_session_ends_on_all_servers() {
     let mut bench = Bench::new();
-    let (one, other) = (bench.followers()[0], bench.followers()[1]);
+    let one = bench.followers()[0];
+    let other = bench.followers()[1];
     let (old, session) = bench.connect_with(one, &connect_request());
     let session = session.unwrap();
     bench.create(old, "/e", CreateMode::Ephemeral);
@@ -86,7 +90,8 @@ fn an_expired_session_ends_on_all_servers() {
 #[test]
 fn the_leader_learns_of_a_heartbeat_half_a_tick_late() {
     let mut bench = Bench::new();
-    let (leader, at) = (bench.leader(), bench.followers()[0]);
+    let leader = bench.leader();
+    let at = bench.followers()[0];
     for (server, is_known_at_once) in [(leader, true), (at, false)] {
         let (client, session) = bench.connect_with(server, &connect_request());
         let session = session.unwrap().session_id;
@@ -119,7 +124,8 @@ fn a_crashing_follower_loses_the_heartbeats_that_it_has_not_reported() {
 #[test]
 fn a_wrong_password_is_refused_without_asking_the_leader() {
     let mut bench = Bench::new();
-    let (one, other) = (bench.followers()[0], bench.followers()[1]);
+    let one = bench.followers()[0];
+    let other = bench.followers()[1];
     let (client, session) = bench.connect_with(one, &connect_request());
     let mut session = session.unwrap();
     session.passwd = Secret::from(vec![1; 16]);

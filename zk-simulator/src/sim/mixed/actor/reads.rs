@@ -146,7 +146,8 @@ impl Actor {
         let before = self.before();
         let call = self.client.add_watch(path, mode);
         if let Some(watcher) = self.ask(&format!("add watch on {path}"), call).await {
-            let (path_there, covered) = (self.server_path(path), self.client.last_zxid());
+            let path_there = self.server_path(path);
+            let covered = self.client.last_zxid();
             let stream = self.process.oracle(|oracle| Stream::new(&path_there, is_recursive, covered, oracle));
             self.keep(path, watcher, KnownState::Everything(stream), &before);
         }

@@ -18,7 +18,8 @@ use crate::sim::mixed::{ledger::WriteOutcome, unusual::Unknown};
 impl Actor {
     pub(super) async fn create(&self, path: &str) {
         let payload = self.payload();
-        let (kind, number) = (self.process.below(10), self.process.below(3));
+        let kind = self.process.below(10);
+        let number = self.process.below(3);
         let below = if path == "/" { format!("/n{number}") } else { format!("{path}/n{number}") };
         let client = &self.client;
         let (path, call) = match kind {
@@ -57,7 +58,8 @@ impl Actor {
     }
 
     pub(super) async fn multi(&self, path: &str) {
-        let (payload, other) = (self.payload(), self.payload());
+        let payload = self.payload();
+        let other = self.payload();
         let below = if path == "/" { "/m".to_owned() } else { format!("{path}/m") };
         let (kind, version) = self.process.rng(|rng| (rng.below(5), rng.below(3)));
         let version = i32::try_from(version).unwrap_or_default();
@@ -90,7 +92,8 @@ impl Actor {
         let count = self.process.between(2, 9);
         let mut sent: Vec<(Bytes, ResponseFuture<Stat>)> = Vec::new();
         for _ in 0..count {
-            let (path, payload) = (self.path(), self.payload());
+            let path = self.path();
+            let payload = self.payload();
             self.shared.borrow_mut().ledger.write(self.process.number(), &payload, "set in a pipeline");
             sent.push((payload.clone(), self.client.set_data(&path, payload).send()));
         }

@@ -87,7 +87,8 @@ impl Worker<Rooms> {
     }
 
     async fn remove(&self, setter: &Setter, gate: &Barrier) {
-        let (began, session) = (self.committed(), self.client.session());
+        let began = self.committed();
+        let session = self.client.session();
         let Some(was_set) = self.call(&[setter.path], gate.remove()).await else { return };
         if setter.is_setting.take() {
             self.note_given_up(setter);
@@ -112,7 +113,8 @@ impl Worker<Rooms> {
     pub(super) async fn wait_at_gates(self) {
         while self.is_active() {
             let path = self.choose(&GATES);
-            let (gate, began) = (self.gate(path), self.committed());
+            let gate = self.gate(path);
+            let began = self.committed();
             let call = self.begin(format!("to pass {path}"));
             let scope = self.scope(&[path]);
             let passed = for_some_polls(gate.wait(), self.rarely_few_polls(6, 10)).await;

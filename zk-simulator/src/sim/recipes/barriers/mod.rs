@@ -157,7 +157,8 @@ impl Worker<Rooms> {
     }
 
     async fn enter(&self, room: usize, barrier: &DoubleBarrier) -> Option<DoubleBarrierGuard> {
-        let (began, session) = (self.committed(), self.client.session());
+        let began = self.committed();
+        let session = self.client.session();
         let entering = self.shared.entering.add(self, ROOMS[room].0);
         let scope = self.scope(&[ROOMS[room].0]);
         let entered = match self.below(6) {
@@ -182,8 +183,10 @@ impl Worker<Rooms> {
     /// Checks that the room was open while the member entered, for its own round or for one that
     /// was under way.
     fn check_entered(&self, room: usize, inside: &DoubleBarrierGuard, began: Zxid) {
-        let (path, members) = (ROOMS[room].0, &self.shared.rooms.borrow()[room].members);
-        let (own, ready) = (format!("{path}/{}", inside.name()), format!("{path}/ready"));
+        let path = ROOMS[room].0;
+        let members = &self.shared.rooms.borrow()[room].members;
+        let own = format!("{path}/{}", inside.name());
+        let ready = format!("{path}/ready");
         let created = members.get(own.as_str()).map(|stay| stay.since);
         // The moments at which the room was open, with the transactions that had opened it.
         let open: Vec<(Zxid, Zxid)> = self.oracle(|oracle| {

@@ -56,7 +56,9 @@ impl Script for NodeCaches {
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         for entry in self.0.living() {
             let (cache, reported) = &entry.value;
-            let (path, view, reported) = (cache.path(), cache.current(), reported.borrow());
+            let path = cache.path();
+            let view = cache.current();
+            let reported = reported.borrow();
             let what = if view.is_stale || view.trouble.is_some() {
                 "does not trust its view"
             } else if !is_shown(oracle.node(path), &view.node) {

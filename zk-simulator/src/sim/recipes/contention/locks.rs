@@ -84,7 +84,8 @@ impl Worker<Locks> {
         if stays {
             lock = lock.stay_in_session();
         }
-        let (attempt, mut polls) = (self.draw_attempt(8, 12), 0);
+        let attempt = self.draw_attempt(8, 12);
+        let mut polls = 0;
         let call = async {
             match attempt {
                 Attempt::Try => lock.try_acquire().await,
@@ -125,7 +126,8 @@ impl Worker<Locks> {
 
     /// Uses what is held, while operators interfere.
     async fn hold(&self, held: LockGuard, lock: &str, guarded: &str) {
-        let (path, token) = (held.path(), held.fencing_token());
+        let path = held.path();
+        let token = held.fencing_token();
         self.note(|| format!("holds {path} with token {token}"));
         if let Some(created) = self.created(path) {
             let is_own = u64::try_from(created.0) == Ok(token.0);

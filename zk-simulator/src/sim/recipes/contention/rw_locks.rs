@@ -117,7 +117,8 @@ impl Worker<Holders> {
         let lock = RwLock::new(&self.client, LOCKS[index]).expect("the path is fine").layout(self.choose(&LAYOUTS));
         let stays = self.once_in(5);
         let lock = if stays { lock.stay_in_session() } else { lock };
-        let (is_writer, attempt) = (self.once_in(3), self.draw_attempt(8, 12));
+        let is_writer = self.once_in(3);
+        let attempt = self.draw_attempt(8, 12);
         let call = async move {
             Ok::<_, Error>(match (attempt, is_writer) {
                 (Attempt::Try, false) => lock.try_read().await?.map(Holding::Read),
@@ -135,7 +136,8 @@ impl Worker<Holders> {
 
     /// Uses what is held, while operators interfere.
     async fn hold(&self, lock: usize, mut holding: Holding) {
-        let (beliefs, was_writer) = (&self.shared.0, matches!(holding, Holding::Write(_)));
+        let beliefs = &self.shared.0;
+        let was_writer = matches!(holding, Holding::Write(_));
         self.note(|| format!("holds {} with token {}", holding.held().path(), holding.held().fencing_token()));
         let mut belief = beliefs.hold(holding.held().path(), Hold { lock, is_writer: was_writer });
         self.count(if was_writer { "writes" } else { "reads" });

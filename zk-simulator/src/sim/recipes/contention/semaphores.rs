@@ -122,7 +122,8 @@ impl Worker<Holders> {
 
     /// Changes the number of leases, and sets it to [`MOST`] once faults have ended.
     async fn change_limit(self) {
-        let (client, most) = (&self.client, MOST.to_be_bytes());
+        let client = &self.client;
+        let most = MOST.to_be_bytes();
         _ = client.create(COUNT, &most).await;
         while self.is_active() {
             if !self.sleep(self.millis(500, 10_000)).await {
@@ -149,7 +150,8 @@ impl Worker<Holders> {
         let semaphore = if self.number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
         let stays = self.once_in(5);
         let semaphore = if stays { semaphore.stay_in_session() } else { semaphore };
-        let (asked, count) = (self.committed(), self.draw_count(place.max.unwrap_or(MOST)));
+        let asked = self.committed();
+        let count = self.draw_count(place.max.unwrap_or(MOST));
         let attempt = self.draw_attempt(9, 20);
         if matches!(attempt, Attempt::Wait(3)) {
             // Meanwhile an operator deletes a node of the semaphore.
@@ -170,7 +172,8 @@ impl Worker<Holders> {
 
     /// Uses what is held, while operators interfere.
     async fn hold(&self, place: usize, asked: Zxid, mut leases: Vec<Lease>) {
-        let (beliefs, path) = (&self.shared.0, SEMAPHORES[place].path);
+        let beliefs = &self.shared.0;
+        let path = SEMAPHORES[place].path;
         for lease in &leases {
             self.note(|| format!("holds {}", lease.path()));
         }

@@ -116,7 +116,9 @@ impl Script for Memberships {
 
 /// Checks a membership at rest. Returns whether it has a node.
 fn check_member(joined: &Entry<Joined>, oracle: &Oracle) -> Result<bool, Violation> {
-    let (id, state, payload) = (joined.membership.id(), joined.membership.state(), joined.payload.borrow());
+    let id = joined.membership.id();
+    let state = joined.membership.state();
+    let payload = joined.payload.borrow();
     let session = joined.task.client.session().unwrap_or_default();
     let data = if GROUPS[joined.group].1 == GroupLayout::KazooParty { id } else { payload.as_str() };
     let is_own = |node: &NodeState| node.owner == session && node.data.as_deref() == Some(data.as_bytes());

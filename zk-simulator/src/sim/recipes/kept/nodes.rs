@@ -129,7 +129,8 @@ impl Entry<Node> {
     /// Checks the node at rest, and returns its path if it exists.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<Option<String>, Violation> {
         let state = self.kept.state();
-        let (session, wanted) = (self.task.client.session().unwrap_or_default(), self.wanted.borrow());
+        let session = self.task.client.session().unwrap_or_default();
+        let wanted = self.wanted.borrow();
         let wrong = |what: &str, node: Option<&NodeState>| {
             Err(self.violation("kept", format!("of {session} keeps {}: {what}; {state:?}, {node:?}", self.path)))
         };
@@ -233,9 +234,12 @@ impl Worker<Keepers> {
 
     /// Uses a kept node for a while.
     async fn live(&self, node: &Node) {
-        let (number, kind, kept) = (node.number, node.kind, &node.kept);
+        let number = node.number;
+        let kind = node.kind;
+        let kept = &node.kept;
         let mut known = KeptState::Pending;
-        let (mut last, mut was_blocked) = (None, false);
+        let mut last = None;
+        let mut was_blocked = false;
         for turn in 0..self.between(0, 8) {
             if self.is_settling() {
                 break;

@@ -98,7 +98,8 @@ impl Script for Registrations {
 
 /// Checks that an instance is registered as it was last set, and returns the path.
 fn check_offer(offer: &Entry<Offer>, oracle: &Oracle) -> Result<String, Violation> {
-    let (state, wanted) = (offer.registration.state(), offer.wanted.borrow());
+    let state = offer.registration.state();
+    let wanted = offer.wanted.borrow();
     let session = offer.task.client.session().unwrap_or_default();
     if let KeptState::Present(presence) = &state {
         let is_lasting = wanted.service_type == ServiceType::Permanent;
@@ -224,7 +225,8 @@ impl Worker<Registrations> {
 
     fn register(&self) -> Rc<Entry<Offer>> {
         let mut ledger = self.shared.ledger.borrow_mut();
-        let (id, service) = (format!("instance-{}-", ledger.number()), self.choose(&SERVICES));
+        let id = format!("instance-{}-", ledger.number());
+        let service = self.choose(&SERVICES);
         let (service_type, name) = match self.below(4) {
             0 => (ServiceType::DynamicSequential, "type DynamicSequential"),
             1 => (ServiceType::Permanent, "type Permanent"),

@@ -23,7 +23,8 @@ async fn wait_for_children<const N: usize>(cache: &ChildrenCache, names: [&str; 
 }
 
 pub async fn children_are_followed_with_their_data_and_in_their_order(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     other.create("/parent", b"").await.unwrap();
     other.create("/parent/a", b"1").await.unwrap();
     let cache = ChildrenCache::new(&client, "/parent").unwrap();
@@ -72,7 +73,8 @@ pub async fn a_slow_reader_gets_the_newest_state_of_each_child(context: TestCont
 }
 
 pub async fn children_count_as_settled_after_a_time_without_changes(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     client.create("/parent", b"").await.unwrap();
     let cache = ChildrenCache::new(&client, "/parent").unwrap();
     let writer = context.spawn(async move {

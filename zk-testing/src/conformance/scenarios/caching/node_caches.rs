@@ -29,7 +29,8 @@ async fn wait_for_data(cache: &NodeCache, data: Option<&str>) -> NodeView {
 }
 
 pub async fn a_node_is_followed_through_deletions_and_creations(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     let cache = NodeCache::new(&client, "/node").unwrap();
     assert!(!cache.current().is_initialized() || cache.current().node == NodeState::Absent);
 

@@ -61,7 +61,8 @@ fn paths(view: &CacheView) -> Vec<&str> {
 }
 
 pub async fn nodes_are_reported_parents_first_and_deletions_children_first(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     for builder in builders(&client, "/root") {
         create(&other, ["/root", "/root/a", "/root/a/b", "/root/a-b"]).await;
         let cache = builder.start();
@@ -96,7 +97,8 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
 }
 
 pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     create(&other, ["/root", "/root/a", "/root/a/b", "/root/a/b/c", "/root/closed", "/root/closed/x"]).await;
     for (depth, expected) in [(0, vec!["/root"]), (1, vec!["/root", "/root/a", "/root/closed"])] {
         for builder in builders(&client, "/root") {
@@ -141,7 +143,8 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
     const EDITS: usize = 400;
     const NAMES: [&str; 3] = ["a", "b", "c"];
     let line = context.line();
-    let (client, other) = (context.connect(&line.through).await, context.client().await);
+    let client = context.connect(&line.through).await;
+    let other = context.client().await;
     let caches = builders(&client, "/root").map(TreeCacheBuilder::start);
     let mut streams = caches.each_ref().map(TreeCache::events);
     let mut replays: [BTreeMap<Arc<str>, Arc<CachedNode>>; 2] = Default::default();

@@ -12,7 +12,8 @@ use crate::{
 const NAME: &str = "zk.example:1";
 
 pub async fn a_name_works_if_one_of_its_addresses_does(context: TestContext) {
-    let (one, other) = (ClosedPort::new(), ClosedPort::new());
+    let one = ClosedPort::new();
+    let other = ClosedPort::new();
 
     let client = context.resolving_to(NAME, [one.address(), other.address(), context.address()]);
 

@@ -55,7 +55,8 @@ pub async fn all_waiters_pass_when_the_barrier_is_removed_and_not_before(context
 }
 
 pub async fn an_ephemeral_barrier_ends_with_its_owners_session(context: TestContext) {
-    let (owner, client) = (context.client().await, context.client().await);
+    let owner = context.client().await;
+    let client = context.client().await;
     in_time(Barrier::new(&owner, "/barriers/owned").unwrap().ephemeral().set()).await.unwrap();
     let barrier = Barrier::new(&client, "/barriers/owned").unwrap();
     assert!(in_time(barrier.is_set()).await.unwrap());
@@ -108,7 +109,8 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
 }
 
 pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(context: TestContext) {
-    let (client, kazoo) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let kazoo = context.client().await;
     let enter = |client: &Client| {
         let barrier = DoubleBarrier::new(client, "/rooms/mixed", 3).unwrap();
         async move { barrier.enter().await.unwrap() }
@@ -118,7 +120,8 @@ pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(conte
     let theirs = "/rooms/mixed/00000000000000000000000000000000";
     kazoo.create(theirs, b"").mode(CreateMode::Ephemeral).await.unwrap();
     let other = context.spawn(enter(&context.client().await));
-    let (inside, other) = (in_time(enter(&client)).await, in_time(other).await);
+    let inside = in_time(enter(&client)).await;
+    let other = in_time(other).await;
 
     // kazoo leaves in this way: it deletes `ready` first, and the lowest node, which is this one,
     // last.
@@ -145,7 +148,8 @@ pub async fn a_ready_node_of_a_crashed_round_lets_no_member_in(context: TestCont
 }
 
 pub async fn a_spurious_event_lets_no_member_in(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     let barrier = DoubleBarrier::new(&one, "/rooms/startled", 2).unwrap();
     let waiting = context.spawn(async move { barrier.enter().await.unwrap() });
     children(&two, "/rooms/startled", 1).await;

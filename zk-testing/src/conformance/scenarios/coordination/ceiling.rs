@@ -81,7 +81,8 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     create_near_last_number(&server, &client, "/lock", 0).await;
     let lock = RwLock::new(&client, "/lock").unwrap();
     let writer = in_time(lock.write()).await.unwrap();
-    let (reading, writing) = (lock.clone(), lock.clone());
+    let reading = lock.clone();
+    let writing = lock.clone();
     let reading = context.spawn(async move { reading.read().await.unwrap() });
     while in_time(lock.contenders()).await.unwrap().len() < 2 {}
     let writing = context.spawn(async move { writing.write().await.unwrap() });

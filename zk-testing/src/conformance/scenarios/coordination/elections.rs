@@ -139,7 +139,8 @@ impl Drop for Dropped {
 }
 
 pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestContext) {
-    let (client, operator) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let operator = context.client().await;
     let candidacy = stand(&client, "/elections/work", "a");
     let term = leads(&candidacy).await;
     let is_dropped = Arc::new(AtomicBool::new(false));
@@ -170,7 +171,8 @@ pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestCon
 }
 
 pub async fn writes_of_a_former_leader_are_refused(context: TestContext) {
-    let (one, operator) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let operator = context.client().await;
     one.create("/guarded", b"").await.unwrap();
     let candidacy = stand(&one, "/elections/guard", "a");
     let term = leads(&candidacy).await;
@@ -186,7 +188,9 @@ pub async fn writes_of_a_former_leader_are_refused(context: TestContext) {
 }
 
 pub async fn observers_see_the_leader_and_its_data(context: TestContext) {
-    let (one, two, onlooker) = (context.client().await, context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
+    let onlooker = context.client().await;
     let observer = LeaderObserver::new(&onlooker, "/elections/seen").unwrap();
     let observation = observer.observe();
     assert_eq!(wait_until_observed(&observation, |observed| *observed != Observed::Unknown).await, Observed::Nobody);
@@ -213,7 +217,8 @@ pub async fn observers_see_the_leader_and_its_data(context: TestContext) {
 }
 
 pub async fn participants_can_have_names_that_another_program_expects(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     // As BookKeeper's bookies elect their auditor.
     one.create("/auditors", b"").await.unwrap();
     let (vote, _) = one.create("/auditors/V_", b"bookieId: \"a:3181\"").ephemeral().sequential().await.unwrap();

@@ -23,7 +23,8 @@ async fn wait_for_contenders(lock: &Lock, count: usize) {
 }
 
 pub async fn several_locks_are_held_all_or_none(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     let locks = MultiLock::new(&one, ["/locks/b", "/locks/a", "/locks/b"]).unwrap();
     assert_eq!(locks.paths().collect::<Vec<_>>(), BOTH, "in order, and none twice");
     let others = MultiLock::new(&two, BOTH).unwrap();
@@ -63,7 +64,8 @@ pub async fn when_one_lock_cannot_be_released_the_others_still_are(context: Test
 }
 
 pub async fn writes_under_several_locks_are_refused_when_one_is_lost(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     one.create("/guarded", b"").await.unwrap();
     let all = in_time(MultiLock::new(&one, BOTH).unwrap().acquire()).await.unwrap();
     all.transaction().set_data("/guarded", b"mine", None).await.unwrap();

@@ -14,7 +14,8 @@ async fn wait_for_contenders(lock: &RwLock, count: usize) {
 }
 
 pub async fn many_readers_or_one_writer_hold_the_lock(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     for layout in LAYOUTS {
         let path = format!("/rw/{layout:?}");
         let lock = RwLock::new(&one, &path).unwrap().layout(layout);
@@ -43,7 +44,8 @@ pub async fn a_reader_behind_a_waiting_writer_waits_for_it(context: TestContext)
     let client = context.client().await;
     let lock = RwLock::new(&client, "/rw/order").unwrap();
     let reader = in_time(lock.read()).await.unwrap();
-    let (writing, reading) = (lock.clone(), [lock.clone(), lock.clone()]);
+    let writing = lock.clone();
+    let reading = [lock.clone(), lock.clone()];
     let writing = context.spawn(async move { writing.write().await.unwrap() });
     wait_for_contenders(&lock, 2).await;
     assert!(in_time(lock.try_read()).await.unwrap().is_none(), "a waiting writer would starve");
@@ -65,7 +67,8 @@ pub async fn a_reader_behind_a_waiting_writer_waits_for_it(context: TestContext)
 }
 
 pub async fn a_writer_downgrades_and_no_other_writer_comes_between(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     for layout in LAYOUTS {
         let path = format!("/rw/{layout:?}");
         let lock = RwLock::new(&one, &path).unwrap().layout(layout).data(b"me");

@@ -50,11 +50,12 @@ async fn release(leases: Vec<Lease>) {
 }
 
 pub async fn no_more_leases_are_held_than_the_maximum(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     for layout in LAYOUTS {
         let path = format!("/semaphores/{layout:?}");
-        let (mine, others) =
-            (with_three_leases(&one, &path, layout).data(b"me"), with_three_leases(&two, &path, layout));
+        let mine = with_three_leases(&one, &path, layout).data(b"me");
+        let others = with_three_leases(&two, &path, layout);
         assert_eq!(mine.leases().await.unwrap(), [""; 0], "there is not even a node");
 
         let first = in_time(mine.acquire()).await.unwrap();
@@ -100,10 +101,12 @@ pub async fn leases_are_granted_in_order_of_arrival(context: TestContext) {
 }
 
 pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     for layout in LAYOUTS {
         let path = format!("/semaphores/{layout:?}");
-        let (mine, others) = (with_three_leases(&one, &path, layout), with_three_leases(&two, &path, layout));
+        let mine = with_three_leases(&one, &path, layout);
+        let others = with_three_leases(&two, &path, layout);
         assert_eq!(in_time(mine.acquire_many(4)).await.unwrap_err(), SemaphoreError::TooMany { wanted: 4, max: 3 });
         assert!(in_time(mine.acquire_many(0)).await.unwrap().is_empty());
         let mut held = in_time(mine.acquire_many(2)).await.unwrap();
@@ -131,10 +134,12 @@ pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestCon
 }
 
 pub async fn writes_of_a_holder_are_refused_when_its_lease_was_deleted(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     one.create("/guarded", b"").await.unwrap();
     let semaphore = with_three_leases(&one, "/semaphores/deleted", SemaphoreLayout::Curator);
-    let (lease, other) = (in_time(semaphore.acquire()).await.unwrap(), in_time(semaphore.acquire()).await.unwrap());
+    let lease = in_time(semaphore.acquire()).await.unwrap();
+    let other = in_time(semaphore.acquire()).await.unwrap();
     lease.transaction().set_data("/guarded", b"mine", None).await.unwrap();
 
     two.delete(lease.path()).await.unwrap();
@@ -165,15 +170,18 @@ pub async fn with_kazoos_layout_all_clients_must_use_the_same_maximum(context: T
 }
 
 pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     let count = |max: i32| max.to_be_bytes().to_vec();
     for layout in LAYOUTS {
-        let (path, counted) = (format!("/semaphores/{layout:?}"), format!("/count-{layout:?}"));
+        let path = format!("/semaphores/{layout:?}");
+        let counted = format!("/count-{layout:?}");
         let max = Maximum::Node(Arc::from(counted.as_str()));
         let mine = Semaphore::new(&one, &path, max.clone()).unwrap().layout(layout);
         let others = Semaphore::new(&two, &path, max).unwrap().layout(layout);
         assert!(in_time(mine.try_acquire()).await.unwrap().is_none(), "the maximum is not set yet");
-        let (line, waiting) = (waiter_lock(&one, &path, layout), mine.clone());
+        let line = waiter_lock(&one, &path, layout);
+        let waiting = mine.clone();
         let waiting = context.spawn(async move { waiting.acquire().await.unwrap() });
         wait_for_waiters(&line, 1).await;
         two.create(&counted, count(1)).await.unwrap();
@@ -206,10 +214,12 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
         .start()
         .unwrap();
     let address = server.address().to_string();
-    let (user, load) = (context.connect(&address).await, context.connect(&address).await);
+    let user = context.connect(&address).await;
+    let load = context.connect(&address).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let use_semaphore = |number: usize| {
-        let (semaphore, is_over) = (Semaphore::new(&user, &format!("/{number}"), 1).unwrap(), is_over.clone());
+        let semaphore = Semaphore::new(&user, &format!("/{number}"), 1).unwrap();
+        let is_over = is_over.clone();
         context.spawn(async move {
             while !is_over.load(Ordering::Relaxed) {
                 let lease = semaphore.acquire_timeout(Duration::from_secs(2)).await.unwrap();

@@ -49,8 +49,10 @@ fn held(holder: &str, hour: u64) -> Leased {
 }
 
 pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestContext) {
-    let (client, clock) = (context.client().await, Clock::default());
-    let (ours, theirs) = (clock.lease(&client, "us"), clock.lease(&client, "them"));
+    let client = context.client().await;
+    let clock = Clock::default();
+    let ours = clock.lease(&client, "us");
+    let theirs = clock.lease(&client, "them");
     assert_eq!(in_time(ours.try_obtain(2 * HOUR)).await.unwrap(), obtained(2));
     clock.pass(1);
     assert_eq!(in_time(theirs.try_obtain(HOUR)).await.unwrap(), held("us", 2));
@@ -62,7 +64,8 @@ pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestC
 }
 
 pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestContext) {
-    let (client, clock) = (context.client().await, Clock::default());
+    let client = context.client().await;
+    let clock = Clock::default();
     assert_eq!(in_time(clock.lease(&client, "host-7").try_obtain(HOUR)).await.unwrap(), obtained(1));
 
     let (data, stat) = client.get_data("/leases/job/lease_holder").await.unwrap();
@@ -74,7 +77,8 @@ pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestCon
 }
 
 pub async fn a_lease_that_cannot_be_decoded_is_left_alone(context: TestContext) {
-    let (client, clock) = (context.client().await, Clock::default());
+    let client = context.client().await;
+    let clock = Clock::default();
     assert_eq!(in_time(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), obtained(1));
     let later = br#"{"version": 2, "holders": ["us"]}"#.as_slice();
     for data in [later, b"", b"us"] {
@@ -85,8 +89,10 @@ pub async fn a_lease_that_cannot_be_decoded_is_left_alone(context: TestContext) 
 }
 
 pub async fn a_lease_is_given_up_by_its_holder_only(context: TestContext) {
-    let (client, clock) = (context.client().await, Clock::default());
-    let (ours, theirs) = (clock.lease(&client, "us"), clock.lease(&client, "them"));
+    let client = context.client().await;
+    let clock = Clock::default();
+    let ours = clock.lease(&client, "us");
+    let theirs = clock.lease(&client, "them");
     assert!(!in_time(ours.give_up()).await.unwrap());
     assert_eq!(in_time(ours.try_obtain(HOUR)).await.unwrap(), obtained(1));
 
@@ -97,7 +103,8 @@ pub async fn a_lease_is_given_up_by_its_holder_only(context: TestContext) {
 }
 
 pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: TestContext) {
-    let (client, clock) = (context.client().await, Clock::default());
+    let client = context.client().await;
+    let clock = Clock::default();
     let lease = |holder: &str| {
         let clock = clock.clone();
         MultiTimeLease::new(&client, "/leases/many", 2, holder, move || clock.now()).unwrap()

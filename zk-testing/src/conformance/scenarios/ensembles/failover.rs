@@ -38,7 +38,8 @@ async fn connect_to_a_follower(context: &TestContext, ensemble: &Ensemble, timeo
 fn keep_writing(context: &TestContext, client: &Client) -> Spawned<(Vec<String>, usize)> {
     let client = client.clone();
     context.spawn(async move {
-        let (mut answered, mut lost) = (Vec::new(), 0);
+        let mut answered = Vec::new();
+        let mut lost = 0;
         while client.exists("/end").resend().await.unwrap().is_none() {
             match client.create("/list/n-", b"").sequential().await {
                 Ok((path, _)) => answered.push(path),

@@ -49,7 +49,8 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     // Such a server may refuse a write before it answers the reads in front of it.
     let lost = reader.metrics().links_lost;
     for _ in 0..200 {
-        let (before, refused) = (reader.get_data("/node").send(), reader.set_data("/node", b"").send());
+        let before = reader.get_data("/node").send();
+        let refused = reader.set_data("/node", b"").send();
         let behind = reader.exists("/node").send();
         in_time(before).await.unwrap();
         assert_eq!(error_code(in_time(refused).await), ErrorCode::NotReadOnly);

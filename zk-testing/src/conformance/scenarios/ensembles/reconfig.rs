@@ -62,7 +62,9 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
 
     let client = context.connect(&ensemble.connect_string()).await;
     let (_, mut watcher) = client.exists("/config").watch().await.unwrap();
-    let (session, home, mut states) = (client.session(), client.server().unwrap().port, client.states());
+    let session = client.session();
+    let home = client.server().unwrap().port;
+    let mut states = client.states();
     client.move_to_another_server();
     wait_for_resume(&mut states).await;
     assert_eq!((client.session(), client.server().unwrap().port), (session, home));

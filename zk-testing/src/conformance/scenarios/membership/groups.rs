@@ -9,8 +9,10 @@ async fn next_event(events: &mut GroupEvents) -> GroupEvent {
 }
 
 pub async fn members_see_others_join_change_and_leave(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    let (group, same) = (Group::new(&one, "/groups/seen").unwrap(), Group::new(&two, "/groups/seen").unwrap());
+    let one = context.client().await;
+    let two = context.client().await;
+    let group = Group::new(&one, "/groups/seen").unwrap();
+    let same = Group::new(&two, "/groups/seen").unwrap();
     let mut events = group.members().unwrap().events();
     assert_eq!(next_event(&mut events).await, GroupEvent::Synced, "there is not even a node");
 

@@ -41,7 +41,8 @@ async fn watch_tree(client: &Client, path: &str) -> Watcher {
 }
 
 pub async fn a_kept_node_has_its_data_until_it_is_removed(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     let kept = KeptNode::new(&client, "/up/here/node").unwrap().data(b"one").keep();
     let there = wait_until_present(&kept).await;
     let (data, stat) = other.get_data("/up/here/node").await.unwrap();
@@ -57,7 +58,8 @@ pub async fn a_kept_node_has_its_data_until_it_is_removed(context: TestContext) 
 }
 
 pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_node(context: TestContext) {
-    let (line, other) = (context.line(), context.client().await);
+    let line = context.line();
+    let other = context.client().await;
     // A server that is silent for long must not make the client lose a reply.
     let client = context.connect_by(context.builder(&line.through).session_timeout(Duration::from_secs(60))).await;
     // The client's first questions to a server must be answered before.
@@ -83,7 +85,8 @@ pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_no
 }
 
 pub async fn a_kept_node_is_recreated_in_the_next_session_with_the_same_number(context: TestContext) {
-    let (line, other) = (context.line(), context.client().await);
+    let line = context.line();
+    let other = context.client().await;
     let client = context.connect(&line.through).await;
     let sequential = KeptNode::new(&client, "/next/seq-").unwrap().mode(KeptMode::EphemeralSequential);
     let kept = [KeptNode::new(&client, "/next/node").unwrap().data(b"data").keep(), sequential.keep()];
@@ -105,7 +108,8 @@ pub async fn a_kept_node_is_recreated_in_the_next_session_with_the_same_number(c
 }
 
 pub async fn a_process_that_resumes_a_session_adopts_its_kept_node(context: TestContext) {
-    let (first, other) = (context.client().await, context.client().await);
+    let first = context.client().await;
+    let other = context.client().await;
     let kept = KeptNode::new(&first, "/adopted/node").unwrap().data(b"same").keep();
     let before = wait_until_present(&kept).await;
     let mut changes = watch_tree(&other, "/adopted").await;
@@ -123,7 +127,8 @@ pub async fn a_process_that_resumes_a_session_adopts_its_kept_node(context: Test
 }
 
 pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: TestContext) {
-    let (owner, client) = (context.client().await, context.client().await);
+    let owner = context.client().await;
+    let client = context.client().await;
     owner.create("/taken", b"theirs").ephemeral().await.unwrap();
     let plan = KeptNode::new(&client, "/taken").unwrap().data(b"ours");
 
@@ -153,7 +158,8 @@ pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: 
 }
 
 pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: TestContext) {
-    let (owner, client) = (context.client().await, context.client().await);
+    let owner = context.client().await;
+    let client = context.client().await;
     owner.create("/closed", b"").await.unwrap();
     let no_creation = [Acl::new(Perms(Perms::ALL.0 & !Perms::CREATE.0), "world", "anyone")];
     owner.set_acl("/closed", &no_creation).await.unwrap();
@@ -176,7 +182,8 @@ pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: Tes
 pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestContext) {
     // Closing gives work in the background this much time. A kept node must not use it.
     let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(3600));
-    let (client, other) = (context.connect_by(builder).await, context.client().await);
+    let client = context.connect_by(builder).await;
+    let other = context.client().await;
     let kept = KeptNode::new(&client, "/end").unwrap().keep();
     wait_until_present(&kept).await;
 
@@ -188,7 +195,8 @@ pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestConte
 }
 
 pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     // Long enough for a machine that halts for a moment.
     let ttl = Duration::from_secs(2);
     let kept = KeptNode::new(&client, "/ttl/node").unwrap().data(b"data").ttl(ttl).keep();

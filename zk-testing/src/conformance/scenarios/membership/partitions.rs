@@ -61,7 +61,8 @@ async fn wait_for_contenders(client: &Client, partition: &str, count: usize) {
 }
 
 pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     let ann = join(&one, "ann");
     wait_for_members(&ann, &["ann"]).await;
     let had = take_all(&ann, Vec::new()).await;
@@ -87,7 +88,8 @@ pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(c
 }
 
 pub async fn a_partition_is_reassigned_only_after_its_release(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     let ann = join(&one, "ann");
     wait_for_members(&ann, &["ann"]).await;
     let had = take_all(&ann, Vec::new()).await;
@@ -108,7 +110,8 @@ pub async fn a_partition_is_reassigned_only_after_its_release(context: TestConte
     assert!(kept.iter().all(|partition| poll_once(partition.ended()).is_pending()));
 
     let first = asked_for.remove(0);
-    let (name, token) = (first.name().to_string(), first.held().fencing_token());
+    let name = first.name().to_string();
+    let token = first.held().fencing_token();
     in_time(first.release()).await.unwrap();
 
     let handed = in_time(bob.next()).await.unwrap();
@@ -118,7 +121,8 @@ pub async fn a_partition_is_reassigned_only_after_its_release(context: TestConte
 }
 
 pub async fn a_partition_that_was_not_taken_is_reassigned_without_asking(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     let ann = join(&one, "ann");
     wait_for_members(&ann, &["ann"]).await;
     for name in FIVE {

@@ -41,7 +41,8 @@ fn instance(id: &str) -> ServiceInstance {
 }
 
 pub async fn an_instance_has_curators_format_until_it_is_unregistered(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     let registration = Discovery::new(&client, "/base").unwrap().register(&instance("id1").payload("text")).unwrap();
     assert_eq!(registered(&registration).await, "/base/svc/id1");
     let expected = concat!(
@@ -62,7 +63,8 @@ pub async fn an_instance_has_curators_format_until_it_is_unregistered(context: T
 }
 
 pub async fn static_instances_stay_when_their_registration_is_dropped(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     let discovery = Discovery::new(&client, "/base").unwrap();
     for (id, service_type) in [("s", ServiceType::Static), ("p", ServiceType::Permanent), ("d", ServiceType::Dynamic)] {
         let registration = discovery.register(&instance(id).service_type(service_type)).unwrap();
@@ -158,7 +160,8 @@ pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
 pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: TestContext) {
     let client = context.client().await;
     let discovery = Discovery::new(&client, "/base").unwrap();
-    let (one, two) = (discovery.register(&instance("one")).unwrap(), discovery.register(&instance("two")).unwrap());
+    let one = discovery.register(&instance("one")).unwrap();
+    let two = discovery.register(&instance("two")).unwrap();
     registered(&one).await;
     registered(&two).await;
     let directory = discovery.directory("svc").unwrap();
@@ -191,7 +194,8 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
 }
 
 pub async fn changes_by_other_clients_can_be_accepted(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     let discovery = Discovery::new(&client, "/base").unwrap().on_change(OnChange::Accept);
     let registration = discovery.register(&instance("id1")).unwrap();
     let path = registered(&registration).await;
@@ -209,7 +213,8 @@ pub async fn changes_by_other_clients_can_be_accepted(context: TestContext) {
 }
 
 pub async fn registering_waits_for_an_id_that_another_client_uses(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     let first = Discovery::new(&client, "/base").unwrap().register(&instance("id1")).unwrap();
     registered(&first).await;
     let second = Discovery::new(&other, "/base").unwrap().register(&instance("id1").port(81)).unwrap();

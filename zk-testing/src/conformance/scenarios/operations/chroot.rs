@@ -12,7 +12,8 @@ use crate::conformance::{TestContext, error_code, received_events};
 
 pub async fn the_connect_string_sets_the_chroot(context: TestContext) {
     let path = context.chroot();
-    let (below, above) = (context.client().await, context.connect(&context.address().to_string()).await);
+    let below = context.client().await;
+    let above = context.connect(&context.address().to_string()).await;
 
     below.create("/node", b"data").await.unwrap();
 

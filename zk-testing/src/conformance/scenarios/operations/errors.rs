@@ -201,7 +201,8 @@ pub async fn one_permission_at_a_time(context: TestContext) {
 
     for path in ["/read", "/write", "/create", "/delete", "/admin"] {
         let only = |wanted| if path == wanted { Ok } else { NoAuth };
-        let (child, new) = (format!("{path}/child"), format!("{path}/new"));
+        let child = format!("{path}/child");
+        let new = format!("{path}/new");
         table! {
             client.get_data(path) => only("/read"),
             client.get_children(path) => only("/read"),

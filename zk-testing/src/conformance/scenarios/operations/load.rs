@@ -173,8 +173,10 @@ pub(crate) async fn fails_alone(client: &Client) {
     let session = client.session();
 
     for _ in 0..3 {
-        let (before, list) = (client.get_data("/").send(), client.get_children("/large").send());
-        let (watched, behind) = (client.get_children("/large").watch().send(), client.exists("/large").send());
+        let before = client.get_data("/").send();
+        let list = client.get_children("/large").send();
+        let watched = client.get_children("/large").watch().send();
+        let behind = client.exists("/large").send();
         in_time(before).await.unwrap();
         assert_too_large(in_time(list).await);
         assert_too_large(in_time(watched).await);

@@ -23,7 +23,8 @@ async fn connect_for_long(context: &TestContext, servers: &str) -> Client {
 
 pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: TestContext) {
     let servers = context.servers();
-    let (owner, observer) = (connect_for_long(&context, &servers).await, context.connect(&servers).await);
+    let owner = connect_for_long(&context, &servers).await;
+    let observer = context.connect(&servers).await;
     let clone = owner.clone();
     let mut gone = own_node(&owner, &observer).await;
     let mut watcher = owner.add_watch("/own", Persistent).await.unwrap();
@@ -47,7 +48,8 @@ pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: Test
 
 pub async fn dropping_the_last_handle_closes_the_session(context: TestContext) {
     let servers = context.servers();
-    let (owner, observer) = (connect_for_long(&context, &servers).await, context.connect(&servers).await);
+    let owner = connect_for_long(&context, &servers).await;
+    let observer = context.connect(&servers).await;
     let mut gone = own_node(&owner, &observer).await;
     let clone = owner.clone();
     let below = owner.chroot("/below").unwrap();
@@ -64,7 +66,8 @@ pub async fn dropping_the_last_handle_closes_the_session(context: TestContext) {
 
 pub async fn a_session_is_handed_over_with_its_nodes(context: TestContext) {
     let servers = context.servers();
-    let (first, observer) = (context.connect(&servers).await, context.connect(&servers).await);
+    let first = context.connect(&servers).await;
+    let observer = context.connect(&servers).await;
     let mut gone = own_node(&first, &observer).await;
     let mut watcher = first.add_watch("/own", Persistent).await.unwrap();
     let session = first.session();

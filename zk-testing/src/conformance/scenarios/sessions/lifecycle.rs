@@ -96,7 +96,9 @@ fn block_on<F: Future>(future: F) -> F::Output {
 const SHORT: Duration = Duration::from_millis(400);
 
 pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: TestContext) {
-    let (closed, silent, black_hole) = (ClosedPort::new(), SilentListener::new(), BlackHole::new());
+    let closed = ClosedPort::new();
+    let silent = SilentListener::new();
+    let black_hole = BlackHole::new();
     let servers = format!("{},{},{},{}", closed.address(), silent.address(), black_hole.address(), context.servers());
 
     for _ in 0..8 {
@@ -107,7 +109,8 @@ pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: T
 }
 
 pub async fn connecting_to_silent_servers_ends_at_its_timeout(context: TestContext) {
-    let (silent, black_hole) = (SilentListener::new(), BlackHole::new());
+    let silent = SilentListener::new();
+    let black_hole = BlackHole::new();
     let servers = format!("{},{}", silent.address(), black_hole.address());
     let limit = 3 * SHORT;
 

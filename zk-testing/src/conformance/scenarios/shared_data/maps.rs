@@ -35,8 +35,10 @@ async fn set(map: &Strings, key: &str, value: &str) {
 }
 
 pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    let (first, second) = (map(&one, "/settings"), map(&two, "/settings"));
+    let one = context.client().await;
+    let two = context.client().await;
+    let first = map(&one, "/settings");
+    let second = map(&two, "/settings");
     let seen = in_time(first.ready()).await.unwrap();
     assert_eq!((seen.entries().count(), seen.is_stale()), (0, false));
 

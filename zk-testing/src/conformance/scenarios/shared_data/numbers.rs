@@ -153,7 +153,8 @@ pub async fn an_update_sees_concurrent_writes_and_ends_with_its_retry_policy(con
     let client = context.client().await;
     client.create("/contended", b"0").await.unwrap();
     let other = context.client().await;
-    let (contended, times) = (Update::new(&client, "/contended").unwrap(), 3);
+    let contended = Update::new(&client, "/contended").unwrap();
+    let times = 3;
 
     // Each time, another client writes between the read and the write: its request is sent when the
     // function is called.
@@ -196,10 +197,12 @@ pub async fn an_update_that_the_server_refuses_was_not_applied(context: TestCont
 }
 
 pub async fn each_id_is_given_out_once(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
+    let one = context.client().await;
+    let two = context.client().await;
     let ids =
         |client, block| IdAllocator::new(AtomicNumber::new(client, "/ids").unwrap(), NonZeroU32::new(block).unwrap());
-    let (mut first, mut second) = (ids(&one, 3), ids(&two, 2));
+    let mut first = ids(&one, 3);
+    let mut second = ids(&two, 2);
 
     let mut taken = Vec::new();
     for _ in 0..4 {

@@ -85,7 +85,8 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
 
 pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestContext) {
     let line = context.line();
-    let (client, other) = (context.connect(&line.through).await, context.client().await);
+    let client = context.connect(&line.through).await;
+    let other = context.client().await;
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
         // The session ends after the items were listed, or also after one was read.
         for replies in [1, 2] {

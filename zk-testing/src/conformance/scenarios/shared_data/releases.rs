@@ -35,8 +35,10 @@ async fn children(client: &Client, path: &str) -> usize {
 }
 
 pub async fn all_followers_see_a_release_as_a_whole(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    let (publisher, reader) = (raw(&one, "/config"), raw(&two, "/config").follow().unwrap());
+    let one = context.client().await;
+    let two = context.client().await;
+    let publisher = raw(&one, "/config");
+    let reader = raw(&two, "/config").follow().unwrap();
     assert!(in_time(reader.ready()).await.unwrap().value().is_none());
 
     let odd = Settings::from([("a/b".into(), "1".into()), ("..".into(), "2".into()), (String::new(), Bytes::new())]);
@@ -115,11 +117,13 @@ pub async fn old_releases_are_deleted_but_not_the_current_one(context: TestConte
 }
 
 pub async fn an_incomplete_release_is_not_deleted_while_its_writer_is_connected(context: TestContext) {
-    let (client, writer) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let writer = context.client().await;
     let releases = raw(&client, "/config");
     publish(&releases, &settings(1, "a")).await;
     let name = "0000000002-0123456789abcdef0123456789abcdef";
-    let (release, marker) = (format!("/config/releases/{name}"), format!("/config/writing/{name}"));
+    let release = format!("/config/releases/{name}");
+    let marker = format!("/config/writing/{name}");
     writer.create("/config/writing", b"").await.unwrap();
     writer.create(&marker, b"").mode(CreateMode::Ephemeral).await.unwrap();
     writer.create(&release, b"writing").await.unwrap();

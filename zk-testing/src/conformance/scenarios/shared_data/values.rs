@@ -24,8 +24,10 @@ fn count(client: &Client, path: &str) -> SharedCount {
 }
 
 pub async fn the_first_initial_value_wins_and_all_clients_see_it(context: TestContext) {
-    let (one, two) = (context.client().await, context.client().await);
-    let (first, second) = (count(&one, "/shared/count"), count(&two, "/shared/count"));
+    let one = context.client().await;
+    let two = context.client().await;
+    let first = count(&one, "/shared/count");
+    let second = count(&two, "/shared/count");
     assert!(in_time(first.ready()).await.unwrap().value().is_none());
 
     assert!(in_time(first.set_if_missing(&7)).await.unwrap().applied().is_some());
@@ -37,7 +39,8 @@ pub async fn the_first_initial_value_wins_and_all_clients_see_it(context: TestCo
 
 pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
     let client = context.client().await;
-    let (one, two) = (count(&client, "/count"), count(&context.client().await, "/count"));
+    let one = count(&client, "/count");
+    let two = count(&context.client().await, "/count");
     let add = |count: Option<i32>| Some(count.unwrap_or_default() + 1);
 
     for shared in [&one, &two, &one] {

@@ -36,7 +36,8 @@ pub async fn an_item_is_delivered_to_one_worker_and_deleted_when_acknowledged(co
             assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
         }
 
-        let (one, two) = (in_time(queue.take()).await.unwrap(), in_time(queue.take()).await.unwrap());
+        let one = in_time(queue.take()).await.unwrap();
+        let two = in_time(queue.take()).await.unwrap();
         assert_eq!((text(&one), text(&two)), ("one".into(), "two".into()), "{layout:?}");
         assert!(in_time(queue.try_take()).await.unwrap().is_none(), "both are worked on");
         assert_eq!(queue.len().await.unwrap(), 2, "and are still there");
@@ -85,7 +86,8 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
 
 pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestContext) {
     let line = context.line();
-    let (client, witness) = (context.connect(&line.through).await, context.client().await);
+    let client = context.connect(&line.through).await;
+    let witness = context.client().await;
     let queue = queue_with_items(&witness, "/work/crash", &["one"]).await;
     let lost = in_time(WorkQueue::new(&client, "/work/crash").unwrap().take()).await.unwrap();
     let waiting = context.spawn(async move { queue.take().await.unwrap() });
@@ -105,7 +107,8 @@ pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestCon
 }
 
 pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     let queue = queue_with_items(&client, "/work/claim", &["one"]).await.divert_after(9);
     let lost = in_time(queue.take()).await.unwrap();
     other.delete(lost.claim()).await.unwrap();
@@ -221,7 +224,8 @@ pub async fn an_item_is_removed_by_its_id_unless_it_is_claimed(context: TestCont
 }
 
 pub async fn writes_of_a_worker_are_refused_when_its_claim_is_lost(context: TestContext) {
-    let (client, other) = (context.client().await, context.client().await);
+    let client = context.client().await;
+    let other = context.client().await;
     client.create("/result", b"").await.unwrap();
     let queue = queue_with_items(&client, "/work/result", &["one"]).await;
     let delivery = in_time(queue.take()).await.unwrap();

@@ -110,7 +110,8 @@ pub async fn a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire(context
 
 pub async fn a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list(context: TestContext) {
     let servers = context.servers();
-    let (client, other) = (context.connect(&servers).await, context.connect(&servers).await);
+    let client = context.connect(&servers).await;
+    let other = context.connect(&servers).await;
     in_time(other.add_auth(AuthInfo::digest("bob", "secret"))).await.unwrap();
     for (node, recursive_first) in [("/a", true), ("/b", false)] {
         client.create(node, b"").await.unwrap();
@@ -176,11 +177,13 @@ pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: Tes
     // In single bytes, that many take minutes on a busy machine.
     const LIMIT: Duration = Duration::from_secs(20);
     let servers = context.servers();
-    let (client, other) = (context.connect(&servers).await, context.connect(&servers).await);
+    let client = context.connect(&servers).await;
+    let other = context.connect(&servers).await;
     client.create("/node", b"").await.unwrap();
     let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
     let writer = context.spawn(async move {
-        let (begin, mut made) = (Instant::now(), 0);
+        let begin = Instant::now();
+        let mut made = 0;
         while made < CHILDREN && begin.elapsed() < LIMIT {
             let path = format!("/node/{made}");
             other.create(&path, b"").await.unwrap();

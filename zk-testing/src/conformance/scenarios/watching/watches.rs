@@ -61,7 +61,8 @@ pub async fn deletion_fires_every_one_shot_watch_of_the_node(context: TestContex
 
 pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_it(context: TestContext) {
     let servers = context.servers();
-    let (reader, writer) = (context.connect(&servers).await, context.connect(&servers).await);
+    let reader = context.connect(&servers).await;
+    let writer = context.connect(&servers).await;
     writer.create("/node", b"").await.unwrap();
     let write = context.spawn(async move {
         for _ in 0..200 {

@@ -262,7 +262,8 @@ impl ServerPair {
             frame.unsplit(body.encoded(op, damage, &self.memory, ahead));
             framed(&frame)
         };
-        let (for_memory, for_real) = (frame(0), frame(self.real_normalizer.server_zxid(0)));
+        let for_memory = frame(0);
+        let for_real = frame(self.real_normalizer.server_zxid(0));
         let watches = if may_fire_watches(op) { self.memory.watches() } else { Vec::new() };
         self.send(client, &for_memory, &for_real);
         self.coverage.count_request(op, damage);

@@ -46,9 +46,11 @@ pub(super) fn all(client: &Arc<RecordedClient>, rng: &mut Rng) -> Vec<Task> {
 
 /// Records the states of a client until it ends.
 pub(super) async fn states(client: Arc<RecordedClient>) {
-    let (mut states, mut last) = (client.zk.states(), None);
+    let mut states = client.zk.states();
+    let mut last = None;
     while let Some(state) = states.next().await {
-        let (at, client_id) = (now(), client.client_id);
+        let at = now();
+        let client_id = client.client_id;
         if let State::Connected { session, .. } = &state {
             if let Some(before) = last.replace(*session).filter(|before| before != session) {
                 client.record_observation(Observation::SessionEnded { client_id, at, session: before.0 });

@@ -22,8 +22,8 @@ const ITEM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Puts items into both queues.
 pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
     let (Ok(fifo), Ok(work)) = (Queue::new(&client.zk, FIFO), WorkQueue::new(&client.zk, WORK)) else { return };
-    let (fifo, work) =
-        (with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse), work.limit(MAX_ITEMS, WhenFull::Refuse));
+    let fifo = with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse);
+    let work = work.limit(MAX_ITEMS, WhenFull::Refuse);
     while client.session().await.is_some() {
         let (id, data) = client.next();
         let returned = |put: &Put| match put {
@@ -50,7 +50,8 @@ pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
         let (id, _) = client.next();
         let returned = |taken: &Option<Taken>| match taken {
             Some(taken) => {
-                let (item, is_certain) = (writer_of(&taken.clone().into_item().data()), taken.is_certain());
+                let item = writer_of(&taken.clone().into_item().data());
+                let is_certain = taken.is_certain();
                 Outcome::Done(Returned::Item { item, is_certain })
             }
             None => Outcome::Refused("nothing there".to_owned()),

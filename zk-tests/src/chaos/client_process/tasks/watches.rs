@@ -21,7 +21,8 @@ use crate::chaos::history::{Observation, now};
 /// ends or for a while.
 pub(super) async fn follow(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session().await {
-        let (path, recursive) = (register(&mut rng), rng.once_in(2));
+        let path = register(&mut rng);
+        let recursive = rng.once_in(2);
         let watched = if recursive { "/chaos/reg" } else { path.as_str() };
         let mode = if recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
         match client.zk.add_watch(watched, mode).in_session(session).timeout(REQUEST_TIMEOUT).await {
@@ -49,7 +50,8 @@ async fn count(
     for _ in 0..rounds {
         // The events so far are of changes before the read. Otherwise the read would show an older
         // state than the events.
-        let (before, reading) = (take_buffered(watcher, path), client.get(session, path, false).await);
+        let before = take_buffered(watcher, path);
+        let reading = client.get(session, path, false).await;
         let after = take_buffered(watcher, path);
         let Ok(revision) = reading else {
             if before.is_over || after.is_over || !client.is_working() {
@@ -144,7 +146,9 @@ pub(super) async fn once(client: Arc<RecordedClient>, mut rng: Rng) {
             }
             None => false,
         };
-        let (client_id, session, what) = (client.client_id, session.0, format!("{what:?}"));
+        let client_id = client.client_id;
+        let session = session.0;
+        let what = format!("{what:?}");
         client.record_observation(Observation::OneShotWatch {
             client_id,
             at: now(),

@@ -127,7 +127,8 @@ impl Case {
         let kind = random.below(25);
         let source_server = start(random);
         let target_server = if kind < 3 { start(random) } else { source_server.clone() };
-        let (source_before, target_before) = (nodes_of(&source_server), nodes_of(&target_server));
+        let source_before = nodes_of(&source_server);
+        let target_before = nodes_of(&target_server);
         let mut source = near_the_root(random, &source_before);
         let mut target = near_the_root(random, &target_before);
         if random.below(3) == 0 {
@@ -251,7 +252,9 @@ fn grow(client: &Client, random: &mut Random, parent: &str, levels: u32) {
             _ if parent != "/" && random.below(8) == 0 => CreateMode::Ephemeral,
             _ => CreateMode::Persistent,
         };
-        let (path, data, acl) = (path::join(parent, name), random.data(), random.list());
+        let path = path::join(parent, name);
+        let data = random.data();
+        let acl = random.list();
         let (path, _) = client.create(&path, data.as_bytes()).mode(mode).acl(&acl).wait().unwrap();
         if name == "n-" && random.below(2) == 0 {
             client.delete(&path).wait().unwrap();

@@ -28,7 +28,8 @@ fn ensure(holds: bool, path: &str, violation: &str) -> Result<(), String> {
 impl Case {
     pub(super) fn check_at_any_time(&self) -> Result<(), String> {
         self.check_source()?;
-        let (now, wanted) = (nodes_of(&self.target_server), self.wanted());
+        let now = nodes_of(&self.target_server);
+        let wanted = self.wanted();
         for (path, old) in self.target_before.iter().filter(|(_, old)| !self.may_change(old)) {
             ensure(now.get(path).is_some_and(|node| is_untouched(node, old)), path, "was touched")?;
         }

@@ -41,7 +41,9 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
     let seen = Arc::new(Mutex::new(Seen::default()));
     let process = Arc::new(OnceLock::<Pid>::new());
     let relays = [&case.source_server, &case.target_server].map(|server| {
-        let (case, seen, process) = (case.clone(), seen.clone(), process.clone());
+        let case = case.clone();
+        let seen = seen.clone();
+        let process = process.clone();
         relay(server.address(), move |_| {
             let mut seen = seen.lock().unwrap();
             seen.requests += 1;

@@ -100,7 +100,8 @@ pub(crate) fn assert_exclusion<K: Copy + Debug>(
 ) {
     let context = TestContext::new();
     let contenders = || kinds.iter().map(|kind| (*kind, contender(&context, *kind))).collect::<Vec<_>>();
-    let (holders, challengers) = (contenders(), contenders());
+    let holders = contenders();
+    let challengers = contenders();
     let mut wrong = Vec::new();
     for (i, (holder, has)) in holders.iter().enumerate() {
         for (j, (challenger, wants)) in challengers.iter().enumerate() {

@@ -40,7 +40,8 @@ impl Process {
         let answers = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
         let errors = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
         let process = Self { child: Mutex::new(child), waiting: Arc::default(), error_lines: Arc::default() };
-        let (waiting, error_lines) = (process.waiting.clone(), process.error_lines.clone());
+        let waiting = process.waiting.clone();
+        let error_lines = process.error_lines.clone();
         let reading = thread::spawn(move || errors.for_each(|line| error_lines.lock().unwrap().push(line)));
         thread::spawn(move || {
             for line in answers {

@@ -187,7 +187,8 @@ fn elected_workers_do_each_piece() {
     explore_some(100, async |cluster: Cluster| -> Outcome {
         prepare(&cluster, &[("/done", "")]).await?;
         let (done, _) = mpsc::channel(1);
-        let (anna, bert) = (cluster.connect().await?, cluster.connect().await?);
+        let anna = cluster.connect().await?;
+        let bert = cluster.connect().await?;
 
         tokio::try_join!(leader_worker::work("anna", &anna, done.clone()), leader_worker::work("bert", &bert, done))?;
 
@@ -202,7 +203,8 @@ fn live_settings_follow_each_change() {
     use live_config::{Settings, follow};
 
     explore_some(100, async |cluster: Cluster| -> Outcome {
-        let (operator, client) = (prepare(&cluster, &[("/search", "")]).await?, cluster.connect().await?);
+        let operator = prepare(&cluster, &[("/search", "")]).await?;
+        let client = cluster.connect().await?;
         let (sender, mut settings) = tokio::sync::watch::channel(Settings::default());
         tokio::spawn(async move { follow(&client, sender).await.unwrap() });
 
@@ -225,7 +227,8 @@ fn a_registry_lists_the_instances_that_are_registered() {
     use tokio::time::{Duration, Instant};
 
     explore_some(100, async |cluster: Cluster| -> Outcome {
-        let (north, caller) = (cluster.connect().await?, cluster.connect().await?);
+        let north = cluster.connect().await?;
+        let caller = cluster.connect().await?;
         let start = Instant::now();
         let _south = register(&cluster.reliable().connect().await?, "south", 9_002).await?;
         // Both give up after 30 s without a server.
@@ -250,7 +253,8 @@ fn a_copy_in_another_ensemble_follows_its_source() {
         let south = Cluster::new();
         let writer = prepare(&north, &[("/app/hosts/db", "10.0.0.7")]).await?;
         prepare(&south, &[("/app/old", "")]).await?;
-        let (source, target) = (north.connect().await?, south.connect().await?);
+        let source = north.connect().await?;
+        let target = south.connect().await?;
         tokio::spawn(async move { sync_ensembles::sync(&source, &target, "/app").await.unwrap() });
         let tree =
             |cluster: &Cluster| Vec::from_iter(cluster.dump("/app").into_iter().map(|node| (node.path, node.data)));
@@ -295,7 +299,8 @@ fn workers_empty_a_work_queue() {
             assert_eq!(queue.put(format!("order {number}").as_bytes()).await?, Put::Done);
         }
         let done = work_queue::Done::default();
-        let (bert, cleo) = (cluster.connect().await?, cluster.reliable().connect().await?);
+        let bert = cluster.connect().await?;
+        let cleo = cluster.reliable().connect().await?;
 
         tokio::try_join!(work_queue::work("bert", bert, done.clone()), work_queue::work("cleo", cleo, done.clone()))?;
 

@@ -144,7 +144,8 @@ async fn graceful_shutdown_waits_for_no_limit_while_the_servers_answer() {
         pass(1).await;
         assert_eq!(count(&cluster, "/services/orders"), 1);
     };
-    let (client, begin) = (connect(&cluster, None).await, Instant::now());
+    let client = connect(&cluster, None).await;
+    let begin = Instant::now();
 
     graceful_shutdown::serve(client, requests, stop).await.unwrap();
 

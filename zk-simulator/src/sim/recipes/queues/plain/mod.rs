@@ -60,7 +60,8 @@ impl Workload for Queues {
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
         let clients = Clients { rushes: rng.once_in(6), ..Clients::default() };
-        let (layout, priority_layout) = (rng.choose(&LAYOUTS), rng.choose(&PRIORITY_LAYOUTS));
+        let layout = rng.choose(&LAYOUTS);
+        let priority_layout = rng.choose(&PRIORITY_LAYOUTS);
         let keeps_above = rng.choose(&KEEPS_ABOVE);
         Plain { clients, history: RefCell::default(), layout, priority_layout, keeps_above }.into_application()
     }
@@ -80,7 +81,9 @@ impl Script for Plain {
     const ENDS_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
-        let (shared, number, states) = (worker.shared.clone(), worker.number(), worker.client.states());
+        let shared = worker.shared.clone();
+        let number = worker.number();
+        let states = worker.client.states();
         worker.spawn(async move { shared.clients.note_sessions(number, states).await });
         let wall = Wall::default();
         for name in QUEUES {
@@ -133,7 +136,8 @@ impl AnyQueue {
 
 impl Worker<Plain> {
     fn queue(&self, name: &str, wall: Wall) -> AnyQueue {
-        let (Plain { layout, priority_layout, keeps_above, .. }, client) = (&*self.shared, &self.client);
+        let Plain { layout, priority_layout, keeps_above, .. } = &*self.shared;
+        let client = &self.client;
         let clock = move || SystemTime::UNIX_EPOCH + Duration::from_nanos(wall.load(Ordering::Relaxed));
         let fine = "the path is fine";
         let queue = match name {
@@ -185,7 +189,8 @@ impl Worker<Plain> {
         while self.is_taking() {
             note_time();
             let mut queue = plain.clone();
-            let (is_exact, is_ordered) = (self.once_in(2), !self.once_in(6));
+            let is_exact = self.once_in(2);
+            let is_ordered = !self.once_in(6);
             if is_exact {
                 queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
             }
@@ -195,8 +200,11 @@ impl Worker<Plain> {
             if self.once_in(6) {
                 queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
             }
-            let (began, seen, sessions) = (self.committed(), self.client.last_zxid(), self.session_count());
-            let (attempt, mut polls) = (self.draw_take(), 0);
+            let began = self.committed();
+            let seen = self.client.last_zxid();
+            let sessions = self.session_count();
+            let attempt = self.draw_take();
+            let mut polls = 0;
             let call = async {
                 each!(&queue, Fifo | Priority | Delay, queue => match attempt {
                     Attempt::Try => queue.try_take().await,

@@ -172,7 +172,9 @@ impl Worker<Work> {
     /// Notes a delivery, and checks that no other worker holds or has finished the same item.
     pub(super) fn check_delivery(&self, paths: &QueuePaths, delivery: &Delivery) {
         self.count("delivered");
-        let (entry, claim, session) = (delivery.item().path(), delivery.claim(), delivery.session());
+        let entry = delivery.item().path();
+        let claim = delivery.claim();
+        let session = delivery.session();
         let has_marker = self.oracle(|oracle| {
             let deed = oracle.node(claim).and_then(|node| oracle.deed(node.czxid));
             deed.is_some_and(|deed| deed.paths.iter().any(|path| path.contains("/marker-")))

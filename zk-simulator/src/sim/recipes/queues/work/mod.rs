@@ -68,7 +68,8 @@ impl Workload for WorkQueues {
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
         let most_claims = rng.once_in(2).then_some(2);
-        let (layout, keeps_above) = (rng.choose(&LAYOUTS), rng.choose(&KEEPS_ABOVE));
+        let layout = rng.choose(&LAYOUTS);
+        let keeps_above = rng.choose(&KEEPS_ABOVE);
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
         // Workers that count claims try one item at a time, however many compete.
         let clients = Clients { rushes: most_claims.is_none() && rng.once_in(3), ..Clients::default() };
@@ -117,7 +118,9 @@ impl Script for Work {
     const ENDS_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
-        let (shared, number, states) = (worker.shared.clone(), worker.number(), worker.client.states());
+        let shared = worker.shared.clone();
+        let number = worker.number();
+        let states = worker.client.states();
         worker.spawn(async move { shared.clients.note_sessions(number, states).await });
         for (index, paths) in worker.shared.paths.iter().enumerate() {
             for container in [&paths.entries, &paths.claims] {
@@ -206,14 +209,16 @@ impl Worker<Work> {
             AnyQueue::Plain(queue) if self.once_in(4) => {
                 // Some layouts write several items into one entry.
                 let is_framed = !paths.entries.ends_with("/entries");
-                let (first, second) = (add_item(None), if is_framed { "besides".to_owned() } else { add_item(None) });
+                let first = add_item(None);
+                let second = if is_framed { "besides".to_owned() } else { add_item(None) };
                 let outcome =
                     self.put(&[paths.queue], queue.put_all(&[first.as_bytes(), second.as_bytes()]), polls).await;
                 self.count_if(matches!(outcome, Some(Ok(Put::Done))), "put several");
                 (vec![first, second], outcome)
             }
             AnyQueue::Plain(queue) => {
-                let (text, priority) = (add_item(None), self.choose(&[1, 5, 200]));
+                let text = add_item(None);
+                let priority = self.choose(&[1, 5, 200]);
                 let outcome = self.put(&[paths.queue], queue.put_with_priority(priority, text.as_bytes()), polls).await;
                 (vec![text], outcome)
             }
@@ -222,10 +227,13 @@ impl Worker<Work> {
 
     /// Works on items until all processes must leave, or the client has ended.
     async fn work(self, index: usize, queue: AnyQueue) {
-        let (paths, is_ordered) = (&self.shared.paths[index], !self.once_in(4));
+        let paths = &self.shared.paths[index];
+        let is_ordered = !self.once_in(4);
         let queue = if is_ordered { queue } else { map!(queue, Plain | Ids, queue => queue.among(3)) };
         while self.is_taking() {
-            let (seen, session, attempt) = (self.client.last_zxid(), self.client.session(), self.draw_take());
+            let seen = self.client.last_zxid();
+            let session = self.client.session();
+            let attempt = self.draw_take();
             let call = async {
                 each!(&queue, Plain | Ids, queue => match attempt {
                     Attempt::Try => queue.try_take().await,
@@ -320,8 +328,10 @@ impl Worker<Work> {
     }
 
     async fn ack(&self, paths: &QueuePaths, delivery: Delivery) {
-        let (entry, id) = (delivery.item().path().to_owned(), delivery.item().id());
-        let (claim, session) = (delivery.claim().to_owned(), delivery.session());
+        let entry = delivery.item().path().to_owned();
+        let id = delivery.item().id();
+        let claim = delivery.claim().to_owned();
+        let session = delivery.session();
         let scope = self.scope(&[paths.queue]);
         match delivery.ack().await {
             Ok(Settled::Done) => self.check_acked(entry, id),
