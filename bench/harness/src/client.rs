@@ -25,11 +25,11 @@ pub trait Client: Clone + Send + Sync + 'static {
     /// Reads a node, for a caller that awaits it at once.
     fn read<'a>(&'a self, path: &'a str) -> impl Future<Output = Self::Data> + Send + 'a;
     /// Reads a node, for a caller that awaits it later.
-    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Self::Data> + Unpin + Send + 'a;
+    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Self::Data> + Send + 'a;
     /// Writes a node.
-    fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Unpin + Send + 'a;
+    fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Send + 'a;
     /// Reads a node, and sets a one-shot watch.
-    fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = Self::Watcher> + Unpin + Send + 'a;
+    fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = Self::Watcher> + Send + 'a;
     /// Waits until all watches have fired, and returns their number. May wait for ever.
     fn all_fired(watchers: Vec<Self::Watcher>) -> impl Future<Output = usize> + Send;
 
@@ -163,7 +163,7 @@ pub async fn pipeline<I: Copy, F: Future>(
 }
 
 /// Makes this many calls, at most `window` of them in flight.
-pub(crate) async fn windowed<C: Client, F: Future<Output = T> + Unpin, T>(
+pub(crate) async fn windowed<C: Client, F: Future<Output = T>, T>(
     count: usize,
     window: usize,
     mut call: impl FnMut() -> F,

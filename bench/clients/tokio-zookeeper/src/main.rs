@@ -3,7 +3,7 @@
 use std::{future::Future, net::SocketAddr, time::Duration};
 
 use futures_channel::oneshot;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::StreamExt;
 use tokio_zookeeper::{WatchedEvent, ZooKeeper, ZooKeeperBuilder};
 
 #[derive(Clone)]
@@ -27,24 +27,18 @@ impl bench_harness::Client for Peer {
         self.0.get_data(path).await.expect("it is there").expect("it is there").0
     }
 
-    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Vec<u8>> + Unpin + Send + 'a {
-        self.read(path).boxed()
+    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Vec<u8>> + Send + 'a {
+        self.read(path)
     }
 
-    fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Unpin + Send + 'a {
-        async move { _ = self.0.set_data(path, None, data).await.expect("it succeeds").expect("it succeeds") }.boxed()
+    async fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) {
+        self.0.set_data(path, None, data).await.expect("the server replies").expect("it succeeds");
     }
 
-    #[expect(clippy::async_yields_async, reason = "the watch is awaited later")]
-    fn start_watch<'a>(
-        &'a self,
-        path: &'a str,
-    ) -> impl Future<Output = oneshot::Receiver<WatchedEvent>> + Unpin + Send + 'a {
-        let watch = async {
-            let (watcher, ..) = self.0.with_watcher().get_data(path).await.expect("it is there").expect("it is there");
-            watcher
-        };
-        watch.boxed()
+    async fn start_watch<'a>(&'a self, path: &'a str) -> oneshot::Receiver<WatchedEvent> {
+        let reply = self.0.with_watcher().get_data(path).await.expect("the server replies");
+        let (watcher, ..) = reply.expect("it is there");
+        watcher
     }
 
     async fn all_fired(watchers: Vec<oneshot::Receiver<WatchedEvent>>) -> usize {

@@ -52,15 +52,15 @@ impl<R: Runtime> bench_harness::Client for Ours<R> {
         self.client.get_data(path).await.expect("it is there").0
     }
 
-    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Bytes> + Unpin + Send + 'a {
+    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Bytes> + Send + 'a {
         Map(self.client.get_data(path).send(), |(data, _)| data)
     }
 
-    fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Unpin + Send + 'a {
+    fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Send + 'a {
         Map(self.client.set_data(path, Bytes::from_static(data)).send(), drop)
     }
 
-    fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = Watcher> + Unpin + Send + 'a {
+    fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = Watcher> + Send + 'a {
         Map(self.client.get_data(path).watch().send(), |(_, _, watcher)| watcher)
     }
 

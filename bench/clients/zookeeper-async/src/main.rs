@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt;
 use zookeeper_async::{WatchedEvent, Watcher, ZooKeeper};
 
 /// The number of events. Watchers of this crate are functions.
@@ -36,17 +35,17 @@ impl bench_harness::Client for Peer {
         self.0.get_data(path, false).await.map(|(data, _)| data).unwrap_or_default()
     }
 
-    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Vec<u8>> + Unpin + Send + 'a {
-        self.read(path).boxed()
+    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Vec<u8>> + Send + 'a {
+        self.read(path)
     }
 
-    fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Unpin + Send + 'a {
-        async move { _ = self.0.set_data(path, data.to_vec(), None).await.expect("it succeeds") }.boxed()
+    async fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) {
+        self.0.set_data(path, data.to_vec(), None).await.expect("it succeeds");
     }
 
-    fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = ()> + Unpin + Send + 'a {
+    async fn start_watch<'a>(&'a self, path: &'a str) {
         let count = |_| _ = EVENTS.fetch_add(1, Relaxed);
-        async move { _ = self.0.get_data_w(path, count).await.expect("it is there") }.boxed()
+        self.0.get_data_w(path, count).await.expect("it is there");
     }
 
     async fn all_fired(watchers: Vec<()>) -> usize {

@@ -1,10 +1,14 @@
 //! The crate `zookeeper-client`, on tokio: flavour `ct` or `mt`.
+//!
+//! The crate queues a request when its method is called, before the future is polled. So the
+//! program pipelines requests by keeping their futures in a queue, and awaiting the oldest.
 
 mod trees;
 
 use std::{future::Future, time::Duration};
 
 use bench_harness::{Client as _, Order, Workload};
+use futures_util::FutureExt;
 use zookeeper_client::{Client, EventType, OneshotWatcher};
 
 #[derive(Clone)]
@@ -24,19 +28,19 @@ impl bench_harness::Client for Peer {
         self.0.get_data(path).await.expect("it is there").0
     }
 
-    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Vec<u8>> + Unpin + Send + 'a {
-        let read = self.0.get_data(path);
-        Box::pin(async { read.await.expect("it is there").0 })
+    fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Vec<u8>> + Send + 'a {
+        self.0.get_data(path).map(|read| read.expect("it is there").0)
     }
 
-    fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Unpin + Send + 'a {
-        let write = self.0.set_data(path, data, None);
-        Box::pin(async { _ = write.await.expect("it succeeds") })
+    fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Send + 'a {
+        self.0.set_data(path, data, None).map(|written| _ = written.expect("it succeeds"))
     }
 
-    fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = OneshotWatcher> + Unpin + Send + 'a {
-        let watch = self.0.get_and_watch_data(path);
-        Box::pin(async { watch.await.expect("it is there").2 })
+    fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = OneshotWatcher> + Send + 'a {
+        self.0.get_and_watch_data(path).map(|read| {
+            let (_data, _stat, watcher) = read.expect("it is there");
+            watcher
+        })
     }
 
     async fn all_fired(watchers: Vec<OneshotWatcher>) -> usize {
@@ -48,14 +52,19 @@ impl bench_harness::Client for Peer {
     }
 }
 
+async fn run(order: Order) {
+    let connect = Peer::connect(&order.server, Duration::from_secs(30));
+    match order.workload {
+        Workload::Tree => trees::cache(&connect.await.0).await,
+        Workload::Bundles => trees::bundles(&connect.await.0, &order).await,
+        Workload::Bulk => trees::bulk(&connect.await.0, &order).await,
+        _ => bench_harness::run::<Peer>(order.clone()).await,
+    }
+}
+
 fn main() {
     let order = Order::from_args();
     let runtime = bench_harness::tokio_runtime(&order);
-    let connect = || runtime.block_on(Peer::connect(&order.server, Duration::from_secs(30))).0;
-    match order.workload {
-        Workload::Tree => runtime.block_on(trees::cache(&connect())),
-        Workload::Bundles => runtime.block_on(trees::bundles(&connect(), &order)),
-        Workload::Bulk => runtime.block_on(trees::bulk(&connect(), &order)),
-        _ => bench_harness::run_on_tokio::<Peer>(),
-    }
+    // Runs in a task, like the other clients: waking the future of `block_on` costs a system call.
+    runtime.block_on(runtime.spawn(run(order))).expect("nothing panics");
 }
