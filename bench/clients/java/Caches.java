@@ -11,22 +11,31 @@ import org.apache.curator.framework.recipes.cache.TreeCacheEvent;
 import org.apache.curator.retry.RetryOneTime;
 
 /**
- * One of Curator's caches of a tree. Caches tree HOST:PORT OPERATIONS curator-cache|tree-cache
+ * One of Curator's caches of a tree. Caches tree HOST:PORT OPERATIONS FLAVOUR
  *
- * <p>A process measures one cache, because closing it leaves the removal of its watches to the
+ * <p>The flavours `curator-cache` and `tree-cache` measure the first cache of a new JVM.
+ * `curator-cache-warm` first fills and closes some caches, so that the JVM has compiled their code.
+ * TreeCache has no such flavour: closing it leaves the removal of its many watches to the
  * background.
  */
 final class Caches {
     private static final String TREE = "/bench/tree";
     private static final int DATA_BYTES = 100;
 
+    /** The first fill makes the code hot; the second gives the JIT compiler time to catch up. */
+    private static final int WARM_UP_FILLS = 2;
+
     private Caches() {}
 
     public static void main(String[] args) throws Exception {
         CuratorFramework client = connect(args[1]);
+        String flavour = args[3];
+        if (flavour.equals("curator-cache-warm")) {
+            warmUp(client);
+        }
         long cpu = cpu();
         long began = System.nanoTime();
-        long nodes = args[3].equals("tree-cache") ? treeCache(client) : curatorCache(client);
+        long nodes = flavour.equals("tree-cache") ? treeCache(client) : fill(CuratorCache.build(client, TREE));
         tell("cache_ms", (System.nanoTime() - began) / 1e6);
         tell("cache_cpu_us_per_node", (cpu() - cpu) / 1e3 / nodes);
         tell("nodes", nodes);
@@ -39,6 +48,16 @@ final class Caches {
         client.start();
         client.blockUntilConnected();
         return client;
+    }
+
+    private static void warmUp(CuratorFramework client) throws Exception {
+        for (int i = 0; i < WARM_UP_FILLS; i++) {
+            try (CuratorCache cache = CuratorCache.build(client, TREE)) {
+                fill(cache);
+            }
+            // Replies arrive in order, so this waits for the request that removes the cache's watch.
+            client.checkExists().forPath(TREE);
+        }
     }
 
     /** Returns how many nodes the cache has announced, with their data, when it reports ready. */
@@ -58,10 +77,9 @@ final class Caches {
     }
 
     /** As {@link #treeCache}. */
-    private static long curatorCache(CuratorFramework client) throws Exception {
+    private static long fill(CuratorCache cache) throws Exception {
         CompletableFuture<Long> ready = new CompletableFuture<>();
         AtomicLong nodes = new AtomicLong();
-        CuratorCache cache = CuratorCache.build(client, TREE);
         cache.listenable().addListener(CuratorCacheListener.builder()
             .forCreates(node -> count(node, nodes))
             .forInitialized(() -> ready.complete(nodes.get()))

@@ -110,6 +110,7 @@ pub(crate) fn find(options: &Options) -> Outcome<Clients> {
         ("c", c(), "", Pace::Middling, PLAIN),
         ("java", java("Client", &[]), "", Pace::Middling, BY_HAND),
         ("curator", caches.clone(), "curator-cache", Pace::Middling, &[Tree]),
+        ("curator-warm", caches.clone(), "curator-cache-warm", Pace::Middling, &[Tree]),
         ("curator-tree-cache", caches, "tree-cache", Pace::Middling, &[Tree]),
         ("kazoo", kazoo(), "", Pace::Slow, BY_KAZOO),
     ] {
