@@ -35,7 +35,7 @@ impl Options {
             let mut value = || args.next().ok_or(format!("{name} wants a value"));
             let list = |text: String| text.split(',').map(current_name).collect();
             match name.as_str() {
-                "--rounds" => options.rounds = value()?.parse()?,
+                "--rounds" => options.rounds = value()?.parse::<NonZeroUsize>()?.get(),
                 "--workloads" => options.workloads = list(value()?),
                 "--clients" => options.clients = list(value()?),
                 "--out" => options.out = value()?.into(),

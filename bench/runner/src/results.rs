@@ -22,6 +22,19 @@ pub(crate) struct Spread {
     pub(crate) most: f64,
 }
 
+impl Spread {
+    /// Returns `None` if there are no values.
+    pub(crate) fn of(values: impl Iterator<Item = f64>) -> Option<Self> {
+        let mut values: Vec<f64> = values.collect();
+        values.sort_by(f64::total_cmp);
+        let least = *values.first()?;
+        let most = *values.last()?;
+        let low = values[(values.len() - 1) / 2];
+        let high = values[values.len() / 2];
+        Some(Self { median: f64::midpoint(low, high), least, most })
+    }
+}
+
 impl Results {
     /// Replaces all results of a workload, also those of clients that did not run: tables and
     /// diagrams compare its clients, which only figures of one run allow. A run without any figure
@@ -43,13 +56,7 @@ impl Results {
     pub(crate) fn spread(&self, workload: &str, client: &str, metric: &str) -> Option<Spread> {
         // JSON has null for a number that is not finite.
         let reported = self.rows.get(workload)?[client][metric].as_array()?;
-        let mut values: Vec<f64> = reported.iter().filter_map(Value::as_f64).collect();
-        values.sort_by(f64::total_cmp);
-        let least = *values.first()?;
-        let most = *values.last()?;
-        let low = values[(values.len() - 1) / 2];
-        let high = values[values.len() / 2];
-        Some(Spread { median: f64::midpoint(low, high), least, most })
+        Spread::of(reported.iter().filter_map(Value::as_f64))
     }
 
     /// Returns the best median of a metric among the clients of other projects: the highest rate,

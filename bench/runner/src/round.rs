@@ -30,8 +30,7 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
     let tree = if has_tree { plan.operations(Pace::Fast, options) } else { 0 };
     let real = if options.is_real { Some(Server::start_real(tree, plan.delay())?) } else { None };
     for round in 0..options.rounds {
-        for turn in 0..clients.len() {
-            let index = (turn + round) % clients.len();
+        for index in rotation(clients.len(), round) {
             let client = clients[index];
             let fresh = if real.is_some() { None } else { Some(Server::start(plan)?) };
             let server = fresh.as_ref().or(real.as_ref()).ok_or("there is a server")?;
@@ -43,6 +42,11 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
         }
     }
     Ok(results)
+}
+
+/// Returns the indices of `count` clients in the order in which they run in `round`.
+pub(crate) fn rotation(count: usize, round: usize) -> impl Iterator<Item = usize> {
+    (0..count).map(move |position| (position + round) % count)
 }
 
 /// Runs a client, and reads the numbers that it prints. A client that fails, or whose result is
@@ -95,6 +99,13 @@ mod tests {
     fn check(workload: Workload, figures: &[(&str, f64)]) -> Result<(), String> {
         let figures: Vec<_> = figures.iter().map(|&(name, value)| (name.to_owned(), value)).collect();
         check_result(workload, 100_000, &figures)
+    }
+
+    #[test]
+    fn two_clients_alternate_in_running_first() {
+        let rounds: Vec<Vec<usize>> = (0..3).map(|round| rotation(2, round).collect()).collect();
+
+        assert_eq!(rounds, [[0, 1], [1, 0], [0, 1]]);
     }
 
     #[test]

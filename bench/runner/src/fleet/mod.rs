@@ -1,8 +1,8 @@
 //! The workload `fleet`: many clients of an ensemble live through restarts, outages and a burst.
 //!
-//! Each library gets new [`servers`] and one process with all its clients, the [`members`]. The
-//! [`events`] follow each other, and change the [`tree`] that the clients cache. [`report`] writes
-//! the table.
+//! In each round, each library gets new [`servers`] and one process with all its clients, the
+//! [`members`]. The [`events`] run one after another, and change the [`tree`] that the clients
+//! cache. A client's *view* is its copy of that tree. [`report`] writes the table.
 
 pub(crate) mod events;
 mod members;
@@ -12,16 +12,20 @@ mod tree;
 
 use std::{fs, path::Path};
 
-use self::{events::EVENTS, members::Fleet, report::Figures};
-use crate::{Outcome, clients, options::Options};
+use self::{
+    events::EVENTS,
+    members::Fleet,
+    report::{Figures, LibraryResults},
+};
+use crate::{Outcome, clients, options::Options, round::rotation};
 
 pub(crate) const WORKLOAD: &str = "fleet";
 
 const OURS: &str = "zk-tokio-ct";
 const LIBRARIES: [&str; 2] = [OURS, "curator"];
 
-/// Measures the selected events, and prints the table. That of a complete run also replaces the one
-/// in the benchmarks' page, unless the results go to another folder.
+/// Measures the selected events, and prints the table. A run of all events and libraries also
+/// replaces the table in `bench/README.md`, unless `--out` names another folder.
 pub(crate) fn run(options: &Options, machine: &str) -> Outcome<()> {
     let events = events::selected(options);
     let mut libraries = LIBRARIES.to_vec();
@@ -33,11 +37,26 @@ pub(crate) fn run(options: &Options, machine: &str) -> Outcome<()> {
         return Err(format!("the clients of fleet are {}", LIBRARIES.join(", ")).into());
     }
 
+    let mut programs = Vec::new();
     let mut measured = Vec::new();
     for library in libraries {
         match program(library) {
-            Ok(program) => measured.push((library, measure(library, &program, options)?)),
+            Ok(program) => {
+                programs.push(program);
+                measured.push(LibraryResults { library, rounds: Vec::new() });
+            }
             Err(why) => println!("not measured: {library} ({why})"),
+        }
+    }
+    for round in 0..options.rounds {
+        if round > 0 {
+            // A round takes minutes, so show the results so far in case this one fails.
+            eprintln!("{}", report::table(options.fleet_size, machine, &events, &measured));
+        }
+        for index in rotation(programs.len(), round) {
+            let results = &mut measured[index];
+            eprintln!("{WORKLOAD} {} {}/{}", results.library, round + 1, options.rounds);
+            results.rounds.push(measure(results.library, &programs[index], options)?);
         }
     }
     let table = report::table(options.fleet_size, machine, &events, &measured);
@@ -49,6 +68,7 @@ pub(crate) fn run(options: &Options, machine: &str) -> Outcome<()> {
     Ok(())
 }
 
+/// Returns the command that runs a library's clients, or why there is none.
 fn program(library: &str) -> Result<Vec<String>, String> {
     if library != OURS {
         return clients::java("Fleet", clients::CURATOR);
@@ -60,13 +80,14 @@ fn program(library: &str) -> Result<Vec<String>, String> {
     Ok(vec![program.display().to_string()])
 }
 
+/// Runs one round for one library. Returns the figures of each selected event.
 fn measure(library: &str, program: &[String], options: &Options) -> Outcome<Vec<Figures>> {
     let mut measured = Vec::new();
     let mut healthy = None;
     for event in events::selected(options) {
         let mut fleet = healthy.take().map_or_else(|| Fleet::start(program, options.fleet_size), Ok)?;
         let figures = fleet.measure(event.run)?;
-        eprintln!("{}", report::row(event.name, library, &figures));
+        eprintln!("{}", report::row(event.name, library, &[&figures]));
         // A fleet that has not recovered would distort the next event.
         healthy = figures.has_recovered.then_some(fleet);
         measured.push(figures);

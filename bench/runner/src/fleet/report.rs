@@ -3,13 +3,20 @@
 use std::{fmt::Write, time::Duration};
 
 use super::events::Event;
-use crate::Outcome;
+use crate::{Outcome, results::Spread};
 
 /// The lines around the table in the benchmarks' page.
 const BEGIN: &str = "<!-- bench/run writes the table of fleet below -->\n";
 const END: &str = "<!-- end of the table -->\n";
 
-/// What an event has cost a fleet.
+/// All measurements of one library.
+pub(super) struct LibraryResults {
+    pub(super) library: &'static str,
+    /// For each round, the figures of each event.
+    pub(super) rounds: Vec<Vec<Figures>>,
+}
+
+/// The measurements of one event in one round.
 pub(super) struct Figures {
     pub(super) locks_lost: u64,
     /// The lost locks that were given up because their session could have expired.
@@ -30,37 +37,85 @@ pub(super) enum Views {
     Wrong(usize),
 }
 
-/// Returns the table in Markdown. Each library has figures for each of the events.
-pub(super) fn table(size: usize, machine: &str, events: &[&Event], measured: &[(&str, Vec<Figures>)]) -> String {
+/// Returns the table in Markdown, followed by a note for each row with presumed lock losses.
+pub(super) fn table(size: usize, machine: &str, events: &[&Event], measured: &[LibraryResults]) -> String {
+    let runs = match measured.first().map_or(0, |results| results.rounds.len()) {
+        1 => "One run".to_owned(),
+        count => format!("Medians (and ranges) of {count} runs"),
+    };
     let mut text = format!(
-        "One run with {size} clients, on {machine}:\n\n\
-         | event | client | locks lost | failed calls | slowest call, s | views right after, s | requests | MB |\n\
+        "{runs} with {size} clients, on\n{machine}:\n\n\
+         | event | client | locks lost | failed calls | slowest call, s | views right after, s | 1000 requests | MB |\n\
          |---|---|---:|---:|---:|---:|---:|---:|\n"
     );
+    let mut notes = String::new();
     for (index, event) in events.iter().enumerate() {
-        for (place, (library, figures)) in measured.iter().enumerate() {
-            _ = writeln!(text, "{}", row(if place == 0 { event.title } else { "" }, library, &figures[index]));
+        for (position, LibraryResults { library, rounds }) in measured.iter().enumerate() {
+            let rounds: Vec<&Figures> = rounds.iter().map(|round| &round[index]).collect();
+            let title = if position == 0 { event.title } else { "" };
+            _ = writeln!(text, "{}", row(title, library, &rounds));
+            if rounds.iter().any(|round| round.presumed_lost > 0) {
+                let locks = count_cell(rounds.iter().map(|round| round.presumed_lost));
+                _ = writeln!(
+                    notes,
+                    "\n{library} gave up {locks} locks ({}): the session could have expired.",
+                    event.title
+                );
+            }
         }
     }
-    text
+    text + &notes
 }
 
-pub(super) fn row(title: &str, library: &str, figures: &Figures) -> String {
-    let Figures { locks_lost, failed_calls, requests, .. } = figures;
-    let recovery = if figures.has_recovered { "" } else { " (not recovered)" };
-    let locks = match figures.presumed_lost {
-        0 => locks_lost.to_string(),
-        presumed => format!("{locks_lost} ({presumed} given up: the session could have expired)"),
+/// Returns the row of one event and library.
+pub(super) fn row(title: &str, library: &str, rounds: &[&Figures]) -> String {
+    let client = match rounds.iter().filter(|round| !round.has_recovered).count() {
+        0 => library.to_owned(),
+        failed => format!("{library} (not recovered in {failed} of {})", rounds.len()),
     };
-    let views = match figures.views {
-        Views::RightAfter(time) => format!("{:.2}", time.as_secs_f64()),
-        Views::Wrong(count) => format!("{count} still wrong"),
-    };
-    let slowest = figures.slowest_call.as_secs_f64();
-    let megabytes = figures.bytes as f64 / 1e6;
-    format!(
-        "| {title} | {library}{recovery} | {locks} | {failed_calls} | {slowest:.2} | {views} | {requests} | {megabytes:.2} |"
-    )
+    let cells = [
+        count_cell(rounds.iter().map(|round| round.locks_lost)),
+        count_cell(rounds.iter().map(|round| round.failed_calls)),
+        decimal_cell(rounds.iter().map(|round| round.slowest_call.as_secs_f64())),
+        views_cell(rounds),
+        decimal_cell(rounds.iter().map(|round| round.requests as f64 / 1e3)),
+        decimal_cell(rounds.iter().map(|round| round.bytes as f64 / 1e6)),
+    ];
+    format!("| {title} | {client} | {} |", cells.join(" | "))
+}
+
+/// Shows the worst round if any views stayed wrong, because a median would hide that.
+fn views_cell(rounds: &[&Figures]) -> String {
+    let mut seconds = Vec::new();
+    let mut wrong_counts = Vec::new();
+    for round in rounds {
+        match round.views {
+            Views::RightAfter(time) => seconds.push(time.as_secs_f64()),
+            Views::Wrong(count) => wrong_counts.push(count),
+        }
+    }
+    match wrong_counts.iter().max() {
+        Some(count) => format!("{count} still wrong"),
+        None => decimal_cell(seconds.into_iter()),
+    }
+}
+
+fn count_cell(counts: impl Iterator<Item = u64>) -> String {
+    let spread = Spread::of(counts.map(|count| count as f64)).expect("there is at least one round");
+    median_and_range(spread, |count| count.to_string())
+}
+
+/// Shows one decimal, or none from 100 up, to keep the table narrow.
+fn decimal_cell(values: impl Iterator<Item = f64>) -> String {
+    let spread = Spread::of(values).expect("there is at least one round");
+    let decimals = if spread.median < 100.0 { 1 } else { 0 };
+    median_and_range(spread, |value| format!("{value:.decimals$}"))
+}
+
+/// Omits the range if its ends are equal after formatting.
+fn median_and_range(spread: Spread, format: impl Fn(f64) -> String) -> String {
+    let [median, least, most] = [spread.median, spread.least, spread.most].map(format);
+    if least == most { median } else { format!("{median} ({least}–{most})") }
 }
 
 /// Returns the benchmarks' page with another table.
@@ -74,6 +129,7 @@ pub(super) fn replace_table(page: &str, table: &str) -> Outcome<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fleet::events::EVENTS;
 
     #[test]
     fn a_new_table_replaces_the_last_one_and_nothing_else() -> Outcome<()> {
@@ -89,22 +145,78 @@ mod tests {
         Ok(())
     }
 
+    /// Returns a round without failures, in which the views were right after `seconds`.
+    fn recovered_after(seconds: u64) -> Figures {
+        Figures {
+            locks_lost: 0,
+            presumed_lost: 0,
+            failed_calls: 0,
+            slowest_call: Duration::from_millis(1500),
+            views: Views::RightAfter(Duration::from_secs(seconds)),
+            requests: 7000,
+            bytes: 2_500_000,
+            has_recovered: true,
+        }
+    }
+
     #[test]
-    fn a_row_names_presumed_losses_and_wrong_views() {
+    fn each_column_has_its_own_median_and_range() {
+        let first = Figures { failed_calls: 2, requests: 205_200, ..recovered_after(9) };
+        let second = Figures { requests: 201_000, bytes: 2_510_000, ..recovered_after(3) };
+        let third = Figures { requests: 230_900, ..recovered_after(4) };
+
+        assert_eq!(
+            row("outage", "zk", &[&first, &second, &third]),
+            "| outage | zk | 0 | 0 (0–2) | 1.5 | 4.0 (3.0–9.0) | 205 (201–231) | 2.5 |"
+        );
+    }
+
+    #[test]
+    fn the_median_does_not_hide_a_failed_round() {
+        let good = recovered_after(1);
+        let failed = Figures { views: Views::Wrong(2), has_recovered: false, ..good };
+
+        assert_eq!(
+            row("outage", "zk", &[&good, &failed, &good]),
+            "| outage | zk (not recovered in 1 of 3) | 0 | 0 | 1.5 | 2 still wrong | 7.0 | 2.5 |"
+        );
+    }
+
+    #[test]
+    fn the_table_groups_rounds_by_event_and_library() {
+        let round = |restart, leader| vec![recovered_after(restart), recovered_after(leader)];
+        let measured = [
+            LibraryResults { library: "zk", rounds: vec![round(1, 10), round(2, 20)] },
+            LibraryResults { library: "curator", rounds: vec![round(3, 30), round(4, 40)] },
+        ];
+
+        let text = table(100, "a laptop", &[&EVENTS[0], &EVENTS[1]], &measured);
+
+        let rows = "| rolling restart | zk | 0 | 0 | 1.5 | 1.5 (1.0–2.0) | 7.0 | 2.5 |\n\
+                    |  | curator | 0 | 0 | 1.5 | 3.5 (3.0–4.0) | 7.0 | 2.5 |\n\
+                    | leader killed | zk | 0 | 0 | 1.5 | 15.0 (10.0–20.0) | 7.0 | 2.5 |\n\
+                    |  | curator | 0 | 0 | 1.5 | 35.0 (30.0–40.0) | 7.0 | 2.5 |\n";
+        assert!(text.starts_with("Medians (and ranges) of 2 runs with 100 clients"), "{text}");
+        assert!(text.ends_with(rows), "{text}");
+    }
+
+    #[test]
+    fn the_table_names_presumed_losses_and_wrong_views() {
         let figures = Figures {
             locks_lost: 5,
             presumed_lost: 4,
             failed_calls: 3,
-            slowest_call: Duration::from_millis(1500),
             views: Views::RightAfter(Duration::MAX).max(Views::Wrong(2)),
-            requests: 70,
-            bytes: 2_500_000,
             has_recovered: false,
+            ..recovered_after(0)
         };
+        let measured = [LibraryResults { library: "zk", rounds: vec![vec![figures]] }];
 
-        assert_eq!(
-            row("outage", "zk", &figures),
-            "| outage | zk (not recovered) | 5 (4 given up: the session could have expired) | 3 | 1.50 | 2 still wrong | 70 | 2.50 |"
-        );
+        let text = table(100, "a laptop", &[&EVENTS[0]], &measured);
+
+        let end = "| rolling restart | zk (not recovered in 1 of 1) | 5 | 3 | 1.5 | 2 still wrong | 7.0 | 2.5 |\n\n\
+                   zk gave up 4 locks (rolling restart): the session could have expired.\n";
+        assert!(text.starts_with("One run with 100 clients"), "{text}");
+        assert!(text.ends_with(end), "{text}");
     }
 }
