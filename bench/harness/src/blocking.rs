@@ -2,50 +2,52 @@
 
 use std::{thread, time::Instant};
 
-use crate::{Latencies, Measure, Order, Sampled};
+use crate::{Args, Latencies, LatencySampler, Measurement};
 
-/// Runs the operations of the warm-up and then the measured ones, and prints their cost. `run` gets
-/// their number.
-pub fn measure<T>(order: &Order, mut run: impl FnMut(usize) -> T) -> T {
-    run(order.warm_up());
-    let measure = Measure::begin();
-    let output = run(order.operations);
-    measure.print(order);
+/// Calls `run` to warm up and again to measure, and prints the cost. The argument of `run` is the
+/// number of operations to perform.
+pub fn measure<T>(args: &Args, mut run: impl FnMut(usize) -> T) -> T {
+    run(args.warm_up());
+    let measurement = Measurement::begin();
+    let output = run(args.operations);
+    measurement.print(args);
     output
 }
 
 /// Measures one call at a time.
-pub fn one_by_one<T>(order: &Order, mut call: impl FnMut() -> T) {
+pub fn one_by_one<T>(args: &Args, mut call: impl FnMut() -> T) {
     let run = |count| {
         let mut latencies = Latencies::with_capacity(count);
         for _ in 0..count {
             let began = Instant::now();
             call();
-            latencies.note(began.elapsed());
+            latencies.record(began.elapsed());
         }
         latencies
     };
-    measure(order, run).print_metric();
+    measure(args, run).print_percentiles();
 }
 
 /// Measures threads that each make one call at a time.
-pub fn crowd<T>(order: &Order, threads: usize, call: impl Fn() -> T + Sync) {
+pub fn on_threads<T>(args: &Args, threads: usize, call: impl Fn() -> T + Sync) {
     let run = |count: usize| {
-        let member = || {
-            let mut sampled = Sampled::default();
+        let worker = || {
+            let mut sampler = LatencySampler::default();
             for _ in 0..count / threads {
-                sampled.begin();
+                sampler.begin();
                 call();
-                sampled.end();
+                sampler.end();
             }
-            sampled.into_latencies()
+            sampler.into_latencies()
         };
         thread::scope(|scope| {
-            let members: Vec<_> = (0..threads).map(|_| scope.spawn(member)).collect();
+            let handles: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
             let mut latencies = Latencies::default();
-            members.into_iter().for_each(|member| latencies.merge(member.join().expect("a thread does not panic")));
+            for handle in handles {
+                latencies.merge(handle.join().expect("a thread does not panic"));
+            }
             latencies
         })
     };
-    measure(order, run).print_metric();
+    measure(args, run).print_percentiles();
 }

@@ -2,25 +2,26 @@
 
 use std::time::{Duration, Instant};
 
-use crate::{Client, Latencies, Order, SMALL_DATA, client::reads, next_node, print_metric};
+use crate::{Args, Client, Latencies, SMALL_DATA, client::reads, next_node, print_metric};
 
-/// The session timeout: this project's default. Its window remembers a sixteenth of that.
+/// The session timeout: this project's default. Its client sizes the in-flight window by the
+/// replies of the last sixteenth of that time, so the window shrinks during an idle second.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 const IDLE: Duration = Duration::from_secs(1);
 const BURSTS: usize = 3;
 const WARM_UP_BURSTS: usize = 10;
 
-/// Prints the median time of a burst of the order's size.
-pub async fn run<C: Client>(client: &C, order: &Order) {
-    let bursts = |count| reads(client, next_node, SMALL_DATA.len(), count * order.operations, order.operations);
+/// Prints the median time of a burst of `args.operations` reads.
+pub async fn run<C: Client>(client: &C, args: &Args) {
+    let bursts = |count| reads(client, next_node, SMALL_DATA.len(), count * args.operations, args.operations);
     bursts(WARM_UP_BURSTS).await;
     let mut times = Latencies::default();
     for _ in 0..BURSTS {
         C::sleep(IDLE).await;
         let began = Instant::now();
         bursts(1).await;
-        times.note(began.elapsed());
+        times.record(began.elapsed());
     }
     print_metric("burst_ms", times.median().as_secs_f64() * 1e3);
 }

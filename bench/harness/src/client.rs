@@ -5,15 +5,15 @@ use std::{collections::VecDeque, future::Future, time::Duration, time::Instant};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
-    BIG, BIG_BYTES, BIG_DATA, BIG_WINDOW, Latencies, Measure, Order, SMALL, SMALL_DATA, Sampled, TASKS, WINDOW,
-    Workload, burst, idle, next_node, watching,
+    Args, LARGE_BYTES, LARGE_DATA, LARGE_NODE, LARGE_WINDOW, Latencies, LatencySampler, Measurement, SMALL_DATA,
+    SMALL_NODE, TASKS, WINDOW, Workload, burst, idle, next_node, watching,
 };
 
 /// A client with asynchronous calls. An error ends the program, because only successful calls are
 /// measured.
 pub trait Client: Clone + Send + Sync + 'static {
-    /// Whether a call is sent before it is awaited. If not, a window needs a combinator that polls
-    /// all of its calls.
+    /// Whether a call is sent before it is awaited. If not, pipelining needs a combinator that
+    /// polls all calls in flight.
     const EAGER: bool;
     /// The result of a read.
     type Data: AsRef<[u8]> + Send;
@@ -33,8 +33,7 @@ pub trait Client: Clone + Send + Sync + 'static {
     /// Waits until all watches have fired, and returns their number. May wait for ever.
     fn all_fired(watchers: Vec<Self::Watcher>) -> impl Future<Output = usize> + Send;
 
-    /// Runs a future beside the caller, by default on tokio. Returns a future that waits for its
-    /// end.
+    /// Spawns a task, by default on tokio. Returns a future of its result.
     fn spawn<T: Send + 'static>(
         work: impl Future<Output = T> + Send + 'static,
     ) -> impl Future<Output = T> + Send + 'static {
@@ -48,55 +47,58 @@ pub trait Client: Clone + Send + Sync + 'static {
     }
 }
 
-/// Returns tokio's runtime of the order's flavour: `mt` has two workers, `ct` is the current
-/// thread.
-pub fn tokio_runtime(order: &Order) -> tokio::runtime::Runtime {
-    let mut builder = match order.flavour.as_str() {
+/// Returns tokio's runtime for the flavour: two workers for `mt`, else the current thread.
+pub fn tokio_runtime(args: &Args) -> tokio::runtime::Runtime {
+    let mut builder = match args.flavour.as_str() {
         "mt" => tokio::runtime::Builder::new_multi_thread(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
-    builder.worker_threads(2).enable_all().build().expect("the system has a poll")
+    builder.worker_threads(2).enable_all().build().expect("the runtime starts")
 }
 
-/// Runs the workload that the command line names, in a task of tokio.
+/// Runs the workload that the command line names, in a tokio task.
 pub fn run_on_tokio<C: Client>() {
-    let order = Order::from_args();
-    tokio_runtime(&order).block_on(async { tokio::spawn(run::<C>(order)).await }).expect("nothing panics");
+    let args = Args::from_command_line();
+    tokio_runtime(&args).block_on(async { tokio::spawn(run::<C>(args)).await }).expect("the workload does not panic");
 }
 
 /// Runs a workload, and prints the results.
-pub async fn run<C: Client>(order: Order) {
+pub async fn run<C: Client>(args: Args) {
     const TIMEOUT: Duration = Duration::from_secs(30);
-    if order.workload == Workload::Idle {
-        return idle::run::<C>(&order).await;
+    if args.workload == Workload::Idle {
+        return idle::run::<C>(&args).await;
     }
-    if order.workload == Workload::Burst {
-        return burst::run(&C::connect(&order.server, burst::TIMEOUT).await, &order).await;
+    if args.workload == Workload::Burst {
+        return burst::run(&C::connect(&args.server, burst::TIMEOUT).await, &args).await;
     }
-    let client = C::connect(&order.server, TIMEOUT).await;
-    match order.workload {
-        Workload::Watches => watching::watches(&client, &order).await,
-        Workload::Rewatch => watching::rewatch(&client, &order).await,
+    let client = C::connect(&args.server, TIMEOUT).await;
+    match args.workload {
+        Workload::Watches => watching::watches(&client, &args).await,
+        Workload::Rewatch => watching::rewatch(&client, &args).await,
         _ => {
-            calls(&client, &order, order.warm_up()).await;
-            let measure = Measure::begin();
-            let latencies = calls(&client, &order, order.operations).await;
-            measure.print(&order);
-            latencies.print_metric();
+            calls(&client, &args, args.warm_up()).await;
+            let measurement = Measurement::begin();
+            let latencies = calls(&client, &args, args.operations).await;
+            measurement.print(&args);
+            latencies.print_percentiles();
         }
     }
 }
 
-/// Makes this many calls of a workload. Returns their latencies, if the workload measures them.
-async fn calls<C: Client>(client: &C, order: &Order, count: usize) -> Latencies {
-    match order.workload {
+/// Makes `count` calls of a workload. Returns their latencies, if the workload measures them.
+async fn calls<C: Client>(client: &C, args: &Args, count: usize) -> Latencies {
+    match args.workload {
         Workload::OneByOne => return one_by_one(client, count).await,
-        Workload::Crowd => return crowd(client, count).await,
+        Workload::Tasks => return in_tasks(client, count).await,
         Workload::Reads | Workload::TlsReads => reads(client, next_node, SMALL_DATA.len(), count, WINDOW).await,
-        Workload::Writes => writes(client, SMALL, &SMALL_DATA, count, WINDOW).await,
-        Workload::BigReads | Workload::TlsBigReads => reads(client, || BIG, BIG_BYTES, count, BIG_WINDOW).await,
-        Workload::BigWrites | Workload::TlsBigWrites => writes(client, BIG, &BIG_DATA, count, BIG_WINDOW).await,
-        _ => order.refuse(),
+        Workload::Writes => writes(client, SMALL_NODE, &SMALL_DATA, count, WINDOW).await,
+        Workload::LargeReads | Workload::TlsLargeReads => {
+            reads(client, || LARGE_NODE, LARGE_BYTES, count, LARGE_WINDOW).await
+        }
+        Workload::LargeWrites | Workload::TlsLargeWrites => {
+            writes(client, LARGE_NODE, &LARGE_DATA, count, LARGE_WINDOW).await
+        }
+        _ => args.exit_unsupported(),
     }
     Latencies::default()
 }
@@ -105,27 +107,28 @@ async fn one_by_one<C: Client>(client: &C, count: usize) -> Latencies {
     let mut latencies = Latencies::with_capacity(count);
     for _ in 0..count {
         let began = Instant::now();
-        assert_eq!(client.read(SMALL).await.as_ref().len(), SMALL_DATA.len());
-        latencies.note(began.elapsed());
+        assert_eq!(client.read(SMALL_NODE).await.as_ref().len(), SMALL_DATA.len());
+        latencies.record(began.elapsed());
     }
     latencies
 }
 
-async fn crowd<C: Client>(client: &C, count: usize) -> Latencies {
-    async fn member<C: Client>(client: C, count: usize) -> Latencies {
-        let mut sampled = Sampled::default();
+/// Spreads `count` reads over [`TASKS`] tasks, each of which reads one node at a time.
+async fn in_tasks<C: Client>(client: &C, count: usize) -> Latencies {
+    async fn task<C: Client>(client: C, count: usize) -> Latencies {
+        let mut sampler = LatencySampler::default();
         for _ in 0..count {
-            sampled.begin();
+            sampler.begin();
             assert_eq!(client.read(next_node()).await.as_ref().len(), SMALL_DATA.len());
-            sampled.end();
+            sampler.end();
         }
-        sampled.into_latencies()
+        sampler.into_latencies()
     }
 
-    let members: Vec<_> = (0..TASKS).map(|_| C::spawn(member(client.clone(), count / TASKS))).collect();
+    let tasks: Vec<_> = (0..TASKS).map(|_| C::spawn(task(client.clone(), count / TASKS))).collect();
     let mut latencies = Latencies::default();
-    for member in members {
-        latencies.merge(member.await);
+    for task in tasks {
+        latencies.merge(task.await);
     }
     latencies
 }
@@ -152,22 +155,22 @@ pub async fn pipeline<I: Copy, F: Future>(
     items: impl IntoIterator<Item = I>,
     window: usize,
     send: impl Fn(I) -> F,
-    mut take: impl FnMut(I, F::Output),
+    mut on_result: impl FnMut(I, F::Output),
 ) {
     let mut items = items.into_iter().map(|item| (item, send(item)));
     let mut calls: VecDeque<_> = items.by_ref().take(window).collect();
     while let Some((item, call)) = calls.pop_front() {
-        take(item, call.await);
+        on_result(item, call.await);
         calls.extend(items.next());
     }
 }
 
-/// Makes this many calls, at most `window` of them in flight.
+/// Makes `count` calls, at most `window` of them in flight, and passes each result to `on_result`.
 pub(crate) async fn windowed<C: Client, F: Future<Output = T>, T>(
     count: usize,
     window: usize,
     mut call: impl FnMut() -> F,
-    mut take: impl FnMut(T),
+    mut on_result: impl FnMut(T),
 ) {
     let mut started = 0;
     if C::EAGER {
@@ -178,7 +181,7 @@ pub(crate) async fn windowed<C: Client, F: Future<Output = T>, T>(
                 started += 1;
             }
             match calls.pop_front() {
-                Some(call) => take(call.await),
+                Some(call) => on_result(call.await),
                 None => break,
             }
         }
@@ -190,7 +193,7 @@ pub(crate) async fn windowed<C: Client, F: Future<Output = T>, T>(
                 started += 1;
             }
             match calls.next().await {
-                Some(output) => take(output),
+                Some(output) => on_result(output),
                 None => break,
             }
         }

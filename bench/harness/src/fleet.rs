@@ -1,7 +1,8 @@
-//! What the runner and the programs of the workload `fleet` agree on. `Fleet.java` repeats it.
+//! The protocol between the runner and the programs of the workload `fleet`, in which many clients
+//! go through server restarts and outages. `Fleet.java` implements it too.
 //!
-//! `PROGRAM SERVERS SESSION_TIMEOUT_MS` runs the clients of a fleet, and ends with its input. It
-//! answers each line of that with a line of numbers:
+//! `PROGRAM SERVERS SESSION_TIMEOUT_MS` runs the clients of a fleet, until stdin closes. It
+//! answers each line of stdin with a line of numbers:
 //!
 //! | command | answer |
 //! |---|---|
@@ -11,7 +12,7 @@
 //! | `working` | how many clients hold their lock, and have no call that is a second old |
 //! | `counts` | locks lost, those presumed lost, failed calls, the slowest call in µs |
 //!
-//! `counts` begins the counts anew. A digest is the XOR of each node's [`hash`].
+//! `counts` resets the counters. A digest is the XOR of each node's [`hash`].
 
 /// The tree that each client caches.
 pub const CONFIG: &str = "/config";

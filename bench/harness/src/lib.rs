@@ -1,15 +1,16 @@
-//! Shared by the clients of the benchmark: their arguments, and their measurements.
+//! Workloads, arguments and measurements that the benchmark's client programs share.
 //!
 //! Each client is a program, called as `CLIENT WORKLOAD HOST:PORT OPERATIONS FLAVOUR`. It warms up,
-//! measures, and prints lines with a name and a number, which the runner collects.
+//! measures, and prints lines with a name and a number, which the runner collects. A *flavour* is a
+//! variant of the program, such as `ct` for tokio's current-thread runtime.
 
+mod args;
 pub mod blocking;
 pub mod burst;
 mod client;
 pub mod fleet;
 mod idle;
 mod measure;
-mod order;
 pub mod requests;
 mod watching;
 
@@ -18,36 +19,36 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
+pub use args::{Args, Workload};
 pub use client::{Client, pipeline, run, run_on_tokio, tokio_runtime};
 pub use measure::{
-    Latencies, Measure, Sampled, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count,
+    Latencies, LatencySampler, Measurement, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count,
 };
-pub use order::{Order, Workload};
 
 /// A node with 100 bytes of data.
-pub const SMALL: &str = "/bench/small";
-/// A node with [`BIG_BYTES`] of data.
-pub const BIG: &str = "/bench/big";
+pub const SMALL_NODE: &str = "/bench/small";
+/// A node with [`LARGE_BYTES`] of data.
+pub const LARGE_NODE: &str = "/bench/big";
 /// The data of small writes.
 pub const SMALL_DATA: [u8; 100] = [b'x'; 100];
 /// The data of large writes.
-pub static BIG_DATA: [u8; BIG_BYTES] = [b'z'; BIG_BYTES];
-/// Half a megabyte, in the sense of jute.maxbuffer.
-pub const BIG_BYTES: usize = 512 * 1024;
-/// The number of requests in flight in workloads with a window.
+pub static LARGE_DATA: [u8; LARGE_BYTES] = [b'z'; LARGE_BYTES];
+/// The size of large nodes: half of the default `jute.maxbuffer`.
+pub const LARGE_BYTES: usize = 512 * 1024;
+/// The number of requests in flight in pipelined workloads.
 pub const WINDOW: usize = 1000;
 /// The number of operations in a request, for clients that leave combining them to the program.
 pub const BATCH: usize = 250;
 /// The number of tasks or threads that share a session.
 pub const TASKS: usize = 256;
 /// The number of large requests in flight.
-pub const BIG_WINDOW: usize = 8;
-/// Writing here makes the server fire all watches of the connection.
+pub const LARGE_WINDOW: usize = 8;
+/// A write to this node makes `bench-server` fire all watches of the connection.
 pub const FIRE: &str = "/bench/fire";
-/// A write to this node makes the server close the connection after the reply.
+/// A write to this node makes `bench-server` close the connection after the reply.
 pub const DROP: &str = "/bench/drop";
-/// A read of this node returns the milliseconds until the same number of watches was set again, or
-/// nothing as long as they are not.
+/// A read of this node returns the milliseconds from [`DROP`] until the client had set all its
+/// watches again. The data is empty until then.
 pub const REWATCHED: &str = "/bench/rewatched";
 /// A read of this node returns the number of heartbeats that the server has answered.
 pub const PINGS: &str = "/bench/pings";
@@ -70,7 +71,7 @@ pub fn tree_paths(nodes: usize) -> impl Iterator<Item = String> {
     std::iter::once(TREE.to_owned()).chain(below)
 }
 
-/// The paths of as many nodes with 100 bytes as there are reads in flight.
+/// The paths of [`WINDOW`] nodes of 100 bytes, so that no two reads in flight share a node.
 pub static NODES: LazyLock<Vec<String>> =
     LazyLock::new(|| (0..WINDOW).map(|number| format!("/bench/n-{number:03}")).collect());
 

@@ -9,7 +9,7 @@ use std::{
 use cpu_time::ProcessTime;
 use rlimit::Resource;
 
-use crate::{BIG_BYTES, Order};
+use crate::{Args, LARGE_BYTES};
 
 /// Prints one result for the runner.
 pub fn print_metric(name: &str, value: impl Display) {
@@ -18,12 +18,12 @@ pub fn print_metric(name: &str, value: impl Display) {
 
 /// A running measurement.
 #[derive(Debug)]
-pub struct Measure {
+pub struct Measurement {
     cpu: Duration,
     began: Instant,
 }
 
-impl Measure {
+impl Measurement {
     /// Starts a measurement.
     pub fn begin() -> Self {
         Self { began: Instant::now(), cpu: cpu_time() }
@@ -35,26 +35,31 @@ impl Measure {
     }
 
     /// Ends the measurement, and prints the cost of an operation, or of a megabyte of large ones.
-    pub fn print(self, order: &Order) {
+    pub fn print(self, args: &Args) {
         let (cpu, wall) = self.end();
-        let (cost, rate, amount) = if order.workload.is_large() {
-            ("cpu_us_per_mb", "mb_per_s", (order.operations * BIG_BYTES) as f64 / 1e6)
+        if args.workload.is_large() {
+            let megabytes = (args.operations * LARGE_BYTES) as f64 / 1e6;
+            print_metric("cpu_us_per_mb", cpu.as_secs_f64() * 1e6 / megabytes);
+            print_metric("mb_per_s", megabytes / wall.as_secs_f64());
         } else {
-            ("cpu_us_per_op", "ops_per_s", order.operations as f64)
-        };
-        print_metric(cost, cpu.as_secs_f64() * 1e6 / amount);
-        print_metric(rate, amount / wall.as_secs_f64());
+            let operations = args.operations as f64;
+            print_metric("cpu_us_per_op", cpu.as_secs_f64() * 1e6 / operations);
+            print_metric("ops_per_s", operations / wall.as_secs_f64());
+        }
     }
 
-    /// Ends the measurement, and prints the cost of setting a watch. `resident` is from before.
-    pub fn print_watches(self, order: &Order, resident: u64) {
-        print_metric("register_cpu_us", self.end().0.as_secs_f64() * 1e6 / order.operations as f64);
-        print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / order.operations as f64);
+    /// Ends the measurement, and prints the cost of setting a watch. `resident` is the result of
+    /// [`resident_bytes`] before the watches were set.
+    pub fn print_watches(self, args: &Args, resident: u64) {
+        let (cpu, _) = self.end();
+        print_metric("register_cpu_us", cpu.as_secs_f64() * 1e6 / args.operations as f64);
+        print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / args.operations as f64);
     }
 
     /// Ends the measurement, and prints the cost of an event.
-    pub fn print_events(self, order: &Order, events: usize) {
-        print_metric("event_cpu_us", self.end().0.as_secs_f64() * 1e6 / order.operations as f64);
+    pub fn print_events(self, args: &Args, events: usize) {
+        let (cpu, _) = self.end();
+        print_metric("event_cpu_us", cpu.as_secs_f64() * 1e6 / args.operations as f64);
         print_metric("events", events);
     }
 
@@ -74,13 +79,13 @@ impl Measure {
 pub struct Latencies(Vec<Duration>);
 
 impl Latencies {
-    /// Allocates room for this many.
+    /// Allocates room for `count` latencies.
     pub fn with_capacity(count: usize) -> Self {
         Self(Vec::with_capacity(count))
     }
 
     /// Adds a latency.
-    pub fn note(&mut self, latency: Duration) {
+    pub fn record(&mut self, latency: Duration) {
         self.0.push(latency);
     }
 
@@ -96,7 +101,7 @@ impl Latencies {
     }
 
     /// Prints the percentiles, if there are latencies.
-    pub fn print_metric(mut self) {
+    pub fn print_percentiles(mut self) {
         self.0.sort_unstable();
         for (name, percent) in [("p50_us", 50), ("p99_us", 99)] {
             if let Some(latency) = self.0.get(self.0.len() * percent / 100) {
@@ -109,23 +114,23 @@ impl Latencies {
 /// Measures every sixteenth operation, because reading the clock costs as much as encoding a few
 /// requests.
 #[derive(Debug, Default)]
-pub struct Sampled {
+pub struct LatencySampler {
     count: u32,
     began: Option<Instant>,
     latencies: Latencies,
 }
 
-impl Sampled {
-    /// Notes that an operation begins.
+impl LatencySampler {
+    /// Marks the start of an operation.
     pub fn begin(&mut self) {
         self.began = self.count.is_multiple_of(16).then(Instant::now);
         self.count += 1;
     }
 
-    /// Notes that it has ended.
+    /// Marks the end of the operation.
     pub fn end(&mut self) {
         if let Some(began) = self.began.take() {
-            self.latencies.note(began.elapsed());
+            self.latencies.record(began.elapsed());
         }
     }
 
@@ -142,9 +147,9 @@ pub fn cpu_time() -> Duration {
 
 /// Returns the resident memory of this process.
 pub fn resident_bytes() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").expect("Linux tells of memory");
+    let status = fs::read_to_string("/proc/self/status").expect("/proc is mounted");
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
-    let kilobytes: u64 = resident.and_then(|text| text.parse().ok()).expect("there is a line of resident memory");
+    let kilobytes: u64 = resident.and_then(|text| text.parse().ok()).expect("the status has a VmRSS line");
     kilobytes * 1024
 }
 
@@ -155,7 +160,7 @@ pub fn thread_count() -> usize {
 
 /// Raises the limit of open files as far as the system allows.
 pub fn raise_file_limit() {
-    if let Ok((_, most)) = Resource::NOFILE.get() {
-        _ = Resource::NOFILE.set(most, most);
+    if let Ok((_, hard_limit)) = Resource::NOFILE.get() {
+        _ = Resource::NOFILE.set(hard_limit, hard_limit);
     }
 }

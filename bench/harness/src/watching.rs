@@ -1,4 +1,4 @@
-//! Watches: setting them, receiving their events, and losing them with the connection.
+//! The workloads `watches` and `rewatch`, which need the control nodes of `bench-server`.
 
 use std::{
     io::Write,
@@ -8,53 +8,56 @@ use std::{
 };
 
 use crate::{
-    Client, DROP, FIRE, Measure, Order, REWATCHED, WINDOW, client::windowed, print_metric, resident_bytes, watched_path,
+    Args, Client, DROP, FIRE, Measurement, REWATCHED, WINDOW, client::windowed, print_metric, resident_bytes,
+    watched_path,
 };
 
 /// A client that has not set its watches again after this time never will.
 const REWATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a connection works before it is cut.
-const LASTING: Duration = Duration::from_secs(3);
+const CONNECTION_AGE: Duration = Duration::from_secs(3);
 
-/// The interval between checks.
-const PAUSE: Duration = Duration::from_millis(5);
+/// How often the program asks the server whether all watches are set again.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(crate) async fn watches<C: Client>(client: &C, order: &Order) {
-    let paths = paths(order);
+/// Measures setting one-shot watches, and then receiving an event for each.
+pub(crate) async fn watches<C: Client>(client: &C, args: &Args) {
+    let paths = paths(args);
     let resident = resident_bytes();
-    let measure = Measure::begin();
-    let watchers = set(client, &paths).await;
-    measure.print_watches(order, resident);
+    let measurement = Measurement::begin();
+    let watchers = set_watches(client, &paths).await;
+    measurement.print_watches(args, resident);
 
     give_up_after(Duration::from_secs(30), || print_metric("events", 0));
-    let measure = Measure::begin();
+    let measurement = Measurement::begin();
     client.start_write(FIRE, b"").await;
     let events = C::all_fired(watchers).await;
-    measure.print_events(order, events);
+    measurement.print_events(args, events);
 }
 
-pub(crate) async fn rewatch<C: Client>(client: &C, order: &Order) {
-    let paths = paths(order);
-    let watchers = set(client, &paths).await;
+/// Measures how long the client takes to set its watches again after a disconnect.
+pub(crate) async fn rewatch<C: Client>(client: &C, args: &Args) {
+    let paths = paths(args);
+    let watchers = set_watches(client, &paths).await;
     // Some clients reconnect at once only after a connection that has lasted for a while.
-    C::sleep(LASTING).await;
+    C::sleep(CONNECTION_AGE).await;
     give_up_after(REWATCH_TIMEOUT + REWATCH_TIMEOUT / 2, || {
         print_metric("rewatch_ms", f64::NAN);
         print_metric("events", 0);
     });
-    let measure = Measure::begin();
+    let measurement = Measurement::begin();
     client.start_write(DROP, b"").await;
     let began = Instant::now();
     let time = loop {
-        C::sleep(PAUSE).await;
+        C::sleep(POLL_INTERVAL).await;
         let reported = client.read(REWATCHED).await;
         let time = str::from_utf8(reported.as_ref()).ok().and_then(|text| text.parse::<f64>().ok());
         if time.is_some() || began.elapsed() > REWATCH_TIMEOUT {
             break time;
         }
     };
-    let (cpu, _) = measure.end();
+    let (cpu, _) = measurement.end();
     let Some(time) = time else {
         print_metric("rewatch_ms", f64::NAN);
         return print_metric("events", 0);
@@ -65,11 +68,11 @@ pub(crate) async fn rewatch<C: Client>(client: &C, order: &Order) {
     print_metric("events", C::all_fired(watchers).await);
 }
 
-fn paths(order: &Order) -> Vec<String> {
-    (0..order.operations).map(watched_path).collect()
+fn paths(args: &Args) -> Vec<String> {
+    (0..args.operations).map(watched_path).collect()
 }
 
-async fn set<C: Client>(client: &C, paths: &[String]) -> Vec<C::Watcher> {
+async fn set_watches<C: Client>(client: &C, paths: &[String]) -> Vec<C::Watcher> {
     let mut watchers = Vec::with_capacity(paths.len());
     let mut paths = paths.iter();
     let count = paths.len();
@@ -79,10 +82,10 @@ async fn set<C: Client>(client: &C, paths: &[String]) -> Vec<C::Watcher> {
 }
 
 /// Ends the program after some time, because some clients wait for ever.
-fn give_up_after(time: Duration, print_metric: impl FnOnce() + Send + 'static) {
+fn give_up_after(time: Duration, print_failure: impl FnOnce() + Send + 'static) {
     thread::spawn(move || {
         thread::sleep(time);
-        print_metric();
+        print_failure();
         _ = std::io::stdout().flush();
         exit(0);
     });

@@ -1,4 +1,4 @@
-//! A cache that reads a tree, with memory in place of a network.
+//! The case that fills a `TreeCache` from prepared replies, without a network.
 
 use std::{
     hint::black_box,
@@ -18,23 +18,26 @@ use zk_proto::{
 
 use crate::{
     codec::{DATA, body, framed, header},
-    through_memory::handshake,
+    in_memory::{SEED, handshake},
 };
 
 const ROOT: &str = "/bench/tree";
 
-/// Fills a cache with a node and so many children.
+/// The header that ends a multi: opcode -1, done, error -1.
+const MULTI_END: [u8; 9] = [0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF];
+
+/// Fills a cache with a node and `iterations` children.
 pub(crate) fn cache_nodes(iterations: usize) {
-    let (client, mut driver): (Client, Driver) = Builder::new("server").expect("a good name").build([7; 32]);
+    let (client, mut driver): (Client, Driver) = Builder::new("server").expect("the host name is valid").build(SEED);
     let link = handshake(&mut driver);
     let server = Server::new(iterations);
-    let cache = TreeCache::new(&client, ROOT).expect("a good path");
+    let cache = TreeCache::new(&client, ROOT).expect("the path is valid");
     let mut synced = pin!(cache.synced());
     let cx = &mut Context::from_waker(Waker::noop());
     loop {
         while driver.poll_work(cx, Instant::ORIGIN).is_ready() {}
         if let Poll::Ready(view) = synced.as_mut().poll(cx) {
-            assert_eq!(black_box(view).expect("the client is there").len(), iterations + 1);
+            assert_eq!(black_box(view).expect("the client is open").len(), iterations + 1);
             return;
         }
         let mut sent = Vec::new();
@@ -46,7 +49,7 @@ pub(crate) fn cache_nodes(iterations: usize) {
     }
 }
 
-/// Knows a node and its children, none of which has children.
+/// The encoded reply bodies for a root node and its children, which are leaves.
 struct Server {
     root: Bytes,
     child: Bytes,
@@ -59,7 +62,7 @@ impl Server {
         let stat =
             |num_children| Stat { czxid: Zxid(1), mzxid: Zxid(1), pzxid: Zxid(1), num_children, ..Stat::default() };
         let node = |children| body(&GetDataResponse { data: Some(DATA.to_vec().into()), stat: stat(children) });
-        let count = i32::try_from(children).expect("a reasonable number");
+        let count = i32::try_from(children).expect("the count fits an i32");
         let mut names = BytesMut::new();
         let mut out = Encoder::new(&mut names);
         out.int(count);
@@ -71,7 +74,7 @@ impl Server {
     fn replies(&self, mut sent: &[u8]) -> BytesMut {
         let mut replies = BytesMut::new();
         while sent.has_remaining() {
-            let len = usize::try_from(sent.get_i32()).expect("a length");
+            let len = usize::try_from(sent.get_i32()).expect("the length is not negative");
             let (mut request, rest) = sent.split_at(len);
             sent = rest;
             let xid = request.get_i32();
@@ -79,12 +82,13 @@ impl Server {
             match OpCode::from(request.get_i32()) {
                 OpCode::AddWatch => reply.put_i32(0),
                 OpCode::MultiRead => {
-                    while let (op, false, _) = (request.get_i32(), request.get_u8() != 0, request.get_i32()) {
+                    while let Some(op) = next_multi_op(&mut request) {
                         reply.put_i32(op);
+                        // Not done, and no error.
                         reply.put_slice(&[0; 5]);
                         reply.put_slice(self.read(OpCode::from(op), &mut request));
                     }
-                    reply.put_slice(&[0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF]);
+                    reply.put_slice(&MULTI_END);
                 }
                 op => reply.put_slice(self.read(op, &mut request)),
             }
@@ -95,7 +99,7 @@ impl Server {
 
     /// Takes a path and a watch flag off the request, and returns the result.
     fn read(&self, op: OpCode, request: &mut &[u8]) -> &[u8] {
-        let len = usize::try_from(request.get_i32()).expect("a length");
+        let len = usize::try_from(request.get_i32()).expect("the length is not negative");
         let is_root = request[..len] == *ROOT.as_bytes();
         request.advance(len + 1);
         match op {
@@ -106,4 +110,12 @@ impl Server {
             op => panic!("the cache makes no request {op:?}"),
         }
     }
+}
+
+/// Takes a multi header off the request. Returns its opcode, or `None` at the end of the multi.
+fn next_multi_op(request: &mut &[u8]) -> Option<i32> {
+    let op = request.get_i32();
+    let is_done = request.get_u8() != 0;
+    let _error = request.get_i32();
+    (!is_done).then_some(op)
 }

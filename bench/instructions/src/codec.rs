@@ -1,4 +1,4 @@
-//! Requests to bytes, and bytes to replies.
+//! Cases that encode requests and decode replies, and the server frames that all cases use.
 
 use std::hint::black_box;
 
@@ -14,7 +14,7 @@ use zk_proto::{
 pub(crate) const PATH: &str = "/bench/small";
 pub(crate) const DATA: [u8; 100] = [b'x'; 100];
 
-/// The number of requests in a batch. Then the buffer is emptied.
+/// The number of requests or frames that share one buffer.
 const BATCH: usize = 1000;
 
 pub(crate) fn encode_get_data(iterations: usize) {
@@ -67,7 +67,7 @@ pub(crate) fn decode_children(iterations: usize) {
 fn decode<R: Request>(iterations: usize, body: &Bytes) {
     for _ in 0..iterations {
         let reply = R::decode(&mut Decoder::new(black_box(body).clone()));
-        assert!(black_box(reply).is_ok(), "the reply is good");
+        assert!(black_box(reply).is_ok(), "the reply failed to decode");
     }
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn split_frames(iterations: usize) {
 }
 
 /// Returns a connect response.
-pub(crate) fn greeting() -> Vec<u8> {
+pub(crate) fn connect_response() -> Vec<u8> {
     framed(&[&body(&ConnectResponse {
         protocol_version: 0,
         timeout_ms: 30_000,
@@ -126,6 +126,7 @@ pub(crate) fn body(record: &impl Jute) -> Bytes {
     encoded.freeze()
 }
 
+/// Joins the parts behind a length prefix.
 pub(crate) fn framed(parts: &[&[u8]]) -> Vec<u8> {
     let body = parts.concat();
     [&u32::try_from(body.len()).expect("a small frame").to_be_bytes(), &body[..]].concat()

@@ -7,10 +7,11 @@
 
 mod cache;
 mod codec;
-mod through_memory;
+mod in_memory;
 
 use std::{env, process::ExitCode};
 
+/// A name, and the function that runs a number of iterations.
 type Case = (&'static str, fn(usize));
 
 const CASES: &[Case] = &[
@@ -20,13 +21,13 @@ const CASES: &[Case] = &[
     ("decode-get-data", codec::decode_get_data),
     ("decode-children", codec::decode_children),
     ("split-frames", codec::split_frames),
-    ("session-one-by-one", through_memory::session_one_by_one),
-    ("session-batch", through_memory::session_batch),
-    ("session-writes", through_memory::session_writes),
-    ("session-watches", through_memory::session_watches),
-    ("client-one-by-one", through_memory::client_one_by_one),
-    ("client-batch", through_memory::client_batch),
-    ("client-writes", through_memory::client_writes),
+    ("session-one-by-one", in_memory::session_one_by_one),
+    ("session-batch", in_memory::session_batch),
+    ("session-writes", in_memory::session_writes),
+    ("session-watches", in_memory::session_watches),
+    ("client-one-by-one", in_memory::client_one_by_one),
+    ("client-batch", in_memory::client_batch),
+    ("client-writes", in_memory::client_writes),
     ("cache-nodes", cache::cache_nodes),
 ];
 

@@ -1,4 +1,4 @@
-//! The clients of the benchmark, and those that cannot run here.
+//! Lists the client programs, builds those in C and Java, and finds out which can run here.
 
 use std::{
     env, fs,
@@ -6,15 +6,18 @@ use std::{
     process::Command,
 };
 
-use bench_harness::Workload;
+use bench_harness::Workload::{
+    self, Bulk, Bundles, Burst, Idle, LargeReads, LargeWrites, OneByOne, Reads, Rewatch, Tasks, TlsLargeReads,
+    TlsLargeWrites, TlsReads, Tree, Watches, Writes,
+};
 
-use crate::{Outcome, contention::rows::Variant, options::Options};
+use crate::{Result, contention::rows::Variant, options::Options};
 
-/// The expected speed of a client.
+/// The expected speed of a client. Slower clients perform fewer operations.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum Speed {
     Fast,
-    Middling,
+    Medium,
     Slow,
 }
 
@@ -28,9 +31,11 @@ pub(crate) enum Threads {
 /// A client that can be run.
 pub(crate) struct Client {
     pub(crate) name: String,
+    /// The command that starts it.
     pub(crate) program: Vec<String>,
+    /// The last argument, which selects a variant of the program. Empty if there is none.
     pub(crate) flavour: &'static str,
-    pub(crate) pace: Pace,
+    pub(crate) speed: Speed,
     pub(crate) threads: Threads,
     /// The workloads that it supports.
     workloads: &'static [Workload],
@@ -38,7 +43,7 @@ pub(crate) struct Client {
 
 impl Client {
     /// Returns whether it supports a workload.
-    pub(crate) fn does(&self, workload: Workload) -> bool {
+    pub(crate) fn supports(&self, workload: Workload) -> bool {
         self.workloads.contains(&workload)
     }
 }
@@ -51,81 +56,116 @@ pub(crate) struct Clients {
     pub(crate) missing: Vec<String>,
 }
 
-use Workload::{
-    BigReads, BigWrites, Bulk, Bundles, Burst, Crowd, Idle, OneByOne, Reads, Rewatch, TlsBigReads, TlsBigWrites,
-    TlsReads, Tree, Watches, Writes,
-};
-
 const ALL: &[Workload] = Workload::ALL;
+/// The number of workloads that need a real server. They come last in [`ALL`].
+const REAL_SERVER_WORKLOADS: usize = 5;
 /// All workloads except those that need a real server.
-const BY_BASELINE: &[Workload] = ALL.split_at(ALL.len() - 5).0;
-const PLAIN: &[Workload] = &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle, Rewatch];
-/// [`PLAIN`], and those on many nodes, which these clients' programs write with plain calls.
-const BY_HAND: &[Workload] =
-    &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle, Rewatch, Tree, Bundles, Bulk, Burst];
-const TLS: &[Workload] = &[TlsReads, TlsBigReads, TlsBigWrites];
-const BLOCKING: &[Workload] = &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle];
-const BY_KAZOO: &[Workload] = &[OneByOne, Reads, Writes, Crowd, BigReads, BigWrites, Watches, Idle, Rewatch, Tree];
+const WITHOUT_REAL_SERVER: &[Workload] = ALL.split_at(ALL.len() - REAL_SERVER_WORKLOADS).0;
+/// The workloads that need neither TLS nor a real server.
+const BASIC: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch];
+/// [`BASIC`], and the real-server workloads that a program can implement without recipes.
+const EXTENDED: &[Workload] =
+    &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Tree, Bundles, Bulk, Burst];
+const TLS: &[Workload] = &[TlsReads, TlsLargeReads, TlsLargeWrites];
+const BASIC_WITHOUT_REWATCH: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle];
+const BASIC_AND_TREE: &[Workload] =
+    &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Tree];
 
 /// The libraries that Curator needs beside ZooKeeper's own client.
 pub(crate) const CURATOR: &[&str] =
     &["curator-client", "curator-framework", "curator-recipes", "guava", "snappy-java", "metrics-core"];
+
+/// A [`Client`] whose program may be missing.
+#[derive(Clone)]
+struct Candidate {
+    name: &'static str,
+    /// The command, or why there is none.
+    program: Result<Vec<String>, String>,
+    flavour: &'static str,
+    speed: Speed,
+    threads: Threads,
+    workloads: &'static [Workload],
+}
+
+impl Candidate {
+    fn new(
+        name: &'static str,
+        program: Result<Vec<String>, String>,
+        speed: Speed,
+        workloads: &'static [Workload],
+    ) -> Self {
+        Self { name, program, flavour: "", speed, threads: Threads::Many, workloads }
+    }
+
+    /// Returns the client whose program is the package `client-NAME` of this workspace.
+    fn rust(name: &'static str, speed: Speed, workloads: &'static [Workload]) -> Self {
+        Self::new(name, rust(&format!("client-{name}")), speed, workloads)
+    }
+
+    /// Returns a client that runs the same program with the argument `flavour`.
+    fn variant(&self, name: &'static str, flavour: &'static str) -> Self {
+        Self { name, flavour, ..self.clone() }
+    }
+
+    fn single_threaded(self) -> Self {
+        Self { threads: Threads::One, ..self }
+    }
+
+    fn only(self, workloads: &'static [Workload]) -> Self {
+        Self { workloads, ..self }
+    }
+}
+
+/// Returns all clients, in the order of the tables.
+fn candidates() -> Vec<Candidate> {
+    let zk_tokio = Candidate::rust("zk-tokio", Speed::Fast, ALL);
+    let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, EXTENDED);
+    let tokio_zookeeper = Candidate::rust("tokio-zookeeper", Speed::Medium, BASIC);
+    let zookeeper_async = Candidate::rust("zookeeper-async", Speed::Medium, BASIC);
+    let curator = Candidate::new("curator", java("Caches", CURATOR), Speed::Medium, &[Tree]);
+    vec![
+        Candidate::rust(BASELINE, Speed::Fast, WITHOUT_REAL_SERVER).single_threaded(),
+        Candidate::rust("zk-blocking", Speed::Fast, BASIC).single_threaded(),
+        zk_tokio.variant("zk-tokio-ct", "ct").single_threaded(),
+        zk_tokio.variant("zk-tokio-mt", "mt"),
+        zk_tokio.variant("zk-tokio-small-nodes", "small-nodes").only(&[Tree]),
+        zk_tokio.variant("zk-tokio-walk", "walk").only(&[Tree]),
+        zk_tokio.variant("zk-tokio-wide-window", "wide-window").only(&[Burst]),
+        Candidate::rust("zk-async-std", Speed::Fast, BASIC),
+        Candidate::rust("tokio-rustls", Speed::Fast, TLS).single_threaded(),
+        zookeeper_client.variant("zookeeper-client-ct", "ct").single_threaded(),
+        zookeeper_client.variant("zookeeper-client-mt", "mt"),
+        tokio_zookeeper.variant("tokio-zookeeper-ct", "ct").single_threaded(),
+        tokio_zookeeper.variant("tokio-zookeeper-mt", "mt"),
+        zookeeper_async.variant("zookeeper-async-ct", "ct").single_threaded(),
+        zookeeper_async.variant("zookeeper-async-mt", "mt"),
+        Candidate::rust("zookeeper", Speed::Medium, BASIC_WITHOUT_REWATCH),
+        Candidate::new("c", c(), Speed::Medium, BASIC),
+        Candidate::new("java", java("Client", &[]), Speed::Medium, EXTENDED),
+        curator.variant("curator", "curator-cache"),
+        curator.variant("curator-warm", "curator-cache-warm"),
+        curator.variant("curator-tree-cache", "tree-cache"),
+        Candidate::new("kazoo", kazoo(), Speed::Slow, BASIC_AND_TREE),
+    ]
+}
 
 /// Finds the clients that can run here.
 ///
 /// # Errors
 ///
 /// When an unknown client is selected.
-pub(crate) fn find(options: &Options) -> Outcome<Clients> {
-    let mut candidates = Vec::new();
-    let rust = [
-        (BASELINE, "floor", &[""][..], Pace::Fast, BY_BASELINE),
-        ("zk-blocking", "client-zk-blocking", &[""], Pace::Fast, PLAIN),
-        ("zk-tokio", "client-zk-tokio", &["ct", "mt"], Pace::Fast, ALL),
-        ("zk-tokio", "client-zk-tokio", &["small-nodes", "walk"], Pace::Fast, &[Tree]),
-        ("zk-tokio", "client-zk-tokio", &["wide-window"], Pace::Fast, &[Burst]),
-        ("zk-async-std", "client-zk-async-std", &[""], Pace::Fast, PLAIN),
-        ("tokio-rustls", "client-tokio-rustls", &[""], Pace::Fast, TLS),
-        ("zookeeper-client", "client-zookeeper-client", &["ct", "mt"], Pace::Middling, BY_HAND),
-        ("tokio-zookeeper", "client-tokio-zookeeper", &["ct", "mt"], Pace::Middling, PLAIN),
-        ("zookeeper-async", "client-zookeeper-async", &["ct", "mt"], Pace::Middling, PLAIN),
-        ("zookeeper", "client-zookeeper", &[""], Pace::Middling, BLOCKING),
-    ];
-    for (name, binary, flavours, pace, workloads) in rust {
-        let program = binaries().join(binary);
-        for &flavour in flavours {
-            let name = if flavour.is_empty() { name.to_owned() } else { format!("{name}-{flavour}") };
-            let threads = match name.as_str() {
-                BASELINE | "zk-blocking" | "tokio-rustls" => Threads::One,
-                _ if flavour == "ct" => Threads::One,
-                _ => Threads::Many,
-            };
-            let program = program.exists().then(|| vec![program.display().to_string()]);
-            let program = program.ok_or_else(|| format!("the program {binary} was not built"));
-            candidates.push((name, program, flavour, pace, threads, workloads));
-        }
-    }
-    let caches = java("Caches", CURATOR);
-    for (name, program, flavour, pace, workloads) in [
-        ("c", c(), "", Pace::Middling, PLAIN),
-        ("java", java("Client", &[]), "", Pace::Middling, BY_HAND),
-        ("curator", caches.clone(), "curator-cache", Pace::Middling, &[Tree]),
-        ("curator-warm", caches.clone(), "curator-cache-warm", Pace::Middling, &[Tree]),
-        ("curator-tree-cache", caches, "tree-cache", Pace::Middling, &[Tree]),
-        ("kazoo", kazoo(), "", Pace::Slow, BY_KAZOO),
-    ] {
-        candidates.push((name.to_owned(), program, flavour, pace, Threads::Many, workloads));
-    }
-
-    let known: Vec<&str> = candidates.iter().map(|(name, ..)| name.as_str()).chain([Variant::Plain.client()]).collect();
+pub(crate) fn find(options: &Options) -> Result<Clients> {
+    let mut candidates = candidates();
+    let known: Vec<&str> = candidates.iter().map(|candidate| candidate.name).chain([Variant::Plain.client()]).collect();
     if let Some(unknown) = options.clients.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(format!("no client {unknown:?}; there are {}", known.join(", ")).into());
     }
-    candidates.retain(|(name, ..)| options.clients.is_empty() || options.clients.contains(name));
+    candidates.retain(|candidate| options.selects_client(candidate.name));
     let mut clients = Clients { found: Vec::new(), missing: Vec::new() };
-    for (name, program, flavour, pace, threads, workloads) in candidates {
+    for Candidate { name, program, flavour, speed, threads, workloads } in candidates {
+        let name = name.to_owned();
         match program {
-            Ok(program) => clients.found.push(Client { name, program, flavour, pace, threads, workloads }),
+            Ok(program) => clients.found.push(Client { name, program, flavour, speed, threads, workloads }),
             Err(why) => clients.missing.push(format!("{name} ({why})")),
         }
     }
@@ -142,7 +182,7 @@ fn sources() -> PathBuf {
 }
 
 /// Runs a build command. The error contains its output.
-fn make(command: &mut Command) -> Result<(), String> {
+fn run_build(command: &mut Command) -> Result<(), String> {
     let name = command.get_program().display().to_string();
     let output = command.output().map_err(|error| format!("{name}: {error}"))?;
     if output.status.success() {
@@ -152,10 +192,20 @@ fn make(command: &mut Command) -> Result<(), String> {
     Err(format!("{name}: {}", error_text.lines().find(|line| line.contains("error")).unwrap_or("failed")))
 }
 
+/// Returns the command of a program of this workspace, if it was built.
+pub(crate) fn rust(binary: &str) -> Result<Vec<String>, String> {
+    let program = binaries().join(binary);
+    if !program.exists() {
+        return Err(format!("the program {binary} was not built"));
+    }
+    Ok(vec![program.display().to_string()])
+}
+
+/// Builds the C client, and returns its command.
 fn c() -> Result<Vec<String>, String> {
     let program = binaries().join("client-c");
     let source = sources().join("c/client.c");
-    make(
+    run_build(
         Command::new("gcc")
             .args(["-O2", "-DTHREADED", "-o"])
             .arg(&program)
@@ -181,7 +231,7 @@ pub(crate) fn java(class: &str, libraries: &[&str]) -> Result<Vec<String>, Strin
     let classes = binaries().join("client-java");
     fs::create_dir_all(&classes).map_err(|error| error.to_string())?;
     let path = format!("{}:{}", classes.display(), jars.join(":"));
-    make(
+    run_build(
         Command::new("javac")
             .args(["-cp", &path, "-d"])
             .arg(&classes)
@@ -196,7 +246,7 @@ pub(crate) fn java(class: &str, libraries: &[&str]) -> Result<Vec<String>, Strin
 fn kazoo() -> Result<Vec<String>, String> {
     let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/foreign/bin/python");
     let python = if python.exists() { python } else { PathBuf::from("python3") };
-    make(Command::new(&python).args(["-c", "import kazoo"]))
+    run_build(Command::new(&python).args(["-c", "import kazoo"]))
         .map_err(|_| "there is no kazoo; .ci/install foreign gets it".to_owned())?;
     Ok(vec![python.display().to_string(), sources().join("kazoo/client.py").display().to_string()])
 }

@@ -1,9 +1,15 @@
-//! Runs all clients of the benchmark in turns, and reports the results.
+//! Runs the benchmark's client programs, and reports the results. `bench/run` builds them first.
 //!
-//! `bench/run` builds everything first. Arguments: `--rounds N`, `--workloads latency,reads`,
-//! `--clients baseline,zk-tokio-ct`, `--out FOLDER`, `--scale X` (for fewer operations: 0.1),
-//! `--real` (against a real ZooKeeper instead), `--draw` (draws and prints again what is in the
-//! folder, and measures nothing), `--fleet-size N` (the clients of the workload `fleet`).
+//! | argument | effect |
+//! |---|---|
+//! | `--rounds N` | measures each client N times |
+//! | `--workloads latency,reads` | selects workloads |
+//! | `--clients baseline,zk-tokio-ct` | selects clients |
+//! | `--out FOLDER` | writes the results there |
+//! | `--scale X` | multiplies the number of operations, for example by 0.1 |
+//! | `--real` | uses a real ZooKeeper instead of `bench-server` |
+//! | `--draw` | renders the saved results again, and measures nothing |
+//! | `--fleet-size N` | sets the number of clients in the workload `fleet` |
 
 mod clients;
 mod contention;
@@ -22,9 +28,9 @@ use std::{error::Error, fs, process::Command, thread};
 
 use crate::{contention::rows::Row, options::Options, plan::Plan, results::Results};
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
-fn main() -> Outcome<()> {
+fn main() -> Result<()> {
     let options = Options::from_args()?;
     let plans = plan::plans(&options)?;
     let rows = contention::rows::selected(&options);
@@ -37,8 +43,8 @@ fn main() -> Outcome<()> {
     Ok(())
 }
 
-/// Measures the workloads that the folder of results has, and writes its tables and diagrams.
-fn update_results(plans: Vec<&Plan>, rows: Vec<&Row>, options: &Options) -> Outcome<()> {
+/// Measures the selected workloads except `fleet`, and updates the JSON, tables and diagrams.
+fn update_results(plans: Vec<&Plan>, rows: Vec<&Row>, options: &Options) -> Result<()> {
     fs::create_dir_all(&options.out)?;
     let path = options.out.join(if options.is_real { "real.json" } else { "results.json" });
     let mut results = if path.exists() { Results::read(&path)? } else { Results::default() };
@@ -51,17 +57,17 @@ fn update_results(plans: Vec<&Plan>, rows: Vec<&Row>, options: &Options) -> Outc
         results.missing = clients.missing;
         for plan in plans {
             let measured = round::measure(plan, &clients.found, options)?;
-            results.take(plan.name, measured);
+            results.replace(plan.name, measured);
             // Saves the results so far, in case a later workload fails.
             results.write(&path)?;
         }
-        servers::clean();
+        servers::remove_temp_files();
     }
     if !options.only_draws && !rows.is_empty() {
         let bench = contention::Bench::start(options)?;
         results.machine = describe_machine();
         for row in rows {
-            results.take(row.name, bench.measure(row, options)?);
+            results.replace(row.name, bench.measure(row, options)?);
             results.write(&path)?;
         }
     }

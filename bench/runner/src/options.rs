@@ -2,24 +2,28 @@
 
 use std::{env, num::NonZeroUsize, path::PathBuf};
 
-use crate::Outcome;
+use crate::Result;
 
 pub(crate) struct Options {
     pub(crate) rounds: usize,
-    /// The selected workloads, or none for all.
+    /// The selected workloads, or empty for all.
     pub(crate) workloads: Vec<String>,
-    /// The selected clients, or none for all.
+    /// The selected clients, or empty for all.
     pub(crate) clients: Vec<String>,
+    /// The folder for the results.
     pub(crate) out: PathBuf,
+    /// A factor for the number of operations.
     pub(crate) scale: f64,
     /// The number of clients in the workload `fleet`.
     pub(crate) fleet_size: usize,
+    /// Whether to use a real ZooKeeper instead of `bench-server`.
     pub(crate) is_real: bool,
+    /// Whether to render the saved results without measuring.
     pub(crate) only_draws: bool,
 }
 
 impl Options {
-    pub(crate) fn from_args() -> Outcome<Self> {
+    pub(crate) fn from_args() -> Result<Self> {
         let mut options = Self {
             rounds: 5,
             workloads: Vec::new(),
@@ -33,7 +37,7 @@ impl Options {
         let mut args = env::args().skip(1);
         while let Some(name) = args.next() {
             let mut value = || args.next().ok_or(format!("{name} wants a value"));
-            let list = |text: String| text.split(',').map(current_name).collect();
+            let list = |text: String| text.split(',').map(resolve_alias).collect();
             match name.as_str() {
                 "--rounds" => options.rounds = value()?.parse::<NonZeroUsize>()?.get(),
                 "--workloads" => options.workloads = list(value()?),
@@ -49,6 +53,10 @@ impl Options {
         Ok(options)
     }
 
+    pub(crate) fn selects_client(&self, client: &str) -> bool {
+        self.clients.is_empty() || self.clients.iter().any(|name| name == client)
+    }
+
     /// Returns whether the results replace those of the repository.
     pub(crate) fn has_default_out(&self) -> bool {
         self.out == default_out()
@@ -60,7 +68,7 @@ fn default_out() -> PathBuf {
 }
 
 /// Returns the name of a workload or client, given that name or an alias.
-fn current_name(name: &str) -> String {
+fn resolve_alias(name: &str) -> String {
     let name = match name {
         "w1" => "latency",
         "w2" => "reads",

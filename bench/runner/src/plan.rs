@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use bench_harness::{TREE_CHILDREN, WINDOW, Workload};
 
-use crate::{Outcome, clients::Pace, contention::rows, fleet, options::Options};
+use crate::{Result, clients::Speed, contention::rows, fleet, options::Options};
 
-/// One row of the benchmark.
+/// `--scale` does not reduce a workload below this.
+const MIN_OPERATIONS: usize = 16;
+
+/// How a workload is run, and which metrics its table shows.
 pub(crate) struct Plan {
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
@@ -46,12 +49,12 @@ const fn metric(key: &'static str, title: &'static str, decimals: usize) -> Metr
 
 const CPU: Metric = metric("cpu_us_per_op", "CPU µs/op", 3);
 const RATE: Metric = metric("ops_per_s", "ops/s", 0);
-const HALF: Metric = metric("p50_us", "p50 µs", 1);
-const WORST: Metric = metric("p99_us", "p99 µs", 1);
-const MEGABYTE: Metric = metric("cpu_us_per_mb", "CPU µs/MB", 0);
-const MEGABYTES: Metric = metric("mb_per_s", "MB/s", 0);
+const P50: Metric = metric("p50_us", "p50 µs", 1);
+const P99: Metric = metric("p99_us", "p99 µs", 1);
+const CPU_PER_MB: Metric = metric("cpu_us_per_mb", "CPU µs/MB", 0);
+const MB_PER_SECOND: Metric = metric("mb_per_s", "MB/s", 0);
 
-const REWATCHED: &[Metric] = &[
+const REWATCH_METRICS: &[Metric] = &[
     metric("rewatch_ms", "ms until all are set", 2),
     metric("rewatch_cpu_ms", "CPU ms", 1),
     metric("events", "events", 0),
@@ -70,11 +73,11 @@ const READS: Plan = Plan {
 const LARGE_READS: Plan = Plan {
     name: "large-reads",
     title: "Large reads: 512 kB, 8 in flight, dropped at once",
-    workload: Workload::BigReads,
+    workload: Workload::LargeReads,
     operations: 800,
     slow_operations: 200,
     placement: Placement::Apart,
-    metrics: &[MEGABYTE, MEGABYTES],
+    metrics: &[CPU_PER_MB, MB_PER_SECOND],
 };
 
 const BUNDLES: Plan = Plan {
@@ -114,24 +117,24 @@ pub(crate) const PLANS: &[Plan] = &[
         operations: 20_000,
         slow_operations: 3000,
         placement: Placement::Together,
-        metrics: &[HALF, WORST, CPU],
+        metrics: &[P50, P99, CPU],
     },
     READS,
     Plan { name: "writes", title: "Writes: 1000 of 100 bytes in flight", workload: Workload::Writes, ..READS },
     Plan {
         name: "tasks",
         title: "Tasks: 256 tasks or threads share a session, each reads one by one",
-        workload: Workload::Crowd,
+        workload: Workload::Tasks,
         operations: 512_000,
         slow_operations: 20_480,
         placement: Placement::Free,
-        metrics: &[CPU, RATE, HALF, WORST],
+        metrics: &[CPU, RATE, P50, P99],
     },
     LARGE_READS,
     Plan {
         name: "large-writes",
         title: "Large writes: 512 kB, 8 in flight",
-        workload: Workload::BigWrites,
+        workload: Workload::LargeWrites,
         ..LARGE_READS
     },
     Plan {
@@ -165,21 +168,21 @@ pub(crate) const PLANS: &[Plan] = &[
         title: "Rewatch: 100,000 watches, the server closes the connection",
         workload: Workload::Rewatch,
         operations: 100_000,
-        metrics: REWATCHED,
+        metrics: REWATCH_METRICS,
         ..READS
     },
     Plan { name: "tls-reads", title: "Reads over TLS", workload: Workload::TlsReads, operations: 500_000, ..READS },
     Plan {
         name: "tls-large-reads",
         title: "Large reads over TLS",
-        workload: Workload::TlsBigReads,
+        workload: Workload::TlsLargeReads,
         operations: 3000,
         ..LARGE_READS
     },
     Plan {
         name: "tls-large-writes",
         title: "Large writes over TLS",
-        workload: Workload::TlsBigWrites,
+        workload: Workload::TlsLargeWrites,
         operations: 3000,
         ..LARGE_READS
     },
@@ -231,32 +234,37 @@ pub(crate) const PLANS: &[Plan] = &[
 ];
 
 impl Plan {
-    /// Returns the name without a round trip.
+    /// Returns the name without its delay suffix: `tree` for `tree-5ms`.
     fn family(&self) -> &'static str {
-        self.name.rsplit_once('-').filter(|_| self.delay().is_some()).map_or(self.name, |(family, _)| family)
+        match self.name.rsplit_once('-') {
+            Some((family, _)) if self.delay().is_some() => family,
+            _ => self.name,
+        }
     }
 
-    /// Returns what a proxy adds to each round trip, which takes about 0.1 ms without one. The name
-    /// ends with it.
+    /// Returns what a proxy adds to each round trip, which takes about 0.1 ms without one. It is
+    /// the suffix of the plan's name, as in `tree-5ms`.
     pub(crate) fn delay(&self) -> Option<Duration> {
-        self.name.rsplit_once('-')?.1.strip_suffix("ms")?.parse().ok().map(Duration::from_millis)
+        let (_, suffix) = self.name.rsplit_once('-')?;
+        suffix.strip_suffix("ms")?.parse().ok().map(Duration::from_millis)
     }
 
-    pub(crate) fn operations(&self, pace: Pace, options: &Options) -> usize {
+    /// Returns how many operations a client of this speed performs.
+    pub(crate) fn operations(&self, speed: Speed, options: &Options) -> usize {
         // The result per watch depends on the number of watches, so all but the slowest clients use
         // the same number.
         let is_fixed = matches!(self.workload, Workload::Watches | Workload::Rewatch | Workload::Idle);
         if self.workload.needs_real_server() {
             return ((self.operations as f64 * options.scale) as usize).max(TREE_CHILDREN + 1);
         }
-        let operations = match (pace, options.is_real) {
-            (Pace::Fast, false) => self.operations,
-            (Pace::Middling, _) if is_fixed => self.operations,
+        let operations = match (speed, options.is_real) {
+            (Speed::Fast, false) => self.operations,
+            (Speed::Medium, _) if is_fixed => self.operations,
             // A real server is slower than the clients.
-            (Pace::Fast | Pace::Middling, _) => (self.operations / 5).max(self.slow_operations),
-            (Pace::Slow, _) => self.slow_operations,
+            (Speed::Fast | Speed::Medium, _) => (self.operations / 5).max(self.slow_operations),
+            (Speed::Slow, _) => self.slow_operations,
         };
-        if is_fixed { operations } else { ((operations as f64 * options.scale) as usize).max(16) }
+        if is_fixed { operations } else { ((operations as f64 * options.scale) as usize).max(MIN_OPERATIONS) }
     }
 }
 
@@ -265,10 +273,10 @@ impl Plan {
 /// # Errors
 ///
 /// When an unknown workload is selected.
-pub(crate) fn plans(options: &Options) -> Outcome<Vec<&'static Plan>> {
+pub(crate) fn plans(options: &Options) -> Result<Vec<&'static Plan>> {
     let is_possible = |plan: &&Plan| {
-        matches!(plan.name, "latency" | "reads" | "writes" | "tasks")
-            || plan.workload.needs_real_server() == options.is_real
+        let runs_on_both_servers = matches!(plan.name, "latency" | "reads" | "writes" | "tasks");
+        runs_on_both_servers || plan.workload.needs_real_server() == options.is_real
     };
     let mut plans: Vec<_> = PLANS.iter().filter(is_possible).collect();
     let mut known: Vec<_> = plans.iter().map(|plan| plan.name).collect();

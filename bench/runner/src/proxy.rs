@@ -17,7 +17,7 @@ use zk_testing::ensemble::{Proxy, read_frame};
 
 const READ_BYTES: usize = 1 << 16;
 
-/// What has passed one or more proxies.
+/// Counters of the traffic through one or more proxies.
 #[derive(Default)]
 pub(crate) struct Traffic {
     requests: AtomicU64,
@@ -55,14 +55,14 @@ pub(crate) fn start(server: SocketAddr, round_trip: Duration, traffic: Arc<Traff
         } else {
             delay_replies(server.try_clone()?, client.try_clone()?, round_trip, Arc::clone(&traffic));
         }
-        let mut input = BufReader::with_capacity(READ_BYTES, Forwarded { client, server, traffic: &traffic });
+        let mut input = BufReader::with_capacity(READ_BYTES, ForwardingReader { client, server, traffic: &traffic });
         // A four-letter word in place of the handshake is never a complete frame.
         traffic.frames.fetch_add(u64::from(!input.fill_buf()?.is_empty()), Ordering::Relaxed);
         let _handshake = read_frame(&mut input)?;
         loop {
             let frame = read_frame(&mut input)?;
             traffic.frames.fetch_add(1, Ordering::Relaxed);
-            // The operation follows the length and the request's number.
+            // The opcode follows the length and the xid.
             if frame[8..12] != i32::from(OpCode::Ping).to_be_bytes() {
                 traffic.requests.fetch_add(1, Ordering::Relaxed);
             }
@@ -82,7 +82,7 @@ fn forward_replies(mut server: TcpStream, mut client: TcpStream, traffic: Arc<Tr
 }
 
 fn delay_replies(mut server: TcpStream, mut client: TcpStream, delay: Duration, traffic: Arc<Traffic>) {
-    let (sender, due) = mpsc::channel();
+    let (sender, delayed) = mpsc::channel();
     thread::spawn(move || {
         let mut buffer = vec![0; READ_BYTES];
         while let Ok(length @ 1..) = server.read(&mut buffer) {
@@ -91,7 +91,7 @@ fn delay_replies(mut server: TcpStream, mut client: TcpStream, delay: Duration, 
         }
     });
     thread::spawn(move || {
-        for (time, bytes) in due {
+        for (time, bytes) in delayed {
             thread::sleep(time.saturating_duration_since(Instant::now()));
             client.write_all(&bytes)?;
         }
@@ -99,14 +99,14 @@ fn delay_replies(mut server: TcpStream, mut client: TcpStream, delay: Duration, 
     });
 }
 
-/// The bytes of a client. Each read goes to the server in one write, so batches stay together.
-struct Forwarded<'a> {
+/// Reads from a client, and forwards each read to the server in one write to keep batches intact.
+struct ForwardingReader<'a> {
     client: &'a TcpStream,
     server: &'a TcpStream,
     traffic: &'a Traffic,
 }
 
-impl Read for Forwarded<'_> {
+impl Read for ForwardingReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.client.read(buffer)?;
         self.traffic.count_bytes(length);
@@ -119,25 +119,25 @@ impl Read for Forwarded<'_> {
 mod tests {
     use super::*;
 
-    /// The end of a connection, which notes the room that its reader has made.
-    struct End {
-        room: usize,
+    /// A reader at end of file that records the size of the buffer it is given.
+    struct Eof {
+        buffer_len: usize,
     }
 
-    impl Read for End {
+    impl Read for Eof {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            self.room = buffer.len();
+            self.buffer_len = buffer.len();
             Ok(0)
         }
     }
 
     #[test]
     fn a_four_letter_word_is_not_allocated_as_a_length() {
-        let mut end = End { room: 0 };
+        let mut eof = Eof { buffer_len: 0 };
 
-        let error = read_frame(b"srvr".chain(&mut end)).unwrap_err();
+        let error = read_frame(b"srvr".chain(&mut eof)).unwrap_err();
 
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
-        assert!(end.room <= READ_BYTES, "{} bytes", end.room);
+        assert!(eof.buffer_len <= READ_BYTES, "{} bytes", eof.buffer_len);
     }
 }

@@ -1,25 +1,26 @@
-//! Results, in memory and as JSON.
+//! Stores the measured samples, computes their medians, and saves them as JSON.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::{Outcome, clients::BASELINE, round::Samples};
+use crate::{Result, clients::BASELINE, round::Samples};
 
 #[derive(Default)]
 pub(crate) struct Results {
     pub(crate) machine: String,
+    /// The clients that could not run, each with the reason.
     pub(crate) missing: Vec<String>,
     /// By workload, then by client in the order in which they were run, then by metric.
-    rows: BTreeMap<String, Value>,
+    workloads: BTreeMap<String, Value>,
 }
 
 /// The median of some values, with the lowest and the highest.
 #[derive(Clone, Copy)]
 pub(crate) struct Spread {
     pub(crate) median: f64,
-    pub(crate) least: f64,
-    pub(crate) most: f64,
+    pub(crate) min: f64,
+    pub(crate) max: f64,
 }
 
 impl Spread {
@@ -27,11 +28,11 @@ impl Spread {
     pub(crate) fn of(values: impl Iterator<Item = f64>) -> Option<Self> {
         let mut values: Vec<f64> = values.collect();
         values.sort_by(f64::total_cmp);
-        let least = *values.first()?;
-        let most = *values.last()?;
+        let min = *values.first()?;
+        let max = *values.last()?;
         let low = values[(values.len() - 1) / 2];
         let high = values[values.len() / 2];
-        Some(Self { median: f64::midpoint(low, high), least, most })
+        Some(Self { median: f64::midpoint(low, high), min, max })
     }
 }
 
@@ -39,23 +40,23 @@ impl Results {
     /// Replaces all results of a workload, also those of clients that did not run: tables and
     /// diagrams compare its clients, which only figures of one run allow. A run without any figure
     /// replaces nothing.
-    pub(crate) fn take(&mut self, workload: &str, measured: Vec<(String, Samples)>) {
+    pub(crate) fn replace(&mut self, workload: &str, measured: Vec<(String, Samples)>) {
         if measured.iter().all(|(_, reported)| reported.is_empty()) {
             return;
         }
         let clients = measured.into_iter().map(|(client, reported)| (client, json!(reported)));
-        self.rows.insert(workload.to_owned(), clients.collect());
+        self.workloads.insert(workload.to_owned(), clients.collect());
     }
 
     /// Returns the clients of a workload.
     pub(crate) fn clients(&self, workload: &str) -> impl Iterator<Item = &str> {
-        self.rows.get(workload).and_then(Value::as_object).into_iter().flatten().map(|(name, _)| name.as_str())
+        self.workloads.get(workload).and_then(Value::as_object).into_iter().flatten().map(|(name, _)| name.as_str())
     }
 
     /// Returns a metric of a client, if it was measured.
     pub(crate) fn spread(&self, workload: &str, client: &str, metric: &str) -> Option<Spread> {
         // JSON has null for a number that is not finite.
-        let reported = self.rows.get(workload)?[client][metric].as_array()?;
+        let reported = self.workloads.get(workload)?[client][metric].as_array()?;
         Spread::of(reported.iter().filter_map(Value::as_f64))
     }
 
@@ -67,17 +68,17 @@ impl Results {
         peers.filter_map(|client| Some(self.spread(workload, client, metric)?.median)).reduce(better)
     }
 
-    pub(crate) fn read(path: &Path) -> Outcome<Self> {
+    pub(crate) fn read(path: &Path) -> Result<Self> {
         let mut value: Value = serde_json::from_str(&fs::read_to_string(path)?)?;
         Ok(Self {
             machine: serde_json::from_value(value["machine"].take())?,
             missing: serde_json::from_value(value["missing"].take())?,
-            rows: serde_json::from_value(value["workloads"].take())?,
+            workloads: serde_json::from_value(value["workloads"].take())?,
         })
     }
 
-    pub(crate) fn write(&self, path: &Path) -> Outcome<()> {
-        let value = json!({ "machine": self.machine, "missing": self.missing, "workloads": self.rows });
+    pub(crate) fn write(&self, path: &Path) -> Result<()> {
+        let value = json!({ "machine": self.machine, "missing": self.missing, "workloads": self.workloads });
         fs::write(path, serde_json::to_string_pretty(&value)?)?;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Runs clients in turns.
+//! Measures a workload in rounds: each round runs every client once, and collects what it prints.
 
 use std::{
     collections::BTreeMap,
@@ -8,8 +8,8 @@ use std::{
 use bench_harness::{Workload, tree_paths};
 
 use crate::{
-    Outcome,
-    clients::{Client, Pace, Threads},
+    Result,
+    clients::{Client, Speed, Threads},
     options::Options,
     plan::{Placement, Plan},
     servers::{Server, certificate},
@@ -19,16 +19,17 @@ use crate::{
 pub(crate) type Samples = BTreeMap<String, Vec<f64>>;
 
 /// A client that takes longer than this in one run is stopped, in seconds.
-const LIMIT_S: &str = "300";
+const TIMEOUT_SECS: &str = "300";
 
 /// Runs every client once in each round. The order rotates from round to round.
-pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Outcome<Vec<(String, Samples)>> {
-    let clients: Vec<&Client> = clients.iter().filter(|client| client.does(plan.workload)).collect();
+pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Result<Vec<(String, Samples)>> {
+    let clients: Vec<&Client> = clients.iter().filter(|client| client.supports(plan.workload)).collect();
     let mut results: Vec<(String, Samples)> =
         clients.iter().map(|client| (client.name.clone(), Samples::new())).collect();
     let has_tree = matches!(plan.workload, Workload::Tree | Workload::Bundles);
-    let tree = if has_tree { plan.operations(Pace::Fast, options) } else { 0 };
-    let real = if options.is_real { Some(Server::start_real(tree, plan.delay())?) } else { None };
+    let tree_nodes = if has_tree { plan.operations(Speed::Fast, options) } else { 0 };
+    // All runs share a real server, but each run gets a fresh `bench-server`.
+    let real = if options.is_real { Some(Server::start_real(tree_nodes, plan.delay())?) } else { None };
     for round in 0..options.rounds {
         for index in rotation(clients.len(), round) {
             let client = clients[index];
@@ -36,8 +37,9 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Out
             let server = fresh.as_ref().or(real.as_ref()).ok_or("there is a server")?;
             server.wait_until_idle()?;
             eprintln!("{} {} {}/{}", plan.name, client.name, round + 1, options.rounds);
+            let (_, samples) = &mut results[index];
             for (name, value) in run(plan, client, server, options)? {
-                results[index].1.entry(name).or_default().push(value);
+                samples.entry(name).or_default().push(value);
             }
         }
     }
@@ -51,17 +53,18 @@ pub(crate) fn rotation(count: usize, round: usize) -> impl Iterator<Item = usize
 
 /// Runs a client, and reads the numbers that it prints. A client that fails, or whose result is
 /// incomplete, has none.
-fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Outcome<Vec<(String, f64)>> {
+fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Result<Vec<(String, f64)>> {
     let cores = match (plan.placement, client.threads) {
         (Placement::Together, _) | (Placement::Apart, Threads::One) => "0",
         (Placement::Apart, Threads::Many) | (Placement::Free, _) => "0,1",
     };
-    let operations = plan.operations(client.pace, options);
+    let operations = plan.operations(client.speed, options);
     let mut command = Command::new("timeout");
-    command.args([LIMIT_S, "taskset", "-c", cores]).args(&client.program);
+    command.args([TIMEOUT_SECS, "taskset", "-c", cores]).args(&client.program);
     command.args([plan.workload.name(), &server.address(plan.workload), &operations.to_string()]);
     command.args((!client.flavour.is_empty()).then_some(client.flavour));
-    let output = command.env("BENCH_CERTIFICATE", certificate()?.0).stdin(Stdio::null()).output()?;
+    let (certificate, _key) = certificate()?;
+    let output = command.env("BENCH_CERTIFICATE", certificate).stdin(Stdio::null()).output()?;
     if !output.status.success() {
         let error_text = String::from_utf8_lossy(&output.stderr);
         eprintln!("  {}: {}", output.status, error_text.lines().next().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Writes results as tables.
+//! Renders the results as Markdown, with a table for each workload.
 
 use std::fmt::Write;
 
@@ -16,36 +16,39 @@ pub(crate) fn render(results: &Results) -> String {
         _ = writeln!(text, "\nNot measured: {missing}.");
     }
     for plan in PLANS.iter().filter(|plan| results.clients(plan.name).next().is_some()) {
-        workload(results, plan, &mut text);
+        append_table(results, plan, &mut text);
     }
     contention::report::table(results, &mut text);
     text
 }
 
-fn workload(results: &Results, plan: &Plan, text: &mut String) {
-    let (judged, others) = plan.metrics.split_first().expect("a workload has a metric");
+/// Appends a workload's table. Its first metric also gets a range, and ratios to the baseline and
+/// to the best client of another project, if those were measured.
+fn append_table(results: &Results, plan: &Plan, text: &mut String) {
+    let (primary, others) = plan.metrics.split_first().expect("a workload has a metric");
     let spread = |client, key| results.spread(plan.name, client, key);
-    let is_known = |key| results.clients(plan.name).any(|client| spread(client, key).is_some());
-    let others: Vec<_> = others.iter().filter(|metric| is_known(metric.key)).collect();
-    let baseline = spread(BASELINE, judged.key).map(|spread| spread.median);
-    let best = results.best_peer(plan.name, judged.key);
+    let is_measured = |key| results.clients(plan.name).any(|client| spread(client, key).is_some());
+    let others: Vec<_> = others.iter().filter(|metric| is_measured(metric.key)).collect();
+    let baseline = spread(BASELINE, primary.key).map(|spread| spread.median);
+    let best = results.best_peer(plan.name, primary.key);
 
-    let mut titles = vec![judged.title];
+    let mut titles = vec![primary.title];
     titles.extend(baseline.map(|_| "× baseline"));
     titles.extend(best.map(|_| "× best peer"));
     titles.extend(others.iter().map(|metric| metric.title));
     _ = writeln!(text, "\n### {}\n\n| client | {} |", plan.title, titles.join(" | "));
     _ = writeln!(text, "|---|{}", "---:|".repeat(titles.len()));
     for client in results.clients(plan.name) {
-        let own = spread(client, judged.key);
-        let decimals = judged.decimals;
-        let mut cells = vec![
-            own.map(|own| format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", own.median, own.least, own.most)),
-        ];
-        cells.extend(
-            baseline.map(|baseline| own.filter(|_| client != BASELINE).map(|own| ratio(own.median / baseline))),
-        );
-        cells.extend(best.map(|best| own.map(|own| ratio(own.median / best))));
+        let own = spread(client, primary.key);
+        let decimals = primary.decimals;
+        let mut cells =
+            vec![own.map(|own| format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", own.median, own.min, own.max))];
+        if let Some(baseline) = baseline {
+            cells.push(own.filter(|_| client != BASELINE).map(|own| ratio(own.median / baseline)));
+        }
+        if let Some(best) = best {
+            cells.push(own.map(|own| ratio(own.median / best)));
+        }
         for metric in &others {
             cells.push(spread(client, metric.key).map(|spread| format!("{:.*}", metric.decimals, spread.median)));
         }
@@ -69,11 +72,11 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_some_clients_is_not_divided_by_an_earlier_run() {
+    fn ratios_do_not_use_figures_of_an_earlier_run() {
         let mut results = Results::default();
-        results.take("reads", run(&[(BASELINE, 1.0), ("zk-tokio-ct", 2.0), ("c", 4.0), ("java", 8.0)]));
+        results.replace("reads", run(&[(BASELINE, 1.0), ("zk-tokio-ct", 2.0), ("c", 4.0), ("java", 8.0)]));
 
-        results.take("reads", run(&[("zk-tokio-ct", 6.0), ("java", 24.0)]));
+        results.replace("reads", run(&[("zk-tokio-ct", 6.0), ("java", 24.0)]));
 
         let text = render(&results);
         assert!(text.contains("| zk-tokio-ct | 6.000 (6.000–6.000) | 0.25 |\n"), "{text}");
@@ -86,7 +89,7 @@ mod tests {
             |client: &str, rate| (client.to_owned(), Samples::from([("single_per_s".to_owned(), vec![rate])]));
         let mut results = Results::default();
 
-        results.take("bundles", vec![samples("zk-tokio-ct", 20.0), samples("c", 10.0), samples("java", 40.0)]);
+        results.replace("bundles", vec![samples("zk-tokio-ct", 20.0), samples("c", 10.0), samples("java", 40.0)]);
 
         let text = render(&results);
         assert!(text.contains("| zk-tokio-ct | 20 (20–20) | 0.50 |\n"), "{text}");
@@ -95,12 +98,12 @@ mod tests {
     #[test]
     fn a_workload_without_new_figures_keeps_its_table() {
         let mut results = Results::default();
-        results.take("reads", run(&[(BASELINE, 1.0), ("zk-tokio-ct", 2.0)]));
+        results.replace("reads", run(&[(BASELINE, 1.0), ("zk-tokio-ct", 2.0)]));
         let before = render(&results);
 
-        results.take("reads", run(&[]));
-        results.take("reads", vec![("java".to_owned(), Samples::new())]);
-        results.take("writes", run(&[("java", 3.0)]));
+        results.replace("reads", run(&[]));
+        results.replace("reads", vec![("java".to_owned(), Samples::new())]);
+        results.replace("writes", run(&[("java", 3.0)]));
 
         assert!(render(&results).starts_with(&before));
     }

@@ -5,8 +5,8 @@ use std::io::{self, Read};
 /// The limit of a real server, `jute.maxbuffer`. A larger frame closes the connection.
 const LIMIT_BYTES: usize = 1_048_575;
 
-const LEAST_ROOM: usize = 4 * 1024;
-const MOST_ROOM: usize = 2 << 20;
+const MIN_BUFFER_BYTES: usize = 4 * 1024;
+const MAX_BUFFER_BYTES: usize = 2 << 20;
 
 /// Bytes that were read and not handled yet. The buffer is small for idle connections, and large
 /// for busy ones.
@@ -26,8 +26,9 @@ impl Frames {
             self.start = 0;
         }
         if self.end == self.buffer.len() {
-            let room = (self.buffer.len() * 4).clamp(LEAST_ROOM, MOST_ROOM).max(self.end + LEAST_ROOM);
-            self.buffer.resize(room, 0);
+            let new_len =
+                (self.buffer.len() * 4).clamp(MIN_BUFFER_BYTES, MAX_BUFFER_BYTES).max(self.end + MIN_BUFFER_BYTES);
+            self.buffer.resize(new_len, 0);
         }
         let count = stream.read(&mut self.buffer[self.end..])?;
         self.end += count;

@@ -23,12 +23,15 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::{
     frames::Frames,
-    replies::{Conversation, Next},
+    replies::{Next, Responder},
     state::State,
 };
 
 /// Small, because there can be a thousand threads.
 const STACK_BYTES: usize = 256 * 1024;
+
+/// Replies are written early when this many bytes have accumulated.
+const FLUSH_BYTES: usize = 1 << 20;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let state = Arc::new(State::default());
@@ -36,12 +39,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut addresses = listener.local_addr()?.to_string();
     let args: Vec<String> = env::args().skip(1).collect();
     if let [certificate, key] = &args[..] {
-        let secure = tls_config(certificate, key)?;
+        let tls = tls_config(certificate, key)?;
         let listener = TcpListener::bind("127.0.0.1:0")?;
         addresses = format!("{addresses} {}", listener.local_addr()?);
         let state = state.clone();
         thread::spawn(move || {
-            accept(&listener, &state, move |stream, state| serve_tls(stream, secure.clone(), state));
+            accept(&listener, &state, move |stream, state| serve_tls(stream, tls.clone(), state));
         });
     }
     println!("{addresses}");
@@ -57,34 +60,33 @@ fn accept(
     for stream in listener.incoming().flatten() {
         let state = state.clone();
         let serve = serve.clone();
-        let served = move || {
+        let run = move || {
             let _ = stream.set_nodelay(true);
             // A client may close its connection at any time.
             let _ = serve(stream, &state);
         };
-        let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(served);
+        let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(run);
         thread.expect("the system has a thread for a connection");
     }
 }
 
-/// Answers all requests of a read in one write.
+/// Serves a connection. Requests that arrive in one socket read are answered in one write.
 fn serve(stream: &mut (impl Read + Write), state: &State) -> io::Result<()> {
     let mut frames = Frames::default();
-    let mut conversation = Conversation::new(state);
+    let mut responder = Responder::new(state);
     let mut output = Vec::new();
     while frames.fill(stream)? {
-        let mut next = Next::Go;
-        while let (Next::Go, Some(frame)) = (next, frames.next()?) {
-            next = conversation.answer(frame, &mut output);
-            // Writes a large batch of large replies in pieces.
-            if output.len() > 1 << 20 {
+        let mut next = Next::Continue;
+        while let (Next::Continue, Some(frame)) = (next, frames.next()?) {
+            next = responder.answer(frame, &mut output);
+            if output.len() > FLUSH_BYTES {
                 stream.write_all(&output)?;
                 output.clear();
             }
         }
         stream.write_all(&output)?;
         output.clear();
-        if next == Next::HangUp {
+        if next == Next::Close {
             break;
         }
     }

@@ -1,13 +1,26 @@
-//! The requests of a client, and the replies.
+//! Answers requests with fixed data. A few paths, such as [`FIRE`] and [`PINGS`], instead control
+//! the server or return its measurements.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use bench_harness::{BIG, BIG_BYTES, DROP, FIRE, PINGS, REWATCHED, SMALL_DATA};
+use bench_harness::{DROP, FIRE, LARGE_BYTES, LARGE_NODE, PINGS, REWATCHED, SMALL_DATA};
 
 use crate::state::State;
 
-const NOTIFICATION: i32 = -1;
+const NOTIFICATION_XID: i32 = -1;
+const REPLY_HEADER_BYTES: usize = 16;
+
+/// The zxid of all replies. Notifications have none.
+const ZXID: i64 = 1;
+const NO_ZXID: i64 = -1;
+
+const OK: i32 = 0;
 const UNIMPLEMENTED: i32 = -6;
+
+/// The header of a result in a multi: opcode `getData`, not done, no error.
+const MULTI_GET_DATA: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+/// The header that ends a multi: opcode -1, done, error -1.
+const MULTI_END: [u8; 9] = [0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF];
 
 mod op {
     pub(super) const CREATE: i32 = 1;
@@ -24,24 +37,27 @@ mod op {
 /// The action that follows a reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    Go,
-    HangUp,
+    Continue,
+    Close,
 }
 
-pub(crate) struct Conversation<'a> {
+/// Answers the requests of one connection.
+pub(crate) struct Responder<'a> {
     state: &'a State,
     has_session: bool,
+    /// The watched paths.
     watches: Vec<Vec<u8>>,
+    /// The encoded `Stat` of every node.
     stat: [u8; 68],
 }
 
-impl<'a> Conversation<'a> {
+impl<'a> Responder<'a> {
     pub(crate) fn new(state: &'a State) -> Self {
         let mut stat = [0; 68];
         // Created and modified by transaction 1; some clients look at the length of the data.
-        stat[7] = 1;
-        stat[15] = 1;
-        stat[55] = 100;
+        stat[7] = 1; // low byte of czxid
+        stat[15] = 1; // low byte of mzxid
+        stat[55] = 100; // low byte of dataLength
         Self { state, has_session: false, watches: Vec::new(), stat }
     }
 
@@ -55,76 +71,77 @@ impl<'a> Conversation<'a> {
         let xid = input.int();
         let op = input.int();
         match op {
-            op::GET_DATA => self.get_data(input, |data, stat| reply(output, xid, 0, &[&length(data), data, stat])),
+            op::GET_DATA => self.get_data(input, |data, stat| reply(output, xid, OK, &[&length(data), data, stat])),
             op::MULTI_READ => self.multi_read(xid, input, output),
             op::SET_DATA => return self.set_data(xid, input, output),
             op::PING => {
                 self.state.pings.fetch_add(1, Relaxed);
-                reply(output, xid, 0, &[]);
+                reply(output, xid, OK, &[]);
             }
             op::EXISTS => {
                 self.watch(input);
-                reply(output, xid, 0, &[&self.stat]);
+                reply(output, xid, OK, &[&self.stat]);
             }
             op::CREATE => {
                 let path = input.buffer();
-                reply(output, xid, 0, &[&length(path), path]);
+                reply(output, xid, OK, &[&length(path), path]);
             }
             op::SET_WATCHES | op::SET_WATCHES_2 => {
-                input.skip(8);
+                input.skip(8); // relative zxid
                 while !input.0.is_empty() {
                     for _ in 0..input.int() {
                         self.watches.push(input.buffer().to_vec());
                     }
                 }
-                self.state.has_set(self.watches.len());
-                reply(output, xid, 0, &[]);
+                self.state.record_watches_set(self.watches.len());
+                reply(output, xid, OK, &[]);
             }
             op::CLOSE => {
-                reply(output, xid, 0, &[]);
-                return Next::HangUp;
+                reply(output, xid, OK, &[]);
+                return Next::Close;
             }
             _ => reply(output, xid, UNIMPLEMENTED, &[]),
         }
-        Next::Go
+        Next::Continue
     }
 
     /// Grants the requested timeout, and resumes the session if there is one.
     fn handshake(&self, frame: &[u8], output: &mut Vec<u8>) -> Next {
         let mut input = Input(frame);
-        input.skip(12);
+        input.skip(12); // protocol version and last zxid
         let timeout = input.int();
-        let asked = input.long();
-        let session = if asked == 0 { self.state.new_session() } else { asked };
-        output.extend(37_i32.to_be_bytes());
-        output.extend([0; 4]);
+        let requested = input.long();
+        let session = if requested == 0 { self.state.new_session() } else { requested };
+        output.extend(37_i32.to_be_bytes()); // frame length
+        output.extend([0; 4]); // protocol version
         output.extend(timeout.to_be_bytes());
         output.extend(session.to_be_bytes());
         output.extend(16_i32.to_be_bytes());
-        output.extend([1; 16]);
-        output.push(0);
-        Next::Go
+        output.extend([1; 16]); // password
+        output.push(0); // not read-only
+        Next::Continue
     }
 
     /// Answers a `multiRead` of data.
     fn multi_read(&mut self, xid: i32, mut input: Input<'_>, output: &mut Vec<u8>) {
         let mut results = Vec::new();
         while input.int() == op::GET_DATA {
-            input.skip(5);
+            input.skip(5); // rest of the multi header
             let read = input;
             self.get_data(read, |data, stat| {
-                results.extend_from_slice(&[0, 0, 0, 4, 0, 0, 0, 0, 0]);
+                results.extend_from_slice(&MULTI_GET_DATA);
                 results.extend_from_slice(&length(data));
                 results.extend_from_slice(data);
                 results.extend_from_slice(stat);
             });
-            input.buffer();
-            input.skip(1);
+            input.buffer(); // path
+            input.skip(1); // watch flag
         }
-        results.extend_from_slice(&[0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF]);
-        reply(output, xid, 0, &[&results]);
+        results.extend_from_slice(&MULTI_END);
+        reply(output, xid, OK, &[&results]);
     }
 
+    /// Sets the watch if the request asks for one, and passes the data and `Stat` to `answer`.
     fn get_data(&mut self, mut input: Input<'_>, answer: impl FnOnce(&[u8], &[u8])) {
         let path = input.buffer();
         if input.0.first() == Some(&1) {
@@ -132,9 +149,9 @@ impl<'a> Conversation<'a> {
         }
         let reported;
         let data: &[u8] = match path {
-            path if path == BIG.as_bytes() => &[b'y'; BIG_BYTES],
+            path if path == LARGE_NODE.as_bytes() => &[b'y'; LARGE_BYTES],
             path if path == REWATCHED.as_bytes() => {
-                let time = self.state.rewatched();
+                let time = self.state.rewatch_time();
                 reported = time.map_or(String::new(), |time| (time.as_secs_f64() * 1e3).to_string());
                 reported.as_bytes()
             }
@@ -149,7 +166,7 @@ impl<'a> Conversation<'a> {
 
     fn set_data(&mut self, xid: i32, mut input: Input<'_>, output: &mut Vec<u8>) -> Next {
         let path = input.buffer();
-        reply(output, xid, 0, &[&self.stat]);
+        reply(output, xid, OK, &[&self.stat]);
         if path == FIRE.as_bytes() {
             for path in self.watches.drain(..) {
                 // Type 3 is changed data, state 3 is connected.
@@ -158,12 +175,13 @@ impl<'a> Conversation<'a> {
             }
         }
         if path == DROP.as_bytes() {
-            self.state.lost(self.watches.len());
-            return Next::HangUp;
+            self.state.record_disconnect(self.watches.len());
+            return Next::Close;
         }
-        Next::Go
+        Next::Continue
     }
 
+    /// Sets a watch if the flag after the path asks for one.
     fn watch(&mut self, mut input: Input<'_>) {
         let path = input.buffer();
         if input.0.first() == Some(&1) {
@@ -173,15 +191,15 @@ impl<'a> Conversation<'a> {
 }
 
 fn reply(output: &mut Vec<u8>, xid: i32, error: i32, body: &[&[u8]]) {
-    write(output, xid, 1, error, body);
+    write(output, xid, ZXID, error, body);
 }
 
 fn notify(output: &mut Vec<u8>, body: &[&[u8]]) {
-    write(output, NOTIFICATION, -1, 0, body);
+    write(output, NOTIFICATION_XID, NO_ZXID, OK, body);
 }
 
 fn write(output: &mut Vec<u8>, xid: i32, zxid: i64, error: i32, body: &[&[u8]]) {
-    let bytes = 16 + body.iter().map(|part| part.len()).sum::<usize>();
+    let bytes = REPLY_HEADER_BYTES + body.iter().map(|part| part.len()).sum::<usize>();
     output.reserve(4 + bytes);
     output.extend(i32::try_from(bytes).expect("replies are below the limit").to_be_bytes());
     output.extend(xid.to_be_bytes());
@@ -191,7 +209,7 @@ fn write(output: &mut Vec<u8>, xid: i32, zxid: i64, error: i32, body: &[&[u8]]) 
 }
 
 fn length(bytes: &[u8]) -> [u8; 4] {
-    i32::try_from(bytes.len()).expect("it is below the limit").to_be_bytes()
+    i32::try_from(bytes.len()).expect("the length fits an i32").to_be_bytes()
 }
 
 /// The rest of a request. Missing bytes read as zero, because only working clients are measured.

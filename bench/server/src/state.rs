@@ -1,4 +1,4 @@
-//! State that all connections share.
+//! State that all connections share: session ids, and the measurements that clients can read.
 
 use std::{
     sync::{
@@ -8,6 +8,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+const FIRST_SESSION_ID: i64 = 0x1000;
+
 #[derive(Default)]
 pub(crate) struct State {
     sessions: AtomicI64,
@@ -15,45 +17,47 @@ pub(crate) struct State {
     rewatch: Mutex<Rewatch>,
 }
 
-/// The watches that were lost with a connection.
+/// Times how long a client takes to set its watches again after a disconnect.
 #[derive(Default)]
 enum Rewatch {
     #[default]
-    Nothing,
-    Since {
+    NotStarted,
+    InProgress {
         began: Instant,
         watches: usize,
     },
-    Took(Duration),
+    Finished(Duration),
 }
 
 impl State {
     pub(crate) fn new_session(&self) -> i64 {
-        self.sessions.fetch_add(1, Relaxed) + 0x1000
+        self.sessions.fetch_add(1, Relaxed) + FIRST_SESSION_ID
     }
 
-    /// Notes that a connection with this many watches is about to be cut.
-    pub(crate) fn lost(&self, watches: usize) {
-        self.with(|rewatch| *rewatch = Rewatch::Since { began: Instant::now(), watches });
+    /// Records that a connection with this many watches is about to be cut.
+    pub(crate) fn record_disconnect(&self, watches: usize) {
+        self.with_rewatch(|rewatch| *rewatch = Rewatch::InProgress { began: Instant::now(), watches });
     }
 
-    /// Notes that a connection has this many watches again.
-    pub(crate) fn has_set(&self, watches: usize) {
-        self.with(|rewatch| match rewatch {
-            Rewatch::Since { began, watches: lost } if *lost <= watches => *rewatch = Rewatch::Took(began.elapsed()),
-            Rewatch::Since { .. } | Rewatch::Nothing | Rewatch::Took(_) => {}
+    /// Records that a connection has this many watches again.
+    pub(crate) fn record_watches_set(&self, watches: usize) {
+        self.with_rewatch(|rewatch| match rewatch {
+            Rewatch::InProgress { began, watches: lost } if *lost <= watches => {
+                *rewatch = Rewatch::Finished(began.elapsed())
+            }
+            Rewatch::InProgress { .. } | Rewatch::NotStarted | Rewatch::Finished(_) => {}
         });
     }
 
     /// Returns how long it took until all watches were set again.
-    pub(crate) fn rewatched(&self) -> Option<Duration> {
-        self.with(|rewatch| match rewatch {
-            Rewatch::Took(time) => Some(*time),
-            Rewatch::Since { .. } | Rewatch::Nothing => None,
+    pub(crate) fn rewatch_time(&self) -> Option<Duration> {
+        self.with_rewatch(|rewatch| match rewatch {
+            Rewatch::Finished(time) => Some(*time),
+            Rewatch::InProgress { .. } | Rewatch::NotStarted => None,
         })
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Rewatch) -> T) -> T {
+    fn with_rewatch<T>(&self, work: impl FnOnce(&mut Rewatch) -> T) -> T {
         work(&mut self.rewatch.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -3,7 +3,9 @@
 
 use std::{env, fs::File, io, io::BufReader, sync::Arc};
 
-use bench_harness::{BIG, BIG_BYTES, BIG_DATA, BIG_WINDOW, Measure, Order, SMALL, WINDOW, Workload, requests};
+use bench_harness::{
+    Args, LARGE_BYTES, LARGE_DATA, LARGE_NODE, LARGE_WINDOW, Measurement, SMALL_NODE, WINDOW, Workload, requests,
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -15,30 +17,30 @@ use tokio_rustls::{
 };
 
 fn main() -> io::Result<()> {
-    let order = Order::from_args();
-    let (request, window) = match order.workload {
-        Workload::TlsReads => (requests::get_data(SMALL, false), WINDOW),
-        Workload::TlsBigReads => (requests::get_data(BIG, false), BIG_WINDOW),
-        Workload::TlsBigWrites => (requests::set_data(BIG, &BIG_DATA), BIG_WINDOW),
-        _ => order.refuse(),
+    let args = Args::from_command_line();
+    let (request, window) = match args.workload {
+        Workload::TlsReads => (requests::get_data(SMALL_NODE), WINDOW),
+        Workload::TlsLargeReads => (requests::get_data(LARGE_NODE), LARGE_WINDOW),
+        Workload::TlsLargeWrites => (requests::set_data(LARGE_NODE, &LARGE_DATA), LARGE_WINDOW),
+        _ => args.exit_unsupported(),
     };
-    bench_harness::tokio_runtime(&order).block_on(async {
-        let mut wire = Wire::connect(&order.server).await?;
-        wire.window(&request, order.warm_up(), window).await?;
-        let measure = Measure::begin();
-        wire.window(&request, order.operations, window).await?;
-        measure.print(&order);
+    bench_harness::tokio_runtime(&args).block_on(async {
+        let mut connection = Connection::connect(&args.server).await?;
+        connection.pipeline(&request, args.warm_up(), window).await?;
+        let measurement = Measurement::begin();
+        connection.pipeline(&request, args.operations, window).await?;
+        measurement.print(&args);
         Ok(())
     })
 }
 
 /// A connection that reads whole frames into reused memory.
-struct Wire {
+struct Connection {
     stream: TlsStream<TcpStream>,
     frame: Vec<u8>,
 }
 
-impl Wire {
+impl Connection {
     async fn connect(server: &str) -> io::Result<Self> {
         let path = env::var_os("BENCH_CERTIFICATE").ok_or(io::ErrorKind::NotFound)?;
         let mut roots = RootCertStore::empty();
@@ -50,10 +52,10 @@ impl Wire {
         let stream = TcpStream::connect(server).await?;
         stream.set_nodelay(true)?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
-        let mut wire = Self { stream, frame: Vec::new() };
-        wire.send(&requests::handshake()).await?;
-        wire.receive().await?;
-        Ok(wire)
+        let mut connection = Self { stream, frame: Vec::new() };
+        connection.send(&requests::handshake()).await?;
+        connection.receive().await?;
+        Ok(connection)
     }
 
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -61,9 +63,9 @@ impl Wire {
         self.stream.flush().await
     }
 
-    /// Sends the same request this many times. Combines small requests into one write.
+    /// Sends the same request `count` times. Combines small requests into one write.
     async fn send_many(&mut self, request: &[u8], count: usize) -> io::Result<()> {
-        if request.len() < BIG_BYTES {
+        if request.len() < LARGE_BYTES {
             return self.send(&request.repeat(count)).await;
         }
         for _ in 0..count {
@@ -80,16 +82,16 @@ impl Wire {
         self.stream.read_exact(&mut self.frame[..length]).await.map(|_| ())
     }
 
-    /// Makes this many requests. Sends half a window at once when there is room for it.
-    async fn window(&mut self, request: &[u8], count: usize, window: usize) -> io::Result<()> {
+    /// Makes `count` requests. Sends half a window at once when there is room for it.
+    async fn pipeline(&mut self, request: &[u8], count: usize, window: usize) -> io::Result<()> {
         let mut to_send = count;
         let mut in_flight = 0;
         while to_send > 0 || in_flight > 0 {
             if to_send > 0 && in_flight <= window / 2 {
-                let now = to_send.min(window - in_flight);
-                self.send_many(request, now).await?;
-                to_send -= now;
-                in_flight += now;
+                let sendable = to_send.min(window - in_flight);
+                self.send_many(request, sendable).await?;
+                to_send -= sendable;
+                in_flight += sendable;
             }
             self.receive().await?;
             in_flight -= 1;

@@ -1,4 +1,5 @@
-//! The crate `tokio-zookeeper`: flavour `ct` or `mt`.
+//! Benchmarks the crate `tokio-zookeeper`, on tokio's current-thread runtime (flavour `ct`) or
+//! with two workers (`mt`).
 
 use std::{future::Future, net::SocketAddr, time::Duration};
 
@@ -17,14 +18,14 @@ impl bench_harness::Client for Peer {
     async fn connect(server: &str, timeout: Duration) -> Self {
         let mut builder = ZooKeeperBuilder::default();
         builder.set_timeout(timeout);
-        let address: SocketAddr = server.parse().expect("a good address");
-        let (client, events) = builder.connect(&address).await.expect("a server is there");
+        let address: SocketAddr = server.parse().expect("the address is valid");
+        let (client, events) = builder.connect(&address).await.expect("the server is reachable");
         tokio::spawn(events.for_each(|_| async {}));
         Self(client)
     }
 
     async fn read<'a>(&'a self, path: &'a str) -> Vec<u8> {
-        self.0.get_data(path).await.expect("it is there").expect("it is there").0
+        self.0.get_data(path).await.expect("the server replies").expect("the node exists").0
     }
 
     fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Vec<u8>> + Send + 'a {
@@ -32,12 +33,12 @@ impl bench_harness::Client for Peer {
     }
 
     async fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) {
-        self.0.set_data(path, None, data).await.expect("the server replies").expect("it succeeds");
+        self.0.set_data(path, None, data).await.expect("the server replies").expect("the request succeeds");
     }
 
     async fn start_watch<'a>(&'a self, path: &'a str) -> oneshot::Receiver<WatchedEvent> {
         let reply = self.0.with_watcher().get_data(path).await.expect("the server replies");
-        let (watcher, ..) = reply.expect("it is there");
+        let (watcher, ..) = reply.expect("the node exists");
         watcher
     }
 

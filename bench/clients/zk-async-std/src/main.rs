@@ -1,8 +1,8 @@
-//! This project's client on async-std.
+//! Benchmarks this project's client on async-std.
 
 use std::{future::Future, time::Duration};
 
-use bench_harness::Order;
+use bench_harness::Args;
 use zk_async_std::Client;
 use zk_client::Runtime;
 
@@ -10,8 +10,8 @@ struct AsyncStd;
 
 impl Runtime for AsyncStd {
     async fn connect(server: &str, timeout: Duration) -> Client {
-        let builder = zk_async_std::builder(server).expect("a good address");
-        builder.session_timeout(timeout).connect().await.expect("a server is there")
+        let builder = zk_async_std::builder(server).expect("the address is valid");
+        builder.session_timeout(timeout).connect().await.expect("the server is reachable")
     }
 
     fn spawn<T: Send + 'static>(
@@ -26,5 +26,5 @@ impl Runtime for AsyncStd {
 }
 
 fn main() {
-    async_std::task::block_on(zk_client::run::<AsyncStd>(Order::from_args()));
+    async_std::task::block_on(zk_client::run::<AsyncStd>(Args::from_command_line()));
 }

@@ -1,29 +1,31 @@
-//! This project's client for threads.
+//! Benchmarks this project's blocking client.
+//!
+//! Small reads and writes use blocking calls. The other workloads block on the shared async code.
 
 use std::{collections::VecDeque, future::Future, thread, time::Duration};
 
-use bench_harness::{Order, SMALL, SMALL_DATA, TASKS, WINDOW, Workload, blocking, next_node};
+use bench_harness::{Args, SMALL_DATA, SMALL_NODE, TASKS, WINDOW, Workload, blocking, next_node};
 use zk_blocking::{Client, ResponseFuture, Wait};
 use zk_client::Runtime;
 
 fn main() {
-    let order = Order::from_args();
-    if !matches!(order.workload, Workload::OneByOne | Workload::Reads | Workload::Writes | Workload::Crowd) {
-        return zk_client::run::<Threads>(order).wait();
+    let args = Args::from_command_line();
+    if !matches!(args.workload, Workload::OneByOne | Workload::Reads | Workload::Writes | Workload::Tasks) {
+        return zk_client::run::<Threads>(args).wait();
     }
-    let client = zk_blocking::connect(&order.server).expect("a server is there");
-    let read = |path: &str| client.get_data(path).wait().expect("it is there");
-    match order.workload {
-        Workload::OneByOne => blocking::one_by_one(&order, || read(SMALL)),
-        Workload::Reads => pipeline(&order, || client.get_data(next_node()).send()),
-        Workload::Writes => pipeline(&order, || client.set_data(SMALL, &SMALL_DATA).send()),
-        _ => blocking::crowd(&order, TASKS, || read(next_node())),
+    let client = zk_blocking::connect(&args.server).expect("the server is reachable");
+    let read = |path: &str| client.get_data(path).wait().expect("the node exists");
+    match args.workload {
+        Workload::OneByOne => blocking::one_by_one(&args, || read(SMALL_NODE)),
+        Workload::Reads => pipeline(&args, || client.get_data(next_node()).send()),
+        Workload::Writes => pipeline(&args, || client.set_data(SMALL_NODE, &SMALL_DATA).send()),
+        _ => blocking::on_threads(&args, TASKS, || read(next_node())),
     }
 }
 
 /// Runs one thread with a thousand requests in flight.
-fn pipeline<T>(order: &Order, call: impl Fn() -> ResponseFuture<T>) {
-    blocking::measure(order, |count| {
+fn pipeline<T>(args: &Args, call: impl Fn() -> ResponseFuture<T>) {
+    blocking::measure(args, |count| {
         let mut calls = VecDeque::with_capacity(WINDOW);
         let mut started = 0;
         loop {
@@ -32,20 +34,20 @@ fn pipeline<T>(order: &Order, call: impl Fn() -> ResponseFuture<T>) {
                 started += 1;
             }
             match calls.pop_front() {
-                Some(call) => _ = call.wait().expect("it succeeds"),
+                Some(call) => _ = call.wait().expect("the request succeeds"),
                 None => break,
             }
         }
     });
 }
 
-/// The workloads of a single thread.
+/// Runs the async workloads on plain threads.
 struct Threads;
 
 impl Runtime for Threads {
     async fn connect(server: &str, timeout: Duration) -> Client {
-        let builder = zk_blocking::builder(server).expect("a good address");
-        builder.session_timeout(timeout).connect().await.expect("a server is there")
+        let builder = zk_blocking::builder(server).expect("the address is valid");
+        builder.session_timeout(timeout).connect().await.expect("the server is reachable")
     }
 
     fn spawn<T: Send + 'static>(

@@ -1,4 +1,4 @@
-//! This project's client: the code that all runtimes share.
+//! The workloads for this project's client, shared by the programs for each runtime.
 
 pub mod growth;
 mod trees;
@@ -11,11 +11,11 @@ use std::{
     time::Duration,
 };
 
-use bench_harness::{Order, Workload};
+use bench_harness::{Args, Workload};
 use bytes::Bytes;
 use zk_proto::client::{Client, Error, Watcher};
 
-/// The differences between runtimes.
+/// The operations that differ between runtimes.
 pub trait Runtime: Send + Sync + 'static {
     /// Opens a session.
     fn connect(server: &str, timeout: Duration) -> impl Future<Output = Client> + Send;
@@ -27,19 +27,19 @@ pub trait Runtime: Send + Sync + 'static {
     fn sleep(time: Duration) -> impl Future<Output = ()> + Send;
 }
 
-/// The client on a runtime.
-struct Ours<R> {
+/// Adapts the client on runtime `R` to the harness.
+struct BenchClient<R> {
     client: Client,
     runtime: PhantomData<R>,
 }
 
-impl<R> Clone for Ours<R> {
+impl<R> Clone for BenchClient<R> {
     fn clone(&self) -> Self {
         Self { client: self.client.clone(), runtime: PhantomData }
     }
 }
 
-impl<R: Runtime> bench_harness::Client for Ours<R> {
+impl<R: Runtime> bench_harness::Client for BenchClient<R> {
     const EAGER: bool = true;
     type Data = Bytes;
     type Watcher = Watcher;
@@ -49,19 +49,19 @@ impl<R: Runtime> bench_harness::Client for Ours<R> {
     }
 
     async fn read<'a>(&'a self, path: &'a str) -> Bytes {
-        self.client.get_data(path).await.expect("it is there").0
+        self.client.get_data(path).await.expect("the node exists").0
     }
 
     fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Bytes> + Send + 'a {
-        Map(self.client.get_data(path).send(), |(data, _)| data)
+        MapOk(self.client.get_data(path).send(), |(data, _)| data)
     }
 
     fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Send + 'a {
-        Map(self.client.set_data(path, Bytes::from_static(data)).send(), drop)
+        MapOk(self.client.set_data(path, Bytes::from_static(data)).send(), drop)
     }
 
     fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = Watcher> + Send + 'a {
-        Map(self.client.get_data(path).watch().send(), |(_, _, watcher)| watcher)
+        MapOk(self.client.get_data(path).watch().send(), |(_, _, watcher)| watcher)
     }
 
     async fn all_fired(watchers: Vec<Watcher>) -> usize {
@@ -84,27 +84,27 @@ impl<R: Runtime> bench_harness::Client for Ours<R> {
 }
 
 /// Runs a workload, and prints the results.
-pub async fn run<R: Runtime>(order: Order) {
+pub async fn run<R: Runtime>(args: Args) {
     const TIMEOUT: Duration = Duration::from_secs(30);
-    match order.workload {
-        Workload::Tree => trees::cache(&R::connect(&order.server, TIMEOUT).await, &order).await,
-        Workload::Bundles => trees::bundles(&R::connect(&order.server, TIMEOUT).await, &order).await,
-        Workload::Bulk => trees::bulk(&R::connect(&order.server, TIMEOUT).await, &order).await,
-        _ => bench_harness::run::<Ours<R>>(order).await,
+    match args.workload {
+        Workload::Tree => trees::cache(&R::connect(&args.server, TIMEOUT).await, &args).await,
+        Workload::Bundles => trees::bundles(&R::connect(&args.server, TIMEOUT).await, &args).await,
+        Workload::Bulk => trees::bulk(&R::connect(&args.server, TIMEOUT).await, &args).await,
+        _ => bench_harness::run::<BenchClient<R>>(args).await,
     }
 }
 
 /// Runs the workload [`Workload::Burst`] on a client with options of its own.
-pub async fn burst<R: Runtime>(client: Client, order: &Order) {
-    bench_harness::burst::run(&Ours::<R> { client, runtime: PhantomData }, order).await;
+pub async fn burst<R: Runtime>(client: Client, args: &Args) {
+    bench_harness::burst::run(&BenchClient::<R> { client, runtime: PhantomData }, args).await;
 }
 
-/// A request with a result of which only a part is needed.
-struct Map<F, T, U>(F, fn(T) -> U)
+/// A future that maps the result of a request, and panics if the request fails.
+struct MapOk<F, T, U>(F, fn(T) -> U)
 where
     F: Future<Output = Result<T, Error>>;
 
-impl<F, T, U> Future for Map<F, T, U>
+impl<F, T, U> Future for MapOk<F, T, U>
 where
     F: Future<Output = Result<T, Error>> + Unpin,
 {
@@ -112,6 +112,6 @@ where
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<U> {
         let map = self.1;
-        Pin::new(&mut self.0).poll(cx).map(|result| map(result.expect("it succeeds")))
+        Pin::new(&mut self.0).poll(cx).map(|result| map(result.expect("the request succeeds")))
     }
 }

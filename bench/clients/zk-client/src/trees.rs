@@ -1,85 +1,85 @@
-//! Many nodes: reads that share requests, filling caches, and bulk writes.
+//! The workloads on many nodes: batched reads, filling a cache, and bulk writes.
 
 use std::time::Instant;
 
-use bench_harness::{Measure, Order, SMALL_DATA, TREE, WINDOW, pipeline, print_metric, tree_paths};
+use bench_harness::{Args, Measurement, SMALL_DATA, TREE, WINDOW, pipeline, print_metric, tree_paths};
 use zk_proto::{
     client::{Client, ResponseFuture},
     recipes::{BulkWrites, TreeCache, TreeWalk},
     request::Op,
 };
 
-/// The size that the nodes of the tree are promised to have at most.
-const PROMISE: usize = 4096;
+/// The node size declared to `with_small_nodes`, which lets the client batch reads.
+const MAX_NODE_BYTES: usize = 4096;
 
-/// Measures reads of different nodes, without and with the promise of small nodes.
-pub(crate) async fn bundles(client: &Client, order: &Order) {
-    let paths: Vec<String> = tree_paths(order.operations).collect();
-    let some = &paths[..paths.len() / 2];
-    let small = client.with_small_nodes(PROMISE);
-    // Warms up the server, which compiles its code while it runs.
-    read_each(&small, &paths).await;
+/// Measures reads of different nodes, single and batched.
+pub(crate) async fn bundles(client: &Client, args: &Args) {
+    let paths: Vec<String> = tree_paths(args.operations).collect();
+    let first_half = &paths[..paths.len() / 2];
+    let batching = client.with_small_nodes(MAX_NODE_BYTES);
+    // Warms up the server's JIT compiler.
+    read_each(&batching, &paths).await;
 
-    let single = read_each(client, some).await;
-    let bundled = read_each(&small, &paths).await;
+    let single = read_each(client, first_half).await;
+    let batched = read_each(&batching, &paths).await;
     print_metric("single_per_s", single);
-    print_metric("bundled_per_s", bundled);
-    print_metric("bundled_ratio", bundled / single);
+    print_metric("bundled_per_s", batched);
+    print_metric("bundled_ratio", batched / single);
 }
 
-/// Measures reading a whole tree: by a cache, or by the flavour `small-nodes` with the promise, or
-/// by the flavour `walk` with the promise and without a cache.
-pub(crate) async fn cache(client: &Client, order: &Order) {
-    let small = client.with_small_nodes(PROMISE);
-    match order.flavour.as_str() {
-        "walk" => walk(&small).await,
-        "small-nodes" => fill(&small).await,
+/// Measures reading a whole tree into a cache. The flavour `small-nodes` batches the reads; `walk`
+/// batches them too, but uses a `TreeWalk` and keeps nothing.
+pub(crate) async fn cache(client: &Client, args: &Args) {
+    let batching = client.with_small_nodes(MAX_NODE_BYTES);
+    match args.flavour.as_str() {
+        "walk" => walk(&batching).await,
+        "small-nodes" => fill(&batching).await,
         _ => fill(client).await,
     }
 }
 
 async fn fill(client: &Client) {
-    let measure = Measure::begin();
-    let cache = TreeCache::new(client, TREE).expect("a good path");
-    let view = cache.synced().await.expect("the server is there");
-    measure.print_tree(|| view.iter().filter(|(_, node)| node.data == SMALL_DATA[..]).count());
+    let measurement = Measurement::begin();
+    let cache = TreeCache::new(client, TREE).expect("the path is valid");
+    let view = cache.synced().await.expect("the server is reachable");
+    measurement.print_tree(|| view.iter().filter(|(_, node)| node.data == SMALL_DATA[..]).count());
 }
 
 async fn walk(client: &Client) {
-    let measure = Measure::begin();
-    let mut walk = TreeWalk::new(client, TREE).expect("a good path");
+    let measurement = Measurement::begin();
+    let mut walk = TreeWalk::new(client, TREE).expect("the path is valid");
     let mut count = 0;
     while let Some(walked) = walk.next().await {
-        let node = walked.expect("the server is there").node.expect("anybody may read it");
+        let node = walked.expect("the server is reachable").node.expect("the ACL allows reading");
         count += usize::from(node.data.is_some_and(|data| data == SMALL_DATA[..]));
     }
-    measure.print_tree(|| count);
+    measurement.print_tree(|| count);
 }
 
 /// Measures creating and deleting nodes, in bulk and one by one.
-pub(crate) async fn bulk(client: &Client, order: &Order) {
-    client.create("/bulk", b"").await.expect("it is not there");
-    let paths: Vec<String> = (0..order.operations).map(|number| format!("/bulk/{number}")).collect();
-    for (create, delete) in [("warm_up", "warm_up"), ("create_ms", "delete_ms")] {
+pub(crate) async fn bulk(client: &Client, args: &Args) {
+    client.create("/bulk", b"").await.expect("the node is new");
+    let paths: Vec<String> = (0..args.operations).map(|number| format!("/bulk/{number}")).collect();
+    for (create_metric, delete_metric) in [("warm_up", "warm_up"), ("create_ms", "delete_ms")] {
         let began = Instant::now();
-        write(client, paths.iter().map(|path| Op::create(path.as_str(), &SMALL_DATA)).collect()).await;
-        print_metric(create, began.elapsed().as_secs_f64() * 1e3);
+        write_in_bulk(client, paths.iter().map(|path| Op::create(path.as_str(), &SMALL_DATA)).collect()).await;
+        print_metric(create_metric, began.elapsed().as_secs_f64() * 1e3);
         let began = Instant::now();
-        write(client, paths.iter().map(|path| Op::delete(path.as_str(), None)).collect()).await;
-        print_metric(delete, began.elapsed().as_secs_f64() * 1e3);
+        write_in_bulk(client, paths.iter().map(|path| Op::delete(path.as_str(), None)).collect()).await;
+        print_metric(delete_metric, began.elapsed().as_secs_f64() * 1e3);
     }
 
-    let seconds = each(&paths, |path| client.create(path, &SMALL_DATA).send()).await;
+    let seconds = write_each(&paths, |path| client.create(path, &SMALL_DATA).send()).await;
     print_metric("create_each_ms", seconds * 1e3);
-    let seconds = each(&paths, |path| client.delete(path).send()).await;
+    let seconds = write_each(&paths, |path| client.delete(path).send()).await;
     print_metric("delete_each_ms", seconds * 1e3);
-    client.delete("/bulk").await.expect("it is empty");
+    client.delete("/bulk").await.expect("the node has no children");
 }
 
-pub(crate) async fn write(client: &Client, ops: Vec<Op<'static>>) {
+pub(crate) async fn write_in_bulk(client: &Client, ops: Vec<Op<'static>>) {
     let mut writes = BulkWrites::new(client, ops);
     while let Some(written) = writes.next().await {
-        written.result.expect("it succeeds");
+        written.result.expect("the request succeeds");
     }
 }
 
@@ -91,7 +91,7 @@ async fn read_each(client: &Client, paths: &[String]) -> f64 {
         WINDOW,
         |path| client.get_data(path).send(),
         |_, read| {
-            assert_eq!(read.expect("it is there").0, SMALL_DATA[..]);
+            assert_eq!(read.expect("the node exists").0, SMALL_DATA[..]);
         },
     )
     .await;
@@ -99,8 +99,8 @@ async fn read_each(client: &Client, paths: &[String]) -> f64 {
 }
 
 /// Sends a write for each path, [`WINDOW`] of them in flight. Returns the seconds that it took.
-async fn each<T>(paths: &[String], send: impl Fn(&str) -> ResponseFuture<T> + Sync) -> f64 {
+async fn write_each<T>(paths: &[String], send: impl Fn(&str) -> ResponseFuture<T> + Sync) -> f64 {
     let began = Instant::now();
-    pipeline(paths, WINDOW, |path| send(path), |_, written| _ = written.expect("it succeeds")).await;
+    pipeline(paths, WINDOW, |path| send(path), |_, written| _ = written.expect("the request succeeds")).await;
     began.elapsed().as_secs_f64()
 }

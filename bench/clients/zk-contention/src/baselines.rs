@@ -1,4 +1,5 @@
-//! Workers that make a few plain calls and handle no fault: what the round trips allow.
+//! Baselines for the recipes: workers that make a few plain calls and handle no failure. They show
+//! the throughput that the round trips allow.
 
 use bench_harness::SMALL_DATA;
 use tokio::join;
@@ -9,10 +10,11 @@ use zk_tokio::{
     request::{Create2, Op},
 };
 
-use crate::{Outcome, Worker, count};
+use crate::{Result, Worker, count_operations};
 
-/// Watches the two nodes ahead, and lists the queue while the nearer one holds the lock.
-pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Outcome {
+/// Acquires and releases a lock. A waiter watches the two nodes ahead of its own. It lists the
+/// children while its predecessor holds the lock, so that the handover needs no further request.
+pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Result {
     let prefix = format!("{path}/lock-");
     loop {
         let create = client.create(&prefix, b"").mode(CreateMode::EphemeralSequential);
@@ -27,19 +29,19 @@ pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Outcome {
                 predecessor = Some(watch(&client, &path, &nearest));
             }
             let Some(second) = names.pop() else { break };
-            deleted(watch(&client, &path, &second)).await?;
+            wait_for_deletion(watch(&client, &path, &second)).await?;
             names = sorted_children(&client, &path).await?;
         }
         if let Some(predecessor) = predecessor {
-            deleted(predecessor).await?;
+            wait_for_deletion(predecessor).await?;
         }
         client.delete(&own).await?;
-        count(1);
+        count_operations(1);
     }
 }
 
 /// Sends a read that watches a node. Its result is `None` if the node is gone.
-fn watch(client: &Client, parent: &str, name: &str) -> impl Future<Output = Outcome<Option<Watcher>>> + use<> {
+fn watch(client: &Client, parent: &str, name: &str) -> impl Future<Output = Result<Option<Watcher>>> + use<> {
     let read = client.get_data(&format!("{parent}/{name}")).watch().send();
     async {
         match read.await {
@@ -50,14 +52,14 @@ fn watch(client: &Client, parent: &str, name: &str) -> impl Future<Output = Outc
     }
 }
 
-async fn deleted(watch: impl Future<Output = Outcome<Option<Watcher>>>) -> Outcome {
+async fn wait_for_deletion(watch: impl Future<Output = Result<Option<Watcher>>>) -> Result {
     if let Some(mut watcher) = watch.await? {
         watcher.changed().await?;
     }
     Ok(())
 }
 
-async fn sorted_children(client: &Client, path: &str) -> Outcome<Vec<String>> {
+async fn sorted_children(client: &Client, path: &str) -> Result<Vec<String>> {
     let mut names: Vec<String> = client.get_children(path).await?.0.iter().map(String::from).collect();
     names.sort_unstable();
     Ok(names)
@@ -65,12 +67,14 @@ async fn sorted_children(client: &Client, path: &str) -> Outcome<Vec<String>> {
 
 /// An item of a work queue.
 struct Item {
+    /// The path of the node with the data.
     entry: String,
+    /// The path of the ephemeral node that marks the item as taken.
     claim: String,
 }
 
-/// Lists the items of a work queue, in the order of the numbers that end their names.
-async fn items(Worker { client, path, .. }: &Worker) -> Outcome<Vec<Item>> {
+/// Lists the items of a work queue, in the order of their ten-digit sequence suffixes.
+async fn items(Worker { client, path, .. }: &Worker) -> Result<Vec<Item>> {
     let (names, _) = client.get_children(&format!("{path}/entries")).await?;
     let mut names: Vec<&str> = names.iter().collect();
     names.sort_unstable_by_key(|name| &name[name.len() - 10..]);
@@ -86,7 +90,7 @@ fn ephemeral(path: &str) -> Op<'_> {
 
 /// Claims the first free item: sends an attempt for as many items as there are workers. Each also
 /// creates the worker's marker, so only one succeeds.
-pub(crate) async fn work_in_order(worker: Worker) -> Outcome {
+pub(crate) async fn work_in_order(worker: Worker) -> Result {
     let client = &worker.client;
     let items = items(&worker).await?;
     let marker = format!("{}/worker-{}", worker.path, worker.number);
@@ -109,13 +113,13 @@ pub(crate) async fn work_in_order(worker: Worker) -> Outcome {
         let Some(Item { entry, claim }) = claimed.map(|index| &candidates[index]) else { continue };
         early_read.unwrap_or_else(|| client.get_data(entry).send()).await?;
         client.multi().delete(entry, None).delete(claim, None).delete(&marker, None).await?;
-        count(1);
+        count_operations(1);
     }
     Ok(())
 }
 
 /// Takes the worker's own share of the items, so that no claim fails.
-pub(crate) async fn work_in_shares(worker: Worker) -> Outcome {
+pub(crate) async fn work_in_shares(worker: Worker) -> Result {
     let client = &worker.client;
     let items = items(&worker).await?;
     for Item { entry, claim } in items.iter().skip(worker.number).step_by(worker.total) {
@@ -124,28 +128,28 @@ pub(crate) async fn work_in_shares(worker: Worker) -> Outcome {
         claimed.await?;
         read.await?;
         client.multi().delete(entry, None).delete(claim, None).await?;
-        count(1);
+        count_operations(1);
     }
     Ok(())
 }
 
-/// Writes the worker's node by a request of its own.
-pub(crate) async fn plain_writes(worker: Worker) -> Outcome {
+/// Writes the worker's node with one request for each write.
+pub(crate) async fn plain_writes(worker: Worker) -> Result {
     let node = format!("{}/{}", worker.path, worker.number);
     loop {
         worker.client.set_data(&node, &SMALL_DATA).await?;
-        count(1);
+        count_operations(1);
     }
 }
 
-/// The first worker writes the nodes of all in one transaction.
-pub(crate) async fn writes_in_one_transaction(worker: Worker) -> Outcome {
+/// The first worker writes the nodes of all workers in one transaction.
+pub(crate) async fn writes_in_one_transaction(worker: Worker) -> Result {
     if worker.number > 0 {
         return Ok(());
     }
     let nodes: Vec<String> = (0..worker.total).map(|number| format!("{}/{number}", worker.path)).collect();
     loop {
         worker.client.multi().ops(nodes.iter().map(|node| Op::set_data(node, &SMALL_DATA, None))).await?;
-        count(nodes.len());
+        count_operations(nodes.len());
     }
 }

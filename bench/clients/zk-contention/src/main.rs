@@ -1,7 +1,8 @@
 //! Workers that compete for a recipe, on tokio with one thread.
 //!
 //! `client-contention VARIANT ROW HOST:PORT PATH WORKERS` prints `ready` when its workers run. Then
-//! it answers each line of its input with the number of operations so far, and ends with the input.
+//! it answers each line of stdin with the number of operations so far, until stdin closes.
+//! `ROW` names the recipe, and `VARIANT` its implementation: `recipe`, `baseline` or `plain`.
 
 mod baselines;
 mod recipes;
@@ -24,12 +25,12 @@ use zk_tokio::{
     recipes::{Lock, WriteBatcher},
 };
 
-type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+type Result<T = (), E = Box<dyn Error + Send + Sync>> = std::result::Result<T, E>;
 
 static OPERATIONS: AtomicU64 = AtomicU64::new(0);
 
 /// Counts finished operations.
-fn count(operations: usize) {
+fn count_operations(operations: usize) {
     OPERATIONS.fetch_add(operations as u64, Ordering::Relaxed);
 }
 
@@ -44,13 +45,14 @@ struct Worker {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Outcome {
+async fn main() -> Result {
     let args: Vec<String> = env::args().skip(1).collect();
     let [variant, row, server, path, workers] = &args[..] else {
         return Err("usage: client-contention VARIANT ROW HOST:PORT PATH WORKERS".into());
     };
     let total = workers.parse()?;
-    let clients = connect(server, total, matches!(row.as_str(), "number" | "writes")).await?;
+    let shares_session = matches!(row.as_str(), "number" | "writes");
+    let clients = connect(server, total, shares_session).await?;
     let batcher = WriteBatcher::new(&clients[0]);
     let mut running = JoinSet::new();
     for (number, client) in clients.into_iter().enumerate() {
@@ -80,7 +82,7 @@ async fn main() -> Outcome {
 }
 
 /// Returns a client for each worker: with a session of its own, or with one for all.
-async fn connect(server: &str, workers: usize, shares_session: bool) -> Outcome<Vec<Client>> {
+async fn connect(server: &str, workers: usize, shares_session: bool) -> Result<Vec<Client>> {
     if shares_session {
         return Ok(vec![zk_tokio::connect(server).await?; workers]);
     }
@@ -89,7 +91,7 @@ async fn connect(server: &str, workers: usize, shares_session: bool) -> Outcome<
     Ok(connecting.join_all().await.into_iter().collect::<Result<_, _>>()?)
 }
 
-/// Answers the runner.
+/// Prints the number of operations for each line of stdin, and exits when stdin closes.
 fn report() {
     println!("ready");
     for _ in io::stdin().lines().map_while(Result::ok) {

@@ -6,53 +6,53 @@ use zk_tokio::{
     request::Op,
 };
 
-use crate::{Outcome, Worker, count};
+use crate::{Result, Worker, count_operations};
 
-pub(crate) async fn lock(worker: Worker, configure: fn(Lock) -> Lock) -> Outcome {
+pub(crate) async fn lock(worker: Worker, configure: fn(Lock) -> Lock) -> Result {
     let lock = configure(Lock::new(&worker.client, &worker.path)?);
     loop {
         lock.acquire().await?.release().await?;
-        count(1);
+        count_operations(1);
     }
 }
 
-pub(crate) async fn semaphore(worker: Worker) -> Outcome {
+pub(crate) async fn semaphore(worker: Worker) -> Result {
     let semaphore = Semaphore::new(&worker.client, &worker.path, 5)?.fast_handover();
     loop {
         semaphore.acquire().await?.release().await?;
-        count(1);
+        count_operations(1);
     }
 }
 
-pub(crate) async fn work_queue(worker: Worker, among: Option<usize>) -> Outcome {
+pub(crate) async fn work_queue(worker: Worker, among: Option<usize>) -> Result {
     let mut queue = WorkQueue::new(&worker.client, &worker.path)?;
     if let Some(first) = among {
         queue = queue.among(first);
     }
     loop {
         let settled = queue.take().await?.ack().await?;
-        count(usize::from(settled == Settled::Done));
+        count_operations(usize::from(settled == Settled::Done));
     }
 }
 
-pub(crate) async fn queue(worker: Worker) -> Outcome {
+pub(crate) async fn queue(worker: Worker) -> Result {
     let queue = Queue::new(&worker.client, &worker.path)?.among(8);
     loop {
-        count(usize::from(matches!(queue.take().await?, Taken::Item(_))));
+        count_operations(usize::from(matches!(queue.take().await?, Taken::Item(_))));
     }
 }
 
-pub(crate) async fn number(worker: Worker) -> Outcome {
+pub(crate) async fn number(worker: Worker) -> Result {
     let number = AtomicNumber::new(&worker.client, &worker.path)?;
     loop {
-        count(usize::from(number.add(1).await?.applied().is_some()));
+        count_operations(usize::from(number.add(1).await?.applied().is_some()));
     }
 }
 
-pub(crate) async fn batched_writes(worker: Worker, batcher: WriteBatcher) -> Outcome {
+pub(crate) async fn batched_writes(worker: Worker, batcher: WriteBatcher) -> Result {
     let node = format!("{}/{}", worker.path, worker.number);
     loop {
         batcher.write(Op::set_data(&node, &SMALL_DATA, None)).await?;
-        count(1);
+        count_operations(1);
     }
 }

@@ -1,4 +1,5 @@
-//! The clients of a fleet, on tokio with one thread. [`bench_harness::fleet`] lists the commands.
+//! Runs this project's clients for the workload `fleet`, on tokio with one thread.
+//! [`bench_harness::fleet`] lists the commands that it reads from stdin.
 
 mod member;
 
@@ -8,10 +9,10 @@ use tokio::sync::mpsc;
 
 use crate::member::{Counts, Member};
 
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+type Result<T = (), E = Box<dyn Error>> = std::result::Result<T, E>;
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Outcome {
+async fn main() -> Result {
     let args: Vec<String> = env::args().skip(1).collect();
     let [servers, timeout] = &args[..] else {
         return Err("usage: client-fleet SERVERS SESSION_TIMEOUT_MS".into());
@@ -33,7 +34,7 @@ async fn main() -> Outcome {
             "caches" => members.iter().map(|member| member.cache_digest()).collect(),
             "working" => vec![members.iter().filter(|member| member.is_working()).count() as u64],
             "counts" => {
-                members.iter().for_each(|member| member.count_call_time());
+                members.iter().for_each(|member| member.record_call_time());
                 counts.take().into()
             }
             command => return Err(format!("no command {command:?}").into()),

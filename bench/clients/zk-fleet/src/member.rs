@@ -1,4 +1,4 @@
-//! One client of the fleet: a registration, a lock, a cache, and a call each second.
+//! One client of the workload `fleet`: a registration, a lock, a cache, and a call each second.
 
 use std::{
     sync::{
@@ -20,24 +20,28 @@ use zk_tokio::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The counts of all members.
+/// Counters that all members share.
 #[derive(Default)]
 pub(crate) struct Counts {
-    lost: AtomicU64,
-    presumed: AtomicU64,
-    failed: AtomicU64,
+    locks_lost: AtomicU64,
+    /// The lost locks that were given up because their session could have expired.
+    presumed_lost: AtomicU64,
+    failed_calls: AtomicU64,
     slowest_us: AtomicU64,
 }
 
 impl Counts {
+    /// Returns the counters in the order of the command `counts`, and resets them.
     pub(crate) fn take(&self) -> [u64; 4] {
-        [&self.lost, &self.presumed, &self.failed, &self.slowest_us].map(|count| count.swap(0, Relaxed))
+        [&self.locks_lost, &self.presumed_lost, &self.failed_calls, &self.slowest_us]
+            .map(|count| count.swap(0, Relaxed))
     }
 }
 
 pub(crate) struct Member {
     _registration: Kept,
     cache: TreeCache,
+    /// The XOR of the hashes of all nodes, according to the cache's events.
     view_digest: AtomicU64,
     is_holder: AtomicBool,
     call_began: Mutex<Option<Instant>>,
@@ -54,9 +58,9 @@ impl Member {
             call_began: Mutex::new(None),
             counts,
         });
-        tokio::spawn(Arc::clone(&member).follow());
-        tokio::spawn(Arc::clone(&member).hold(Lock::new(&client, &format!("{LOCKS}/{number}"))?));
-        tokio::spawn(Arc::clone(&member).call(client, format!("{STATES}/{number}")));
+        tokio::spawn(Arc::clone(&member).follow_cache());
+        tokio::spawn(Arc::clone(&member).hold_lock(Lock::new(&client, &format!("{LOCKS}/{number}"))?));
+        tokio::spawn(Arc::clone(&member).call_each_second(client, format!("{STATES}/{number}")));
         Ok(member)
     }
 
@@ -64,6 +68,7 @@ impl Member {
         self.view_digest.load(Relaxed)
     }
 
+    /// Returns the XOR of the hashes of all nodes in the cache.
     pub(crate) fn cache_digest(&self) -> u64 {
         self.cache.snapshot().iter().fold(0, |digest, (path, node)| digest ^ hash(path, &node.data))
     }
@@ -72,16 +77,16 @@ impl Member {
         self.is_holder.load(Relaxed) && self.call_time() < SECOND
     }
 
-    /// Counts the time that the current call has taken so far.
-    pub(crate) fn count_call_time(&self) {
+    /// Updates the slowest call with the time that the current call has taken so far.
+    pub(crate) fn record_call_time(&self) {
         self.counts.slowest_us.fetch_max(self.call_time().as_micros() as u64, Relaxed);
     }
 
     fn call_time(&self) -> Duration {
-        self.call_began.lock().expect("no holder panics").map_or(Duration::ZERO, |began| began.elapsed())
+        self.call_began.lock().expect("the mutex is not poisoned").map_or(Duration::ZERO, |began| began.elapsed())
     }
 
-    async fn follow(self: Arc<Self>) {
+    async fn follow_cache(self: Arc<Self>) {
         let mut events = self.cache.events();
         while let Some(event) = events.next().await {
             let difference = match event {
@@ -93,7 +98,8 @@ impl Member {
         }
     }
 
-    async fn hold(self: Arc<Self>, lock: Lock) {
+    /// Holds the lock, and acquires it again after each loss.
+    async fn hold_lock(self: Arc<Self>, lock: Lock) {
         loop {
             let Ok(guard) = lock.acquire().await else {
                 sleep(SECOND).await;
@@ -102,24 +108,25 @@ impl Member {
             self.is_holder.store(true, Relaxed);
             let loss = guard.lost().await;
             self.is_holder.store(false, Relaxed);
-            self.counts.lost.fetch_add(1, Relaxed);
-            self.counts.presumed.fetch_add(u64::from(loss == Loss::Presumed), Relaxed);
+            self.counts.locks_lost.fetch_add(1, Relaxed);
+            self.counts.presumed_lost.fetch_add(u64::from(loss == Loss::Presumed), Relaxed);
         }
     }
 
-    async fn call(self: Arc<Self>, client: Client, path: String) {
+    /// Alternates between reading and writing `path`.
+    async fn call_each_second(self: Arc<Self>, client: Client, path: String) {
         let start = Instant::now();
         for is_write in [false, true].into_iter().cycle() {
-            *self.call_began.lock().expect("no holder panics") = Some(Instant::now());
+            *self.call_began.lock().expect("the mutex is not poisoned") = Some(Instant::now());
             let has_failed = if is_write {
                 client.set_data(&path, &SMALL_DATA).idempotent().await.is_err()
             } else {
                 client.get_data(&path).await.is_err()
             };
-            self.counts.failed.fetch_add(u64::from(has_failed), Relaxed);
-            self.count_call_time();
-            *self.call_began.lock().expect("no holder panics") = None;
-            // Each member keeps its place in the second, so that an outage does not align them.
+            self.counts.failed_calls.fetch_add(u64::from(has_failed), Relaxed);
+            self.record_call_time();
+            *self.call_began.lock().expect("the mutex is not poisoned") = None;
+            // Each member keeps its offset in the second, so that outages do not align the calls.
             sleep(SECOND - Duration::new(0, start.elapsed().subsec_nanos())).await;
         }
     }

@@ -1,9 +1,9 @@
-//! This project's client on tokio: flavour `ct`, a current-thread runtime, or `mt`, a multi-thread
-//! one with two workers. Any other flavour is a variant of one workload, on the current thread.
+//! Benchmarks this project's client on tokio's current-thread runtime (flavour `ct`) or with two
+//! workers (`mt`). Any other flavour is a variant of one workload, on the current thread.
 
 use std::{env, future::Future, time::Duration};
 
-use bench_harness::{Order, Workload, burst};
+use bench_harness::{Args, Workload, burst};
 use zk_client::Runtime;
 use zk_tokio::{Client, Limits, tls::Tls};
 
@@ -11,15 +11,20 @@ struct Tokio;
 
 impl Runtime for Tokio {
     async fn connect(server: &str, timeout: Duration) -> Client {
-        // The TLS address of the server has a certificate.
+        // For TLS, trusts the runner's self-signed certificate.
         let builder = match env::var_os("BENCH_CERTIFICATE").filter(|_| server.starts_with("tls://")) {
             Some(certificate) => {
-                let tls = Tls::builder().roots_file(certificate).build().expect("the runner's certificate is good");
+                let tls = Tls::builder().roots_file(certificate).build().expect("the runner's certificate is valid");
                 zk_tokio::builder(server).map(|builder| builder.tls(tls))
             }
             None => zk_tokio::builder(server),
         };
-        builder.expect("a good address").session_timeout(timeout).connect().await.expect("a server is there")
+        builder
+            .expect("the address is valid")
+            .session_timeout(timeout)
+            .connect()
+            .await
+            .expect("the server is reachable")
     }
 
     fn spawn<T: Send + 'static>(
@@ -35,26 +40,26 @@ impl Runtime for Tokio {
 }
 
 /// Measures bursts that fit into the minimum window.
-async fn burst_in_wide_window(order: &Order) {
+async fn burst_in_wide_window(args: &Args) {
     let mut limits = Limits::default();
-    limits.min_in_flight_requests = order.operations;
-    let builder = zk_tokio::builder(&order.server).expect("a good address").session_timeout(burst::TIMEOUT);
-    let client = builder.limits(limits).connect().await.expect("a server is there");
-    zk_client::burst::<Tokio>(client, order).await;
+    limits.min_in_flight_requests = args.operations;
+    let builder = zk_tokio::builder(&args.server).expect("the address is valid").session_timeout(burst::TIMEOUT);
+    let client = builder.limits(limits).connect().await.expect("the server is reachable");
+    zk_client::burst::<Tokio>(client, args).await;
 }
 
 fn main() {
-    let mut order = Order::from_args();
-    if order.workload.is_tls() {
-        let port = order.server.rsplit_once(':').expect("an address has a port").1;
-        order.server = format!("tls://localhost:{port}");
+    let mut args = Args::from_command_line();
+    if args.workload.is_tls() {
+        let port = args.server.rsplit_once(':').expect("an address has a port").1;
+        args.server = format!("tls://localhost:{port}");
     }
-    let runtime = bench_harness::tokio_runtime(&order);
-    if order.flavour == "wide-window" {
-        return runtime.block_on(burst_in_wide_window(&order));
+    let runtime = bench_harness::tokio_runtime(&args);
+    if args.flavour == "wide-window" {
+        return runtime.block_on(burst_in_wide_window(&args));
     }
-    if order.workload == Workload::Growth {
-        return runtime.block_on(zk_client::growth::run::<Tokio>(order));
+    if args.workload == Workload::Growth {
+        return runtime.block_on(zk_client::growth::run::<Tokio>(args));
     }
-    runtime.block_on(async { tokio::spawn(zk_client::run::<Tokio>(order)).await }).expect("nothing panics");
+    runtime.block_on(async { tokio::spawn(zk_client::run::<Tokio>(args)).await }).expect("the workload does not panic");
 }

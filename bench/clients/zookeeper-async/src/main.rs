@@ -1,4 +1,5 @@
-//! The crate `zookeeper-async`: flavour `ct` or `mt`.
+//! Benchmarks the crate `zookeeper-async`, on tokio's current-thread runtime (flavour `ct`) or
+//! with two workers (`mt`).
 
 use std::{
     future::Future,
@@ -12,9 +13,9 @@ use zookeeper_async::{WatchedEvent, Watcher, ZooKeeper};
 /// The number of events. Watchers of this crate are functions.
 static EVENTS: AtomicUsize = AtomicUsize::new(0);
 
-struct Ignore;
+struct IgnoreEvents;
 
-impl Watcher for Ignore {
+impl Watcher for IgnoreEvents {
     fn handle(&self, _: WatchedEvent) {}
 }
 
@@ -27,7 +28,7 @@ impl bench_harness::Client for Peer {
     type Watcher = ();
 
     async fn connect(server: &str, timeout: Duration) -> Self {
-        Self(Arc::new(ZooKeeper::connect(server, timeout, Ignore).await.expect("a server is there")))
+        Self(Arc::new(ZooKeeper::connect(server, timeout, IgnoreEvents).await.expect("the server is reachable")))
     }
 
     async fn read<'a>(&'a self, path: &'a str) -> Vec<u8> {
@@ -40,12 +41,12 @@ impl bench_harness::Client for Peer {
     }
 
     async fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) {
-        self.0.set_data(path, data.to_vec(), None).await.expect("it succeeds");
+        self.0.set_data(path, data.to_vec(), None).await.expect("the request succeeds");
     }
 
     async fn start_watch<'a>(&'a self, path: &'a str) {
         let count = |_| _ = EVENTS.fetch_add(1, Relaxed);
-        self.0.get_data_w(path, count).await.expect("it is there");
+        self.0.get_data_w(path, count).await.expect("the node exists");
     }
 
     async fn all_fired(watchers: Vec<()>) -> usize {

@@ -1,4 +1,5 @@
-//! The crate `zookeeper-client`, on tokio: flavour `ct` or `mt`.
+//! Benchmarks the crate `zookeeper-client`, on tokio's current-thread runtime (flavour `ct`) or
+//! with two workers (`mt`).
 //!
 //! The crate queues a request when its method is called, before the future is polled. So the
 //! program pipelines requests by keeping their futures in a queue, and awaiting the oldest.
@@ -7,7 +8,7 @@ mod trees;
 
 use std::{future::Future, time::Duration};
 
-use bench_harness::{Client as _, Order, Workload};
+use bench_harness::{Args, Client as _, Workload};
 use futures_util::FutureExt;
 use zookeeper_client::{Client, EventType, OneshotWatcher};
 
@@ -21,24 +22,24 @@ impl bench_harness::Client for Peer {
 
     async fn connect(server: &str, timeout: Duration) -> Self {
         let connector = Client::connector().with_session_timeout(timeout);
-        Self(connector.connect(server).await.expect("a server is there"))
+        Self(connector.connect(server).await.expect("the server is reachable"))
     }
 
     async fn read<'a>(&'a self, path: &'a str) -> Vec<u8> {
-        self.0.get_data(path).await.expect("it is there").0
+        self.0.get_data(path).await.expect("the node exists").0
     }
 
     fn start_read<'a>(&'a self, path: &'a str) -> impl Future<Output = Vec<u8>> + Send + 'a {
-        self.0.get_data(path).map(|read| read.expect("it is there").0)
+        self.0.get_data(path).map(|read| read.expect("the node exists").0)
     }
 
     fn start_write<'a>(&'a self, path: &'a str, data: &'static [u8]) -> impl Future<Output = ()> + Send + 'a {
-        self.0.set_data(path, data, None).map(|written| _ = written.expect("it succeeds"))
+        self.0.set_data(path, data, None).map(|written| _ = written.expect("the request succeeds"))
     }
 
     fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = OneshotWatcher> + Send + 'a {
         self.0.get_and_watch_data(path).map(|read| {
-            let (_data, _stat, watcher) = read.expect("it is there");
+            let (_data, _stat, watcher) = read.expect("the node exists");
             watcher
         })
     }
@@ -52,19 +53,19 @@ impl bench_harness::Client for Peer {
     }
 }
 
-async fn run(order: Order) {
-    let connect = Peer::connect(&order.server, Duration::from_secs(30));
-    match order.workload {
+async fn run(args: Args) {
+    let connect = Peer::connect(&args.server, Duration::from_secs(30));
+    match args.workload {
         Workload::Tree => trees::cache(&connect.await.0).await,
-        Workload::Bundles => trees::bundles(&connect.await.0, &order).await,
-        Workload::Bulk => trees::bulk(&connect.await.0, &order).await,
-        _ => bench_harness::run::<Peer>(order.clone()).await,
+        Workload::Bundles => trees::bundles(&connect.await.0, &args).await,
+        Workload::Bulk => trees::bulk(&connect.await.0, &args).await,
+        _ => bench_harness::run::<Peer>(args.clone()).await,
     }
 }
 
 fn main() {
-    let order = Order::from_args();
-    let runtime = bench_harness::tokio_runtime(&order);
+    let args = Args::from_command_line();
+    let runtime = bench_harness::tokio_runtime(&args);
     // Runs in a task, like the other clients: waking the future of `block_on` costs a system call.
-    runtime.block_on(runtime.spawn(run(order))).expect("nothing panics");
+    runtime.block_on(runtime.spawn(run(args))).expect("the workload does not panic");
 }

@@ -19,7 +19,7 @@ use zk_testing::ensemble;
 
 use self::rows::{Row, Variant};
 use crate::{
-    Outcome, clients,
+    Result, clients,
     options::Options,
     process::Process,
     proxy::{self, Traffic},
@@ -29,23 +29,23 @@ use crate::{
 
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 
-/// How long workers may take for as many operations as there are workers, before the warm-up. A
-/// hundred of them that each list a long queue are slow to begin.
-const START: Duration = Duration::from_secs(10);
+/// The warm-up begins after one operation per worker, or after this time. A hundred workers that
+/// each list a long queue are slow to start.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a row runs before its first measurement, for the server's sake.
+/// How long a row runs before its first measurement, to warm up the server's JVM.
 const SERVER_WARM_UP: Duration = Duration::from_secs(6);
 
 /// How long workers run before and during the measurement, unless their queue runs low earlier.
 const WARM_UP: Duration = Duration::from_millis(500);
 const WARM_UP_PER_WORKER: Duration = Duration::from_millis(30);
-const MEASURED: Duration = Duration::from_secs(2);
+const MEASURED_TIME: Duration = Duration::from_secs(2);
 
-/// How often the runner looks whether a queue runs low.
-const INTERVAL: Duration = Duration::from_millis(20);
+/// How often the runner checks whether a queue runs low.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A client that takes longer than this, and than ten measurements, is stopped.
-const LIMIT: Duration = Duration::from_secs(60);
+/// A program is killed after this time, or after ten times its measured time if that is longer.
+const MIN_PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The server and the programs of a run.
 pub(crate) struct Bench {
@@ -64,7 +64,7 @@ impl Bench {
     /// # Errors
     ///
     /// When no selected client takes part, or the server does not start.
-    pub(crate) fn start(options: &Options) -> Outcome<Self> {
+    pub(crate) fn start(options: &Options) -> Result<Self> {
         if !options.workloads.is_empty() && !Variant::ALL.iter().any(|variant| variant.is_selected(options)) {
             return Err(
                 format!("the clients of contention are {}", Variant::ALL.map(Variant::client).join(", ")).into()
@@ -82,7 +82,7 @@ impl Bench {
     }
 
     /// Measures a row for each selected client. One that fails has no figures at that point.
-    pub(crate) fn measure(&self, row: &Row, options: &Options) -> Outcome<Vec<(String, Samples)>> {
+    pub(crate) fn measure(&self, row: &Row, options: &Options) -> Result<Vec<(String, Samples)>> {
         let mut measured = Vec::new();
         for &variant in row.variants.iter().filter(|variant| variant.is_selected(options)) {
             let program = match self.program(variant) {
@@ -100,8 +100,8 @@ impl Bench {
                 eprint!("{} {} {workers}: ", row.name, variant.client());
                 let path = format!("/{}-{}-{workers}", row.name, variant.client());
                 let items = row.prepare(&self.client, &path, variant, workers)?;
-                let time = MEASURED.mul_f64(options.scale);
-                let mut command = limited(&program, time);
+                let time = MEASURED_TIME.mul_f64(options.scale);
+                let mut command = with_timeout(&program, time);
                 command.args([row.recipe(), &self.proxy.address().to_string(), &path, &workers.to_string()]);
                 match self.run(&mut command, workers, items, time) {
                     Ok((rate, requests)) => {
@@ -119,11 +119,12 @@ impl Bench {
 
     /// Runs a row without the proxy, and measures nothing. Otherwise Java's compiler takes a third
     /// of the processor time during the first measurements.
-    fn warm_server_up(&self, row: &Row, variant: Variant, program: &[String]) -> Outcome<()> {
+    fn warm_server_up(&self, row: &Row, variant: Variant, program: &[String]) -> Result<()> {
         const WORKERS: usize = 5;
         let path = format!("/{}-warm-up", row.name);
+        // Prepares a queue as long as for 100 workers, and uses at most 90 % of it.
         let items = row.prepare(&self.client, &path, variant, 100)?;
-        let mut command = limited(program, SERVER_WARM_UP);
+        let mut command = with_timeout(program, SERVER_WARM_UP);
         command.args([row.recipe(), &self.server.address().to_string(), &path, &WORKERS.to_string()]);
         self.wait(&mut Workers::start(&mut command)?, SERVER_WARM_UP, items / 10 * 9).map(drop)
     }
@@ -135,32 +136,34 @@ impl Bench {
             Variant::Baseline => "baseline",
             Variant::Plain => "plain",
         };
-        let program = clients::binaries().join("client-contention");
-        if !program.exists() {
-            return Err("the program client-contention was not built".to_owned());
-        }
-        Ok(vec![program.display().to_string(), flavour.to_owned()])
+        let mut program = clients::rust("client-contention")?;
+        program.push(flavour.to_owned());
+        Ok(program)
     }
 
-    /// Runs `count` workers with so many `items` to take. Returns their operations in a second, and
-    /// the requests for each.
-    fn run(&self, command: &mut Command, count: usize, items: u64, time: Duration) -> Outcome<(f64, f64)> {
+    /// Runs `count` workers whose queue, if any, has `items` entries. Returns the operations per
+    /// second, and the requests per operation.
+    fn run(&self, command: &mut Command, count: usize, items: u64, time: Duration) -> Result<(f64, f64)> {
         let mut workers = Workers::start(command)?;
-        self.wait(&mut workers, START, count as u64)?;
-        let first = self.wait(&mut workers, WARM_UP + WARM_UP_PER_WORKER * count.min(100) as u32, items / 10 * 3)?;
+        self.wait(&mut workers, START_TIMEOUT, count as u64)?;
+        let warm_up = WARM_UP + WARM_UP_PER_WORKER * count.min(100) as u32;
+        // A queue must not run empty: the warm-up ends at 30 % of it, and the measurement at 80 %.
+        let first = self.wait(&mut workers, warm_up, items / 10 * 3)?;
         let last = self.wait(&mut workers, time, items / 10 * 8)?;
         let operations = (last.operations - first.operations) as f64;
         if operations == 0.0 {
             return Err("no operation has ended".into());
         }
-        Ok((operations / (last.time - first.time).as_secs_f64(), (last.requests - first.requests) as f64 / operations))
+        let seconds = (last.time - first.time).as_secs_f64();
+        let requests = (last.requests - first.requests) as f64;
+        Ok((operations / seconds, requests / operations))
     }
 
-    /// Waits for a time, or until the workers have done so many operations.
-    fn wait(&self, workers: &mut Workers, time: Duration, operations: u64) -> Outcome<Progress> {
+    /// Waits for `time`, or until the workers have completed `operations` in total.
+    fn wait(&self, workers: &mut Workers, time: Duration, operations: u64) -> Result<Progress> {
         let end = Instant::now() + time;
         loop {
-            thread::sleep(INTERVAL);
+            thread::sleep(POLL_INTERVAL);
             let done = workers.operations()?;
             let progress = Progress { time: Instant::now(), operations: done, requests: self.traffic.requests() };
             if progress.time >= end || done >= operations {
@@ -171,9 +174,9 @@ impl Bench {
 }
 
 /// Returns the command of a program that is stopped if it takes far longer than `time`.
-fn limited(program: &[String], time: Duration) -> Command {
+fn with_timeout(program: &[String], time: Duration) -> Command {
     let mut command = Command::new("timeout");
-    command.arg(LIMIT.max(time * 10).as_secs().to_string()).args(program);
+    command.arg(MIN_PROGRAM_TIMEOUT.max(time * 10).as_secs().to_string()).args(program);
     command
 }
 
@@ -189,13 +192,13 @@ struct Workers(Process);
 
 impl Workers {
     /// Starts the process, and waits until its workers run.
-    fn start(command: &mut Command) -> Outcome<Self> {
+    fn start(command: &mut Command) -> Result<Self> {
         let mut process = Process::start(command)?;
-        process.line()?;
+        process.read_line()?;
         Ok(Self(process))
     }
 
-    fn operations(&mut self) -> Outcome<u64> {
+    fn operations(&mut self) -> Result<u64> {
         Ok(*self.0.ask("")?.first().ok_or("the client did not answer with a number")?)
     }
 }

@@ -12,7 +12,7 @@ use crate::{plot::STYLE, results::Results};
 const COLUMNS: usize = 3;
 const PANEL_WIDTH: f64 = 252.0;
 const PANEL_HEIGHT: f64 = 190.0;
-const TOP: f64 = 78.0;
+const HEADER_HEIGHT: f64 = 78.0;
 
 /// The numbers of workers that are marked on the axis.
 const MARKED_WORKERS: [usize; 5] = [1, 5, 20, 100, 1000];
@@ -21,10 +21,12 @@ const LINE_STYLE: &str = "polyline{fill:none!important;stroke-width:2}polyline.o
 polyline.baseline{stroke:#bf8700;stroke-dasharray:5 4}polyline.peer{stroke:#9a9fa6}.note{font-size:12px}\
 @media(prefers-color-scheme:dark){polyline.ours{stroke:#4493f8}polyline.baseline{stroke:#d29922}polyline.peer{stroke:#6e7681}}";
 
+/// Returns the JSON key of the operations per second.
 pub(super) fn rate_key(workers: usize) -> String {
     format!("ops_per_s_of_{workers}")
 }
 
+/// Returns the JSON key of the requests per operation.
 pub(super) fn requests_key(workers: usize) -> String {
     format!("requests_of_{workers}")
 }
@@ -87,6 +89,7 @@ pub(crate) fn table(results: &Results, text: &mut String) {
     }
 }
 
+/// Returns the CSS class of a variant's line.
 fn class(variant: Variant) -> &'static str {
     match variant {
         Variant::Recipe => "ours",
@@ -102,7 +105,7 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
         return None;
     }
     let width = PANEL_WIDTH * COLUMNS as f64;
-    let height = TOP + PANEL_HEIGHT * rows.len().div_ceil(COLUMNS) as f64;
+    let height = HEADER_HEIGHT + PANEL_HEIGHT * rows.len().div_ceil(COLUMNS) as f64;
     let title = title();
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" height=\"{height}\" \
@@ -123,7 +126,7 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
     }
     for (index, row) in rows.into_iter().enumerate() {
         let x = PANEL_WIDTH * (index % COLUMNS) as f64;
-        let y = TOP + PANEL_HEIGHT * (index / COLUMNS) as f64;
+        let y = HEADER_HEIGHT + PANEL_HEIGHT * (index / COLUMNS) as f64;
         _ = write!(svg, "<g transform=\"translate({x} {y})\">");
         panel(row, &series(results, row), &mut svg);
         svg.push_str("</g>");
@@ -139,14 +142,14 @@ fn panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
     let top = 32.0;
     let bottom = PANEL_HEIGHT - 30.0;
     let decades = || series.iter().flat_map(|(_, points)| points).map(|point| point.rate.log10());
-    let first = decades().fold(f64::MAX, f64::min).floor();
-    let last = decades().fold(first + 1.0, f64::max).ceil();
+    let first_decade = decades().fold(f64::MAX, f64::min).floor();
+    let last_decade = decades().fold(first_decade + 1.0, f64::max).ceil();
     let most_workers = row.workers.iter().copied().fold(1, usize::max);
     let x_of = |workers: usize| left + (right - left) * (workers as f64).log10() / (most_workers as f64).log10();
-    let y_of = |rate: f64| bottom - (bottom - top) * (rate.log10() - first) / (last - first);
+    let y_of = |rate: f64| bottom - (bottom - top) * (rate.log10() - first_decade) / (last_decade - first_decade);
 
     _ = write!(svg, "<text x=\"{left}\" y=\"18\">{}</text>", row.title);
-    for decade in first as i32..=last as i32 {
+    for decade in first_decade as i32..=last_decade as i32 {
         let rate = 10_f64.powi(decade);
         let y = y_of(rate);
         _ = write!(svg, "<line class=\"grid\" x1=\"{left}\" y1=\"{y:.1}\" x2=\"{right}\" y2=\"{y:.1}\"/>");
@@ -165,10 +168,10 @@ fn panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
     // This client comes first in a row, and is drawn on top.
     for (variant, points) in series.iter().rev() {
         let class = class(*variant);
-        let places: Vec<_> = points.iter().map(|point| (x_of(point.workers), y_of(point.rate))).collect();
-        let line: Vec<_> = places.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
+        let coordinates: Vec<_> = points.iter().map(|point| (x_of(point.workers), y_of(point.rate))).collect();
+        let line: Vec<_> = coordinates.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
         _ = write!(svg, "<polyline class=\"{class}\" points=\"{}\"/>", line.join(" "));
-        for (x, y) in places {
+        for (x, y) in coordinates {
             _ = write!(svg, "<circle class=\"{class}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\"/>");
         }
     }

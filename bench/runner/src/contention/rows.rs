@@ -1,23 +1,28 @@
-//! The recipes that workers compete for, and the nodes that they begin with.
+//! The rows of the `contention` table: the recipes that workers compete for, and their nodes.
 
 use bench_harness::SMALL_DATA;
 use zk_blocking::{
     Client, Wait,
     code::CreateMode,
-    recipes::{BulkWrites, Put, WorkQueue},
+    recipes::{Put, WorkQueue},
     request::{Create2, Op},
 };
 
 use self::Variant::{Baseline, Curator, Plain, Recipe};
-use crate::{Outcome, options::Options};
+use crate::{Result, options::Options, servers::write_in_bulk};
 
 /// The name that selects all rows, and with which the name of each begins.
 pub(crate) const WORKLOAD: &str = "contention";
 
-/// One recipe in one use.
+/// The initial length of a queue is the base, plus a share for each worker.
+const BASE_ITEMS: usize = 500;
+const ITEMS_PER_WORKER: usize = 150;
+
+/// A recipe with one set of options.
 pub(crate) struct Row {
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
+    /// The numbers of workers to measure.
     pub(crate) workers: &'static [usize],
     pub(crate) variants: &'static [Variant],
     nodes: Nodes,
@@ -35,7 +40,7 @@ pub(crate) enum Variant {
     Curator,
 }
 
-/// What is below the node of a run at its beginning.
+/// The nodes that the runner creates below a run's path before the workers start.
 #[derive(Clone, Copy)]
 enum Nodes {
     Nothing,
@@ -81,7 +86,7 @@ impl Variant {
     }
 
     pub(super) fn is_selected(self, options: &Options) -> bool {
-        options.clients.is_empty() || options.clients.iter().any(|name| name == self.client())
+        options.selects_client(self.client())
     }
 }
 
@@ -92,7 +97,7 @@ pub(crate) fn selected(options: &Options) -> Vec<&'static Row> {
 }
 
 impl Row {
-    /// Returns the name by which clients know the row.
+    /// Returns the name without `contention-`, which is the argument of the client programs.
     pub(super) fn recipe(&self) -> &'static str {
         &self.name[WORKLOAD.len() + 1..]
     }
@@ -100,13 +105,13 @@ impl Row {
     /// Creates the nodes of a run. Returns how many operations they are enough for.
     ///
     /// A queue is no longer than its workers need, because some clients list it for each take.
-    pub(super) fn prepare(&self, client: &Client, path: &str, variant: Variant, workers: usize) -> Outcome<u64> {
+    pub(super) fn prepare(&self, client: &Client, path: &str, variant: Variant, workers: usize) -> Result<u64> {
         client.create(path, b"").wait()?;
-        let items = 500 + workers * 150;
+        let items = BASE_ITEMS + workers * ITEMS_PER_WORKER;
         match self.nodes {
             Nodes::Nothing => return Ok(u64::MAX),
             Nodes::PerWorker => {
-                write(client, (0..workers).map(|number| Op::create(format!("{path}/{number}"), &SMALL_DATA)))?;
+                write_in_bulk(client, (0..workers).map(|number| Op::create(format!("{path}/{number}"), &SMALL_DATA)))?;
                 return Ok(u64::MAX);
             }
             Nodes::Queue => {
@@ -116,7 +121,7 @@ impl Row {
                 };
                 let prefixes: Vec<_> = (0..items).map(prefix).collect();
                 let creates = prefixes.iter().map(|prefix| Create2::new(prefix, &SMALL_DATA));
-                write(client, creates.map(|create| Op::Create(create.mode(CreateMode::PersistentSequential))))?;
+                write_in_bulk(client, creates.map(|create| Op::Create(create.mode(CreateMode::PersistentSequential))))?;
             }
             Nodes::WorkQueue => {
                 // The baselines need the parent of the claims.
@@ -131,12 +136,4 @@ impl Row {
         }
         Ok(items as u64)
     }
-}
-
-pub(crate) fn write<'a>(client: &Client, ops: impl Iterator<Item = Op<'a>>) -> Outcome<()> {
-    let mut writes = BulkWrites::new(client, ops);
-    while let Some(written) = writes.next().wait() {
-        written.result?;
-    }
-    Ok(())
 }

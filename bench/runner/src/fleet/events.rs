@@ -1,4 +1,6 @@
-//! What happens to a fleet.
+//! The events of the workload `fleet`: restarts, a pause, outages and a burst of writes.
+//!
+//! Each changes the cached tree, and measures how long the clients' views of it take to catch up.
 
 use std::{
     thread,
@@ -6,7 +8,7 @@ use std::{
 };
 
 use super::{WORKLOAD, members::Fleet, report::Views};
-use crate::{Outcome, options::Options};
+use crate::{Result, options::Options};
 
 const PAUSE: Duration = Duration::from_secs(4);
 
@@ -17,7 +19,7 @@ pub(crate) struct Event {
     pub(crate) name: &'static str,
     pub(super) title: &'static str,
     /// Causes the event, and waits for the views. All servers serve again when it returns.
-    pub(super) run: fn(&mut Fleet) -> Outcome<Views>,
+    pub(super) run: fn(&mut Fleet) -> Result<Views>,
 }
 
 pub(crate) const EVENTS: &[Event] = &[
@@ -34,34 +36,34 @@ pub(super) fn selected(options: &Options) -> Vec<&'static Event> {
     EVENTS.iter().filter(|event| options.is_real && (options.workloads.is_empty() || is_named(event))).collect()
 }
 
-fn rolling_restart(fleet: &mut Fleet) -> Outcome<Views> {
+fn rolling_restart(fleet: &mut Fleet) -> Result<Views> {
     let mut order = fleet.servers.followers();
     order.push(fleet.servers.leader());
-    let mut worst = Views::RightAfter(Duration::ZERO);
+    let mut worst = Views::UpToDateAfter(Duration::ZERO);
     for server in order {
         fleet.servers.stop(server)?;
-        worst = worst.max(change_without(fleet, server)?);
+        worst = worst.max(change_while_down(fleet, server)?);
         thread::sleep(BETWEEN_RESTARTS);
     }
     Ok(worst)
 }
 
-fn killed_leader(fleet: &mut Fleet) -> Outcome<Views> {
+fn killed_leader(fleet: &mut Fleet) -> Result<Views> {
     let leader = fleet.servers.leader();
     fleet.servers.kill(leader)?;
-    change_without(fleet, leader)
+    change_while_down(fleet, leader)
 }
 
 /// Changes nodes while a server is down, waits for the views, and starts the server again.
-fn change_without(fleet: &mut Fleet, server: usize) -> Outcome<Views> {
-    let serving = Instant::now();
+fn change_while_down(fleet: &mut Fleet, server: usize) -> Result<Views> {
+    let quorum_formed = Instant::now();
     fleet.tree.change(fleet.servers.writer()?)?;
-    let views = fleet.wait_for_views(serving)?;
+    let views = fleet.wait_for_views(quorum_formed)?;
     fleet.servers.start_again(server)?;
     Ok(views)
 }
 
-fn paused_follower(fleet: &mut Fleet) -> Outcome<Views> {
+fn paused_follower(fleet: &mut Fleet) -> Result<Views> {
     let follower = fleet.servers.followers()[0];
     fleet.servers.server(follower).pause()?;
     change_during(fleet, PAUSE)?;
@@ -69,7 +71,7 @@ fn paused_follower(fleet: &mut Fleet) -> Outcome<Views> {
     fleet.wait_for_views(Instant::now())
 }
 
-fn outage(fleet: &mut Fleet, length: Duration) -> Outcome<Views> {
+fn outage(fleet: &mut Fleet, length: Duration) -> Result<Views> {
     fleet.servers.cut_off();
     change_during(fleet, length)?;
     fleet.servers.allow()?;
@@ -77,14 +79,14 @@ fn outage(fleet: &mut Fleet, length: Duration) -> Outcome<Views> {
 }
 
 /// Changes nodes, and waits for the rest of the time.
-fn change_during(fleet: &mut Fleet, time: Duration) -> Outcome<()> {
+fn change_during(fleet: &mut Fleet, time: Duration) -> Result<()> {
     let began = Instant::now();
     fleet.tree.change(fleet.servers.writer()?)?;
     thread::sleep(time.saturating_sub(began.elapsed()));
     Ok(())
 }
 
-fn burst(fleet: &mut Fleet) -> Outcome<Views> {
+fn burst(fleet: &mut Fleet) -> Result<Views> {
     let began = Instant::now();
     fleet.tree.burst(fleet.servers.writer()?)?;
     fleet.wait_for_views(began)

@@ -1,4 +1,7 @@
 //! Starts the clients of one library, and observes them during an event.
+//!
+//! A client's *view* is the tree according to its cache's events. [`bench_harness::fleet`] lists
+//! the commands with which the runner queries the clients.
 
 use std::{
     process::Command,
@@ -17,19 +20,19 @@ use super::{
     servers::Servers,
     tree::Tree,
 };
-use crate::{Outcome, contention::rows::write, process::Process};
+use crate::{Result, process::Process, servers::write_in_bulk};
 
 /// How long the runner waits for the views, and then for the rest of the recovery.
-const LIMIT: Duration = Duration::from_secs(90);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A program that runs for longer than this is stopped, in seconds.
-const PROGRAM_LIMIT_S: &str = "1800";
+const PROGRAM_TIMEOUT_SECS: &str = "1800";
 
 /// How often the runner asks for the views.
-const INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A fleet is quiet if a client sends at most so many requests in this time, on average. An idle
-/// one sends less than half of that.
+/// A fleet is quiet if a client sends at most this many requests in [`QUIET_TIME`], on average. An
+/// idle client sends less than half of that.
 const QUIET_REQUESTS: u64 = 12;
 const QUIET_TIME: Duration = Duration::from_secs(2);
 
@@ -42,32 +45,34 @@ pub(super) struct Fleet {
 
 impl Fleet {
     /// Starts servers and clients. The clients start one after the other, as in a deploy.
-    pub(super) fn start(program: &[String], size: usize) -> Outcome<Self> {
+    pub(super) fn start(program: &[String], size: usize) -> Result<Self> {
         let mut servers = Servers::start()?;
         let writer = servers.writer()?;
-        write(writer, [LOCKS, MEMBERS, STATES].into_iter().map(|path| Op::create(path, b"")))?;
-        write(writer, (0..size).map(|number| Op::create(format!("{STATES}/{number}"), &SMALL_DATA)))?;
+        write_in_bulk(writer, [LOCKS, MEMBERS, STATES].into_iter().map(|path| Op::create(path, b"")))?;
+        write_in_bulk(writer, (0..size).map(|number| Op::create(format!("{STATES}/{number}"), &SMALL_DATA)))?;
         let tree = Tree::create(writer)?;
 
         let mut command = Command::new("timeout");
-        command.arg(PROGRAM_LIMIT_S).args(program).arg(servers.connect_string());
+        command.arg(PROGRAM_TIMEOUT_SECS).args(program).arg(servers.connect_string());
         command.arg(Config::DEFAULT_SESSION_TIMEOUT.as_millis().to_string());
         let mut fleet = Self { process: Process::start(&mut command)?, servers, tree, size: 0 };
         while fleet.size < size {
             fleet.process.ask("add")?;
             fleet.size += 1;
             if let Views::Wrong(_) = fleet.wait_for_views(Instant::now())? {
-                return Err(format!("the cache of client {} was not filled in {LIMIT:?}", fleet.size).into());
+                return Err(format!("the cache of client {} was not filled in {RECOVERY_TIMEOUT:?}", fleet.size).into());
             }
         }
         if !fleet.wait_for_recovery()? {
-            return Err(format!("the fleet did not come to rest in {LIMIT:?}; try a lower --fleet-size").into());
+            return Err(
+                format!("the fleet did not come to rest in {RECOVERY_TIMEOUT:?}; try a lower --fleet-size").into()
+            );
         }
         Ok(fleet)
     }
 
     /// Causes an event, and counts until the fleet has recovered.
-    pub(super) fn measure(&mut self, event: fn(&mut Self) -> Outcome<Views>) -> Outcome<Figures> {
+    pub(super) fn measure(&mut self, event: fn(&mut Self) -> Result<Views>) -> Result<Figures> {
         self.process.ask("counts")?;
         let requests_before = self.servers.traffic.frames();
         let bytes_before = self.servers.traffic.bytes();
@@ -96,29 +101,31 @@ impl Fleet {
     }
 
     /// Waits until all views show what was written. The time counts from `since`.
-    pub(super) fn wait_for_views(&mut self, since: Instant) -> Outcome<Views> {
+    pub(super) fn wait_for_views(&mut self, since: Instant) -> Result<Views> {
         loop {
             match self.count_wrong("views")? {
-                0 => return Ok(Views::RightAfter(since.elapsed())),
-                wrong if since.elapsed() > LIMIT => return Ok(Views::Wrong(wrong)),
-                _ => thread::sleep(INTERVAL),
+                0 => return Ok(Views::UpToDateAfter(since.elapsed())),
+                wrong if since.elapsed() > RECOVERY_TIMEOUT => return Ok(Views::Wrong(wrong)),
+                _ => thread::sleep(POLL_INTERVAL),
             }
         }
     }
 
-    fn count_wrong(&mut self, command: &str) -> Outcome<usize> {
-        let right = self.tree.digest();
-        Ok(self.size - self.process.ask(command)?.into_iter().filter(|digest| *digest == right).count())
+    /// Returns how many clients answer `command` with a digest that differs from the tree's.
+    fn count_wrong(&mut self, command: &str) -> Result<usize> {
+        let expected = self.tree.digest();
+        Ok(self.size - self.process.ask(command)?.into_iter().filter(|digest| *digest == expected).count())
     }
 
-    /// Waits until the fleet is whole and quiet: a cache may go on reading when its view is right.
-    /// Returns whether that was in time.
-    fn wait_for_recovery(&mut self) -> Outcome<bool> {
+    /// Waits until the fleet is healthy and quiet: an up-to-date cache may still be reading.
+    /// Returns `false` on timeout.
+    fn wait_for_recovery(&mut self) -> Result<bool> {
         let began = Instant::now();
-        while began.elapsed() < LIMIT {
+        while began.elapsed() < RECOVERY_TIMEOUT {
             let before = self.servers.traffic.frames();
             thread::sleep(QUIET_TIME);
-            if self.servers.traffic.frames() - before <= QUIET_REQUESTS * self.size as u64 && self.is_whole()? {
+            let requests = self.servers.traffic.frames() - before;
+            if requests <= QUIET_REQUESTS * self.size as u64 && self.is_healthy()? {
                 return Ok(true);
             }
         }
@@ -126,13 +133,13 @@ impl Fleet {
     }
 
     /// Returns whether all clients work, and the leader has their registrations and locks.
-    fn is_whole(&mut self) -> Outcome<bool> {
+    fn is_healthy(&mut self) -> Result<bool> {
         if self.servers.connections() != self.size || self.process.ask("working")? != [self.size as u64] {
             return Ok(false);
         }
         let writer = self.servers.writer()?;
-        let below = |path| writer.get_all_children_number(path).wait().map(|count| count as usize);
+        let descendants = |path| writer.get_all_children_number(path).wait().map(|count| count as usize);
         // A lock has a node of its own, and one for its holder.
-        Ok(below(MEMBERS)? == self.size && below(LOCKS)? == 2 * self.size)
+        Ok(descendants(MEMBERS)? == self.size && descendants(LOCKS)? == 2 * self.size)
     }
 }

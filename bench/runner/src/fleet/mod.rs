@@ -17,7 +17,7 @@ use self::{
     members::Fleet,
     report::{Figures, LibraryResults},
 };
-use crate::{Outcome, clients, options::Options, round::rotation};
+use crate::{Result, clients, options::Options, round::rotation};
 
 pub(crate) const WORKLOAD: &str = "fleet";
 
@@ -26,10 +26,10 @@ const LIBRARIES: [&str; 2] = [OURS, "curator"];
 
 /// Measures the selected events, and prints the table. A run of all events and libraries also
 /// replaces the table in `bench/README.md`, unless `--out` names another folder.
-pub(crate) fn run(options: &Options, machine: &str) -> Outcome<()> {
+pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
     let events = events::selected(options);
     let mut libraries = LIBRARIES.to_vec();
-    libraries.retain(|library| options.clients.is_empty() || options.clients.iter().any(|name| name == library));
+    libraries.retain(|library| options.selects_client(library));
     if events.is_empty() || (libraries.is_empty() && options.workloads.is_empty()) {
         return Ok(());
     }
@@ -70,22 +70,18 @@ pub(crate) fn run(options: &Options, machine: &str) -> Outcome<()> {
 
 /// Returns the command that runs a library's clients, or why there is none.
 fn program(library: &str) -> Result<Vec<String>, String> {
-    if library != OURS {
-        return clients::java("Fleet", clients::CURATOR);
-    }
-    let program = clients::binaries().join("client-fleet");
-    if !program.exists() {
-        return Err("the program client-fleet was not built".to_owned());
-    }
-    Ok(vec![program.display().to_string()])
+    if library == OURS { clients::rust("client-fleet") } else { clients::java("Fleet", clients::CURATOR) }
 }
 
 /// Runs one round for one library. Returns the figures of each selected event.
-fn measure(library: &str, program: &[String], options: &Options) -> Outcome<Vec<Figures>> {
+fn measure(library: &str, program: &[String], options: &Options) -> Result<Vec<Figures>> {
     let mut measured = Vec::new();
     let mut healthy = None;
     for event in events::selected(options) {
-        let mut fleet = healthy.take().map_or_else(|| Fleet::start(program, options.fleet_size), Ok)?;
+        let mut fleet = match healthy.take() {
+            Some(fleet) => fleet,
+            None => Fleet::start(program, options.fleet_size)?,
+        };
         let figures = fleet.measure(event.run)?;
         eprintln!("{}", report::row(event.name, library, &[&figures]));
         // A fleet that has not recovered would distort the next event.

@@ -3,9 +3,9 @@
 use std::{fmt::Write, time::Duration};
 
 use super::events::Event;
-use crate::{Outcome, results::Spread};
+use crate::{Result, results::Spread};
 
-/// The lines around the table in the benchmarks' page.
+/// The lines around the table in `bench/README.md`.
 const BEGIN: &str = "<!-- bench/run writes the table of fleet below -->\n";
 const END: &str = "<!-- end of the table -->\n";
 
@@ -29,11 +29,12 @@ pub(super) struct Figures {
     pub(super) has_recovered: bool,
 }
 
-/// The views after an event. Greater is worse.
+/// Whether and when the clients' caches caught up after an event. Greater is worse.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Views {
-    RightAfter(Duration),
-    /// So many were still wrong when the runner stopped waiting.
+    /// All caches were up to date after this time.
+    UpToDateAfter(Duration),
+    /// This many caches were still wrong when the runner stopped waiting.
     Wrong(usize),
 }
 
@@ -90,7 +91,7 @@ fn views_cell(rounds: &[&Figures]) -> String {
     let mut wrong_counts = Vec::new();
     for round in rounds {
         match round.views {
-            Views::RightAfter(time) => seconds.push(time.as_secs_f64()),
+            Views::UpToDateAfter(time) => seconds.push(time.as_secs_f64()),
             Views::Wrong(count) => wrong_counts.push(count),
         }
     }
@@ -114,12 +115,12 @@ fn decimal_cell(values: impl Iterator<Item = f64>) -> String {
 
 /// Omits the range if its ends are equal after formatting.
 fn median_and_range(spread: Spread, format: impl Fn(f64) -> String) -> String {
-    let [median, least, most] = [spread.median, spread.least, spread.most].map(format);
-    if least == most { median } else { format!("{median} ({least}–{most})") }
+    let [median, min, max] = [spread.median, spread.min, spread.max].map(format);
+    if min == max { median } else { format!("{median} ({min}–{max})") }
 }
 
-/// Returns the benchmarks' page with another table.
-pub(super) fn replace_table(page: &str, table: &str) -> Outcome<String> {
+/// Returns `page` with `table` between the marker lines.
+pub(super) fn replace_table(page: &str, table: &str) -> Result<String> {
     let missing = |line: &str| format!("bench/README.md lacks the line {}", line.trim());
     let (before, rest) = page.split_once(BEGIN).ok_or_else(|| missing(BEGIN))?;
     let (_, after) = rest.split_once(END).ok_or_else(|| missing(END))?;
@@ -132,7 +133,7 @@ mod tests {
     use crate::fleet::events::EVENTS;
 
     #[test]
-    fn a_new_table_replaces_the_last_one_and_nothing_else() -> Outcome<()> {
+    fn a_new_table_replaces_the_last_one_and_nothing_else() -> Result<()> {
         let page = include_str!("../../../README.md");
 
         let first = replace_table(page, "| first run |\n")?;
@@ -152,7 +153,7 @@ mod tests {
             presumed_lost: 0,
             failed_calls: 0,
             slowest_call: Duration::from_millis(1500),
-            views: Views::RightAfter(Duration::from_secs(seconds)),
+            views: Views::UpToDateAfter(Duration::from_secs(seconds)),
             requests: 7000,
             bytes: 2_500_000,
             has_recovered: true,
@@ -206,7 +207,7 @@ mod tests {
             locks_lost: 5,
             presumed_lost: 4,
             failed_calls: 3,
-            views: Views::RightAfter(Duration::MAX).max(Views::Wrong(2)),
+            views: Views::UpToDateAfter(Duration::MAX).max(Views::Wrong(2)),
             has_recovered: false,
             ..recovered_after(0)
         };

@@ -6,11 +6,11 @@ use zk_blocking::{Client, Wait};
 use zk_testing::ensemble::{Builder, Ensemble, Proxy, Server};
 
 use crate::{
-    Outcome,
+    Result,
     proxy::{self, Traffic},
 };
 
-const ELECTION_LIMIT: Duration = Duration::from_secs(60);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Long enough for the runner's own session to outlast servers that a fleet overloads.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    pub(super) fn start() -> Outcome<Self> {
+    pub(super) fn start() -> Result<Self> {
         // The times are those of ZooKeeper's sample configuration. Java's optimizing compiler stays
         // off, because it would compete with the fleet for the cores after each restart.
         let ensemble = Builder::new()
@@ -36,7 +36,7 @@ impl Servers {
         let traffic = Arc::default();
         let proxy = |server: &Server| proxy::start(server.address(), Duration::ZERO, Arc::clone(&traffic));
         let proxies = ensemble.servers().iter().map(proxy).collect::<io::Result<_>>()?;
-        let leader = ensemble.wait_quorum(ELECTION_LIMIT)?;
+        let leader = ensemble.wait_quorum(ELECTION_TIMEOUT)?;
         Ok(Self { traffic, writer: None, proxies, ensemble, leader })
     }
 
@@ -51,7 +51,7 @@ impl Servers {
     }
 
     /// Returns the runner's own client, which is connected to the leader without a proxy.
-    pub(super) fn writer(&mut self) -> Outcome<&Client> {
+    pub(super) fn writer(&mut self) -> Result<&Client> {
         let address = self.server(self.leader).connect_string();
         let writer = match self.writer.take() {
             Some(writer) => writer,
@@ -76,31 +76,31 @@ impl Servers {
     }
 
     /// Stops a server, and waits until the others serve.
-    pub(super) fn stop(&mut self, index: usize) -> Outcome<()> {
-        self.end(index, Server::stop)
+    pub(super) fn stop(&mut self, index: usize) -> Result<()> {
+        self.take_down(index, Server::stop)
     }
 
     /// Kills a server, and waits until the others serve.
-    pub(super) fn kill(&mut self, index: usize) -> Outcome<()> {
-        self.end(index, Server::kill)
+    pub(super) fn kill(&mut self, index: usize) -> Result<()> {
+        self.take_down(index, Server::kill)
     }
 
-    fn end(&mut self, index: usize, end: fn(&Server) -> io::Result<()>) -> Outcome<()> {
+    fn take_down(&mut self, index: usize, terminate: fn(&Server) -> io::Result<()>) -> Result<()> {
         if let Some(writer) = self.writer.take_if(|_| index == self.leader) {
             writer.close().wait();
         }
         // An open proxy would accept the connections that the server's host refuses.
         self.proxies[index].refuse();
-        end(self.server(index))?;
-        self.leader = self.ensemble.wait_quorum(ELECTION_LIMIT)?;
+        terminate(self.server(index))?;
+        self.leader = self.ensemble.wait_quorum(ELECTION_TIMEOUT)?;
         Ok(())
     }
 
     /// Starts a server again, and waits until it serves.
-    pub(super) fn start_again(&mut self, index: usize) -> Outcome<()> {
+    pub(super) fn start_again(&mut self, index: usize) -> Result<()> {
         self.ensemble.start_again(&[index])?;
         self.proxies[index].allow()?;
-        self.leader = self.ensemble.wait_quorum(ELECTION_LIMIT)?;
+        self.leader = self.ensemble.wait_quorum(ELECTION_TIMEOUT)?;
         Ok(())
     }
 

@@ -1,19 +1,19 @@
-//! The tree that the fleet caches. The runner alone writes it, and so knows what views must show.
+//! The tree that the fleet caches. Only the runner writes it, so it knows what caches must hold.
 
 use std::collections::BTreeMap;
 
 use bench_harness::fleet::{CONFIG, hash};
 use zk_blocking::{Client, Wait, request::Op};
 
-use crate::{Outcome, contention::rows::write};
+use crate::{Result, servers::write_in_bulk};
 
 const NODES: usize = 1000;
 const NODE_BYTES: usize = 1000;
 const FOLDERS: usize = 10;
 
-/// How many nodes get new data in a fault, and in a burst.
-const CHANGED: usize = 20;
-const BURST: usize = 3000;
+/// How many nodes get new data during a restart, pause or outage.
+const CHANGED_NODES: usize = 20;
+const BURST_WRITES: usize = 3000;
 
 #[derive(Default)]
 pub(super) struct Tree {
@@ -23,31 +23,31 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    pub(super) fn create(client: &Client) -> Outcome<Self> {
+    pub(super) fn create(client: &Client) -> Result<Self> {
         let mut tree = Self::default();
-        write(client, folders().map(|path| Op::create(path, b"")))?;
-        write(client, (0..NODES).map(|_| tree.add_leaf()))?;
+        write_in_bulk(client, folders().map(|path| Op::create(path, b"")))?;
+        write_in_bulk(client, (0..NODES).map(|_| tree.add_leaf()))?;
         Ok(tree)
     }
 
-    /// Returns the digest of a view that is right.
+    /// Returns the digest of an up-to-date cache: the XOR of the hashes of all nodes.
     pub(super) fn digest(&self) -> u64 {
         folders().map(|path| hash(&path, b"")).chain(self.leaves.values().copied()).fold(0, |a, b| a ^ b)
     }
 
     /// Deletes a node, creates another, and sets the data of some. Those are spread evenly, so that
     /// no order of reading finds them sooner.
-    pub(super) fn change(&mut self, client: &Client) -> Outcome<()> {
+    pub(super) fn change(&mut self, client: &Client) -> Result<()> {
         let (deleted, _) = self.leaves.pop_first().ok_or("the tree has leaves")?;
-        let paths: Vec<_> = self.leaves.keys().rev().step_by(NODES / CHANGED).cloned().collect();
+        let paths: Vec<_> = self.leaves.keys().rev().step_by(NODES / CHANGED_NODES).cloned().collect();
         let mut ops = vec![Op::delete(deleted, None), self.add_leaf()];
         ops.extend(paths.iter().map(|path| Op::set_data(path.clone(), self.next_data(path), None)));
-        write(client, ops.into_iter())
+        write_in_bulk(client, ops.into_iter())
     }
 
     /// Sets the data of all nodes in turn, each by a request, without waiting in between.
-    pub(super) fn burst(&mut self, client: &Client) -> Outcome<()> {
-        let paths: Vec<_> = self.leaves.keys().cycle().take(BURST).cloned().collect();
+    pub(super) fn burst(&mut self, client: &Client) -> Result<()> {
+        let paths: Vec<_> = self.leaves.keys().cycle().take(BURST_WRITES).cloned().collect();
         let replies: Vec<_> = paths.iter().map(|path| client.set_data(path, self.next_data(path)).send()).collect();
         for reply in replies {
             reply.wait()?;
@@ -61,7 +61,7 @@ impl Tree {
         Op::create(path, data)
     }
 
-    /// Returns data that no node has had, and notes it as that of `path`.
+    /// Returns unique data, and records it as the expected data of `path`.
     fn next_data(&mut self, path: &str) -> Vec<u8> {
         self.writes += 1;
         let data = format!("{:<NODE_BYTES$}", self.writes).into_bytes();
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_digest_is_that_of_the_server_and_differs_after_each_change() -> Outcome<()> {
+    fn the_digest_matches_the_server_and_differs_after_each_change() -> Result<()> {
         let server = TestServer::start()?;
         let client = zk_blocking::connect(&server.connect_string())?;
         let mut tree = Tree::create(&client)?;

@@ -1,5 +1,5 @@
-//! Whole calls, with memory in place of a network: the replies of the server are prepared, except
-//! for their numbers.
+//! Cases that run whole calls through a `Session` or a `Client`, without a network. The replies are
+//! encoded in advance; only their xids are filled in.
 
 use std::{
     collections::VecDeque,
@@ -18,12 +18,15 @@ use zk_proto::{
     session::{Event, SubmitOptions},
 };
 
-use crate::codec::{DATA, PATH, event, get_data_reply, greeting, set_data_reply};
+use crate::codec::{DATA, PATH, connect_response, event, get_data_reply, set_data_reply};
+
+/// A fixed seed, so that each run executes the same instructions.
+pub(crate) const SEED: [u8; 32] = [7; 32];
 
 /// The number of requests in flight.
 const WINDOW: usize = 1000;
 
-/// The position of the number in a frame.
+/// The position of the xid in a frame.
 const XID: std::ops::Range<usize> = 4..8;
 
 pub(crate) fn session_one_by_one(iterations: usize) {
@@ -48,7 +51,9 @@ pub(crate) fn session_watches(iterations: usize) {
     for _ in 0..iterations.div_ceil(WINDOW) {
         for (number, path) in paths.iter().enumerate() {
             let request = GetData::new(path);
-            session.submit_watched(&request, number, number, SubmitOptions::default()).expect("there is room");
+            session
+                .submit_watched(&request, number, number, SubmitOptions::default())
+                .expect("the send queue has room");
         }
         server.exchange(&mut session, link, WINDOW, &mut input);
         paths.iter().for_each(|path| input.extend_from_slice(&event(path)));
@@ -61,33 +66,36 @@ pub(crate) fn session_watches(iterations: usize) {
     }
 }
 
+/// Submits `request` in batches of `window`, and decodes each reply.
 fn session<R: Request>(iterations: usize, window: usize, request: &R, reply: &[u8]) {
     let (mut session, link) = connected();
     let mut server = Server::new(reply);
     let mut input = BytesMut::new();
     for _ in 0..iterations.div_ceil(window) {
         for number in 0..window {
-            session.submit(black_box(request), number, SubmitOptions::default()).expect("there is room");
+            session.submit(black_box(request), number, SubmitOptions::default()).expect("the send queue has room");
         }
         server.exchange(&mut session, link, window, &mut input);
         for number in 0..window {
-            let Some(Event::Reply { tag, result: Ok(reply) }) = session.poll_event() else { panic!("a reply is due") };
+            let Some(Event::Reply { tag, result: Ok(reply) }) = session.poll_event() else {
+                panic!("expected a successful reply")
+            };
             assert_eq!(tag, number);
-            assert!(black_box(reply.decode::<R>()).is_ok(), "the reply is good");
+            assert!(black_box(reply.decode::<R>()).is_ok(), "the reply failed to decode");
         }
     }
 }
 
-/// The prepared replies need all requests in flight at once. The session keeps its window's
-/// accounts all the same.
+/// The prepared replies need all requests in flight at once. The session still does
+/// the bookkeeping for its window, so that is counted.
 fn config() -> Config {
-    let mut config = Config::from("server".parse::<ConnectString>().expect("a good name"));
+    let mut config = Config::from("server".parse::<ConnectString>().expect("the host name is valid"));
     config.limits.min_in_flight_requests = WINDOW;
     config
 }
 
 fn connected() -> (Session<usize>, LinkId) {
-    let mut session = Session::new(config(), [7; 32]);
+    let mut session = Session::new(config(), SEED);
     let link = handshake(&mut session);
     while session.poll_event().is_some() {}
     (session, link)
@@ -113,7 +121,7 @@ fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Clie
         fn wake(self: Arc<Self>) {}
     }
 
-    let (client, mut driver): (Client, Driver) = Builder::from_config(config()).build([7; 32]);
+    let (client, mut driver): (Client, Driver) = Builder::from_config(config()).build(SEED);
     let link = handshake(&mut driver);
     let mut server = Server::new(reply);
     let mut input = BytesMut::new();
@@ -124,37 +132,38 @@ fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Clie
         for _ in 0..window {
             calls.push_back(call(black_box(&client)));
         }
-        let first = calls.front_mut().expect("there is one");
+        let first = calls.front_mut().expect("the window is not empty");
         assert!(Pin::new(first).poll(cx).is_pending(), "nothing was sent yet");
         server.exchange(&mut driver, link, window, &mut input);
         // Runs background work, as a loop does before it waits.
         while driver.poll_work(cx, Instant::ORIGIN).is_ready() {}
         for mut call in calls.drain(..) {
-            let Poll::Ready(Ok(reply)) = Pin::new(&mut call).poll(cx) else { panic!("the reply is there") };
+            let Poll::Ready(Ok(reply)) = Pin::new(&mut call).poll(cx) else { panic!("expected a successful reply") };
             black_box(reply);
         }
     }
 }
 
+/// Connects a new session, and returns the id of its connection.
 pub(crate) fn handshake(machine: &mut impl Machine) -> LinkId {
     machine.handle_timeout(Instant::ORIGIN);
     let Wants::Link { id, .. } = machine.wants() else { panic!("a new session wants a link") };
     machine.handle_connected(id, Instant::ORIGIN);
-    machine.poll_transmit(id, Instant::ORIGIN).expect("the greeting");
-    machine.handle_input(id, &mut BytesMut::from(&greeting()[..]), Instant::ORIGIN);
+    machine.poll_transmit(id, Instant::ORIGIN).expect("a connect request is queued");
+    machine.handle_input(id, &mut BytesMut::from(&connect_response()[..]), Instant::ORIGIN);
     id
 }
 
-/// Replies to requests in order. Only the numbers of the replies differ.
+/// Replies to requests in order. Only the xids of the replies differ.
 struct Server {
     replies: Vec<u8>,
     reply_bytes: usize,
-    next: i32,
+    next_xid: i32,
 }
 
 impl Server {
     fn new(reply: &[u8]) -> Self {
-        Self { replies: reply.repeat(WINDOW), reply_bytes: reply.len(), next: 1 }
+        Self { replies: reply.repeat(WINDOW), reply_bytes: reply.len(), next_xid: 1 }
     }
 
     /// Takes the output of the machine, and passes in the replies.
@@ -163,8 +172,8 @@ impl Server {
             assert!(black_box(sent).has_remaining());
         }
         for reply in self.replies.chunks_mut(self.reply_bytes).take(count) {
-            reply[XID].copy_from_slice(&self.next.to_be_bytes());
-            self.next += 1;
+            reply[XID].copy_from_slice(&self.next_xid.to_be_bytes());
+            self.next_xid += 1;
         }
         input.extend_from_slice(&self.replies[..count * self.reply_bytes]);
         machine.handle_input(link, input, Instant::ORIGIN);

@@ -1,7 +1,8 @@
-//! The arguments of a client.
+//! The command line of a client program, and the workloads that it can name.
 
 use std::{env, process::exit};
 
+/// Defines [`Workload`] from a list of variants and their command-line names.
 macro_rules! workloads {
     ($($(#[doc = $doc:literal])* $name:ident = $text:literal,)*) => {
         /// A workload.
@@ -14,8 +15,8 @@ macro_rules! workloads {
             /// All workloads.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// Returns the argument by which client programs know it, also those of earlier
-            /// commits.
+            /// Returns the argument that selects it in a client program. These must not change,
+            /// because `bench/beside` also runs the programs of earlier commits.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
@@ -31,11 +32,11 @@ workloads! {
     /// A thousand writes of 100 bytes in flight on one session.
     Writes = "w3",
     /// 256 tasks or threads that each read one by one, on one session.
-    Crowd = "w4",
+    Tasks = "w4",
     /// Reads of 512 kB, 8 in flight. Each payload is dropped when it has arrived.
-    BigReads = "w5",
+    LargeReads = "w5",
     /// Writes of 512 kB, 8 in flight.
-    BigWrites = "w5-writes",
+    LargeWrites = "w5-writes",
     /// One-shot watches on paths of their own, which then all fire.
     Watches = "w6",
     /// Idle sessions in one process.
@@ -44,13 +45,13 @@ workloads! {
     Rewatch = "w8",
     /// [`Reads`](Self::Reads) over TLS.
     TlsReads = "w9-reads",
-    /// [`BigReads`](Self::BigReads) over TLS.
-    TlsBigReads = "w9-big",
-    /// [`BigWrites`](Self::BigWrites) over TLS.
-    TlsBigWrites = "w9-big-writes",
+    /// [`LargeReads`](Self::LargeReads) over TLS.
+    TlsLargeReads = "w9-big",
+    /// [`LargeWrites`](Self::LargeWrites) over TLS.
+    TlsLargeWrites = "w9-big-writes",
     /// A tree of small nodes, until a cache contains all of it. Real servers only.
     Tree = "tree",
-    /// A thousand reads of different nodes in flight, single and bundled. Real servers only.
+    /// A thousand reads of different nodes in flight, single and batched. Real servers only.
     Bundles = "bundles",
     /// Small nodes that are created and deleted. Real servers only.
     Bulk = "bulk",
@@ -61,17 +62,17 @@ workloads! {
 }
 
 impl Workload {
-    /// Returns whether its requests or replies have [`BIG_BYTES`](crate::BIG_BYTES).
+    /// Returns whether its requests or replies have [`LARGE_BYTES`](crate::LARGE_BYTES).
     pub fn is_large(self) -> bool {
-        matches!(self, Self::BigReads | Self::BigWrites | Self::TlsBigReads | Self::TlsBigWrites)
+        matches!(self, Self::LargeReads | Self::LargeWrites | Self::TlsLargeReads | Self::TlsLargeWrites)
     }
 
     /// Returns whether it runs over TLS.
     pub fn is_tls(self) -> bool {
-        matches!(self, Self::TlsReads | Self::TlsBigReads | Self::TlsBigWrites)
+        matches!(self, Self::TlsReads | Self::TlsLargeReads | Self::TlsLargeWrites)
     }
 
-    /// Returns whether it needs the many nodes or the pace of a real server.
+    /// Returns whether it needs the many nodes or the timing of a real server.
     pub fn needs_real_server(self) -> bool {
         matches!(self, Self::Tree | Self::Bundles | Self::Bulk | Self::Growth | Self::Burst)
     }
@@ -79,20 +80,20 @@ impl Workload {
 
 /// The arguments of a client.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct Args {
     /// The workload to measure.
     pub workload: Workload,
     /// The address of the server.
     pub server: String,
     /// How many operations to measure; for some workloads, how many watches or sessions.
     pub operations: usize,
-    /// The variant of the client.
+    /// The variant of the program, such as `ct` or `mt`. Empty if it has only one.
     pub flavour: String,
 }
 
-impl Order {
+impl Args {
     /// Parses the command line. Ends the program if it is invalid.
-    pub fn from_args() -> Self {
+    pub fn from_command_line() -> Self {
         let args: Vec<String> = env::args().skip(1).collect();
         let parse = || {
             let [name, server, operations, flavour @ ..] = &args[..] else { return None };
@@ -120,7 +121,7 @@ impl Order {
     }
 
     /// Ends the program, because this client does not support the workload.
-    pub fn refuse(&self) -> ! {
+    pub fn exit_unsupported(&self) -> ! {
         eprintln!("this client does not know how to do {}", self.workload.name());
         exit(3)
     }

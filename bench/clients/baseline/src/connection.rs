@@ -1,0 +1,191 @@
+//! A blocking connection that sends encoded requests, and counts the replies without decoding them.
+
+use std::{
+    env,
+    fs::File,
+    io::{self, BufReader, Read, Write},
+    net::TcpStream,
+    sync::Arc,
+};
+
+use bench_harness::requests;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, pki_types::ServerName};
+
+const BUFFER_BYTES: usize = 4 << 20;
+const SMALL_BUFFER_BYTES: usize = 64;
+
+/// A whole window of requests is sent in one write if it is smaller than this.
+const MAX_BATCH_BYTES: usize = 1 << 20;
+
+/// The offset of a reply's body: after the length prefix and a header of 16 bytes.
+const BODY_OFFSET: usize = 20;
+
+pub(crate) struct Connection<S> {
+    stream: S,
+    buffer: Vec<u8>,
+    frames: FrameCounter,
+}
+
+/// Finds the ends of replies.
+#[derive(Default)]
+struct FrameCounter {
+    /// How many bytes of the current reply are still missing. Zero until its length is known.
+    missing: usize,
+    /// The bytes of an incomplete length field.
+    prefix: Vec<u8>,
+}
+
+impl Connection<TcpStream> {
+    pub(crate) fn connect(server: &str) -> io::Result<Self> {
+        Self::handshake(open(server)?, BUFFER_BYTES)
+    }
+
+    /// Connects with a small read buffer, for idle sessions.
+    pub(crate) fn connect_small(server: &str) -> io::Result<Self> {
+        Self::handshake(open(server)?, SMALL_BUFFER_BYTES)
+    }
+}
+
+impl Connection<StreamOwned<ClientConnection, TcpStream>> {
+    /// Connects over TLS, and trusts the runner's certificate.
+    pub(crate) fn connect_tls(server: &str) -> io::Result<Self> {
+        let path = env::var_os("BENCH_CERTIFICATE").ok_or(io::ErrorKind::NotFound)?;
+        let mut roots = RootCertStore::empty();
+        for certificate in rustls_pemfile::certs(&mut BufReader::new(File::open(path)?)) {
+            roots.add(certificate?).map_err(io::Error::other)?;
+        }
+        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
+        let mut tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
+        tls.set_buffer_limit(None);
+        Self::handshake(StreamOwned::new(tls, open(server)?), BUFFER_BYTES)
+    }
+}
+
+fn open(server: &str) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(server)?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+impl<S: Read + Write> Connection<S> {
+    fn handshake(stream: S, buffer_bytes: usize) -> io::Result<Self> {
+        let mut connection = Self { stream, buffer: vec![0; buffer_bytes], frames: FrameCounter::default() };
+        connection.send(&requests::handshake())?;
+        connection.receive(1)?;
+        Ok(connection)
+    }
+
+    pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.stream.write_all(bytes)?;
+        self.stream.flush()
+    }
+
+    /// Receives at least this many frames.
+    pub(crate) fn receive(&mut self, mut frames: usize) -> io::Result<()> {
+        while frames > 0 {
+            frames = frames.saturating_sub(self.receive_some()?);
+        }
+        Ok(())
+    }
+
+    /// Makes `count` requests, at most `window` of them in flight. Takes them in turn from
+    /// `requests`, which have equal lengths.
+    pub(crate) fn pipeline(&mut self, requests: &[u8], count: usize, window: usize) -> io::Result<()> {
+        let request_len = requests::first_len(requests);
+        let repeated;
+        let batch = if window > 1 && request_len * window < MAX_BATCH_BYTES {
+            // With one extra copy, a full window can start at any of the requests.
+            repeated = requests.repeat((request_len * window).div_ceil(requests.len()) + 1);
+            &repeated[..]
+        } else {
+            requests
+        };
+        let mut offset = 0;
+        let mut to_send = count;
+        let mut to_receive = count;
+        let mut free_slots = window;
+        while to_receive > 0 {
+            let mut sendable = to_send.min(free_slots);
+            to_send -= sendable;
+            free_slots -= sendable;
+            while sendable > 0 {
+                let in_this_write = sendable.min((batch.len() - offset) / request_len);
+                self.send(&batch[offset..offset + in_this_write * request_len])?;
+                offset = (offset + in_this_write * request_len) % requests.len();
+                sendable -= in_this_write;
+            }
+            let received = self.receive_some()?;
+            to_receive = to_receive.saturating_sub(received);
+            free_slots += received;
+        }
+        Ok(())
+    }
+
+    /// Sends `count` requests of equal length, `window` at a time, and awaits each batch's replies.
+    pub(crate) fn send_in_batches(&mut self, requests: &[u8], count: usize, window: usize) -> io::Result<()> {
+        let request_len = requests.len().div_ceil(count.max(1));
+        for chunk in requests.chunks(request_len * window) {
+            self.send(chunk)?;
+            self.receive(chunk.len().div_ceil(request_len))?;
+        }
+        Ok(())
+    }
+
+    /// Reads a node that contains a number. Returns `None` if it does not contain one yet.
+    pub(crate) fn read_number(&mut self, path: &str) -> io::Result<Option<f64>> {
+        self.send(&requests::get_data(path))?;
+        let mut reply = vec![0; 4096];
+        let mut end = 0;
+        loop {
+            end += self.stream.read(&mut reply[end..])?;
+            let length = |offset: usize| {
+                reply[..end]
+                    .get(offset..offset + 4)
+                    .map(|bytes| u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]) as usize)
+            };
+            if length(0).is_some_and(|frame| end >= 4 + frame) {
+                let data = length(BODY_OFFSET).and_then(|bytes| reply[BODY_OFFSET + 4..].get(..bytes));
+                return Ok(data.and_then(|data| str::from_utf8(data).ok()?.parse().ok()));
+            }
+        }
+    }
+
+    /// Reads once, and returns how many frames that completed.
+    fn receive_some(&mut self) -> io::Result<usize> {
+        let count = self.stream.read(&mut self.buffer)?;
+        if count == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(self.frames.count(&self.buffer[..count]))
+    }
+}
+
+impl FrameCounter {
+    /// Returns how many replies end in these bytes, which follow the earlier ones.
+    fn count(&mut self, bytes: &[u8]) -> usize {
+        let mut frames = 0;
+        let mut offset = 0;
+        while offset < bytes.len() {
+            if self.missing > 0 {
+                let step = self.missing.min(bytes.len() - offset);
+                self.missing -= step;
+                offset += step;
+                frames += usize::from(self.missing == 0);
+                continue;
+            }
+            if let (true, Some(prefix)) = (self.prefix.is_empty(), bytes[offset..].first_chunk()) {
+                self.missing = u32::from_be_bytes(*prefix) as usize;
+                offset += 4;
+                continue;
+            }
+            self.prefix.push(bytes[offset]);
+            offset += 1;
+            if let Some(prefix) = self.prefix.first_chunk() {
+                self.missing = u32::from_be_bytes(*prefix) as usize;
+                self.prefix.clear();
+            }
+        }
+        frames
+    }
+}
