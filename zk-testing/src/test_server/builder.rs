@@ -58,8 +58,8 @@ impl Builder {
         self
     }
 
-    /// Sets address and port. The server has no secrets and no limits, so it does not belong on an
-    /// open network.
+    /// Sets address and port. The server has no secrets and no limits, so do not expose it to an
+    /// untrusted network.
     pub fn address(mut self, address: SocketAddr) -> Self {
         self.address = address;
         self
@@ -89,7 +89,7 @@ impl Builder {
         self
     }
 
-    /// Sets the longest request, in bytes behind its length field.
+    /// Sets the longest request, in bytes, not counting its length field.
     pub fn jute_max_buffer(mut self, bytes: usize) -> Self {
         self.options.jute_max_buffer = bytes;
         self
@@ -191,8 +191,8 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// When the address is taken, when the operating system has no port or no thread to give, or
-    /// when the [snapshot](Self::snapshot) cannot be read or is damaged.
+    /// When the address is taken, when the operating system cannot open a port or start a thread,
+    /// or when the [snapshot](Self::snapshot) cannot be read or is damaged.
     pub fn start(mut self) -> io::Result<TestServer> {
         // Read together, so that the server's wall clock agrees with the system's.
         let started = Instant::now();
@@ -200,16 +200,16 @@ impl Builder {
         let server = self.server()?;
         #[cfg(feature = "tls")]
         if let Some((identity, clients)) = self.tls {
-            let secure = super::secure::Secure::new(&identity, clients.as_ref())?;
+            let secure = super::secure::TlsAcceptor::new(&identity, clients.as_ref())?;
             let server = TestServer::serve(server, started, self.address)?;
             // No client can know of the server yet.
-            server.meddle(|world| world.secure = Some(secure));
+            server.with_state(|state| state.secure = Some(secure));
             return Ok(server);
         }
         TestServer::serve(server, started, self.address)
     }
 
-    /// Makes the server in memory, without a port.
+    /// Makes the in-memory server, without a port.
     pub(crate) fn server(&self) -> io::Result<Server> {
         let mut server = Server::new(self.options.clone(), self.seed);
         if let Some(file) = &self.snapshot {

@@ -1,7 +1,7 @@
-//! Faults and inspection of a running server in memory.
+//! The methods that inject faults into a running in-memory server, and inspect it.
 
-/// Gives a handle of a server its methods, so that `TestServer` and `Cluster` have the same ones.
-/// They go through the handle's `meddle`.
+/// Implements these methods for `$server`, so that `TestServer` and `Cluster` have the same ones.
+/// The type must have a method `with_state`, which runs a closure on its locked state.
 macro_rules! hooks {
     ($server:ty) => {
         const _: () = {
@@ -14,61 +14,63 @@ macro_rules! hooks {
 
             /// # Sessions and connections
             impl $server {
-                /// Returns the sessions, by their numbers.
+                /// Returns the sessions, ordered by id.
                 pub fn sessions(&self) -> Vec<SessionInfo> {
-                    self.meddle(|world| world.server.sessions())
+                    self.with_state(|state| state.server.sessions())
                 }
 
-                /// Ends a session as if its time were up. Returns whether there was such a session.
+                /// Expires a session as if it had timed out. Returns whether there was such a
+                /// session.
                 pub fn expire_session(&self, session: SessionId) -> bool {
-                    self.meddle(|world| world.server.expire(session))
+                    self.with_state(|state| state.server.expire(session))
                 }
 
-                /// Ends all sessions as if their time were up.
+                /// Expires all sessions as if they had timed out.
                 pub fn expire_sessions(&self) {
-                    self.meddle(|world| {
-                        for session in world.server.sessions() {
-                            world.server.expire(session.id);
+                    self.with_state(|state| {
+                        for session in state.server.sessions() {
+                            state.server.expire(session.id);
                         }
                     });
                 }
 
                 /// Returns the number of connections.
                 pub fn connections(&self) -> usize {
-                    self.meddle(|world| world.server.connections().len())
+                    self.with_state(|state| state.server.connections().len())
                 }
 
                 /// Closes the connection of a session without a notice. Returns whether it had one.
                 pub fn cut_session(&self, session: SessionId) -> bool {
-                    self.meddle(|world| {
-                        let mut sessions = world.server.sessions().into_iter();
+                    self.with_state(|state| {
+                        let mut sessions = state.server.sessions().into_iter();
                         let connection = sessions.find(|info| info.id == session).and_then(|info| info.connection);
-                        connection.map(|connection| world.server.cut(connection)).is_some()
+                        connection.map(|connection| state.server.cut(connection)).is_some()
                     })
                 }
 
                 /// Closes all connections without a notice. Their sessions stay.
                 pub fn cut_connections(&self) {
-                    self.meddle(|world| world.server.cut_all());
+                    self.with_state(|state| state.server.cut_all());
                 }
 
-                /// Closes new connections at once, or accepts them again. Present ones stay.
+                /// Closes new connections at once, or accepts them again. Existing connections stay
+                /// open.
                 pub fn refuse_connections(&self, is_refusing: bool) {
-                    self.meddle(|world| world.is_refusing = is_refusing);
+                    self.with_state(|state| state.is_refusing = is_refusing);
                 }
 
-                /// Halts the server: it reads nothing, writes nothing, and accepts no connection,
+                /// Pauses the server: it reads nothing, writes nothing, and accepts no connection,
                 /// until [`resume`](Self::resume) is called. Its connections stay open and silent.
                 pub fn pause(&self) {
-                    self.meddle(|world| world.is_paused = true);
+                    self.with_state(|state| state.is_paused = true);
                 }
 
-                /// Resumes a halted server. Time has passed meanwhile, so sessions that were silent
+                /// Resumes a paused server. Time has passed meanwhile, so sessions that were silent
                 /// for longer than their timeout expire.
                 pub fn resume(&self) {
-                    self.meddle(|world| {
-                        if world.is_paused {
-                            world.resume()
+                    self.with_state(|state| {
+                        if state.is_paused {
+                            state.resume()
                         }
                     });
                 }
@@ -77,19 +79,19 @@ macro_rules! hooks {
                 /// nodes, and gives each session its full timeout from now on. It accepts
                 /// connections again at once.
                 pub fn restart(&self) {
-                    self.meddle(|world| world.server.restart(world.now()));
+                    self.with_state(|state| state.server.restart(state.now()));
                 }
 
-                /// Begins a new epoch, as an ensemble does with a new leader: the upper half of
-                /// transaction numbers grows.
+                /// Begins a new epoch, as an ensemble does with a new leader: the upper 32 bits of
+                /// the zxid increase.
                 pub fn begin_epoch(&self) {
-                    self.meddle(|world| world.server.begin_epoch());
+                    self.with_state(|state| state.server.begin_epoch());
                 }
 
-                /// Imitates that the server loses its ensemble, so that it serves read-only
-                /// clients, or that it finds it again. Cuts all connections.
+                /// Simulates losing the quorum, so that the server serves only read-only clients,
+                /// or regaining it with `None`. Cuts all connections.
                 pub fn set_read_only(&self, read_only: Option<ReadOnly>) {
-                    self.meddle(|world| world.server.set_read_only(read_only, world.now()));
+                    self.with_state(|state| state.server.set_read_only(read_only, state.now()));
                 }
             }
 
@@ -98,7 +100,7 @@ macro_rules! hooks {
                 /// Delays everything that the server sends from now on. Nothing is lost, and the
                 /// order stays.
                 pub fn delay_replies(&self, delay: Duration) {
-                    self.meddle(|world| world.delay = delay);
+                    self.with_state(|state| state.delay = delay);
                 }
 
                 /// Applies the next request of this operation, from any client, and closes its
@@ -108,20 +110,20 @@ macro_rules! hooks {
                 /// All operations that create a node count as one, here and below, because clients
                 /// choose between `create` and `create2` themselves.
                 pub fn cut_after(&self, op: OpCode) {
-                    self.meddle(|world| world.server.cut_after(op));
+                    self.with_state(|state| state.server.cut_after(op));
                 }
 
                 /// Expires the session that sends the next request of this operation. The request
                 /// is not applied. Several calls add up.
                 pub fn expire_before(&self, op: OpCode) {
-                    self.meddle(|world| world.server.expire_before(op));
+                    self.with_state(|state| state.server.expire_before(op));
                 }
 
                 /// Applies and answers the next request of this operation, from any client, and
                 /// then expires its session. So the reply is outdated when it arrives: an ephemeral
                 /// node that it reports is gone, and so is a lock. Several calls add up.
                 pub fn expire_after(&self, op: OpCode) {
-                    self.meddle(|world| world.server.expire_after(op));
+                    self.with_state(|state| state.server.expire_after(op));
                 }
 
                 /// Drops the reply to the next request of this operation, from any client. The
@@ -131,24 +133,24 @@ macro_rules! hooks {
                 /// reply to a later request arrives. Networks do not lose single replies;
                 /// [`cut_after`](Self::cut_after) imitates what they do.
                 pub fn swallow_reply(&self, op: OpCode) {
-                    self.meddle(|world| world.server.swallow_reply(op));
+                    self.with_state(|state| state.server.swallow_reply(op));
                 }
 
                 /// Refuses the next request of this operation, from any client, with `ThrottledOp`.
                 /// It is not applied, as on a real server that throttles its load. Several calls
                 /// add up; `ping` and `closeSession` are never refused.
                 pub fn throttle_request(&self, op: OpCode) {
-                    self.meddle(|world| world.server.throttle_request(op));
+                    self.with_state(|state| state.server.throttle_request(op));
                 }
 
                 /// Returns the size of the largest reply and transaction so far.
                 pub fn peaks(&self) -> $crate::server::Peaks {
-                    self.meddle(|world| world.server.peaks())
+                    self.with_state(|state| state.server.peaks())
                 }
 
                 /// Returns the number of received requests, by operation.
                 pub fn requests(&self) -> BTreeMap<OpCode, u64> {
-                    self.meddle(|world| world.server.requests())
+                    self.with_state(|state| state.server.requests())
                 }
             }
 
@@ -156,38 +158,38 @@ macro_rules! hooks {
             impl $server {
                 /// Returns a node's data, and its `Stat` as clients see it.
                 pub fn get(&self, path: &str) -> Option<(Option<Bytes>, Stat)> {
-                    self.meddle(|world| world.server.node(path)).map(|node| (node.data, node.stat))
+                    self.with_state(|state| state.server.node(path)).map(|node| (node.data, node.stat))
                 }
 
                 /// Returns a node with its access control list.
                 pub fn node(&self, path: &str) -> Option<NodeInfo> {
-                    self.meddle(|world| world.server.node(path))
+                    self.with_state(|state| state.server.node(path))
                 }
 
                 /// Returns the names of a node's children, sorted.
                 pub fn children(&self, path: &str) -> Option<Vec<String>> {
-                    self.meddle(|world| world.server.children(path))
+                    self.with_state(|state| state.server.children(path))
                 }
 
                 /// Returns a node and its descendants, parents first.
                 pub fn dump(&self, path: &str) -> Vec<NodeInfo> {
-                    self.meddle(|world| world.server.dump(path))
+                    self.with_state(|state| state.server.dump(path))
                 }
 
                 /// Returns all watches, by session and path.
                 pub fn watches(&self) -> Vec<WatchInfo> {
-                    self.meddle(|world| world.server.watches())
+                    self.with_state(|state| state.server.watches())
                 }
 
                 /// Sets the number of the next sequential child of a node. Returns whether the node
                 /// exists.
                 pub fn set_sequence(&self, path: &str, next: i32) -> bool {
-                    self.meddle(|world| world.server.set_sequence(path, next))
+                    self.with_state(|state| state.server.set_sequence(path, next))
                 }
 
-                /// Returns the number of the last transaction.
+                /// Returns the zxid of the last transaction.
                 pub fn zxid(&self) -> Zxid {
-                    self.meddle(|world| world.server.zxid())
+                    self.with_state(|state| state.server.zxid())
                 }
             }
         };

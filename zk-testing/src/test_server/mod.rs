@@ -1,4 +1,4 @@
-//! The server in memory, served over TCP: for tests of any client, in any language.
+//! The in-memory server, served over TCP: for tests of any client, in any language.
 //!
 //! [`TestServer::start`] opens a free port of the loopback interface and serves a [`Server`] there,
 //! from one thread, until it is dropped. Its methods cause faults on demand: sessions that expire,
@@ -37,12 +37,12 @@
 //! ran.
 
 mod builder;
+mod event_loop;
 pub(crate) mod hooks;
 #[cfg(feature = "tls")]
 mod secure;
 mod snapshot;
 mod socket;
-mod world;
 
 use std::{
     fmt, io,
@@ -60,12 +60,12 @@ use crate::server::Server;
 
 pub use builder::Builder;
 
-use world::World;
+use event_loop::EventLoop;
 
 /// The most events that are handled at once.
-const EVENTS: usize = 1024;
+const MAX_EVENTS: usize = 1024;
 
-/// A ZooKeeper server in memory that serves a port of its own. See the [module](self).
+/// An in-memory ZooKeeper server that serves a port of its own. See the [module](self).
 ///
 /// It can be shared among threads. Dropping it closes the port and all connections.
 pub struct TestServer {
@@ -75,7 +75,7 @@ pub struct TestServer {
 }
 
 struct Shared {
-    world: Mutex<World>,
+    event_loop: Mutex<EventLoop>,
     waker: Waker,
     /// The number of calls that wait for the mutex. The serving thread lets them go first.
     waiting: AtomicUsize,
@@ -86,7 +86,7 @@ impl TestServer {
     ///
     /// # Errors
     ///
-    /// When the operating system has no port or no thread to give.
+    /// When the operating system cannot open a port or start a thread.
     pub fn start() -> io::Result<Self> {
         Builder::new().start()
     }
@@ -98,10 +98,10 @@ impl TestServer {
 
     fn serve(server: Server, started: std::time::Instant, address: SocketAddr) -> io::Result<Self> {
         let poll = Poll::new()?;
-        let waker = Waker::new(poll.registry(), world::WAKER)?;
-        let world = World::new(server, started, address, poll.registry().try_clone()?)?;
-        let address = world.address();
-        let shared = Arc::new(Shared { world: Mutex::new(world), waker, waiting: AtomicUsize::new(0) });
+        let waker = Waker::new(poll.registry(), event_loop::WAKER)?;
+        let event_loop = EventLoop::new(server, started, address, poll.registry().try_clone()?)?;
+        let address = event_loop.address();
+        let shared = Arc::new(Shared { event_loop: Mutex::new(event_loop), waker, waiting: AtomicUsize::new(0) });
         let thread = thread::Builder::new().name(format!("zookeeper {}", address.port()));
         let thread = thread.spawn({
             let shared = shared.clone();
@@ -125,15 +125,15 @@ impl TestServer {
         self.address.port()
     }
 
-    /// Runs `meddle` while the server does nothing else, and then sends the effects to the
+    /// Runs `action` while the server does nothing else, and then sends the effects to the
     /// connections.
-    fn meddle<T>(&self, meddle: impl FnOnce(&mut World) -> T) -> T {
+    fn with_state<T>(&self, action: impl FnOnce(&mut EventLoop) -> T) -> T {
         self.shared.waiting.fetch_add(1, Ordering::Relaxed);
-        let mut world = self.shared.lock();
+        let mut event_loop = self.shared.lock();
         self.shared.waiting.fetch_sub(1, Ordering::Relaxed);
-        let outcome = meddle(&mut world);
-        world.flush();
-        drop(world);
+        let outcome = action(&mut event_loop);
+        event_loop.flush();
+        drop(event_loop);
         // If this fails, the thread sends the output at its next event. There is no other way to
         // wake it.
         _ = self.shared.waker.wake();
@@ -144,12 +144,12 @@ impl TestServer {
 hooks::hooks!(TestServer);
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, World> {
-        self.world.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, EventLoop> {
+        self.event_loop.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn run(&self, mut poll: Poll) {
-        let mut events = Events::with_capacity(EVENTS);
+        let mut events = Events::with_capacity(MAX_EVENTS);
         loop {
             let Some(timeout) = self.lock().timeout() else { return };
             if let Err(error) = poll.poll(&mut events, timeout) {
@@ -158,7 +158,7 @@ impl Shared {
             while self.waiting.load(Ordering::Relaxed) > 0 {
                 thread::yield_now();
             }
-            self.lock().turn(&events);
+            self.lock().handle_events(&events);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! TLS for connections to the server in memory.
+//! TLS for connections to the in-memory server.
 
 use std::{
     io::{self, Read, Write},
@@ -15,7 +15,7 @@ use rustls::{
 };
 use x509_cert::{Certificate, der::Decode};
 
-use super::socket::Gone;
+use super::socket::Disconnected;
 use crate::Identity;
 
 /// The authorities that issue certificates for clients.
@@ -28,9 +28,9 @@ pub(super) struct Authorities {
 
 /// The TLS configuration of a server.
 #[derive(Clone, Debug)]
-pub(super) struct Secure(Arc<ServerConfig>);
+pub(super) struct TlsAcceptor(Arc<ServerConfig>);
 
-impl Secure {
+impl TlsAcceptor {
     /// Uses an identity for the server. If there are authorities for clients, asks clients for a
     /// certificate.
     ///
@@ -61,26 +61,26 @@ impl Secure {
         Ok(Self(Arc::new(config)))
     }
 
-    pub(super) fn accept(&self) -> io::Result<Channel> {
+    pub(super) fn accept(&self) -> io::Result<TlsConnection> {
         let mut connection = ServerConnection::new(self.0.clone()).map_err(io::Error::other)?;
         connection.set_buffer_limit(None);
-        Ok(Channel { connection: Box::new(connection), is_certificate_reported: false })
+        Ok(TlsConnection { connection: Box::new(connection), is_certificate_reported: false })
     }
 }
 
 /// The TLS state of one connection.
-pub(super) struct Channel {
+pub(super) struct TlsConnection {
     connection: Box<ServerConnection>,
     is_certificate_reported: bool,
 }
 
-impl Channel {
+impl TlsConnection {
     /// Decrypts received bytes. TLS may have an answer, which [`write`](Self::write) must send.
-    pub(super) fn decrypt(&mut self, mut secret: &[u8], plain: &mut BytesMut) -> Result<(), Gone> {
+    pub(super) fn decrypt(&mut self, mut ciphertext: &[u8], plain: &mut BytesMut) -> Result<(), Disconnected> {
         let mut piece = [0; 16 * 1024];
-        while !secret.is_empty() {
-            self.connection.read_tls(&mut secret).map_err(|_| Gone)?;
-            self.connection.process_new_packets().map_err(|_| Gone)?;
+        while !ciphertext.is_empty() {
+            self.connection.read_tls(&mut ciphertext).map_err(|_| Disconnected)?;
+            self.connection.process_new_packets().map_err(|_| Disconnected)?;
             while let Ok(count @ 1..) = self.connection.reader().read(&mut piece) {
                 plain.extend_from_slice(&piece[..count]);
             }
@@ -100,8 +100,8 @@ impl Channel {
     }
 
     /// Encrypts bytes for the next [`write`](Self::write).
-    pub(super) fn encrypt(&mut self, plain: &[u8]) -> Result<(), Gone> {
-        self.connection.writer().write_all(plain).map_err(|_| Gone)
+    pub(super) fn encrypt(&mut self, plain: &[u8]) -> Result<(), Disconnected> {
+        self.connection.writer().write_all(plain).map_err(|_| Disconnected)
     }
 
     pub(super) fn wants_write(&self) -> bool {

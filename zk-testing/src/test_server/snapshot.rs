@@ -9,7 +9,9 @@ use std::{
 use bytes::BytesMut;
 use zk_proto::storage::{Scope, SnapshotDecoder, Tree};
 
-const PIECE_BYTES: usize = 64 * 1024;
+const READ_BYTES: usize = 64 * 1024;
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
+const SNAPPY_MAGIC: &[u8] = b"\x82SNAPPY";
 
 /// Reads a snapshot that is not compressed.
 pub(super) fn read(path: &Path) -> io::Result<Tree> {
@@ -21,14 +23,14 @@ fn read_from(path: &Path) -> io::Result<Tree> {
     let mut decoder = SnapshotDecoder::new();
     let mut input = BytesMut::new();
     let mut tree = Tree::of_snapshot(Scope::All);
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut piece = vec![0; READ_BYTES];
     loop {
         let read = file.read(&mut piece)?;
         if read == 0 {
             break;
         }
         input.extend_from_slice(&piece[..read]);
-        if decoder.offset() == 0 && (input.starts_with(b"\x1f\x8b") || input.starts_with(b"\x82SNAPPY")) {
+        if decoder.offset() == 0 && (input.starts_with(GZIP_MAGIC) || input.starts_with(SNAPPY_MAGIC)) {
             return Err(damaged("it is compressed; \"zk snapshot FILE --unpack\" makes a plain one of it"));
         }
         while let Some(item) = decoder.decode(&mut input).map_err(damaged)? {

@@ -12,16 +12,18 @@ use zk_proto::{Instant, wire::reserve_frame};
 
 use crate::server::ConnectionId;
 
-/// The most bytes that are taken from the server in memory before they are due. The rest stays in
+/// The most bytes that are taken from the in-memory server before they are due. The rest stays in
 /// its own queue, which has a limit.
-const AHEAD_BYTES: usize = 1 << 20;
+const MAX_OUTGOING_BYTES: usize = 1 << 20;
 
 pub(super) struct Socket {
     pub(super) id: ConnectionId,
     pub(super) input: BytesMut,
     stream: TcpStream,
     #[cfg(feature = "tls")]
-    secure: Option<super::secure::Channel>,
+    secure: Option<super::secure::TlsConnection>,
+    /// Bytes to send, each with the time at which it is due. `delay_replies` moves that time into
+    /// the future.
     outgoing: VecDeque<(Instant, Bytes)>,
     outgoing_bytes: usize,
     /// Whether the socket may have bytes to read, or room to write. The operating system only
@@ -31,7 +33,7 @@ pub(super) struct Socket {
 }
 
 /// The other side has closed the connection, or it has failed.
-pub(super) struct Gone;
+pub(super) struct Disconnected;
 
 impl Socket {
     pub(super) fn new(id: ConnectionId, stream: TcpStream) -> Self {
@@ -50,22 +52,22 @@ impl Socket {
 
     /// Uses TLS from the first byte on.
     #[cfg(feature = "tls")]
-    pub(super) fn secure(&mut self, channel: super::secure::Channel) {
-        self.secure = Some(channel);
+    pub(super) fn enable_tls(&mut self, tls: super::secure::TlsConnection) {
+        self.secure = Some(tls);
     }
 
     /// Returns the subject of the client's certificate, once.
     #[cfg(feature = "tls")]
     pub(super) fn take_subject(&mut self) -> Option<String> {
-        self.secure.as_mut().and_then(|channel| channel.take_subject())
+        self.secure.as_mut().and_then(|tls| tls.take_subject())
     }
 
-    fn take_in(&mut self, bytes: &[u8]) -> Result<(), Gone> {
+    fn handle_received(&mut self, bytes: &[u8]) -> Result<(), Disconnected> {
         #[cfg(feature = "tls")]
-        if let Some(channel) = &mut self.secure {
-            let decrypted = channel.decrypt(bytes, &mut self.input);
+        if let Some(tls) = &mut self.secure {
+            let decrypted = tls.decrypt(bytes, &mut self.input);
             // Sends the TLS alert with the reason, if there is one.
-            self.write_secret()?;
+            self.flush_tls()?;
             return decrypted;
         }
         self.input.extend_from_slice(bytes);
@@ -74,18 +76,18 @@ impl Socket {
 
     /// Writes encrypted bytes. Returns whether all of them were written.
     #[cfg(feature = "tls")]
-    fn write_secret(&mut self) -> Result<bool, Gone> {
-        let Some(channel) = &mut self.secure else { return Ok(true) };
-        while channel.wants_write() {
-            match channel.write(&mut self.stream) {
-                Ok(0) => return Err(Gone),
+    fn flush_tls(&mut self) -> Result<bool, Disconnected> {
+        let Some(tls) = &mut self.secure else { return Ok(true) };
+        while tls.wants_write() {
+            match tls.write(&mut self.stream) {
+                Ok(0) => return Err(Disconnected),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.is_writable = false;
                     return Ok(false);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return Err(Gone),
+                Err(_) => return Err(Disconnected),
             }
         }
         Ok(true)
@@ -94,11 +96,11 @@ impl Socket {
     /// Encrypts bytes that are due, if everything encrypted before has been written. Returns
     /// whether any bytes were sent.
     #[cfg(feature = "tls")]
-    fn write_secure(&mut self, now: Instant) -> Result<bool, Gone> {
+    fn write_tls(&mut self, now: Instant) -> Result<bool, Disconnected> {
         let mut is_written = false;
-        while self.write_secret()? && self.next_due().is_some_and(|due| due <= now) {
-            let (Some(channel), Some((_, bytes))) = (&mut self.secure, self.outgoing.pop_front()) else { break };
-            channel.encrypt(&bytes)?;
+        while self.flush_tls()? && self.next_due().is_some_and(|due| due <= now) {
+            let (Some(tls), Some((_, bytes))) = (&mut self.secure, self.outgoing.pop_front()) else { break };
+            tls.encrypt(&bytes)?;
             self.outgoing_bytes -= bytes.len();
             is_written = true;
         }
@@ -106,19 +108,19 @@ impl Socket {
     }
 
     /// Reads up to the size of `scratch`. Returns whether any bytes came.
-    pub(super) fn read(&mut self, scratch: &mut [u8], frame_limit: usize) -> Result<bool, Gone> {
+    pub(super) fn read(&mut self, scratch: &mut [u8], frame_limit: usize) -> Result<bool, Disconnected> {
         while self.is_readable {
             match self.stream.read(scratch) {
-                Ok(0) => return Err(Gone),
+                Ok(0) => return Err(Disconnected),
                 Ok(count) => {
-                    self.take_in(&scratch[..count])?;
-                    // The server in memory checks the length of the frame.
+                    self.handle_received(&scratch[..count])?;
+                    // The in-memory server checks the length of the frame.
                     _ = reserve_frame(&mut self.input, frame_limit);
                     return Ok(true);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_readable = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return Err(Gone),
+                Err(_) => return Err(Disconnected),
             }
         }
         Ok(false)
@@ -126,12 +128,12 @@ impl Socket {
 
     /// Returns whether there is room for more bytes of the server.
     pub(super) fn has_room(&self) -> bool {
-        self.outgoing_bytes < AHEAD_BYTES
+        self.outgoing_bytes < MAX_OUTGOING_BYTES
     }
 
     pub(super) fn is_flushed(&self) -> bool {
         #[cfg(feature = "tls")]
-        if self.secure.as_ref().is_some_and(|channel| channel.wants_write()) {
+        if self.secure.as_ref().is_some_and(|tls| tls.wants_write()) {
             return false;
         }
         self.outgoing.is_empty()
@@ -148,16 +150,16 @@ impl Socket {
     }
 
     /// Writes bytes that are due, while the socket has room. Returns whether any bytes were sent.
-    pub(super) fn write(&mut self, now: Instant) -> Result<bool, Gone> {
+    pub(super) fn write(&mut self, now: Instant) -> Result<bool, Disconnected> {
         #[cfg(feature = "tls")]
         if self.secure.is_some() {
-            return self.write_secure(now);
+            return self.write_tls(now);
         }
         let mut is_written = false;
         while self.is_writable && self.next_due().is_some_and(|due| due <= now) {
             let Some((_, bytes)) = self.outgoing.front_mut() else { break };
             match self.stream.write(bytes) {
-                Ok(0) => return Err(Gone),
+                Ok(0) => return Err(Disconnected),
                 Ok(count) => {
                     bytes.advance(count);
                     if bytes.is_empty() {
@@ -168,7 +170,7 @@ impl Socket {
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_writable = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return Err(Gone),
+                Err(_) => return Err(Disconnected),
             }
         }
         Ok(is_written)

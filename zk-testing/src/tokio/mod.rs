@@ -1,6 +1,6 @@
 //! Tests of programs on tokio, in virtual time and with a fault at each request.
 //!
-//! [`Cluster`] is the server in memory inside the runtime of a test. It has no socket and no
+//! [`Cluster`] is the in-memory server inside the runtime of a test. It has no socket and no
 //! thread, and uses tokio's clock, so with a paused clock minutes pass at once:
 //!
 //! ```

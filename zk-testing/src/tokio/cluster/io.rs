@@ -1,4 +1,5 @@
-//! A client's side of a cluster: connections in memory, and tokio's timer.
+//! Runs a client's driver on a [`Cluster`](super::Cluster): implements [`Io`] with in-memory
+//! connections and tokio's timer.
 
 use std::{
     future::{pending, poll_fn},
@@ -20,11 +21,11 @@ use zk_proto::{
     client::{self, Driver, Io},
 };
 
-use super::{link::Peer, world::Shared};
+use super::{link::Peer, state::Shared};
 use crate::server::ConnectionId;
 
-/// How much later than the other tasks of a process its clients continue after a pause. The tasks
-/// act on what they knew before it.
+/// After a pause, a process's clients resume this much later than its other tasks. So the tasks
+/// first act on what they knew before the pause.
 const WAKE_DELAY: Duration = Duration::from_millis(1);
 
 /// Drives a client, except while a fault has paused it.
@@ -33,7 +34,7 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
     driver.set_origin(shared.clock.origin().into_std());
     let clock = shared.clock;
     let runtime = Handle::current();
-    let clock_of_callers = move || {
+    let caller_clock = move || {
         // Tokio's clock panics in the destructor of a thread-local, which aborts the process.
         if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
             return Instant::ORIGIN + clock.origin().into_std().elapsed();
@@ -41,13 +42,13 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
         let _clock = runtime.enter();
         clock.now()
     };
-    driver.set_clock(clock_of_callers.clone());
-    let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), clock_of_callers: Arc::new(clock_of_callers) };
+    driver.set_clock(caller_clock.clone());
+    let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), caller_clock: Arc::new(caller_clock) };
     let driving = pin!(client::drive(driver, io));
-    let mut living = pin!(peer.life.run(driving, WAKE_DELAY));
+    let mut running = pin!(peer.lifecycle.run(driving, WAKE_DELAY));
     let ended = poll_fn(|cx| {
         shared.lock().resume_heartbeats(peer.number);
-        living.as_mut().poll(cx)
+        running.as_mut().poll(cx)
     });
     if ended.await.is_none() {
         shared.lock().kill(peer.number);
@@ -60,7 +61,7 @@ struct ClusterIo {
     shared: Arc<Shared>,
     peer: Arc<Peer>,
     /// The cluster's clock, for any thread.
-    clock_of_callers: Arc<dyn Fn() -> Instant + Send + Sync>,
+    caller_clock: Arc<dyn Fn() -> Instant + Send + Sync>,
 }
 
 struct Stream {
@@ -71,7 +72,7 @@ struct Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        self.shared.lock().hang_up(self.client, self.id);
+        self.shared.lock().handle_client_close(self.client, self.id);
     }
 }
 
@@ -92,7 +93,7 @@ impl Io for ClusterIo {
     }
 
     async fn connect(&self, _: SocketAddr) -> io::Result<Stream> {
-        let outage = self.peer.network().outage;
+        let outage = self.peer.fault_state().outage;
         if let Some(outage) = outage.filter(|outage| self.now() < outage.until) {
             if !outage.is_silent {
                 return Err(io::ErrorKind::ConnectionRefused.into());
@@ -105,7 +106,7 @@ impl Io for ClusterIo {
 
     fn poll_read(&self, stream: &mut Stream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
         // A pause or a crash begins with a write, in the middle of a poll.
-        if self.peer.life.is_halted() {
+        if self.peer.lifecycle.is_halted() {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -121,8 +122,13 @@ impl Io for ClusterIo {
     }
 
     fn poll_timer(&self, timer: &mut Self::Timer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
-        let skipped = self.shared.lock().skip_heartbeats(&self.peer, &self.clock_of_callers);
-        let Some(deadline) = skipped.unwrap_or(Some(deadline)) else { return Poll::Pending };
+        let skipped = self.shared.lock().skip_heartbeats(&self.peer, &self.caller_clock);
+        let deadline = match skipped {
+            None => deadline,
+            // The client skips its heartbeats, so only its other deadlines count.
+            Some(Some(other_deadline)) => other_deadline,
+            Some(None) => return Poll::Pending,
+        };
         ready!(self.shared.clock.poll_until(timer.as_mut(), cx, deadline));
         self.shared.lock().resume_heartbeats(self.peer.number);
         Poll::Ready(())

@@ -1,4 +1,5 @@
-//! A connection in memory, and the client that it belongs to.
+//! An in-memory connection to a [`Cluster`](super::Cluster) ([`Link`]), and the client that it
+//! belongs to ([`Peer`]).
 
 use std::{
     collections::VecDeque,
@@ -11,20 +12,21 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use zk_proto::{Instant, SessionId, Zxid, client::Idling};
 
-use super::process::Life;
+use super::process::Lifecycle;
 
 /// How many writes in a row are answered at once. A paused clock only advances while all tasks
 /// wait, so without a limit a loop that polls the server would stop time.
 const INSTANT_WRITES: u32 = 100;
 
-/// How long later replies take.
+/// The delay of replies after more than [`INSTANT_WRITES`] writes in a row.
 const BUSY_DELAY: Duration = Duration::from_millis(1);
 
-/// How long they take in a run of `explore`, if as many requests were [polls](Link::polls). A loop
-/// that polls through an outage of another client then costs few requests.
+/// The delay of replies under `explore`, after more than [`INSTANT_WRITES`] [repeated
+/// requests](Link::repeated_requests). A loop that polls during another client's outage then sends
+/// few requests.
 const POLLING_DELAY: Duration = Duration::from_millis(50);
 
-/// The longest time from a reply to the next write in a row.
+/// Writes count as "in a row" if each follows the previous reply within this time.
 const BUSY_GAP: Duration = Duration::from_millis(2);
 
 /// The first byte of a TLS handshake. No connect request is long enough to begin with it.
@@ -36,24 +38,26 @@ pub(super) struct Peer {
     pub(super) number: usize,
     /// Whether `explore` gives it no faults.
     pub(super) is_reliable: bool,
+    /// Controls the client's periodic work, such as heartbeats.
     pub(super) idling: Idling,
-    pub(super) life: Arc<Life>,
-    pub(super) network: Mutex<Network>,
+    /// Whether the client is paused or has crashed.
+    pub(super) lifecycle: Arc<Lifecycle>,
+    pub(super) fault_state: Mutex<FaultState>,
 }
 
 impl Peer {
-    pub(super) fn network(&self) -> MutexGuard<'_, Network> {
-        self.network.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn fault_state(&self) -> MutexGuard<'_, FaultState> {
+        self.fault_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What faults need to know of a client across its connections.
+/// The state of a client that injected faults need across its connections.
 #[derive(Default)]
-pub(super) struct Network {
-    /// The newest transaction that it may have seen.
-    pub(super) seen: Zxid,
+pub(super) struct FaultState {
+    /// The newest transaction that the client may have seen.
+    pub(super) last_seen_zxid: Zxid,
     pub(super) outage: Option<Outage>,
-    /// A session that it cannot resume, although it exists.
+    /// A session that the client cannot resume, although it exists (`Fault::Leftover`).
     pub(super) leftover: Option<SessionId>,
 }
 
@@ -70,17 +74,17 @@ pub(super) struct Outage {
 pub(super) struct Link {
     /// Bytes of the client that the server has not taken.
     pub(super) input: BytesMut,
-    /// Whether the server has finished with the connection.
-    pub(super) is_closed: bool,
-    /// Whether the client has finished with it.
-    pub(super) is_hung_up: bool,
+    /// Whether the server has closed its side.
+    pub(super) is_closed_by_server: bool,
+    /// Whether the client has closed its side.
+    pub(super) is_closed_by_client: bool,
     /// Whether the client does not learn that it is closed.
     pub(super) is_silent: bool,
     /// How many requests in a row have repeated a recent one and changed nothing.
-    pub(super) polls: u32,
-    /// When the client has last heard from the server, or will.
-    pub(super) last_heard: Instant,
-    /// No bytes of the server that are sent from now on arrive earlier.
+    pub(super) repeated_requests: u32,
+    /// When the server's latest bytes arrive at the client. It may be in the future.
+    pub(super) last_received: Instant,
+    /// Bytes that the server sends from now on do not arrive before this time.
     pub(super) slow_until: Instant,
     /// Bytes of the server, and when they arrive.
     outgoing: VecDeque<(Instant, Bytes)>,
@@ -116,20 +120,20 @@ impl Link {
         let delay = if self.writes_in_a_row > INSTANT_WRITES { delay.max(BUSY_DELAY) } else { delay };
         let due = self.slow_until.max(now + delay.max(self.polling_delay()));
         self.outgoing.push_back((due, bytes));
-        self.last_heard = due;
+        self.last_received = due;
         if due == now {
             self.wake();
         }
         (due > now).then_some(due)
     }
 
-    /// Keeps the server silent for this long since the client has last heard from it.
+    /// Delays the server's output until `silence` after the client last received bytes.
     pub(super) fn slow_down(&mut self, silence: Duration) {
-        self.slow_until = self.last_heard + silence;
+        self.slow_until = self.last_received + silence;
     }
 
     fn polling_delay(&self) -> Duration {
-        if self.polls.min(self.writes_in_a_row) > INSTANT_WRITES { POLLING_DELAY } else { Duration::ZERO }
+        if self.repeated_requests.min(self.writes_in_a_row) > INSTANT_WRITES { POLLING_DELAY } else { Duration::ZERO }
     }
 
     /// Appends the next bytes that have arrived to `input`. Returns their number, or 0 at the end.
@@ -146,7 +150,7 @@ impl Link {
                 self.outgoing.pop_front();
                 Poll::Ready(count)
             }
-            None if self.is_closed && !self.is_silent => Poll::Ready(0),
+            None if self.is_closed_by_server && !self.is_silent => Poll::Ready(0),
             Some(_) | None => {
                 if !self.reader.as_ref().is_some_and(|reader| reader.will_wake(cx.waker())) {
                     self.reader = Some(cx.waker().clone());
@@ -156,13 +160,13 @@ impl Link {
         }
     }
 
-    /// Returns whether the connection is open, and no bytes are under way.
+    /// Returns whether the connection is open, and no bytes are in flight.
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_closed && self.input.is_empty() && self.outgoing.is_empty()
+        !self.is_closed_by_server && self.input.is_empty() && self.outgoing.is_empty()
     }
 
-    /// Loses the bytes that have not arrived yet.
-    pub(super) fn lose_delayed(&mut self, now: Instant) {
+    /// Discards the bytes that have not arrived yet.
+    pub(super) fn discard_delayed(&mut self, now: Instant) {
         let arrived = self.outgoing.iter().take_while(|(due, _)| *due <= now).count();
         self.outgoing.truncate(arrived);
     }

@@ -1,14 +1,15 @@
-//! The server in memory inside a tokio runtime.
+//! [`Cluster`], an in-memory server inside a tokio runtime.
 //!
-//! `io` connects a client's driver to the `world`, which has the server and a `link` for each
-//! connection. In a run of `explore`, a `tap` on each link records its frames and injects faults.
-//! Some of these halt a whole `process`.
+//! * [`state`] owns the server, and a [`link`] for each connection.
+//! * [`io`] connects a client's driver to it.
+//! * [`tap`] records the frames of a link under `explore`, and injects faults.
+//! * [`process`] groups clients and tasks, so that a fault can pause or crash them together.
 
 mod io;
 mod link;
 mod process;
+mod state;
 mod tap;
-mod world;
 
 use std::{
     fmt,
@@ -19,7 +20,7 @@ use std::{
 use tokio::runtime::Handle;
 use zk_proto::client::{Builder, Client, Driver, Error, Runtime};
 
-use self::world::{Shared, World};
+use self::state::{ClusterState, Shared};
 use super::recording::Recording;
 use crate::{
     server::{Options, Order, Server},
@@ -27,7 +28,7 @@ use crate::{
     test_server::{self, hooks::hooks},
 };
 
-/// A ZooKeeper server in memory inside the runtime of a test. See the [module](super).
+/// An in-memory ZooKeeper server inside the runtime of a test. See the [module](super).
 ///
 /// It has the methods of [`TestServer`](crate::TestServer) to inspect nodes and to cause faults.
 /// Clones are handles of the same server, which runs as long as a handle or a client exists. A
@@ -35,9 +36,9 @@ use crate::{
 ///
 /// Requests take no time. Only when a client has sent 100 in a row, each reply takes a millisecond,
 /// so that time passes for a loop that polls; under `explore`, 50 ms if they were all the same few.
-/// Heartbeats of idle clients are counted instead of
-/// sent, and recipes check for withheld events only once an ACL denies a read. So a test pays for
-/// its requests and not for its hours.
+/// Heartbeats of idle clients are counted instead of sent, and recipes check for withheld events
+/// only once an ACL denies a read. So the real time that a test takes depends on its requests, not
+/// on the virtual time that passes.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,
@@ -45,7 +46,7 @@ pub struct Cluster {
     /// Whether `explore` leaves the clients of this handle alone.
     is_reliable: bool,
     /// The process to which the clients and tasks of this handle belong.
-    process: Option<Arc<process::Life>>,
+    process: Option<Arc<process::Lifecycle>>,
 }
 
 impl Cluster {
@@ -139,16 +140,16 @@ impl Cluster {
         Self { is_reliable: true, ..self.clone() }
     }
 
-    /// Runs `meddle` on the server, and then sends the effects to the connections.
-    fn meddle<T>(&self, meddle: impl FnOnce(&mut World) -> T) -> T {
+    /// Runs `action` on the server, and then sends the effects to the connections.
+    fn with_state<T>(&self, action: impl FnOnce(&mut ClusterState) -> T) -> T {
         // Another thread would read the system's clock instead of the runtime's.
         let _clock = self.runtime.enter();
-        let mut world = self.shared.lock();
-        let now = world.now();
-        world.resume_all_heartbeats(now);
-        world.catch_up(now);
-        let outcome = meddle(&mut world);
-        world.flush(now);
+        let mut state = self.shared.lock();
+        let now = state.now();
+        state.resume_all_heartbeats(now);
+        state.handle_server_timeouts(now);
+        let outcome = action(&mut state);
+        state.flush(now);
         outcome
     }
 }
@@ -175,10 +176,11 @@ impl Runtime for Cluster {
     }
 
     fn start(&self, driver: Driver) {
-        let life = self.life().unwrap_or_default();
-        let number = self.shared.lock().add_client(driver.idling(), life.name.clone());
-        let network = Mutex::default();
-        let peer = link::Peer { number, is_reliable: self.is_reliable, idling: driver.idling(), life, network };
+        let lifecycle = self.lifecycle().unwrap_or_default();
+        let number = self.shared.lock().add_client(driver.idling(), lifecycle.name.clone());
+        let fault_state = Mutex::default();
+        let peer =
+            link::Peer { number, is_reliable: self.is_reliable, idling: driver.idling(), lifecycle, fault_state };
         self.runtime.spawn(io::drive(driver, self.shared.clone(), Arc::new(peer)));
     }
 }

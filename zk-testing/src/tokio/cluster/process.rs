@@ -1,4 +1,4 @@
-//! Parts of a test that `explore` crashes and pauses as a whole.
+//! Simulated processes: groups of tasks and clients that `explore` crashes and pauses together.
 
 use std::{
     future::{pending, poll_fn},
@@ -21,7 +21,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// The process that a task belongs to.
-    static PROCESS: Arc<Life>;
+    static PROCESS: Arc<Lifecycle>;
 }
 
 impl Cluster {
@@ -50,10 +50,10 @@ impl Cluster {
         let name = name.to_owned();
         self.runtime.spawn(reporting_panics(async move {
             loop {
-                let life = Arc::new(Life { name: Some(name.clone()), ..Life::default() });
-                let _exit = Exit(&life);
-                let running = async { program(Self { process: Some(life.clone()), ..cluster.clone() }).await };
-                if let Some(output) = PROCESS.scope(life.clone(), life.run(running, Duration::ZERO)).await {
+                let lifecycle = Arc::new(Lifecycle { name: Some(name.clone()), ..Lifecycle::default() });
+                let _exit = ExitGuard(&lifecycle);
+                let running = async { program(Self { process: Some(lifecycle.clone()), ..cluster.clone() }).await };
+                if let Some(output) = PROCESS.scope(lifecycle.clone(), lifecycle.run(running, Duration::ZERO)).await {
                     return output;
                 }
                 sleep(RESTART_DELAY).await;
@@ -68,22 +68,23 @@ impl Cluster {
         F: Future<Output: Send> + Send + 'static,
     {
         let task = reporting_panics(task);
-        let Some(life) = self.life() else { return self.runtime.spawn(task) };
-        self.runtime.spawn(PROCESS.scope(life.clone(), async move {
-            let Some(output) = life.run(task, Duration::ZERO).await else { return pending().await };
+        let Some(lifecycle) = self.lifecycle() else { return self.runtime.spawn(task) };
+        self.runtime.spawn(PROCESS.scope(lifecycle.clone(), async move {
+            let Some(output) = lifecycle.run(task, Duration::ZERO).await else { return pending().await };
             output
         }))
     }
 
     /// Returns the process of this handle, or else that of the calling task.
-    pub(super) fn life(&self) -> Option<Arc<Life>> {
+    pub(super) fn lifecycle(&self) -> Option<Arc<Lifecycle>> {
         self.process.clone().or_else(|| PROCESS.try_with(Arc::clone).ok())
     }
 }
 
-/// One start of a process, or a client outside a process.
+/// Whether a process is running, paused or has ended. Each restart gets a new one, and so does each
+/// client outside a process.
 #[derive(Default)]
-pub(super) struct Life {
+pub(super) struct Lifecycle {
     pub(super) name: Option<String>,
     state: Mutex<State>,
 }
@@ -95,7 +96,7 @@ struct State {
     tasks: Vec<Waker>,
 }
 
-impl Life {
+impl Lifecycle {
     pub(super) fn pause(&self, time: Duration) {
         let mut state = self.state();
         state.paused_until = Some(Instant::now() + time);
@@ -115,7 +116,7 @@ impl Life {
     }
 
     /// Polls the future of a task, except in a pause and for `delay` after it. Returns `None` when
-    /// the life ends first.
+    /// the process ends first.
     pub(super) async fn run<F: Future>(&self, future: F, delay: Duration) -> Option<F::Output> {
         let mut future = pin!(future);
         let mut pause = pin!(sleep_until(Instant::now()));
@@ -145,10 +146,10 @@ impl Life {
     }
 }
 
-/// Ends a life when it is dropped.
-struct Exit<'a>(&'a Life);
+/// Ends a process when it is dropped.
+struct ExitGuard<'a>(&'a Lifecycle);
 
-impl Drop for Exit<'_> {
+impl Drop for ExitGuard<'_> {
     fn drop(&mut self) {
         self.0.end();
     }

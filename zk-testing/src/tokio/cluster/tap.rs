@@ -1,4 +1,7 @@
 //! Records the frames of a connection in a run of `explore`, and injects the run's faults.
+//!
+//! A [`Tap`] sits between a [`Link`] and the server. It reports each frame to the run's
+//! [`Recording`], which returns the fault that is planned for that frame, if any.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -24,8 +27,8 @@ const PASSWORD_OFFSET: usize = LENGTH_BYTES + 28;
 
 const EVENT_XID: i32 = -1;
 
-/// The most requests in one turn of a loop that polls.
-const POLL_REQUESTS: usize = 8;
+/// How many requests are remembered to detect a polling loop.
+const RECENT_REQUESTS: usize = 8;
 
 /// How many session timeouts a client is isolated.
 const ISOLATED_TIMEOUTS: u32 = 4;
@@ -37,29 +40,39 @@ const PAUSED_TIMEOUTS: u32 = 2;
 /// Within how many session timeouts a client has recovered from any fault.
 const HEALING_TIMEOUTS: u32 = 6;
 
-/// For which share of the session timeout a slow server is silent. Clients leave at two thirds.
-const SLOW_SHARE: f64 = 0.6;
+/// The fraction of the session timeout for which a slow server is silent. Clients disconnect at two
+/// thirds.
+const SLOW_FRACTION: f64 = 0.6;
+
+/// A request that the server has not answered yet.
+#[derive(Clone, Copy)]
+struct PendingRequest {
+    xid: i32,
+    op: OpCode,
+    step: StepId,
+}
 
 pub(super) struct Tap {
     recording: Arc<Recording>,
     pub(super) peer: Arc<Peer>,
     id: ConnectionId,
     /// The session that the client has asked for, once it has.
-    asked: Option<SessionId>,
-    asked_timeout_ms: i32,
+    requested_session: Option<SessionId>,
+    requested_timeout_ms: i32,
     /// The session and its timeout, once the server has answered.
     granted: Option<(SessionId, Duration)>,
     /// The request whose reply comes next. The server answers each before it gets another.
-    pending: Option<(i32, OpCode, StepId)>,
+    pending: Option<PendingRequest>,
     /// A slow request, and when it arrives.
-    slow: Option<(Instant, BytesMut)>,
+    slow_request: Option<(Instant, BytesMut)>,
     /// The last requests, without their xids.
     recent: VecDeque<Bytes>,
     /// The beginning of the server's next frame.
     output: BytesMut,
     /// Whether a fault has ended the connection, so that the server's frames are lost.
     pub(super) is_severed: bool,
-    /// The end of an outage that has just begun, until the world has cut off the other clients.
+    /// The end of an outage that has just begun, until the cluster has disconnected the other
+    /// clients.
     pub(super) outage_until: Option<Instant>,
 }
 
@@ -70,11 +83,11 @@ impl Tap {
             recording,
             peer,
             id,
-            asked: None,
-            asked_timeout_ms: 0,
+            requested_session: None,
+            requested_timeout_ms: 0,
             granted: None,
             pending: None,
-            slow: None,
+            slow_request: None,
             recent: VecDeque::new(),
             output: BytesMut::new(),
             is_severed: false,
@@ -84,34 +97,43 @@ impl Tap {
 
     /// Returns when a slow request arrives. Later ones wait behind it.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.slow.as_ref().map(|(due, _)| *due)
+        self.slow_request.as_ref().map(|(due, _)| *due)
     }
 
     /// Passes the next frame of the client to the server, unless a fault prevents that. Returns
     /// whether there was one.
     pub(super) fn handle_input(&mut self, server: &mut Server, link: &mut Link, now: Instant) -> bool {
-        if let Some((_, mut frame)) = self.slow.take_if(|(due, _)| *due <= now) {
-            self.pending = self.pending.and_then(|(xid, op, step)| Some((xid, op, self.recording.arrival(step)?)));
+        if let Some((_, mut frame)) = self.slow_request.take_if(|(due, _)| *due <= now) {
+            self.pending = self.pending.and_then(|request| {
+                let step = self.recording.arrival(request.step)?;
+                Some(PendingRequest { step, ..request })
+            });
             server.handle_input(self.id, &mut frame, now);
             return true;
         }
-        let Some(mut frame) = self.slow.is_none().then(|| take_frame(&mut link.input)).flatten() else { return false };
+        if self.slow_request.is_some() {
+            return false;
+        }
+        let Some(mut frame) = take_frame(&mut link.input) else { return false };
         let request = Bytes::copy_from_slice(&frame[LENGTH_BYTES..]);
-        let is_repeated = self.is_repeated(&request);
-        let fault = self.note_request(server, &mut frame, Decoder::new(request), is_repeated);
-        let before = server.zxid();
+        let is_repeated = self.remember_request(&request);
+        let fault = self.record_request(server, &mut frame, Decoder::new(request), is_repeated);
+        let zxid_before = server.zxid();
         if let Some(injection) = fault {
             self.inject(injection, server, link, now);
         }
         match fault {
-            Some(Injection { fault: Fault::Slow, is_after: false, .. }) => self.slow = Some((link.slow_until, frame)),
+            Some(Injection { fault: Fault::Slow, is_after: false, .. }) => {
+                self.slow_request = Some((link.slow_until, frame))
+            }
             Some(injection) if !injection.passes_request() => {}
             Some(_) | None => server.handle_input(self.id, &mut frame, now),
         }
         if let (Some(Injection { fault: Fault::LateCommit, .. }), Some((session, _))) = (fault, self.granted) {
-            server.fall_behind(session, before);
+            server.fall_behind(session, zxid_before);
         }
-        link.polls = if is_repeated && server.news(before).next().is_none() { link.polls.saturating_add(1) } else { 0 };
+        let is_polling = is_repeated && server.news(zxid_before).next().is_none();
+        link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
         true
     }
 
@@ -127,18 +149,18 @@ impl Tap {
     ) -> Option<Instant> {
         self.output.extend_from_slice(bytes);
         let mut passed = BytesMut::new();
-        let mut last = None;
+        let mut last_arrival = None;
         while let Some(frame) = take_frame(&mut self.output) {
             let frame = frame.freeze();
-            if let Some(injection) = self.note_output(server, frame.slice(LENGTH_BYTES..), now) {
-                last = last.max(link.send(passed.split().freeze(), delay, now));
+            if let Some(injection) = self.record_output(server, frame.slice(LENGTH_BYTES..), now) {
+                last_arrival = last_arrival.max(link.send(passed.split().freeze(), delay, now));
                 self.inject(injection, server, link, now);
             }
             if !self.is_severed {
                 passed.extend_from_slice(&frame);
             }
         }
-        last.max(link.send(passed.freeze(), delay, now))
+        last_arrival.max(link.send(passed.freeze(), delay, now))
     }
 
     fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
@@ -148,47 +170,57 @@ impl Tap {
         };
         let expired = now + timeout + server.options().tick_time;
         self.recording.heals_within(timeout * HEALING_TIMEOUTS);
-        self.note_duration(injection.fault, timeout, server.options().tick_time, now.saturating_since(link.last_heard));
-        let mut network = self.peer.network();
+        self.record_duration(
+            injection.fault,
+            timeout,
+            server.options().tick_time,
+            now.saturating_since(link.last_received),
+        );
+        let mut fault_state = self.peer.fault_state();
         match injection.fault {
-            Fault::Paused => return self.peer.life.pause(timeout * PAUSED_TIMEOUTS),
-            Fault::Throttled => return self.pending.iter().for_each(|(_, op, _)| server.throttle_request(*op)),
-            Fault::Slow => return link.slow_down(timeout.mul_f64(SLOW_SHARE)),
+            Fault::Paused => return self.peer.lifecycle.pause(timeout * PAUSED_TIMEOUTS),
+            Fault::Throttled => {
+                if let Some(request) = self.pending {
+                    server.throttle_request(request.op);
+                }
+                return;
+            }
+            Fault::Slow => return link.slow_down(timeout.mul_f64(SLOW_FRACTION)),
             Fault::Lagging => {
-                let last_but_one = server.news(network.seen).nth(1).filter(|_| injection.is_after);
-                return server.fall_behind(session, last_but_one.unwrap_or(network.seen));
+                let last_but_one = server.news(fault_state.last_seen_zxid).nth(1).filter(|_| injection.is_after);
+                return server.fall_behind(session, last_but_one.unwrap_or(fault_state.last_seen_zxid));
             }
             Fault::Cut | Fault::Lost | Fault::LateCommit | Fault::Outage => {}
-            Fault::Expired => network.outage = Some(Outage { until: expired, is_silent: false }),
+            Fault::Expired => fault_state.outage = Some(Outage { until: expired, is_silent: false }),
             Fault::Isolated => {
-                network.outage = Some(Outage { until: now + timeout * ISOLATED_TIMEOUTS, is_silent: true });
+                fault_state.outage = Some(Outage { until: now + timeout * ISOLATED_TIMEOUTS, is_silent: true });
                 link.is_silent = true;
             }
             Fault::Leftover => {
-                network.outage = Some(Outage { until: expired, is_silent: false });
-                network.leftover = Some(session);
+                fault_state.outage = Some(Outage { until: expired, is_silent: false });
+                fault_state.leftover = Some(session);
                 // Leaves time for the back-off. The client's next session renews it again.
                 server.renew_session(session, expired + timeout);
             }
-            Fault::Crashed => self.peer.life.end(),
+            Fault::Crashed => self.peer.lifecycle.end(),
         }
         self.is_severed = true;
     }
 
     fn begin_outage(&mut self, server: &Server, now: Instant) {
-        let asked = self.granted.is_none().then_some(self.asked_timeout_ms);
-        let longest = server.sessions().iter().map(|session| session.timeout_ms).chain(asked).max();
+        let requested = self.granted.is_none().then_some(self.requested_timeout_ms);
+        let longest = server.sessions().iter().map(|session| session.timeout_ms).chain(requested).max();
         let timeout = Duration::from_millis(longest.and_then(|millis| u64::try_from(millis).ok()).unwrap_or(0));
         self.recording.heals_within(timeout * HEALING_TIMEOUTS);
-        self.note_duration(Fault::Outage, timeout, server.options().tick_time, Duration::ZERO);
+        self.record_duration(Fault::Outage, timeout, server.options().tick_time, Duration::ZERO);
         self.outage_until = Some(now + timeout * PAUSED_TIMEOUTS);
         self.is_severed = true;
     }
 
-    /// Records how long a fault lasts. `silence` is how long the client has not heard its server.
-    fn note_duration(&self, fault: Fault, timeout: Duration, tick: Duration, silence: Duration) {
+    /// Records how long a fault lasts. `silence` is how long the client has received nothing.
+    fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, silence: Duration) {
         let (duration, recovery) = match fault {
-            Fault::Slow => (timeout.mul_f64(SLOW_SHARE).saturating_sub(silence), Duration::ZERO),
+            Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(silence), Duration::ZERO),
             // The former session of a crashed process keeps its nodes.
             Fault::Crashed => (timeout + tick, Duration::ZERO),
             Fault::Expired => (timeout + tick, timeout),
@@ -201,29 +233,40 @@ impl Tap {
         self.recording.add_lasting_fault(fault, duration, recovery);
     }
 
+    /// Collects the facts that decide which faults apply to a frame.
     fn situation(&self, server: &Server, op: Option<OpCode>, is_repeated: bool) -> Situation {
         let is_write = op.is_some_and(OpCode::is_write);
         let is_read = !is_write && !matches!(op, None | Some(OpCode::Ping | OpCode::Sync));
         Situation {
             is_reliable: self.peer.is_reliable,
-            is_in_process: self.peer.life.name.is_some(),
+            is_in_process: self.peer.lifecycle.name.is_some(),
             is_closing: op == Some(OpCode::CloseSession),
             is_write,
             is_poll: is_repeated && !is_write,
-            news: if is_read { server.news(self.peer.network().seen).take(2).count() } else { 0 },
+            unseen_changes: if is_read {
+                server.news(self.peer.fault_state().last_seen_zxid).take(2).count()
+            } else {
+                0
+            },
             has_ephemerals: self.granted.is_some_and(|(session, _)| server.has_ephemerals(session)),
         }
     }
 
-    fn is_repeated(&mut self, request: &Bytes) -> bool {
+    fn situation_without_request(&self, server: &Server) -> Situation {
+        self.situation(server, None, false)
+    }
+
+    /// Remembers a request. Returns whether it repeats a recent one, apart from its xid.
+    fn remember_request(&mut self, request: &Bytes) -> bool {
         let request = request.slice(size_of::<i32>().min(request.len())..);
         let is_repeated = self.recent.contains(&request);
         self.recent.push_front(request);
-        self.recent.truncate(POLL_REQUESTS);
+        self.recent.truncate(RECENT_REQUESTS);
         is_repeated
     }
 
-    fn note_request(
+    /// Records a frame of the client, and returns the fault to inject there.
+    fn record_request(
         &mut self,
         server: &Server,
         frame: &mut BytesMut,
@@ -232,23 +275,25 @@ impl Tap {
     ) -> Option<Injection> {
         if self.granted.is_none() {
             let request = body.get::<ConnectRequest>().ok()?;
-            self.asked = Some(request.session_id);
-            self.asked_timeout_ms = request.timeout_ms;
-            if self.asked == self.peer.network().leftover {
+            self.requested_session = Some(request.session_id);
+            self.requested_timeout_ms = request.timeout_ms;
+            if self.requested_session == self.peer.fault_state().leftover {
                 // A server answers a wrong password as it does an expired session, and keeps it.
                 *frame.get_mut(PASSWORD_OFFSET)? ^= 1;
             }
-            return self.recording.start(self.peer.number, self.situation(server, None, false));
+            return self.recording.start(self.peer.number, self.situation_without_request(server));
         }
         let RequestHeader { xid, op } = body.get().ok()?;
         let op = if self.is_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
-        let step = self.recording.request(self.peer.number, self.situation(server, Some(op), is_repeated), op, body);
-        self.pending = step.filter(|_| op != OpCode::Ping).map(|(step, _)| (xid, op, step));
-        step?.1
+        let situation = self.situation(server, Some(op), is_repeated);
+        let recorded = self.recording.request(self.peer.number, situation, op, body);
+        self.pending = recorded.filter(|_| op != OpCode::Ping).map(|(step, _)| PendingRequest { xid, op, step });
+        recorded.and_then(|(_, fault)| fault)
     }
 
-    /// Returns whether the library sends this request only because time passes. Such requests go on
-    /// until the test ends, so no test could wait until a fault at the last one has healed.
+    /// Returns whether the library sends this request only because time passes. Such requests
+    /// continue until the test ends, so no test could wait until a fault at the last one has
+    /// healed.
     fn is_periodic(&self, xid: i32, op: OpCode, mut body: Decoder) -> bool {
         match op {
             OpCode::Sync => self.peer.idling.is_holders_sync(xid),
@@ -257,35 +302,36 @@ impl Tap {
         }
     }
 
-    fn note_output(&mut self, server: &mut Server, frame: Bytes, now: Instant) -> Option<Injection> {
+    /// Records a frame of the server, and returns the fault to inject there.
+    fn record_output(&mut self, server: &mut Server, frame: Bytes, now: Instant) -> Option<Injection> {
         if self.granted.is_none() {
-            self.note_handshake(server, frame, now);
+            self.record_handshake(server, frame, now);
             return None;
         }
         let xid = (&frame[..]).try_get_i32().ok()?;
         if !self.is_severed {
-            self.peer.network().seen = server.zxid();
+            self.peer.fault_state().last_seen_zxid = server.zxid();
         }
         if xid == EVENT_XID && !self.is_severed {
-            return self.recording.event(self.peer.number, self.situation(server, None, false), Decoder::new(frame));
+            return self.recording.event(self.peer.number, self.situation_without_request(server), Decoder::new(frame));
         }
-        let (_, op, step) = self.pending.take_if(|(asked, ..)| *asked == xid)?;
+        let PendingRequest { op, step, .. } = self.pending.take_if(|request| request.xid == xid)?;
         self.recording.reply(step, op, Decoder::new(frame), self.is_severed);
         None
     }
 
-    fn note_handshake(&mut self, server: &mut Server, frame: Bytes, now: Instant) {
+    fn record_handshake(&mut self, server: &mut Server, frame: Bytes, now: Instant) {
         let Ok(response) = Decoder::new(frame).get::<ConnectResponse>() else { return };
         let timeout = Duration::from_millis(u64::try_from(response.timeout_ms).unwrap_or(0));
         self.granted = Some((response.session_id, timeout));
         let outcome = match response.session_id {
             SessionId(0) => "the session has expired",
-            session if Some(session) == self.asked => "the session continues",
+            session if Some(session) == self.requested_session => "the session continues",
             _ => {
-                let mut network = self.peer.network();
+                let mut fault_state = self.peer.fault_state();
                 // A session begins with a transaction, which its server has applied.
-                network.seen = server.zxid();
-                if let Some(former) = network.leftover.take() {
+                fault_state.last_seen_zxid = server.zxid();
+                if let Some(former) = fault_state.leftover.take() {
                     server.renew_session(former, now);
                 }
                 "a new session"

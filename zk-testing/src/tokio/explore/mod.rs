@@ -1,7 +1,7 @@
-//! Runs a test once for each moment at which something can go wrong.
+//! Runs a test repeatedly, with a fault injected at a different request or event each time.
 //!
-//! This file chooses the runs. `run` makes one and compares it with an earlier one, `watchdog`
-//! notices a run that is stuck, and `report` puts them into words.
+//! This file chooses the runs. [`run`] performs one and compares it with an earlier one,
+//! [`watchdog`] detects a run that is stuck, and [`report`] formats failures.
 
 mod report;
 mod run;
@@ -18,8 +18,8 @@ use tokio::runtime::Handle;
 
 pub use self::report::Failure;
 use self::{
-    report::{Report, VARIABLE},
-    run::{Model, Run, Test},
+    report::{RUN_VARIABLE, Report},
+    run::{Baseline, Run, Test},
     watchdog::Watchdog,
 };
 use super::{
@@ -33,8 +33,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// The time limit of the first run, which lets a test sleep for a day.
 const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
 
-/// How many requests and events that can meet faults end the first run. Exploring so many would
-/// take days. Other runs may have that many more than twice the first run's.
+/// The first run fails after this many injection points, because exploring so many would take days.
+/// Later runs may have this many plus twice the first run's steps.
 const MOMENT_LIMIT: usize = 8_000;
 
 /// After how much processor time without requests a run fails: by default, and with a time limit.
@@ -73,7 +73,7 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 ///
 /// # Repeatable tests
 ///
-/// A fault finds its moment by counting, so a test must send the same requests in each run until
+/// Faults are placed by counting requests, so a test must send the same requests in each run until
 /// the fault happens. The cluster, the clients, their recipes and the order of tasks are
 /// repeatable. These are not: threads and real IO, `select!` without `biased;` when several
 /// branches are ready, the order of a `HashMap`, the order in which `tokio::sync::watch` wakes its
@@ -221,7 +221,7 @@ impl Explorer {
     /// others after 8,000 more than twice the first run's. Repeated reads do not count while
     /// a fault lasts, but no run has more than 100,000 steps. With a time limit, only that holds.
     ///
-    /// A run without a request for 3 s of real time is reported on stderr, and goes on. It fails
+    /// A run without a request for 3 s of real time is reported on stderr, and continues. It fails
     /// after 30 s of processor time without one (measured on Linux only), or 10 minutes of real
     /// time. If it never yields, **the process exits** after as much again. With a time limit, the
     /// run has ten times as long.
@@ -230,8 +230,9 @@ impl Explorer {
         self
     }
 
-    /// Goes on when a run differs from the first before its fault, and counts it in the
-    /// [`Summary`]. Some faults may then miss their moments, and a failure may not repeat.
+    /// Continues when a run differs from the first before its fault, and counts it in the
+    /// [`Summary`]. Some faults may then not be injected where planned, and a failure may not
+    /// repeat.
     pub fn allow_differences(mut self) -> Self {
         self.allows_differences = true;
         self
@@ -280,7 +281,7 @@ impl Explorer {
             Handle::try_current().is_err(),
             "explore makes a runtime for each run: call it from a #[test], not from a #[tokio::test]"
         );
-        let named = env::var_os(VARIABLE).map(|name| name.to_string_lossy().into_owned());
+        let named = env::var_os(RUN_VARIABLE).map(|name| name.to_string_lossy().into_owned());
         let only = match named.filter(|name| !name.trim().is_empty()) {
             Some(name) => Some(parse(&name)),
             None => self.only.clone(),
@@ -317,12 +318,21 @@ impl Explorer {
 fn parse(name: &str) -> Plan {
     let Some(plan) = Plan::parse(name) else {
         panic!(
-            "{name:?} is not the name of a run: {VARIABLE} and `only` take names like c1r3-lost, \
+            "{name:?} is not the name of a run: {RUN_VARIABLE} and `only` take names like c1r3-lost, \
              c1r3-cut,c2e1-expired or none; the faults are {}",
             Fault::ALL.map(Fault::name).join(", ")
         );
     };
     plan
+}
+
+/// What happens to the first panic of a run.
+#[derive(PartialEq)]
+enum Panics {
+    /// It is also printed as usual, with its backtrace.
+    Print,
+    /// It appears only in the report.
+    OnlyRecord,
 }
 
 /// An exploration in progress.
@@ -339,8 +349,8 @@ struct Exploration<'a, 'f> {
 
 impl Exploration<'_, '_> {
     fn run_only(&mut self, plan: Plan) -> Result<(), Failure> {
-        let run = self.perform(plan, true);
-        let report = Report { run: &run, number: 1, total: 1, is_whole: true };
+        let run = self.perform(plan, Panics::Print);
+        let report = Report { run: &run, number: 1, total: 1, shows_all_steps: true };
         if let Some(cause) = &run.cause {
             return Err(report.failed(cause, None));
         }
@@ -361,32 +371,36 @@ impl Exploration<'_, '_> {
         if let Some(name) = &first.clientless_process {
             return Err(Failure::without_client(name));
         }
-        let first = [self.model(first)];
+        let first = [self.baseline(first)];
         if first[0].next.is_empty() {
             return Err(Failure::all_left_out());
         }
         // With a budget of two runs, a fault is worth more than the repetition.
         let repeats = self.options.budget.is_none_or(|budget| budget > 2);
         self.total += usize::from(repeats);
-        let singles = self.add_a_fault(&first, self.options.has_pairs)?;
-        self.add_a_fault(&singles, false)?;
+        let singles = self.run_with_one_more_fault(&first, self.options.has_pairs)?;
+        self.run_with_one_more_fault(&singles, false)?;
         if repeats {
             self.check(Plan::default(), Some(&first[0]))?;
         }
         Ok(())
     }
 
-    /// Repeats each model with each fault that can follow its own, as far as the budget allows.
-    /// Returns the models of these runs, if they are wanted.
-    fn add_a_fault(&mut self, models: &[Model], wants_models: bool) -> Result<Vec<Model>, Failure> {
-        let mut candidates: usize = models.iter().map(|model| model.next.len()).sum();
+    /// Repeats each baseline with each fault that can follow its own, as far as the budget allows.
+    /// With `keep_baselines`, returns these runs as baselines for a further fault.
+    fn run_with_one_more_fault(
+        &mut self,
+        baselines: &[Baseline],
+        keep_baselines: bool,
+    ) -> Result<Vec<Baseline>, Failure> {
+        let mut candidates: usize = baselines.iter().map(|baseline| baseline.next.len()).sum();
         let mut wanted = self.options.budget.map_or(candidates, |budget| candidates.min(budget - self.total));
         self.total += wanted;
         self.summary.skipped += candidates - wanted;
         let mut rng = Rng::new(0);
-        let mut made = Vec::new();
-        for model in models {
-            for injection in &model.next {
+        let mut next_baselines = Vec::new();
+        for baseline in baselines {
+            for injection in &baseline.next {
                 // Selection sampling: each candidate has the same chance, and the order stays.
                 let is_drawn = rng.below(candidates) < wanted;
                 candidates -= 1;
@@ -394,24 +408,24 @@ impl Exploration<'_, '_> {
                     continue;
                 }
                 wanted -= 1;
-                let run = self.check(model.plan.and(*injection), Some(model))?;
-                if wants_models && run.missed().is_none() {
-                    made.push(self.model(run));
+                let run = self.check(baseline.plan.and(*injection), Some(baseline))?;
+                if keep_baselines && run.missed().is_none() {
+                    next_baselines.push(self.baseline(run));
                 }
             }
         }
-        Ok(made)
+        Ok(next_baselines)
     }
 
-    fn model(&self, run: Run) -> Model {
-        Model::new(run, |injection: &Injection| !self.options.without.contains(&injection.fault))
+    fn baseline(&self, run: Run) -> Baseline {
+        Baseline::new(run, |injection: &Injection| !self.options.without.contains(&injection.fault))
     }
 
     /// Makes a run, and returns it if it has passed.
-    fn check(&mut self, plan: Plan, model: Option<&Model>) -> Result<Run, Failure> {
-        let run = self.perform(plan, false);
-        let difference = model.and_then(|model| model.difference(&run));
-        let report = Report { run: &run, number: self.summary.runs, total: self.total, is_whole: false };
+    fn check(&mut self, plan: Plan, baseline: Option<&Baseline>) -> Result<Run, Failure> {
+        let run = self.perform(plan, Panics::OnlyRecord);
+        let difference = baseline.and_then(|baseline| baseline.difference(&run));
+        let report = Report { run: &run, number: self.summary.runs, total: self.total, shows_all_steps: false };
         match (&run.cause, &difference) {
             (Some(cause), _) => return Err(report.failed(cause, difference.as_ref())),
             (None, Some(_)) if self.options.allows_differences => self.summary.differing += 1,
@@ -421,7 +435,8 @@ impl Exploration<'_, '_> {
         Ok(run)
     }
 
-    fn perform(&mut self, plan: Plan, prints_panics: bool) -> Run {
+    fn perform(&mut self, plan: Plan, panics: Panics) -> Run {
+        let prints_panics = panics == Panics::Print;
         let has_outages = !self.options.without.contains(&Fault::Outage);
         let recording = Recording::new(plan, has_outages, self.moment_limit, prints_panics);
         self.watchdog.watch(&recording);

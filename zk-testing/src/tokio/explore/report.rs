@@ -1,4 +1,5 @@
-//! The report of a run that has failed.
+//! Formats the report of a failed run of `explore`: its faults, the steps around them, the cause,
+//! and how to repeat it.
 
 use std::{error::Error, fmt, thread, time::Duration};
 
@@ -6,10 +7,10 @@ use super::run::{Difference, Run};
 use crate::tokio::recording::{Cause, Fault, Injection, LastingFault, Moment, MomentKind, Step, count};
 
 /// The variable that names the only run to make.
-pub(super) const VARIABLE: &str = "ZK_EXPLORE";
+pub(super) const RUN_VARIABLE: &str = "ZK_EXPLORE";
 
 /// The likely causes of a run that takes real time.
-const REAL_TIME: &str = "usual causes:
+const STALL_CAUSES: &str = "usual causes:
 - a loop that retries an error which returns at once, as that of an ended session or a lost lock does
 - a deadline by std::time::Instant or SystemTime, which do not follow virtual time (use tokio::time)
 - a task of spawn_blocking that waits for a client or a channel: virtual time stands still while it lives
@@ -21,13 +22,13 @@ const HOW_TO_CONNECT: &str = "only clients of the cluster meet faults: pass the 
     has no faults";
 
 /// How many steps a report shows before and after each fault, and at the end.
-const CONTEXT: usize = 12;
+const CONTEXT_STEPS: usize = 12;
 
-/// Outcomes are aligned behind descriptions of up to this many characters.
+/// Outcomes are aligned after descriptions of up to this many characters.
 const COLUMN_LIMIT: usize = 56;
 
-/// The beginning of names with an id of a recipe, the length of the id, and how much of it is
-/// shown.
+/// Recipes put a unique id into node names, after this prefix. Reports show only its first
+/// characters.
 const ID_PREFIX: &str = "_c_";
 const ID_BYTES: usize = 36;
 const ID_SHOWN: usize = 4;
@@ -86,7 +87,7 @@ pub(super) struct Report<'a> {
     pub(super) number: usize,
     pub(super) total: usize,
     /// Whether to show all steps.
-    pub(super) is_whole: bool,
+    pub(super) shows_all_steps: bool,
 }
 
 impl Report<'_> {
@@ -139,12 +140,14 @@ impl Report<'_> {
         self.failure(&lines)
     }
 
+    /// Returns the hint on how to repeat this run.
     fn command(&self) -> String {
         // The test harness names the thread of a test after it.
         let test = thread::current().name().filter(|name| *name != "main").map(|name| format!(" {name}"));
-        format!("to run only this one: {VARIABLE}={} cargo test{}", self.run.plan.name(), test.unwrap_or_default())
+        format!("to run only this one: {RUN_VARIABLE}={} cargo test{}", self.run.plan.name(), test.unwrap_or_default())
     }
 
+    /// Reports a run that differed from an earlier one before its fault.
     pub(super) fn differs(&self, difference: &Difference) -> Failure {
         let earlier = if self.run.plan.0.len() > 1 { "the run with its first fault alone" } else { "the first run" };
         let mut lines = vec![format!(
@@ -163,16 +166,17 @@ impl Report<'_> {
         self.failure(&lines)
     }
 
+    /// Reports a run that never reached the point of its planned fault.
     pub(super) fn missed(&self, missed: Injection) -> Failure {
         let name = self.run.plan.name();
         let moment = missed.moment;
         let mut lines = vec![format!("the run {name} did not meet its fault: this test has no {moment} that it fits")];
         lines.extend(self.steps());
-        lines.push(format!("a name fits one version of one test: explore it again, without {VARIABLE} or `only`"));
+        lines.push(format!("a name fits one version of one test: explore it again, without {RUN_VARIABLE} or `only`"));
         self.failure(&lines)
     }
 
-    /// Says which faults the run was to meet.
+    /// Describes the run's planned faults.
     pub(super) fn faults(&self) -> String {
         let faults = self.run.plan.0.iter().map(|injection| injection.describe(&self.moment(injection.moment)));
         faults.reduce(|earlier, fault| format!("{earlier}; then {fault}")).unwrap_or("without any fault".to_owned())
@@ -198,19 +202,19 @@ impl Report<'_> {
         let steps: Vec<_> = self.run.steps.iter().filter(|step| step.fault.is_some() || !is_routine(step)).collect();
         let faults = steps.iter().enumerate().filter(|(_, step)| step.fault.is_some()).map(|(index, _)| index);
         let centres: Vec<_> = faults.chain([steps.len()]).collect();
-        let is_near = |index: usize| centres.iter().any(|centre| centre.abs_diff(index) <= CONTEXT);
-        let is_short = steps.len() <= 3 * CONTEXT;
-        let shown = steps.iter().enumerate().filter(|(index, _)| self.is_whole || is_short || is_near(*index));
-        let shown: Vec<_> = shown.map(|(index, step)| (index, *step, readable(&step.what.text))).collect();
+        let is_near = |index: usize| centres.iter().any(|centre| centre.abs_diff(index) <= CONTEXT_STEPS);
+        let is_short = steps.len() <= 3 * CONTEXT_STEPS;
+        let shown = steps.iter().enumerate().filter(|(index, _)| self.shows_all_steps || is_short || is_near(*index));
+        let shown: Vec<_> = shown.collect();
 
-        let widths = shown.iter().map(|(.., what)| what.chars().count());
+        let widths = shown.iter().map(|(_, step)| readable(&step.what.text).chars().count());
         let width = widths.filter(|width| *width <= COLUMN_LIMIT).max().unwrap_or(0);
         let time_width = steps.last().map_or(0, |step| seconds(step.at).len());
         let client = |step: &Step| format!("client {}{}", step.client, self.process(step.client));
-        let client_width = shown.iter().map(|(_, step, _)| client(step).chars().count()).max().unwrap_or(0);
+        let client_width = shown.iter().map(|(_, step)| client(step).chars().count()).max().unwrap_or(0);
         let mut lines = Vec::new();
         let mut next = 0;
-        for (index, step, what) in shown {
+        for (index, step) in shown {
             if index > next {
                 lines.push(format!("  … {} …", count(index - next, "step", "steps")));
             }
@@ -218,6 +222,7 @@ impl Report<'_> {
             let mark = if step.fault.is_some() { '>' } else { ' ' };
             let time = seconds(step.at);
             let client = client(step);
+            let what = readable(&step.what.text);
             let outcome = readable(&outcome(step));
             let line = format!("{mark} {time:>time_width$} s  {client:client_width$}  {what:width$}   {outcome}");
             lines.push(line.trim_end().to_owned());
@@ -299,7 +304,7 @@ fn compare(difference: &Difference) -> [String; 3] {
 fn explain(cause: &Cause) -> String {
     match cause {
         Cause::Panic { message, location, is_in_task } => {
-            let message = equality(message).unwrap_or_else(|| message.clone());
+            let message = compact_assert_eq(message).unwrap_or_else(|| message.clone());
             let actor = match is_in_task {
                 true => "a spawned task panicked: ",
                 false if message.starts_with("assertion") => "",
@@ -319,13 +324,13 @@ fn explain(cause: &Cause) -> String {
              a deadline by std::time::Instant (use tokio::time); Explorer::time_limit allows longer tests"
         ),
         Cause::Stalled(real) => {
-            format!("the test did not end, and sent nothing in {} s of real time\n{REAL_TIME}", real.as_secs())
+            format!("the test did not end, and sent nothing in {} s of real time\n{STALL_CAUSES}", real.as_secs())
         }
     }
 }
 
 /// Puts the message of a failed `assert_eq!` on one line.
-fn equality(message: &str) -> Option<String> {
+fn compact_assert_eq(message: &str) -> Option<String> {
     let (note, values) = message.strip_prefix("assertion `left == right` failed")?.split_once("\n  left: ")?;
     let (left, right) = values.split_once("\n right: ")?;
     Some(format!("assertion failed: left {left}, right {right}{note}"))

@@ -1,4 +1,7 @@
 //! One run of a test, in a runtime of its own, and its comparison with an earlier run.
+//!
+//! A [`Moment`] is a point at which a fault can be injected, such as request 3 of client 1. Moments
+//! are found by counting, so a run must match its [`Baseline`] up to its fault.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +21,7 @@ use crate::tokio::{
     recording::{Cause, Injection, LastingFault, Moment, MomentKind, Plan, Recording, Step},
 };
 
-/// The user's test, without its types.
+/// The user's test, type-erased.
 pub(super) type Test<'a, 'f> = dyn FnMut(Cluster) -> Pin<Box<dyn Future<Output = Result<(), String>> + 'f>> + 'a;
 
 /// A run that has ended.
@@ -70,13 +73,13 @@ impl Run {
         }
     }
 
-    /// Returns whether a client that meets faults has done more than close its session.
+    /// Returns whether a client that is subject to faults has done more than close its session.
     pub(super) fn has_targets(&self) -> bool {
         let mut moments = self.steps.iter().filter(|step| step.kind().is_some_and(|kind| kind != MomentKind::Start));
         moments.any(|step| !step.situation.is_reliable && !step.situation.is_closing)
     }
 
-    /// Returns a fault of the plan whose moment did not come.
+    /// Returns a planned fault whose moment the run never reached.
     pub(super) fn missed(&self) -> Option<Injection> {
         self.plan.0.iter().copied().find(|injection| self.steps.iter().all(|step| step.fault != Some(*injection)))
     }
@@ -89,6 +92,7 @@ impl Run {
 
 /// Runs the test until it ends or the run has failed. Returns the virtual time that this took.
 async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: Duration) -> Duration {
+    // The first call starts the run's clock.
     recording.elapsed();
     let mut failed = pin!(recording.failed());
     let mut limit = pin!(sleep(time_limit));
@@ -98,11 +102,11 @@ async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: D
             return Poll::Ready(());
         }
         // Polled before the test, which may use up the task's budget.
-        let is_late = limit.as_mut().poll(cx).is_ready();
+        let is_timed_out = limit.as_mut().poll(cx).is_ready();
         match test.as_mut().poll(cx) {
             Poll::Ready(Ok(())) => {}
             Poll::Ready(Err(error)) => recording.fail(Cause::Error(error)),
-            Poll::Pending if is_late => recording.fail(Cause::TimeLimit(time_limit)),
+            Poll::Pending if is_timed_out => recording.fail(Cause::TimeLimit(time_limit)),
             Poll::Pending => return Poll::Pending,
         }
         Poll::Ready(())
@@ -112,22 +116,23 @@ async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: D
 }
 
 /// A run that has passed. Runs with one more fault must repeat it up to that fault.
-pub(super) struct Model {
+pub(super) struct Baseline {
     pub(super) plan: Plan,
     /// The faults that can follow its own, in the order of their moments.
     pub(super) next: Vec<Injection>,
+    /// The operation and path at each moment, by which runs are compared.
     keys: BTreeMap<Moment, String>,
 }
 
-/// The first moment in which a run differs from its model. `None` stands for a moment that did not
-/// come.
+/// The first moment in which a run differs from its baseline. `None` means that the run did not
+/// reach this moment.
 pub(super) struct Difference {
     pub(super) moment: Moment,
     pub(super) before: Option<String>,
     pub(super) now: Option<String>,
 }
 
-impl Model {
+impl Baseline {
     pub(super) fn new(run: Run, is_wanted: impl Fn(&Injection) -> bool) -> Self {
         let later =
             run.steps[run.steps_to_last_fault()..].iter().filter_map(|step| Some((step.moment?, step.situation)));
@@ -140,17 +145,17 @@ impl Model {
     /// Compares each client's moments. The order among clients may differ.
     pub(super) fn difference(&self, run: &Run) -> Option<Difference> {
         let missed = run.missed();
-        let is_whole = missed.is_some() || run.plan == self.plan;
-        let compared = if is_whole { &run.steps[..] } else { &run.steps[..run.steps_to_last_fault()] };
+        let compares_all = missed.is_some() || run.plan == self.plan;
+        let compared = if compares_all { &run.steps[..] } else { &run.steps[..run.steps_to_last_fault()] };
         let moments = compared.iter().filter_map(|step| Some((step.moment?, &step.what.key)));
         if let Some((moment, key)) = moments.clone().find(|(moment, key)| self.keys.get(moment) != Some(key)) {
             return Some(Difference { moment, before: self.keys.get(&moment).cloned(), now: Some(key.clone()) });
         }
-        if !is_whole {
+        if !compares_all {
             return None;
         }
-        let came: BTreeMap<_, _> = moments.collect();
-        let absent = self.keys.keys().copied().find(|moment| !came.contains_key(moment));
+        let reached: BTreeMap<_, _> = moments.collect();
+        let absent = self.keys.keys().copied().find(|moment| !reached.contains_key(moment));
         let moment = absent.or(missed.map(|injection| injection.moment))?;
         Some(Difference { moment, before: self.keys.get(&moment).cloned(), now: None })
     }

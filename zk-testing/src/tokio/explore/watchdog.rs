@@ -1,6 +1,7 @@
-//! Notices a run that takes real time without making requests.
+//! Detects a run of `explore` that is stuck: it takes real time without making requests.
 //!
-//! A slow run looks like one that never ends, so the report comes early and the verdict late.
+//! A slow run looks like one that never ends, so the watchdog warns early, and fails the run only
+//! much later.
 
 use std::{
     fs,
@@ -18,14 +19,16 @@ use std::{
 use super::{report::Report, run::Run};
 use crate::tokio::recording::{Cause, Recording};
 
-/// Ticks are counted, so that the time in a debugger is not.
+/// How often the run is checked. Time is measured in ticks, so that a stop in a debugger does not
+/// count.
 const TICK: Duration = Duration::from_millis(500);
 
 /// After how much real time without a step a run is reported. It doubles with each report, so that
 /// a slow test gets few.
 const REPORT_TIME: Duration = Duration::from_secs(3);
 
-/// How much less real time counts than processor time, since it depends on the machine's load.
+/// Real time also counts toward the limit, but divided by this, since it depends on the machine's
+/// load.
 const REAL_TIME_DISCOUNT: u32 = 20;
 
 /// The exit code of a test program that has failed.
@@ -44,28 +47,28 @@ impl Watchdog {
         let watched = Arc::new(Mutex::new(Weak::<Recording>::new()));
         let (stop, stopped) = mpsc::channel();
         let current = watched.clone();
-        let task = fs::canonicalize("/proc/thread-self").ok();
-        let used = move || task.as_deref().and_then(processor_time).unwrap_or_default();
+        let thread_directory = fs::canonicalize("/proc/thread-self").ok();
+        let cpu_time = move || thread_directory.as_deref().and_then(processor_time).unwrap_or_default();
         let watch = move || {
-            let mut seen = Weak::new();
+            let mut last_recording = Weak::new();
             let mut steps = 0;
             let mut is_reported = false;
             let mut stalled = Duration::ZERO;
-            let mut used_before = Duration::ZERO;
+            let mut cpu_time_at_last_step = Duration::ZERO;
             let mut report_time = REPORT_TIME;
             while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
                 let current = current.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 let Some(recording) = current.upgrade() else { continue };
-                if !current.ptr_eq(&seen) || recording.step_count() != steps {
-                    seen = current;
+                if !current.ptr_eq(&last_recording) || recording.step_count() != steps {
+                    last_recording = current;
                     steps = recording.step_count();
                     stalled = Duration::ZERO;
-                    used_before = used();
+                    cpu_time_at_last_step = cpu_time();
                     is_reported = false;
                     continue;
                 }
                 stalled += TICK;
-                let spent = used().saturating_sub(used_before).max(stalled / REAL_TIME_DISCOUNT);
+                let spent = cpu_time().saturating_sub(cpu_time_at_last_step).max(stalled / REAL_TIME_DISCOUNT);
                 if spent >= limit * 2 {
                     print(&recording, stalled, "it cannot be stopped, so the process exits");
                     process::exit(FAILED);
@@ -91,8 +94,8 @@ impl Watchdog {
 
 /// Returns the processor time of a thread on Linux: fields 14 and 15 of `proc_pid_stat(5)`, in
 /// hundredths of a second. Field 2 is a name in parentheses.
-fn processor_time(task: &Path) -> Option<Duration> {
-    let stat = fs::read(task.join("stat")).ok()?;
+fn processor_time(thread_directory: &Path) -> Option<Duration> {
+    let stat = fs::read(thread_directory.join("stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);
     let fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
     fields.map(|field| Some(Duration::from_millis(10) * field.parse::<u32>().ok()?)).sum()
@@ -100,7 +103,7 @@ fn processor_time(task: &Path) -> Option<Duration> {
 
 fn print(recording: &Recording, stalled: Duration, consequence: &str) {
     let run = Run::new(recording, recording.copy_steps(), Duration::ZERO);
-    let report = Report { run: &run, number: 1, total: 1, is_whole: false }.stalled(stalled, consequence);
+    let report = Report { run: &run, number: 1, total: 1, shows_all_steps: false }.stalled(stalled, consequence);
     // `eprintln!` would be captured until the test ends.
     _ = writeln!(io::stderr(), "{report}");
 }

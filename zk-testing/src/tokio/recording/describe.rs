@@ -1,6 +1,6 @@
-//! Says in a few words what a frame contains.
+//! Describes requests, replies and watch events in one line each, for the reports of `explore`.
 //!
-//! The data of a node may be a secret, so only numbers are shown.
+//! The data of a node may be a secret, so it is only shown if it is a number.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -12,9 +12,10 @@ use zk_proto::{
 /// How many operations of a multi are shown.
 const OPERATIONS_SHOWN: usize = 3;
 
-/// A request or an event in words.
+/// The description of a request or an event.
 #[derive(Default, Clone)]
 pub(crate) struct Description {
+    /// What a report shows.
     pub(crate) text: String,
     /// Operations and paths alone. Runs are compared by it, so data may contain the time of day.
     pub(crate) key: String,
@@ -30,7 +31,7 @@ impl Description {
         self.key.push_str(text);
     }
 
-    fn operation(&mut self, op: OpCode, path: Option<Text>) {
+    fn push_operation(&mut self, op: OpCode, path: Option<Text>) {
         self.push(&name(op));
         if let Some(path) = path {
             self.push(" ");
@@ -38,34 +39,36 @@ impl Description {
         }
     }
 
-    fn data(&mut self, data: Option<Bytes>) {
+    fn push_data(&mut self, data: Option<Bytes>) {
         if let Some(number) = data.as_deref().and_then(number) {
             self.text.push_str(" = ");
             self.text.push_str(number);
         }
     }
 
-    fn version(&mut self, version: i32) {
+    fn push_version(&mut self, version: i32) {
         if version >= 0 {
             self.text.push_str(&format!(" (if version {version})"));
         }
     }
 
-    fn mode(&mut self, mode: CreateMode) {
+    fn push_mode(&mut self, mode: CreateMode) {
         if mode != CreateMode::Persistent {
             self.push(&format!(" ({})", mode.to_string().trim_start_matches("persistent ")));
         }
     }
 
-    fn request(&mut self, op: OpCode, body: &mut Decoder) -> Result<(), DecodeError> {
+    fn push_request(&mut self, op: OpCode, body: &mut Decoder) -> Result<(), DecodeError> {
         match op {
-            OpCode::Multi | OpCode::MultiRead => self.multi(op, body.get()?),
-            OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => self.entry(op, MultiOp::Create(body.get()?)),
-            OpCode::CreateTtl => self.entry(op, MultiOp::CreateTtl(body.get()?)),
-            OpCode::SetData => self.entry(op, MultiOp::SetData(body.get()?)),
-            OpCode::Delete => self.entry(op, MultiOp::Delete(body.get()?)),
+            OpCode::Multi | OpCode::MultiRead => self.push_multi(op, body.get()?),
+            OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
+                self.push_entry(op, MultiOp::Create(body.get()?))
+            }
+            OpCode::CreateTtl => self.push_entry(op, MultiOp::CreateTtl(body.get()?)),
+            OpCode::SetData => self.push_entry(op, MultiOp::SetData(body.get()?)),
+            OpCode::Delete => self.push_entry(op, MultiOp::Delete(body.get()?)),
             OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
-                self.operation(op, body.text()?);
+                self.push_operation(op, body.text()?);
                 if body.boolean()? {
                     self.push(" (watch)");
                 }
@@ -77,14 +80,14 @@ impl Description {
             | OpCode::CheckWatches
             | OpCode::RemoveWatches
             | OpCode::GetEphemerals
-            | OpCode::GetAllChildrenNumber => self.operation(op, body.text()?),
-            _ => self.operation(op, None),
+            | OpCode::GetAllChildrenNumber => self.push_operation(op, body.text()?),
+            _ => self.push_operation(op, None),
         }
         Ok(())
     }
 
-    fn multi(&mut self, op: OpCode, request: MultiRequest) {
-        self.operation(op, None);
+    fn push_multi(&mut self, op: OpCode, request: MultiRequest) {
+        self.push_operation(op, None);
         let count = request.entries.len();
         let mut shown = None;
         for (index, entry) in request.entries.into_iter().enumerate() {
@@ -92,7 +95,7 @@ impl Description {
                 shown = Some(self.text.len());
             }
             self.push(if index == 0 { ": " } else { ", " });
-            self.entry(entry.header.op, entry.body);
+            self.push_entry(entry.header.op, entry.body);
         }
         if let Some(shown) = shown {
             self.text.truncate(shown);
@@ -100,42 +103,42 @@ impl Description {
         }
     }
 
-    fn entry(&mut self, op: OpCode, entry: MultiOp) {
+    fn push_entry(&mut self, op: OpCode, entry: MultiOp) {
         match entry {
             MultiOp::Create(create) => {
-                self.operation(op, create.path);
-                self.data(create.data);
-                self.mode(create.mode);
+                self.push_operation(op, create.path);
+                self.push_data(create.data);
+                self.push_mode(create.mode);
             }
             MultiOp::CreateTtl(create) => {
-                self.operation(op, create.path);
-                self.data(create.data);
-                self.mode(create.mode);
+                self.push_operation(op, create.path);
+                self.push_data(create.data);
+                self.push_mode(create.mode);
             }
             MultiOp::SetData(set) => {
-                self.operation(op, set.path);
-                self.data(set.data);
-                self.version(set.version);
+                self.push_operation(op, set.path);
+                self.push_data(set.data);
+                self.push_version(set.version);
             }
             MultiOp::Delete(delete) => {
-                self.operation(op, delete.path);
-                self.version(delete.version);
+                self.push_operation(op, delete.path);
+                self.push_version(delete.version);
             }
             MultiOp::Check(check) => {
-                self.operation(op, check.path);
-                self.version(check.version);
+                self.push_operation(op, check.path);
+                self.push_version(check.version);
             }
-            MultiOp::GetData(read) => self.operation(op, read.path),
-            MultiOp::GetChildren(read) => self.operation(op, read.path),
-            _ => self.operation(op, None),
+            MultiOp::GetData(read) => self.push_operation(op, read.path),
+            MultiOp::GetChildren(read) => self.push_operation(op, read.path),
+            _ => self.push_operation(op, None),
         }
     }
 }
 
-/// Describes a request, from the bytes behind its header.
+/// Describes a request, from the bytes after its header.
 pub(super) fn request(op: OpCode, mut body: Decoder) -> Description {
     let mut description = Description::default();
-    match description.request(op, &mut body) {
+    match description.push_request(op, &mut body) {
         Ok(()) => description,
         Err(_) => Description::of(&name(op)),
     }
@@ -178,9 +181,9 @@ fn result(op: OpCode, frame: &mut Decoder, is_lost: bool) -> Result<String, Deco
 }
 
 fn multi_failure(response: &MultiResponse) -> Option<String> {
-    response.entries.iter().zip(1..).find_map(|(entry, place)| match &entry.body {
+    response.entries.iter().zip(1..).find_map(|(entry, position)| match &entry.body {
         MultiResult::Error(failed) if failed.err != ErrorCode::Ok => {
-            Some(format!("operation {place} failed: {}", failed.err))
+            Some(format!("operation {position} failed: {}", failed.err))
         }
         _ => None,
     })
@@ -201,6 +204,7 @@ fn number(data: &[u8]) -> Option<&str> {
     std::str::from_utf8(data).ok().filter(|text| text.parse::<i32>().is_ok())
 }
 
+/// Formats a count with its noun, such as "1 child" or "2 children".
 pub(crate) fn count(count: usize, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }

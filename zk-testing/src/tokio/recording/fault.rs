@@ -1,8 +1,9 @@
-//! Faults, the moments at which they happen, and their names.
+//! The faults that `explore` injects, the points at which it injects them ([`Moment`]), and the
+//! names of runs, such as `c1r3-lost`.
 
 use std::fmt;
 
-/// What [`explore`](crate::tokio::explore()) lets go wrong. Each fault happens once and heals. No
+/// A fault that [`explore`](crate::tokio::explore()) injects. Each fault happens once and heals. No
 /// session expires before its timeout has passed.
 ///
 /// Faults happen at requests. Those that need no request also happen before each watch event, and
@@ -19,15 +20,15 @@ pub enum Fault {
     /// The connection is cut before the request reaches the server, and new ones are refused until
     /// the session has expired.
     Expired,
-    /// The server applies the request, and the client stands still for two session timeouts. It
+    /// The server applies the request, and the client is paused for two session timeouts. It
     /// gets the reply when its session has expired and other clients have moved on. A
-    /// [process](crate::tokio::Cluster::process) stands still as a whole, also at events and when
+    /// [process](crate::tokio::Cluster::process) is paused as a whole, also at events and when
     /// it is idle. Outside a process, tasks that do not wait for the client keep running.
     Paused,
     /// The server refuses the request with `ThrottledOp`, as an overloaded one does.
     Throttled,
     /// The network drops all packets of the client for four session timeouts, while other clients
-    /// go on. It begins before a request, or after a write was applied.
+    /// continue. It begins before a request, or after a write was applied.
     Isolated,
     /// A request, its reply or an event is as late as it can be without a reconnect: by 27 to 60 %
     /// of the session timeout. Nothing is lost, and the order stays.
@@ -46,7 +47,7 @@ pub enum Fault {
     /// A [process](crate::tokio::Cluster::process) is killed, before a request or after a write was
     /// applied. It starts again a second later, while its former sessions still exist.
     Crashed,
-    /// The whole ensemble is away for twice the longest session timeout: all clients lose their
+    /// The whole ensemble is down for twice the longest session timeout: all clients lose their
     /// connections and get no new ones, so all sessions expire. It also begins before each client's
     /// first session. [Reliable](crate::tokio::Cluster::reliable) clients are spared.
     ///
@@ -111,7 +112,8 @@ impl MomentKind {
     }
 }
 
-/// A moment at which something can go wrong. Each client counts each kind from 1.
+/// A point at which a fault can be injected, such as request 3 of client 1. Each client counts each
+/// kind from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment {
     pub(crate) client: usize,
@@ -131,7 +133,7 @@ impl fmt::Display for Moment {
     }
 }
 
-/// The facts that decide which faults a moment can meet.
+/// The facts that decide which faults can be injected at a moment.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Situation {
     pub(crate) is_reliable: bool,
@@ -141,7 +143,7 @@ pub(crate) struct Situation {
     /// Whether it repeats a recent request, and is no write.
     pub(crate) is_poll: bool,
     /// For a read, how many changes another server may lack, up to two.
-    pub(crate) news: usize,
+    pub(crate) unseen_changes: usize,
     pub(crate) has_ephemerals: bool,
 }
 
@@ -159,12 +161,13 @@ pub(crate) struct Injection {
 const AFTER: &str = "-after";
 
 impl Injection {
-    /// Returns all that can happen at a moment.
+    /// Returns all faults that can be injected at a moment.
     pub(crate) fn all(moment: Moment, situation: Situation) -> impl Iterator<Item = Self> {
         let both = move |fault| [false, true].map(|is_after| Self { moment, fault, is_after });
         Fault::ALL.into_iter().flat_map(both).filter(move |injection| injection.fits(situation))
     }
 
+    /// Returns whether this fault can be injected in this situation.
     pub(super) fn fits(self, situation: Situation) -> bool {
         let is_request = self.moment.kind == MomentKind::Request;
         match (self.fault, self.is_after) {
@@ -177,7 +180,7 @@ impl Injection {
             (Fault::Paused, false) => is_request || situation.is_in_process,
             (Fault::Slow, false) => self.moment.kind != MomentKind::Idle,
             (Fault::LateCommit, false) | (Fault::Isolated, true) => situation.is_write,
-            (Fault::Lagging, is_after) => situation.news > usize::from(is_after),
+            (Fault::Lagging, is_after) => situation.unseen_changes > usize::from(is_after),
             (Fault::Leftover, false) => situation.has_ephemerals,
             (Fault::Crashed, is_after) => situation.is_in_process && (situation.is_write || !is_after),
             (_, true) => false,
@@ -204,7 +207,7 @@ impl Injection {
         Some(Self { moment, fault, is_after: rest.ends_with(AFTER) })
     }
 
-    /// Says what has happened. `moment` is the moment in words.
+    /// Describes the fault for a report. `moment` is the description of its moment.
     pub(crate) fn describe(self, moment: &str) -> String {
         let when = match self.moment.kind {
             MomentKind::Idle => "in",
@@ -250,6 +253,7 @@ impl Plan {
         }
     }
 
+    /// Returns this plan with one more fault.
     pub(crate) fn and(&self, injection: Injection) -> Self {
         Self(self.0.iter().copied().chain([injection]).collect())
     }

@@ -1,6 +1,8 @@
-//! What happens in one run of `explore`: its steps, the faults among them, and why it failed.
+//! The record of one run of `explore`: its steps, the injected faults, and why it failed.
 //!
-//! The clusters of the run report each frame here, and get the fault that it meets.
+//! The run's clusters report each frame here, and get back the fault to inject, if any. A
+//! [`Moment`] is a step at which a fault can be injected, and the run's [`Plan`] says at which ones
+//! it is.
 
 mod describe;
 mod fault;
@@ -23,7 +25,7 @@ pub(super) use describe::{Description, count};
 pub use fault::Fault;
 pub(super) use fault::{Injection, Moment, MomentKind, Plan, Situation};
 
-/// The most steps of any run.
+/// The maximum number of steps of any run.
 pub(super) const STEP_LIMIT: usize = 100_000;
 
 thread_local! {
@@ -54,7 +56,7 @@ pub(super) struct Step {
     /// `None` for a note.
     pub(super) moment: Option<Moment>,
     pub(super) situation: Situation,
-    /// The fault that it has met.
+    /// The fault that was injected here.
     pub(super) fault: Option<Injection>,
     pub(super) what: Description,
     pub(super) outcome: String,
@@ -80,9 +82,10 @@ pub(super) struct StepId(usize);
 
 pub(super) struct Recording {
     plan: Plan,
-    /// Whether the start of a client is a moment, which only an outage can meet.
-    has_starts: bool,
-    /// The most moments. A loop that retries for ever reaches this long before the time limit.
+    /// Whether the start of a client is a moment, at which only an outage can be injected.
+    records_starts: bool,
+    /// The maximum number of moments. A loop that retries for ever reaches this long before the
+    /// time limit.
     moment_limit: usize,
     /// Whether panics are printed as usual, with their backtraces.
     pub(super) prints_panics: bool,
@@ -96,20 +99,20 @@ pub(super) struct Recording {
 
 #[derive(Default)]
 struct Log {
-    clients: Vec<Counts>,
+    clients: Vec<ClientLog>,
     steps: Vec<Step>,
     /// How many of them are moments. Without faults, reliable clients may prepare many nodes, so
     /// theirs do not count. Nor do polls while a fault lasts.
     moments: usize,
     /// When the faults so far have healed.
-    healed: Duration,
+    healed_at: Duration,
     lasting: Vec<LastingFault>,
     /// The names of the processes.
     processes: Vec<String>,
 }
 
 #[derive(Default)]
-struct Counts {
+struct ClientLog {
     process: Option<String>,
     /// The moments so far, by their kind.
     moments: [usize; MomentKind::ALL.len()],
@@ -121,7 +124,7 @@ struct Counts {
 impl Recording {
     pub(super) fn new(plan: Plan, has_outages: bool, moment_limit: usize, prints_panics: bool) -> Arc<Self> {
         Arc::new(Self {
-            has_starts: has_outages || plan.0.iter().any(|injection| injection.fault == Fault::Outage),
+            records_starts: has_outages || plan.0.iter().any(|injection| injection.fault == Fault::Outage),
             plan,
             moment_limit,
             prints_panics,
@@ -151,7 +154,7 @@ impl Recording {
         self.origin.get_or_init(Instant::now).elapsed()
     }
 
-    /// Notes the first failure. Later steps are not recorded.
+    /// Records the first failure. Later steps are not recorded.
     pub(super) fn fail(&self, cause: Cause) {
         if self.cause.set(cause).is_ok() {
             self.failed.notify_one();
@@ -179,13 +182,13 @@ impl Recording {
         self.log().steps.clone()
     }
 
-    /// Notes how long a fault that begins now may last.
+    /// Records how long a fault that begins now may last.
     pub(super) fn heals_within(&self, time: Duration) {
         let mut log = self.log();
-        log.healed = log.healed.max(self.elapsed()) + time;
+        log.healed_at = log.healed_at.max(self.elapsed()) + time;
     }
 
-    /// Notes a fault that begins now, and how long its client needs after it.
+    /// Records a fault that begins now, and how long its client needs after it.
     pub(super) fn add_lasting_fault(&self, fault: Fault, duration: Duration, recovery: Duration) {
         let ends = self.elapsed() + duration;
         self.log().lasting.push(LastingFault { fault, ends, recovered: ends + recovery });
@@ -215,38 +218,38 @@ impl Recording {
     /// Returns the number of a new client.
     pub(super) fn add_client(&self, process: Option<String>) -> usize {
         let mut log = self.log();
-        log.clients.push(Counts { process, ..Counts::default() });
+        log.clients.push(ClientLog { process, ..ClientLog::default() });
         log.clients.len()
     }
 
-    /// Notes a connect request. Returns its fault, if it is the client's first.
+    /// Records a connect request. Returns its fault, if it is the client's first.
     pub(super) fn start(&self, client: usize, situation: Situation) -> Option<Injection> {
         let mut log = self.log();
-        if !self.has_starts || log.clients[client - 1].moments[MomentKind::Start as usize] > 0 {
+        if !self.records_starts || log.clients[client - 1].moments[MomentKind::Start as usize] > 0 {
             return None;
         }
         self.add_moment(&mut log, client, MomentKind::Start, situation, Description::of("connect"))?.1
     }
 
-    /// Notes the server's answer to a connect request, unless it is the first of a client outside a
-    /// process.
+    /// Records the server's answer to a connect request, unless it is the first of a client outside
+    /// a process.
     pub(super) fn handshake(&self, client: usize, outcome: &str) {
         let mut log = self.log();
-        let counts = &mut log.clients[client - 1];
-        let is_again = mem::replace(&mut counts.has_connected, true);
-        if is_again || counts.process.is_some() {
-            self.add_note(&mut log, client, if is_again { "reconnect" } else { "connect" }, outcome);
+        let client_log = &mut log.clients[client - 1];
+        let is_reconnect = mem::replace(&mut client_log.has_connected, true);
+        if is_reconnect || client_log.process.is_some() {
+            self.add_note(&mut log, client, if is_reconnect { "reconnect" } else { "connect" }, outcome);
         }
     }
 
-    /// Notes that a slow request has reached the server. Returns the step for its reply.
+    /// Records that a slow request has reached the server. Returns the step for its reply.
     pub(super) fn arrival(&self, sent: StepId) -> Option<StepId> {
         let mut log = self.log();
         let (client, what) = log.steps.get(sent.0).map(|step| (step.client, step.what.text.clone()))?;
         self.add_note(&mut log, client, &what, "")
     }
 
-    /// Notes a frame of a client. Returns its step and its fault, if it is a moment.
+    /// Records a frame of a client. Returns its step and its fault, if it is a moment.
     pub(super) fn request(
         &self,
         client: usize,
@@ -261,6 +264,7 @@ impl Recording {
         let (kind, what) = match op {
             OpCode::Auth | OpCode::Sasl => return None,
             OpCode::Ping => {
+                // Only the first heartbeat that is later than a request begins an idle period.
                 last_request.take_if(|at| *at < self.elapsed())?;
                 (MomentKind::Idle, Description::of("idle"))
             }
@@ -277,7 +281,7 @@ impl Recording {
         self.log().clients[client - 1].last_request.is_some()
     }
 
-    /// Notes a watch event. Returns its fault.
+    /// Records a watch event. Returns its fault.
     pub(super) fn event(&self, client: usize, situation: Situation, frame: Decoder) -> Option<Injection> {
         self.add_moment(&mut self.log(), client, MomentKind::Event, situation, describe::event(frame))?.1
     }
@@ -303,8 +307,11 @@ impl Recording {
         situation: Situation,
         what: Description,
     ) -> Option<(StepId, Option<Injection>)> {
-        let is_waiting = situation.is_poll && self.elapsed() < log.healed;
-        log.moments += usize::from(!is_waiting && (!situation.is_reliable || !self.plan.0.is_empty()));
+        let is_waiting = situation.is_poll && self.elapsed() < log.healed_at;
+        let is_preparing = situation.is_reliable && self.plan.0.is_empty();
+        if !is_waiting && !is_preparing {
+            log.moments += 1;
+        }
         let number = &mut log.clients[client - 1].moments[kind as usize];
         *number += 1;
         let moment = Some(Moment { client, kind, number: *number });

@@ -1,7 +1,11 @@
-//! State that clients, hooks and the timer task share: the server in memory and its connections.
+//! The state of a [`Cluster`](super::Cluster): the in-memory server and its connections. Clients,
+//! the cluster's methods and a timer task share it.
 //!
 //! The server has no task of its own for requests. A client's write runs it, and leaves the replies
-//! and events in the links.
+//! and events in the connections' [`Link`]s.
+//!
+//! So that long virtual times pass quickly, idle clients *skip* their heartbeats. Client and server
+//! account for the skipped ones when heartbeats resume.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -54,14 +58,14 @@ impl Clock {
 
 pub(super) struct Shared {
     pub(super) clock: Clock,
-    world: Mutex<World>,
+    state: Mutex<ClusterState>,
 }
 
 impl Shared {
     /// Starts the server's clock, and the task for its timeouts.
     pub(super) fn start(server: Server, recording: Option<Arc<Recording>>) -> Arc<Self> {
         let clock = Clock(tokio::time::Instant::now());
-        let shared = Arc::new(Self { clock, world: Mutex::new(World::new(server, clock, recording)) });
+        let shared = Arc::new(Self { clock, state: Mutex::new(ClusterState::new(server, clock, recording)) });
         let weak = Arc::downgrade(&shared);
         let timer = sleep(Duration::ZERO);
         tokio::spawn(async move {
@@ -78,19 +82,19 @@ impl Shared {
         shared
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, World> {
-        self.world.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn lock(&self) -> MutexGuard<'_, ClusterState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-pub(super) struct World {
+pub(super) struct ClusterState {
     pub(super) server: Server,
     /// Whether the server reads nothing, writes nothing, and handles no timeout.
     pub(super) is_paused: bool,
     pub(super) is_refusing: bool,
     /// The delay of replies and events.
     pub(super) delay: Duration,
-    /// Until when an outage of `explore` keeps all but reliable clients away.
+    /// Until this time, `Fault::Outage` refuses all clients but those of `Cluster::reliable`.
     outage_until: Instant,
     clock: Clock,
     connections: BTreeMap<ConnectionId, Connection>,
@@ -100,12 +104,13 @@ pub(super) struct World {
     delayed: BTreeSet<(Instant, ConnectionId)>,
     timer_task: Option<Waker>,
     /// When the timer task wakes by itself.
-    armed: Option<Instant>,
+    timer_deadline: Option<Instant>,
     recording: Option<Arc<Recording>>,
-    /// Clients whose recipes do not check for withheld events, because there can be none yet.
+    /// Clients whose recipes do not yet check periodically for watch events that the server
+    /// withheld because of an ACL. No ACL has made that possible so far.
     without_rechecks: Vec<Idling>,
     client_count: usize,
-    seeds: u64,
+    last_seed: u64,
 }
 
 struct Client {
@@ -121,17 +126,18 @@ impl Client {
         let (count, last) = self.peer.idling.resume_heartbeats(now).unwrap_or((0, now));
         server.resume_heartbeats(self.connection, count, last);
         if let Some(link) = link {
-            link.last_heard = link.last_heard.max(last);
+            link.last_received = link.last_received.max(last);
         }
     }
 }
 
 struct Connection {
     link: Link,
+    /// Records frames and injects faults. Only present under `explore`.
     tap: Option<Tap>,
 }
 
-impl World {
+impl ClusterState {
     fn new(server: Server, clock: Clock, recording: Option<Arc<Recording>>) -> Self {
         Self {
             server,
@@ -144,11 +150,11 @@ impl World {
             clients: BTreeMap::new(),
             delayed: BTreeSet::new(),
             timer_task: None,
-            armed: None,
+            timer_deadline: None,
             recording,
             without_rechecks: Vec::new(),
             client_count: 0,
-            seeds: 0,
+            last_seed: 0,
         }
     }
 
@@ -157,8 +163,8 @@ impl World {
     }
 
     pub(super) fn take_seed(&mut self) -> u64 {
-        self.seeds += 1;
-        self.seeds
+        self.last_seed += 1;
+        self.last_seed
     }
 
     /// Returns the number of a new client. A run of `explore` counts those of all its clusters.
@@ -172,7 +178,7 @@ impl World {
     /// Closes the connection of a client whose process has ended.
     pub(super) fn kill(&mut self, client: usize) {
         if let Some(id) = self.clients.get(&client).map(|client| client.connection) {
-            self.hang_up(client, id);
+            self.handle_client_close(client, id);
         }
     }
 
@@ -198,37 +204,38 @@ impl World {
         let now = self.now();
         let connection = self.connections.get_mut(&id).ok_or(io::ErrorKind::BrokenPipe)?;
         let count = connection.link.write(chunks, now)?;
-        self.catch_up(now);
+        self.handle_server_timeouts(now);
         self.serve(id, now);
         Ok(count)
     }
 
     /// Notes that the client has closed a connection. A paused server notices that when it resumes,
     /// behind the requests that have arrived before.
-    pub(super) fn hang_up(&mut self, client: usize, id: ConnectionId) {
+    pub(super) fn handle_client_close(&mut self, client: usize, id: ConnectionId) {
         self.resume_heartbeats(client);
         if self.clients.get(&client).is_some_and(|client| client.connection == id) {
             self.clients.remove(&client);
         }
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        connection.link.is_hung_up = true;
-        if !self.is_paused || connection.link.is_closed {
+        connection.link.is_closed_by_client = true;
+        if !self.is_paused || connection.link.is_closed_by_server {
             self.close(id);
             self.flush(self.now());
         }
     }
 
     /// Lets an idle client sleep through its heartbeats, if the server would answer them at once.
-    /// Returns its next other deadline then.
+    /// Returns `None` if it must send them, and otherwise its next other deadline, if it has one.
     pub(super) fn skip_heartbeats(
         &mut self,
         peer: &Peer,
         clock: &Arc<dyn Fn() -> Instant + Send + Sync>,
     ) -> Option<Option<Instant>> {
         let client = self.clients.get_mut(&peer.number)?;
-        let is_healthy = !self.is_paused && !peer.life.is_halted() && self.delay.is_zero();
-        let is_recorded = self.recording.as_ref().is_some_and(|recording| recording.awaits_heartbeat(peer.number));
-        if !is_healthy || is_recorded || !self.connections.get(&client.connection)?.link.is_idle() {
+        let is_healthy = !self.is_paused && !peer.lifecycle.is_halted() && self.delay.is_zero();
+        let must_record_heartbeat =
+            self.recording.as_ref().is_some_and(|recording| recording.awaits_heartbeat(peer.number));
+        if !is_healthy || must_record_heartbeat || !self.connections.get(&client.connection)?.link.is_idle() {
             return None;
         }
         let deadline = peer.idling.skip_heartbeats(clock)?;
@@ -240,7 +247,8 @@ impl World {
         Some(deadline)
     }
 
-    /// Tells client and server of the heartbeats that a client has skipped until now.
+    /// Stops skipping a client's heartbeats, and accounts for the skipped ones in client and
+    /// server.
     pub(super) fn resume_heartbeats(&mut self, client: usize) {
         let Some(client) = self.clients.get_mut(&client).filter(|client| client.is_skipping_heartbeats) else { return };
         let link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
@@ -261,18 +269,18 @@ impl World {
     pub(super) fn resume(&mut self) {
         self.is_paused = false;
         let now = self.now();
-        self.catch_up(now);
+        self.handle_server_timeouts(now);
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
             self.transmit(id, now);
             self.serve(id, now);
-            if self.connections.get(&id).is_some_and(|connection| connection.link.is_hung_up) {
+            if self.connections.get(&id).is_some_and(|connection| connection.link.is_closed_by_client) {
                 self.close(id);
             }
         }
     }
 
     /// Handles the server's timeouts, including those for which the timer task does not wake.
-    pub(super) fn catch_up(&mut self, now: Instant) {
+    pub(super) fn handle_server_timeouts(&mut self, now: Instant) {
         if !self.is_paused {
             self.server.handle_timeout(now);
         }
@@ -287,16 +295,16 @@ impl World {
             self.without_rechecks.drain(..).for_each(|client| client.hold_rechecks(false));
         }
         let Some(deadline) = self.deadline() else { return };
-        if self.armed.is_none_or(|armed| deadline < armed) {
+        if self.timer_deadline.is_none_or(|timer_deadline| deadline < timer_deadline) {
             self.wake_timer_task();
         }
     }
 
-    /// Does what is due. Returns when to call this again.
+    /// Handles the timeouts and delayed bytes that are due. Returns when to call this again.
     fn handle_timer(&mut self, waker: &Waker) -> Option<Instant> {
         self.timer_task = None;
         let now = self.now();
-        self.catch_up(now);
+        self.handle_server_timeouts(now);
         while let Some((_, id)) = self.delayed.first().copied().filter(|(due, _)| *due <= now) {
             self.delayed.pop_first();
             if let Some(connection) = self.connections.get_mut(&id) {
@@ -306,8 +314,8 @@ impl World {
         }
         self.flush(now);
         self.timer_task = Some(waker.clone());
-        self.armed = self.deadline();
-        self.armed
+        self.timer_deadline = self.deadline();
+        self.timer_deadline
     }
 
     fn deadline(&self) -> Option<Instant> {
@@ -330,7 +338,7 @@ impl World {
             let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
             let before = link.input.len();
             let may_have_more = match tap {
-                _ if link.is_closed => {
+                _ if link.is_closed_by_server => {
                     link.input.clear();
                     false
                 }
@@ -342,7 +350,8 @@ impl World {
             };
             let is_done = link.input.is_empty() || !may_have_more;
             // A slow request is lost with its connection.
-            self.delayed.extend(tap.as_ref().filter(|_| !link.is_closed).and_then(Tap::due).map(|due| (due, id)));
+            let slow_request_due = tap.as_ref().filter(|_| !link.is_closed_by_server).and_then(Tap::due);
+            self.delayed.extend(slow_request_due.map(|due| (due, id)));
             // A request that a fault has kept from the server does not make the connection ready.
             if tap.as_ref().is_some_and(|tap| tap.is_severed) {
                 self.transmit(id, now);
@@ -356,7 +365,8 @@ impl World {
 
     /// Moves the server's output for a connection to its link, and closes it if that is due.
     fn transmit(&mut self, id: ConnectionId, now: Instant) {
-        // A fault at an event needs the time of an idle client's session to run.
+        // A fault at a watch event must be able to expire an idle client's session, which skipped
+        // heartbeats would keep alive.
         if let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) {
             if let Some(client) = self.clients.get_mut(&tap.peer.number).filter(|client| client.is_skipping_heartbeats)
             {
@@ -365,7 +375,7 @@ impl World {
             }
         }
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
-        if link.is_closed {
+        if link.is_closed_by_server {
             return;
         }
         while !self.is_paused {
@@ -381,7 +391,7 @@ impl World {
                 return;
             }
             if self.server.wants_drop(id) {
-                link.lose_delayed(now);
+                link.discard_delayed(now);
             }
         }
         let outage_until = tap.as_mut().and_then(|tap| tap.outage_until.take());
@@ -391,7 +401,7 @@ impl World {
         }
     }
 
-    /// Cuts off all clients that meet faults.
+    /// Disconnects all clients but the reliable ones.
     fn begin_outage(&mut self, until: Instant, now: Instant) {
         self.outage_until = until;
         self.resume_all_heartbeats(now);
@@ -404,8 +414,8 @@ impl World {
     fn close(&mut self, id: ConnectionId) {
         self.server.handle_disconnected(id);
         let Some(Connection { link, .. }) = self.connections.get_mut(&id) else { return };
-        link.is_closed = true;
-        if link.is_hung_up {
+        link.is_closed_by_server = true;
+        if link.is_closed_by_client {
             self.connections.remove(&id);
         } else {
             link.wake();
@@ -413,7 +423,7 @@ impl World {
     }
 }
 
-impl Drop for World {
+impl Drop for ClusterState {
     fn drop(&mut self) {
         self.wake_timer_task();
     }

@@ -1,5 +1,5 @@
-//! State that the serving thread and the hooks share: the server in memory, its sockets and its
-//! clock.
+//! The mio event loop of a [`TestServer`](super::TestServer): accepts connections, and moves bytes
+//! between their sockets and the in-memory server.
 
 use std::{collections::BTreeSet, io, net::SocketAddr, time::Duration};
 
@@ -9,7 +9,7 @@ use mio::{
 };
 use zk_proto::Instant;
 
-use super::socket::{Gone, Socket};
+use super::socket::{Disconnected, Socket};
 use crate::server::{ConnectionId, Server};
 
 pub(super) const WAKER: Token = Token(usize::MAX);
@@ -18,13 +18,14 @@ const LISTENER: Token = Token(usize::MAX - 1);
 /// The size of a read.
 const SCRATCH_BYTES: usize = 64 * 1024;
 
-/// The most reads for one connection before the others have their turn.
-const STEPS_A_TURN: usize = 8;
+/// The most reads for one connection in one iteration, so that it cannot starve the others.
+const MAX_STEPS_PER_POLL: usize = 8;
 
 /// How long to wait after a failed `accept`, for instance without free descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 
-pub(super) struct World {
+/// The state that the serving thread shares with the methods of `TestServer`, behind one mutex.
+pub(super) struct EventLoop {
     pub(super) server: Server,
     /// Whether nothing is read, written or accepted.
     pub(super) is_paused: bool,
@@ -33,23 +34,25 @@ pub(super) struct World {
     /// The delay of replies and events.
     pub(super) delay: Duration,
     frame_limit: usize,
-    clock: std::time::Instant,
+    started: std::time::Instant,
     registry: Registry,
+    /// `None` once the server has stopped.
     listener: Option<TcpListener>,
     address: SocketAddr,
     /// The sockets, by the index of the connection.
     sockets: Vec<Option<Socket>>,
     /// Connections with bytes that are due later.
     delayed: BTreeSet<(Instant, usize)>,
-    /// Connections that had more to read or write than one turn allows.
+    /// Connections that had more to read or write than one iteration allows.
     unfinished: Vec<usize>,
-    is_accepting: bool,
+    /// Whether connections may be waiting to be accepted.
+    is_listener_ready: bool,
     scratch: Vec<u8>,
     #[cfg(feature = "tls")]
-    pub(super) secure: Option<super::secure::Secure>,
+    pub(super) secure: Option<super::secure::TlsAcceptor>,
 }
 
-impl World {
+impl EventLoop {
     pub(super) fn new(
         mut server: Server,
         started: std::time::Instant,
@@ -66,14 +69,14 @@ impl World {
             is_paused: false,
             is_refusing: false,
             delay: Duration::ZERO,
-            clock: started,
+            started,
             registry,
             listener: Some(listener),
             address,
             sockets: Vec::new(),
             delayed: BTreeSet::new(),
             unfinished: Vec::new(),
-            is_accepting: true,
+            is_listener_ready: true,
             scratch: vec![0; SCRATCH_BYTES],
             #[cfg(feature = "tls")]
             secure: None,
@@ -85,17 +88,17 @@ impl World {
     }
 
     pub(super) fn now(&self) -> Instant {
-        Instant::ORIGIN + self.clock.elapsed()
+        Instant::ORIGIN + self.started.elapsed()
     }
 
-    /// Ends the server. The serving thread ends at its next turn.
+    /// Ends the server. The serving thread exits in its next iteration.
     pub(super) fn stop(&mut self) {
         self.listener = None;
         self.sockets.clear();
     }
 
-    /// Returns how long to wait for events, without a limit if there is no deadline. `None` when
-    /// the server has ended.
+    /// Returns the timeout for the next poll: `Some(None)` to wait indefinitely, or `None` if the
+    /// server has stopped.
     pub(super) fn timeout(&self) -> Option<Option<Duration>> {
         self.listener.as_ref()?;
         if self.is_paused {
@@ -103,23 +106,24 @@ impl World {
         }
         let now = self.now();
         let delayed = self.delayed.first().map(|(due, _)| *due);
-        let accept = self.is_accepting.then(|| now + ACCEPT_PAUSE);
+        let accept = self.is_listener_ready.then(|| now + ACCEPT_RETRY_DELAY);
         let due = [self.server.poll_timeout(), delayed, accept].into_iter().flatten().min();
         let due = if self.unfinished.is_empty() { due } else { Some(now) };
         Some(due.map(|due| due.saturating_since(now)))
     }
 
-    pub(super) fn turn(&mut self, events: &Events) {
-        let mut touched = std::mem::take(&mut self.unfinished);
+    /// Runs one iteration of the loop.
+    pub(super) fn handle_events(&mut self, events: &Events) {
+        let mut ready = std::mem::take(&mut self.unfinished);
         for event in events {
             match event.token() {
                 WAKER => {}
-                LISTENER => self.is_accepting = true,
+                LISTENER => self.is_listener_ready = true,
                 Token(index) => {
                     if let Some(Some(socket)) = self.sockets.get_mut(index) {
                         socket.is_readable |= event.is_readable() || event.is_error();
                         socket.is_writable |= event.is_writable() || event.is_error();
-                        touched.push(index);
+                        ready.push(index);
                     }
                 }
             }
@@ -128,11 +132,11 @@ impl World {
             return;
         }
         self.accept();
-        touched.into_iter().for_each(|index| self.work(index));
+        ready.into_iter().for_each(|index| self.serve_connection(index));
         let now = self.now();
         while let Some((due, index)) = self.delayed.first().copied().filter(|(due, _)| *due <= now) {
             self.delayed.remove(&(due, index));
-            self.work(index);
+            self.serve_connection(index);
         }
         // Handles received bytes before timeouts, so that a session does not expire when its client
         // has just sent something.
@@ -142,11 +146,11 @@ impl World {
         self.flush();
     }
 
-    /// Sends the output of the server in memory. While paused, only closes connections.
+    /// Sends the output of the in-memory server. While paused, only closes connections.
     pub(super) fn flush(&mut self) {
         while let Some(id) = self.server.poll_ready() {
             if !self.is_paused {
-                self.work(id.index());
+                self.serve_connection(id.index());
             }
             self.close_if_wanted(id);
         }
@@ -156,21 +160,21 @@ impl World {
     /// long.
     pub(super) fn resume(&mut self) {
         self.is_paused = false;
-        self.is_accepting = true;
+        self.is_listener_ready = true;
         let now = self.now();
         self.server.handle_timeout(now);
         for index in 0..self.sockets.len() {
-            self.work(index);
+            self.serve_connection(index);
         }
     }
 
     fn accept(&mut self) {
-        while self.is_accepting {
+        while self.is_listener_ready {
             let Some(listener) = &self.listener else { return };
             match listener.accept() {
                 Ok((stream, peer)) if !self.is_refusing => self.add(stream, peer),
                 Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_accepting = false,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_listener_ready = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 // Most likely there is no free descriptor. The connection waits in the backlog.
                 Err(_) => return,
@@ -191,22 +195,22 @@ impl World {
         #[cfg_attr(not(feature = "tls"), expect(unused_mut, reason = "TLS changes it"))]
         let mut socket = Socket::new(id, stream);
         #[cfg(feature = "tls")]
-        if let Some(channel) = self.secure.as_ref().and_then(|secure| secure.accept().ok()) {
-            socket.secure(channel);
+        if let Some(tls) = self.secure.as_ref().and_then(|secure| secure.accept().ok()) {
+            socket.enable_tls(tls);
         }
         self.sockets[index] = Some(socket);
-        self.work(index);
+        self.serve_connection(index);
     }
 
     /// Reads and writes a connection as long as there is something to do.
-    fn work(&mut self, index: usize) {
+    fn serve_connection(&mut self, index: usize) {
         let Some(Some(socket)) = self.sockets.get(index) else { return };
         let id = socket.id;
-        for _ in 0..STEPS_A_TURN {
+        for _ in 0..MAX_STEPS_PER_POLL {
             match self.step(index, id) {
                 Ok(true) => {}
                 Ok(false) => return self.close_if_wanted(id),
-                Err(Gone) => return self.forget(index, id),
+                Err(Disconnected) => return self.close(index, id),
             }
         }
         self.unfinished.push(index);
@@ -214,12 +218,12 @@ impl World {
     }
 
     /// Reads once, and writes the replies. Returns whether any bytes moved.
-    fn step(&mut self, index: usize, id: ConnectionId) -> Result<bool, Gone> {
-        let now = Instant::ORIGIN + self.clock.elapsed();
+    fn step(&mut self, index: usize, id: ConnectionId) -> Result<bool, Disconnected> {
+        let now = Instant::ORIGIN + self.started.elapsed();
         let Some(Some(socket)) = self.sockets.get_mut(index) else { return Ok(false) };
-        let mut has_moved = false;
+        let mut made_progress = false;
         if self.server.wants_input(id) {
-            has_moved |= socket.read(&mut self.scratch, self.frame_limit)?;
+            made_progress |= socket.read(&mut self.scratch, self.frame_limit)?;
         }
         #[cfg(feature = "tls")]
         if let Some(subject) = socket.take_subject() {
@@ -228,28 +232,28 @@ impl World {
         if !socket.input.is_empty() && self.server.wants_input(id) {
             let before = socket.input.len();
             self.server.handle_input(id, &mut socket.input, now);
-            has_moved |= socket.input.len() != before;
+            made_progress |= socket.input.len() != before;
         }
         while socket.has_room() {
             let Some(bytes) = self.server.poll_transmit(id) else { break };
             socket.push(now + self.delay, bytes);
         }
-        has_moved |= socket.write(now)?;
+        made_progress |= socket.write(now)?;
         if let Some(due) = socket.next_due().filter(|due| *due > now) {
             self.delayed.insert((due, index));
         }
-        Ok(has_moved)
+        Ok(made_progress)
     }
 
     fn close_if_wanted(&mut self, id: ConnectionId) {
         let Some(Some(socket)) = self.sockets.get(id.index()) else { return };
-        let is_due = socket.is_flushed() && self.server.wants_close(id) || self.server.wants_drop(id);
+        let is_due = (socket.is_flushed() && self.server.wants_close(id)) || self.server.wants_drop(id);
         if socket.id == id && is_due {
-            self.forget(id.index(), id);
+            self.close(id.index(), id);
         }
     }
 
-    fn forget(&mut self, index: usize, id: ConnectionId) {
+    fn close(&mut self, index: usize, id: ConnectionId) {
         if let Some(socket) = self.sockets.get_mut(index).and_then(Option::take) {
             socket.close(&mut self.scratch);
         }
