@@ -1,4 +1,4 @@
-//! What an adapter provides so that the suite can test it.
+//! The traits that an adapter, such as `zk-tokio`, implements to run the conformance suite.
 
 use std::{future::Future, pin::Pin};
 
@@ -14,16 +14,15 @@ pub trait Adapter: Send + Sync + 'static {
 
     /// Runs a scenario to its end.
     ///
-    /// It has the thread to itself and may block it, for it starts and breaks servers: clients and
-    /// spawned futures must go on meanwhile.
+    /// It has the thread to itself and may block it, because it starts and stops servers. Clients
+    /// and spawned futures must keep running meanwhile.
     fn block_on(&self, scenario: Pin<Box<dyn Future<Output = ()> + '_>>);
 
-    /// Runs a future beside the scenario.
+    /// Runs a future concurrently with the scenario.
     fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>);
 
-    /// Returns how many tasks there are that drive clients, or were [spawned](Self::spawn), and
-    /// have not ended, as far as the runtime tells. Threads and sockets are counted without an
-    /// adapter's help.
+    /// Returns the number of live tasks that drive clients or were [spawned](Self::spawn), if the
+    /// runtime can count them. Threads and sockets are counted without an adapter's help.
     fn tasks(&self) -> usize {
         0
     }

@@ -1,4 +1,4 @@
-//! What a scenario is given: clients, servers and an adapter.
+//! [`TestContext`], through which a conformance scenario gets clients, servers and proxies.
 
 use std::{
     fmt,
@@ -29,7 +29,7 @@ use super::{
         words,
     },
     setting::{Kind, Setting},
-    waiting::{limited, wait_until},
+    waiting::{await_or_panic, wait_until},
 };
 use crate::{
     Authority, Identity, TestServer,
@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// The time limit of a scenario.
-const LIMIT: Duration = Duration::from_secs(150);
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The context of a scenario: an adapter, a kind of server, and a chroot of its own on a server
 /// that all scenarios share.
@@ -47,8 +47,10 @@ pub struct TestContext {
     kind: Kind,
     pieces: Pieces,
     adapter: Arc<dyn Adapter>,
+    /// Starts a client's driver.
     start: Arc<dyn Fn(Driver) + Send + Sync>,
-    start_bent: Option<Arc<dyn Fn(Driver, IoFault) + Send + Sync>>,
+    /// Starts a driver on a faulty `Io`, if the adapter has an `Io`.
+    start_with_fault: Option<Arc<dyn Fn(Driver, IoFault) + Send + Sync>>,
     /// A proxy in front of the shared server.
     proxy: Option<Arc<Proxy>>,
     chroot: String,
@@ -60,8 +62,8 @@ pub struct TestContext {
 ///
 /// If the setting is one of those for [`run_through_io`].
 pub(super) fn run<A: Adapter>(adapter: A, setting: Setting, scenario: fn(TestContext) -> Running) {
-    let is_by_io = matches!(setting, Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes);
-    assert!(!is_by_io, "this needs an adapter with an Io");
+    let needs_io = matches!(setting, Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes);
+    assert!(!needs_io, "this needs an adapter with an Io");
     let context = TestContext::new(Arc::new(adapter), setting);
     context.run_scenario(scenario);
 }
@@ -74,15 +76,15 @@ pub(super) fn run_through_io<A: AdapterWithIo>(adapter: A, setting: Setting, sce
         let adapter = adapter.clone();
         context.start = Arc::new(move |driver| adapter.start_bent(driver, IoFault::SingleBytes));
     }
-    context.start_bent = Some(Arc::new(move |driver, fault| adapter.start_bent(driver, fault)));
+    context.start_with_fault = Some(Arc::new(move |driver, fault| adapter.start_bent(driver, fault)));
     context.run_scenario(scenario);
 }
 
 /// Runs a function that has servers of its own and uses none of the context's.
-pub(super) fn run_elsewhere(adapter: impl Adapter, scenario: impl AsyncFnOnce(TestContext)) {
+pub(super) fn run_without_shared_server(adapter: impl Adapter, scenario: impl AsyncFnOnce(TestContext)) {
     let context = TestContext::new(Arc::new(adapter), Setting::Memory);
     let adapter = context.adapter.clone();
-    adapter.block_on(Box::pin(limited(LIMIT, scenario(context), Location::caller())));
+    adapter.block_on(Box::pin(await_or_panic(SCENARIO_TIMEOUT, scenario(context), Location::caller())));
 }
 
 /// The runtime of the scenario's adapter.
@@ -113,13 +115,13 @@ impl TestContext {
         };
         let kind = setting.kind();
         let pieces = setting.pieces();
-        Self { kind, pieces, adapter, start, start_bent: None, proxy: None, chroot: String::new() }
+        Self { kind, pieces, adapter, start, start_with_fault: None, proxy: None, chroot: String::new() }
     }
 
     fn run_scenario(self, scenario: impl AsyncFnOnce(Self)) {
         let adapter = self.adapter.clone();
         let body = async move { scenario(self.with_chroot().await).await };
-        adapter.block_on(Box::pin(limited(LIMIT, body, Location::caller())));
+        adapter.block_on(Box::pin(await_or_panic(SCENARIO_TIMEOUT, body, Location::caller())));
     }
 
     /// Creates the scenario's own chroot.
@@ -142,7 +144,7 @@ impl TestContext {
     /// Returns the address of the shared server.
     pub fn address(&self) -> SocketAddr {
         match self.kind {
-            Kind::Memory(version) => memory(version).address(),
+            Kind::Memory(version) => shared_memory_server(version).address(),
             Kind::Real => ensemble::shared().address(),
         }
     }
@@ -160,7 +162,7 @@ impl TestContext {
         }
     }
 
-    /// Returns a connect string with the scenario's chroot.
+    /// Appends the scenario's chroot to a connect string.
     pub fn below(&self, servers: &str) -> String {
         format!("{servers}{}", self.chroot)
     }
@@ -188,16 +190,16 @@ impl TestContext {
         client
     }
 
-    /// Lets a client find out which operations its server does not support. That costs a
-    /// connection, with the requests in flight, which must not happen in the middle of scenarios
-    /// about something else.
+    /// Lets a client find out which operations its server does not support. That causes a
+    /// disconnect and loses the requests in flight, which must not happen in the middle of
+    /// scenarios about something else.
     async fn detect_capabilities(&self, client: &Client) {
-        let asked = match self.kind {
+        let probe = match self.kind {
             Kind::Memory(Version::V3_4) => in_time(client.create("/", b"")).await.map(|_| ()),
             Kind::Memory(Version::V3_5) => in_time(client.get_ephemerals("/")).await.map(|_| ()),
             Kind::Memory(_) | Kind::Real => return,
         };
-        assert!(asked.is_err(), "it is refused, or there already");
+        assert!(probe.is_err(), "the operation is unsupported, or the node exists");
         in_time(client.exists("/").resend()).await.unwrap();
     }
 
@@ -212,7 +214,7 @@ impl TestContext {
     ///
     /// When the setting has no [`AdapterWithIo`].
     pub fn resolving_to(&self, name: &str, addresses: impl Into<Arc<[SocketAddr]>>) -> Client {
-        let start = self.start_bent.as_ref().expect("this scenario is for adapters with an Io");
+        let start = self.start_with_fault.as_ref().expect("this scenario is for adapters with an Io");
         let (client, driver) = self.builder(name).build(self.adapter.runtime().seed());
         start(driver, IoFault::Addresses(addresses.into()));
         client
@@ -230,7 +232,7 @@ impl TestContext {
         proxy
     }
 
-    /// Puts a proxy in front of the scenario's chroot.
+    /// Starts a proxy with which the scenario can disconnect a client. See [`Line`].
     pub fn line(&self) -> Line {
         Line::new(self.clone())
     }
@@ -254,7 +256,7 @@ impl TestContext {
         OwnServer::start(self.kind, settings)
     }
 
-    /// Starts a server in memory for this scenario alone, which can do what real servers cannot.
+    /// Starts an in-memory server for this scenario alone, which can do what real servers cannot.
     ///
     /// # Panics
     ///
@@ -273,7 +275,7 @@ impl TestContext {
         (server, client)
     }
 
-    /// Runs a future beside the scenario.
+    /// Runs a future concurrently with the scenario.
     pub fn spawn<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Spawned<T> {
         let (spawned, task) = Spawned::new(future);
         self.adapter.spawn(Box::pin(task));
@@ -291,8 +293,8 @@ impl TestContext {
     }
 }
 
-/// Returns the server in memory that all scenarios of the process share.
-fn memory(version: Version) -> &'static TestServer {
+/// Returns the in-memory server that all scenarios of the process share.
+fn shared_memory_server(version: Version) -> &'static TestServer {
     static SHARED: [OnceLock<TestServer>; 5] = [const { OnceLock::new() }; 5];
     SHARED[version as usize].get_or_init(|| TestServer::builder().version(version).start().unwrap())
 }

@@ -1,4 +1,4 @@
-//! The types of the table of scenarios, and the macro that defines it.
+//! The types and the macro behind the scenario table in `table.rs`.
 
 use std::{future::Future, pin::Pin};
 

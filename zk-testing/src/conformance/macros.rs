@@ -1,9 +1,10 @@
-//! The suite under the standard test harness, for adapters that are tested beside other things.
+//! Macros that generate a `#[test]` for each conformance scenario, for test binaries that use the
+//! standard harness.
 
-/// Makes a test of each scenario and setting, for an [`Adapter`](crate::conformance::Adapter):
-/// `memory::…` on a server in memory, `real::…` on real servers, and some of them again on a server
-/// in memory that imitates ZooKeeper 3.8, and through a proxy that forwards single bytes or pieces
-/// of random length.
+/// Generates a test for each scenario and [`Setting`](crate::conformance::Setting), for an
+/// [`Adapter`](crate::conformance::Adapter): `memory::…` on an in-memory server, `real::…` on real
+/// servers, and some of them again on an in-memory server that imitates ZooKeeper 3.8, and through
+/// a proxy that forwards single bytes or pieces of random length.
 ///
 /// Call it at the root of a test binary, because scenarios with a child process run that binary
 /// again. A test binary without other tests builds faster with a
@@ -29,9 +30,9 @@ macro_rules! conformance {
     };
 }
 
-/// Makes tests on servers in memory that imitate ZooKeeper 3.5 and 3.4 and ClickHouse Keeper, of
-/// the scenarios that these support. The core makes up for the operations that they lack, so it is
-/// enough to run this for one adapter.
+/// Generates tests on in-memory servers that imitate ZooKeeper 3.5 and 3.4 and ClickHouse Keeper,
+/// of the scenarios that these support. The core makes up for the operations that they lack, so it
+/// is enough to run this for one adapter.
 ///
 /// Call it beside [`conformance!`](crate::conformance!).
 #[macro_export]
@@ -46,7 +47,7 @@ macro_rules! conformance_on_imitations {
     };
 }
 
-/// Makes a test of each scenario that needs an
+/// Generates a test for each scenario that needs an
 /// [`AdapterWithIo`](crate::conformance::AdapterWithIo): `io::…` has names that resolve to several
 /// addresses. `io_by_single_bytes::…` runs some of the others again with one byte at each read,
 /// which no network can be made to do.
@@ -61,6 +62,7 @@ macro_rules! conformance_through_io {
     };
 }
 
+/// Generates a module of tests for each setting.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_settings {
@@ -74,7 +76,7 @@ macro_rules! conformance_settings {
     )+};
 }
 
-/// Makes the tests of a group of scenarios in one setting.
+/// Generates the tests of a group of scenarios in one setting.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_group {
@@ -94,19 +96,24 @@ macro_rules! conformance_group {
     };
 }
 
-/// Expands to the braces if a scenario of this layer and with these requirements runs in a setting.
-/// `suite::scenarios` and `Need::missing` make the same decision; a test compares them.
+/// Expands to `$body` if a scenario with this layer and these requirements runs in a setting, and
+/// to nothing otherwise. It checks the list one item at a time.
+///
+/// `suite::scenarios` and `Need::unsupported_reason` make the same decision; a test compares them.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_if_for {
+    // Joins the group's list and the scenario's.
     ($setting:ident [$($all:ident)*] [$($need:ident)*] $body:tt) => {
         $crate::conformance_if_for! { $setting [$($all)* $($need)*] $body }
     };
 
+    // The scenario runs if no item excluded it. `MemoryByIo` runs only those that need a resolver.
     (MemoryByIo [Resolver $($rest:ident)*] { $($body:tt)* }) => { $($body)* };
     (MemoryByIo [] $body:tt) => {};
     ($setting:ident [] { $($body:tt)* }) => { $($body)* };
 
+    // The items that exclude a scenario, by setting.
     (Memory [Ensemble $($rest:ident)*] $body:tt) => {};
     (Memory [Throttling $($rest:ident)*] $body:tt) => {};
     (Memory [Resolver $($rest:ident)*] $body:tt) => {};
@@ -165,10 +172,12 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [NullData $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ListsAsGiven $($rest:ident)*] $body:tt) => {};
 
+    // Settings that run the same scenarios as another one.
     (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
     (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
     (RealInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
 
+    // The first item does not exclude the scenario: checks the rest.
     ($setting:ident [$need:ident $($rest:ident)*] $body:tt) => {
         $crate::conformance_if_for! { $setting [$($rest)*] $body }
     };

@@ -1,6 +1,6 @@
 //! One suite of scenarios that every adapter must pass, on every server.
 //!
-//! `zk-proto` decides what the client does; an adapter can only fail between that and the wire. So
+//! `zk-proto` decides what the client does; an adapter only provides its sockets and timers. So
 //! each scenario is written once, as an asynchronous function of a [`TestContext`], which gives it
 //! clients and servers. An adapter says in a few lines how its clients are driven:
 //!
@@ -22,12 +22,12 @@
 //!     }
 //!
 //!     fn block_on(&self, scenario: Pin<Box<dyn Future<Output = ()> + '_>>) {
-//!         // What runs a future on this thread.
+//!         // Run the future on this thread.
 //!         # _ = scenario;
 //!     }
 //!
 //!     fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-//!         // What runs a future beside it.
+//!         // Run the future in the background.
 //!         # _ = task;
 //!     }
 //! }
@@ -38,11 +38,11 @@
 //! `io::…`. Under the standard test harness, [`conformance!`](crate::conformance!) makes a
 //! `#[test]` of each.
 //!
-//! The memory server is a [`TestServer`](crate::TestServer), which imitates older servers, and
-//! ClickHouse Keeper, too ([`Suite::on_imitations`]); the real ones are of the
+//! The in-memory server is a [`TestServer`](crate::TestServer), which imitates older servers, and
+//! ClickHouse Keeper, too ([`Suite::on_imitations`]); the real ones come from
 //! [`ensemble`](crate::ensemble) and need Java. The table of all scenarios, in `table.rs`, says
-//! what each needs; what a server lacks is reported as ignored, with the reason. Nothing waits by
-//! sleeping: events, states and replies are awaited, and what hangs is ended.
+//! what each needs; a scenario that a server does not support is reported as ignored, with the
+//! reason. Nothing waits by sleeping: events, states and replies are awaited, with a timeout.
 
 mod adapter;
 mod clock;

@@ -1,4 +1,4 @@
-//! Requirements of scenarios that some servers, or some ways to reach them, do not meet.
+//! The requirements that a conformance scenario can have, and which settings meet them.
 
 use super::{Setting, setting::Kind};
 use crate::{ensemble, server::Version};
@@ -13,12 +13,12 @@ pub(super) enum Need {
     LaterReads,
     /// Containers and nodes with a TTL, which came with 3.5.
     ContainersAndTtls,
-    /// A server that can be told to forget a watch, which came with 3.5.
+    /// `removeWatches`, which came with 3.5.
     WatchRemoval,
     /// A `Stat` in the reply to a create, which came with 3.5. Without it the time of creation is
     /// unknown.
     StatOfCreate,
-    /// The node of the configuration, which came with 3.5.
+    /// The node `/zookeeper/config`, which came with 3.5.
     ConfigurationNode,
     /// TLS, which came with 3.5.
     Tls,
@@ -32,8 +32,8 @@ pub(super) enum Need {
     EnforcedQuotas,
     /// A real server that throttles requests under load, which came with 3.7.
     Throttling,
-    /// A server that supports every operation that the client sends. An unsupported one costs the
-    /// connection, and the outcome of other requests in flight is unknown. Scenarios that count
+    /// A server that supports every operation that the client sends. An unsupported one causes a
+    /// disconnect, and the outcome of other requests in flight is unknown. Scenarios that count
     /// replies, or have several requests in flight, cannot have that.
     KnownOperations,
     /// Sessions that outlive their connections, which those of ClickHouse Keeper do not.
@@ -44,7 +44,7 @@ pub(super) enum Need {
     ListsAsGiven,
     /// Several servers that elect a leader.
     Ensemble,
-    /// A server in memory, which injects faults on request.
+    /// An in-memory server, which injects faults on request.
     ServerInMemory,
     /// A resolver that gives the answers that the scenario sets.
     Resolver,
@@ -85,7 +85,7 @@ impl Need {
     /// Asks real servers for their version.
     pub(super) fn unsupported_reason(self, setting: Setting) -> Option<&'static str> {
         // ClickHouse Keeper supports the operations of ZooKeeper 3.4.
-        let (is_keeper, release) = match setting.kind() {
+        let (is_keeper, minor_version) = match setting.kind() {
             Kind::Memory(Version::Keeper) => (true, 4),
             Kind::Memory(Version::V3_4) => (false, 4),
             Kind::Memory(Version::V3_5) => (false, 5),
@@ -93,23 +93,23 @@ impl Need {
             Kind::Memory(Version::V3_9) => (false, 9),
             Kind::Memory(Version::Keeper26) => (true, 9),
             Kind::Memory(other) => panic!("add the release that {other:?} stands for to this list"),
-            Kind::Real => (false, real_release()),
+            Kind::Real => (false, real_minor_version()),
         };
-        let (is_lacking, reason) = match self {
-            Self::PersistentWatches => (release < 6, "persistent watches came with 3.6"),
-            Self::LaterReads => (release < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
-            Self::ContainersAndTtls => (release < 5, "containers and nodes with a TTL came with 3.5"),
-            Self::WatchRemoval => (release < 5, "removing watches came with 3.5"),
-            Self::StatOfCreate => (release < 5, "the Stat of a create came with 3.5"),
-            Self::ConfigurationNode => (release < 5, "the node of the configuration came with 3.5"),
-            Self::Tls => (release < 5, "TLS came with 3.5"),
-            Self::SessionCount => (release < 6, "the number of sessions is told since 3.6"),
-            Self::RequiredAuthentication => (release < 7, "required authentication came with 3.6 and 3.7"),
-            Self::RefusedSessions => (release < 7, "read-only servers refuse sessions of the quorum since 3.7"),
-            Self::EnforcedQuotas => (release < 7, "quotas are enforced since 3.7"),
-            Self::Throttling => (release < 7, "requests are throttled since 3.7"),
+        let (is_unsupported, reason) = match self {
+            Self::PersistentWatches => (minor_version < 6, "persistent watches came with 3.6"),
+            Self::LaterReads => (minor_version < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
+            Self::ContainersAndTtls => (minor_version < 5, "containers and nodes with a TTL came with 3.5"),
+            Self::WatchRemoval => (minor_version < 5, "removing watches came with 3.5"),
+            Self::StatOfCreate => (minor_version < 5, "the Stat of a create came with 3.5"),
+            Self::ConfigurationNode => (minor_version < 5, "the node of the configuration came with 3.5"),
+            Self::Tls => (minor_version < 5, "TLS came with 3.5"),
+            Self::SessionCount => (minor_version < 6, "the number of sessions is told since 3.6"),
+            Self::RequiredAuthentication => (minor_version < 7, "required authentication came with 3.6 and 3.7"),
+            Self::RefusedSessions => (minor_version < 7, "read-only servers refuse sessions of the quorum since 3.7"),
+            Self::EnforcedQuotas => (minor_version < 7, "quotas are enforced since 3.7"),
+            Self::Throttling => (minor_version < 7, "requests are throttled since 3.7"),
             Self::KnownOperations => {
-                (release < 5 && !is_keeper, "finding out what the server does not know costs the connection")
+                (minor_version < 5 && !is_keeper, "finding out what the server does not know costs the connection")
             }
             Self::LastingSessions => (is_keeper, "a session of ClickHouse Keeper ends with its connection"),
             Self::NullData => (is_keeper, "ClickHouse Keeper returns null data as empty"),
@@ -123,13 +123,14 @@ impl Need {
             | Self::MuchProcessorTime
             | Self::SlowIfReal => (false, ""),
         };
-        is_lacking.then_some(reason)
+        is_unsupported.then_some(reason)
     }
 }
 
 /// Returns the `x` of the real server's version 3.x.
-fn real_release() -> u32 {
+fn real_minor_version() -> u32 {
     let status = ensemble::shared().four_letter("srvr").expect("a real server tells its version");
-    let release = status.strip_prefix("Zookeeper version: 3.").and_then(|rest| rest.split('.').next()?.parse().ok());
-    release.unwrap_or_else(|| panic!("no version of ZooKeeper 3 in {status}"))
+    let minor_version =
+        status.strip_prefix("Zookeeper version: 3.").and_then(|rest| rest.split('.').next()?.parse().ok());
+    minor_version.unwrap_or_else(|| panic!("no version of ZooKeeper 3 in {status}"))
 }

@@ -23,11 +23,11 @@ use zk_proto::{
 
 use super::{Adapter, TestContext, context, in_time, is_suspended, pause, wait_for_state, within};
 
-const TASK: &str = "ZK_TESTING_PROCESS";
+const TASK_VARIABLE: &str = "ZK_TESTING_PROCESS";
 
-/// The name of that test if [`conformance!`](crate::conformance!) stands at the root of a test
-/// binary.
-const TEST: &str = "a_process_of_its_own";
+/// The name of the ignored test that runs the child's task, if
+/// [`conformance!`](crate::conformance!) is called at the root of a test binary.
+const CHILD_TEST: &str = "a_process_of_its_own";
 
 /// The timeout of a session that must expire.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,8 +55,8 @@ impl Process {
 
     fn start(task: &str) -> Self {
         let mut child = Command::new(env::current_exe().unwrap())
-            .args(["--ignored", "--exact", "--nocapture", "--test-threads=1", TEST])
-            .env(TASK, task)
+            .args(["--ignored", "--exact", "--nocapture", "--test-threads=1", CHILD_TEST])
+            .env(TASK_VARIABLE, task)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -70,17 +70,19 @@ impl Process {
 
     /// Waits for a line with this prefix, and returns the rest of it.
     #[track_caller]
-    pub(super) fn wait_for_line(&mut self, beginning: &str) -> String {
+    pub(super) fn wait_for_line(&mut self, prefix: &str) -> String {
         let deadline = Instant::now() + EVENT_TIMEOUT;
-        let mut heard = Vec::new();
+        let mut other_lines = Vec::new();
         loop {
             match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-                Ok(line) => match line.strip_prefix(beginning) {
+                Ok(line) => match line.strip_prefix(prefix) {
                     Some(rest) => return rest.to_owned(),
-                    None => heard.push(line),
+                    None => other_lines.push(line),
                 },
-                Err(RecvTimeoutError::Timeout) => panic!("{beginning:?} did not come, but {heard:?}"),
-                Err(RecvTimeoutError::Disconnected) => panic!("the process has ended without {beginning:?}: {heard:?}"),
+                Err(RecvTimeoutError::Timeout) => panic!("timed out waiting for {prefix:?}; got {other_lines:?}"),
+                Err(RecvTimeoutError::Disconnected) => {
+                    panic!("the process has ended without {prefix:?}: {other_lines:?}")
+                }
             }
         }
     }
@@ -117,27 +119,27 @@ impl Drop for Process {
 
 /// Returns whether this process was started to run [`main`].
 pub(super) fn is_child_process() -> bool {
-    env::var_os(TASK).is_some()
+    env::var_os(TASK_VARIABLE).is_some()
 }
 
 /// Runs the task that the environment names, if this process was started as a child.
 #[doc(hidden)]
 pub fn main(adapter: impl Adapter) {
-    let Ok(task) = env::var(TASK) else { return };
+    let Ok(task) = env::var(TASK_VARIABLE) else { return };
     let [what, servers, timeout_ms] = task.split(' ').collect::<Vec<_>>()[..] else { panic!("no such task: {task}") };
     let timeout = Duration::from_millis(timeout_ms.parse().unwrap());
     thread::spawn(|| {
         _ = io::stdin().read(&mut [0]);
         std::process::exit(0);
     });
-    context::run_elsewhere(adapter, async |context| match what {
-        "hold" => hold(&context, servers, timeout).await,
+    context::run_without_shared_server(adapter, async |context| match what {
+        "hold" => hold_session(&context, servers, timeout).await,
         "come-and-go" => create_and_drop_clients(&context, servers).await,
         _ => panic!("no such task: {task}"),
     });
 }
 
-async fn hold(context: &TestContext, servers: &str, timeout: Duration) {
+async fn hold_session(context: &TestContext, servers: &str, timeout: Duration) {
     let client = in_time(context.builder(servers).session_timeout(timeout).connect()).await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
     let (_, mut watched) = client.exists("/watched").watch().await.unwrap();
@@ -160,7 +162,7 @@ async fn hold(context: &TestContext, servers: &str, timeout: Duration) {
     };
     context.spawn(async move {
         if let Ok(event) = watched.changed().await {
-            println!("told {:?}", event.kind);
+            println!("event {:?}", event.kind);
         }
     });
     context.spawn(async move {
@@ -182,14 +184,14 @@ struct ResourceCounts {
 impl ResourceCounts {
     /// Counts the resources, as listed in `/proc` on Linux.
     fn now(context: &TestContext) -> Self {
-        let descriptors = std::fs::read_dir("/proc/self/fd").expect("this counts what Linux tells in /proc");
+        let descriptors = std::fs::read_dir("/proc/self/fd").expect("Linux has /proc");
         let is_socket = |entry: io::Result<std::fs::DirEntry>| {
             let target = entry.and_then(|entry| std::fs::read_link(entry.path()));
             target.is_ok_and(|target| target.to_string_lossy().starts_with("socket:"))
         };
         Self {
             sockets: descriptors.map(is_socket).filter(|is_socket| *is_socket).count(),
-            threads: std::fs::read_dir("/proc/self/task").expect("as above").count(),
+            threads: std::fs::read_dir("/proc/self/task").expect("Linux has /proc").count(),
             tasks: context.tasks(),
         }
     }
@@ -199,13 +201,13 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
     println!();
     // A runtime may have sockets of its own, as tokio has for signals.
     let own_sockets = ResourceCounts::now(context).sockets;
-    // The first client creates what stays for good: the threads of the runtime and the timer
+    // The first client creates the permanent resources: the threads of the runtime and the timer
     // thread.
     let first = context.connect(servers).await;
     pause(Duration::from_millis(1)).await;
     in_time(first.close()).await;
     drop(first);
-    wait_for_resources(context, |cost| cost.sockets == own_sockets && cost.tasks == 0).await;
+    wait_for_resources(context, |counts| counts.sockets == own_sockets && counts.tasks == 0).await;
     let before = ResourceCounts::now(context);
     println!("before: {before:?}");
 
@@ -230,8 +232,10 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
 
     // If each client has a thread, that of the first client may have been about to end when it was
     // counted.
-    wait_for_resources(context, |cost| ResourceCounts { threads: cost.threads.max(before.threads), ..cost } == before)
-        .await;
+    wait_for_resources(context, |counts| {
+        ResourceCounts { threads: counts.threads.max(before.threads), ..counts } == before
+    })
+    .await;
     println!("nothing is left");
 }
 
@@ -244,6 +248,6 @@ async fn wait_for_resources(context: &TestContext, is_met: impl Fn(ResourceCount
     };
     // Gives up before the scenario's time limit, so that the message can name the resources.
     if within(EVENT_TIMEOUT / 2, settled).await.is_none() {
-        panic!("this is left: {:?}", ResourceCounts::now(context));
+        panic!("leaked resources: {:?}", ResourceCounts::now(context));
     }
 }

@@ -9,24 +9,24 @@ use crate::{ensemble::Pieces, server::Version};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Setting {
-    /// On a server in memory.
+    /// On an in-memory server.
     Memory,
-    /// On a server in memory that imitates ZooKeeper 3.8.
+    /// On an in-memory server that imitates ZooKeeper 3.8.
     Memory38,
-    /// On a server in memory that imitates ZooKeeper 3.5.
+    /// On an in-memory server that imitates ZooKeeper 3.5.
     Memory35,
-    /// On a server in memory that imitates ZooKeeper 3.4.
+    /// On an in-memory server that imitates ZooKeeper 3.4.
     Memory34,
-    /// On a server in memory that imitates ClickHouse Keeper.
+    /// On an in-memory server that imitates ClickHouse Keeper.
     MemoryKeeper,
-    /// On a server in memory, through a proxy that forwards single bytes.
+    /// On an in-memory server, through a proxy that forwards single bytes.
     MemoryBySingleBytes,
-    /// On a server in memory, through a proxy that forwards pieces of random length.
+    /// On an in-memory server, through a proxy that forwards pieces of random length.
     MemoryInRandomPieces,
-    /// On a server in memory, through an `Io` that resolves names to the
+    /// On an in-memory server, through an `Io` that resolves names to the
     /// scenario's addresses.
     MemoryByIo,
-    /// On a server in memory, through an `Io` that reads and writes one
+    /// On an in-memory server, through an `Io` that reads and writes one
     /// byte at a time.
     MemoryByIoOfSingleBytes,
     /// On a real server.
@@ -61,7 +61,7 @@ impl Setting {
     }
 
     /// Returns whether scenarios of a layer run in this setting. Recipes do no IO, so they do not
-    /// run with bytes in pieces.
+    /// run in the settings that split the byte stream.
     pub(super) fn is_for(self, layer: Layer) -> bool {
         match self {
             Self::Memory | Self::Memory35 | Self::Memory34 | Self::MemoryKeeper | Self::Real => true,

@@ -1,4 +1,4 @@
-//! Tasks that run beside a scenario.
+//! A join handle for the tasks that a scenario spawns. It works on any adapter's runtime.
 
 use std::{
     future::Future,
@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// A future that runs beside the scenario. Awaiting this returns its output, or panics if the
+/// The handle of a spawned future. Awaiting this returns its output, or panics if the
 /// future has panicked.
 pub struct Spawned<T> {
     shared: Arc<Mutex<Shared<T>>>,

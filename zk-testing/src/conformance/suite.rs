@@ -20,8 +20,8 @@ use super::{
     table::GROUPS,
 };
 
-/// One in this many of the scenarios that do not always run is in the sample.
-const SAMPLE: u64 = 50;
+/// Of the scenarios that do not always run, a default run samples one in this many.
+const SAMPLE_ONE_IN: u64 = 50;
 
 /// How an adapter runs a scenario.
 type Run<A> = fn(A, Setting, fn(TestContext) -> Running);
@@ -57,7 +57,7 @@ type Run<A> = fn(A, Setting, fn(TestContext) -> Running);
 /// servers of their own. With a filter, it runs all that match. `--include-ignored` runs
 /// everything. Scenarios that a server does not support are reported as ignored, with the reason.
 ///
-/// On Windows, it runs on servers in memory only. `ZK_TESTING_TIMES=1` lists how long each scenario
+/// On Windows, it runs on in-memory servers only. `ZK_TESTING_TIMES=1` lists how long each scenario
 /// took.
 pub struct Suite<A> {
     adapter: fn() -> A,
@@ -81,7 +81,7 @@ impl<A: Adapter> Suite<A> {
         Self { adapter, settings: Vec::new(), is_reference: false }.on(settings, context::run)
     }
 
-    /// Adds servers in memory that imitate ZooKeeper 3.5 and 3.4 and ClickHouse Keeper. The core
+    /// Adds in-memory servers that imitate ZooKeeper 3.5 and 3.4 and ClickHouse Keeper. The core
     /// makes up for the operations that they lack, so it is enough to run this on one adapter.
     pub fn on_imitations(self) -> Self {
         self.on([Setting::Memory35, Setting::Memory34, Setting::MemoryKeeper], context::run)
@@ -108,16 +108,16 @@ impl<A: Adapter> Suite<A> {
         let mut arguments = Arguments::from_args();
         // Scenarios wait for half of their time, so two run at a time for each processor.
         arguments.test_threads = arguments.test_threads.or_else(threads);
-        let is_everything =
+        let skips_sampling =
             arguments.filter.is_some() || arguments.include_ignored || arguments.ignored || arguments.list;
         let times = ScenarioTimes::default();
         let mut trials = Vec::new();
         let mut skipped = 0;
-        // Scenarios that an argument asks for fail without a server.
-        let skips_real = !is_everything && crate::ensemble::skip::without_server();
+        // Without ZooKeeper, a default run skips real servers. Explicitly selected scenarios fail.
+        let skips_real = !skips_sampling && crate::ensemble::skip::without_server();
         for (setting, run) in self.settings.iter().filter(|(setting, _)| !skips_real || setting.kind() != Kind::Real) {
             for (group, scenario) in scenarios(*setting) {
-                if is_everything || self.runs_by_default(*setting, group, scenario) {
+                if skips_sampling || self.runs_by_default(*setting, group, scenario) {
                     trials.push(trial(self.adapter, *run, *setting, group, scenario, &times));
                 } else {
                     skipped += 1;
@@ -148,7 +148,7 @@ impl<A: Adapter> Suite<A> {
             (Setting::Memory | Setting::Real, _) => self.is_reference,
             _ => false,
         };
-        is_chosen || sample_hash(&name(setting, group, scenario), rotation()) % SAMPLE == 0
+        is_chosen || sample_hash(&name(setting, group, scenario), rotation()) % SAMPLE_ONE_IN == 0
     }
 }
 
@@ -166,8 +166,9 @@ fn scenarios(setting: Setting) -> impl Iterator<Item = (&'static Group, &'static
     let groups = GROUPS.iter().filter(move |group| setting.is_for(group.layer));
     let all = groups.flat_map(|group| group.scenarios.iter().map(move |scenario| (group, scenario)));
     all.filter(move |(group, scenario)| {
-        let is_by_io = setting != Setting::MemoryByIo || group.needs.contains(&Need::Resolver);
-        is_by_io && group.needs.iter().chain(scenario.needs).all(|need| need.is_for(setting))
+        // `MemoryByIo` runs only the scenarios that need a resolver.
+        let fits_setting = setting != Setting::MemoryByIo || group.needs.contains(&Need::Resolver);
+        fits_setting && group.needs.iter().chain(scenario.needs).all(|need| need.is_for(setting))
     })
 }
 
@@ -203,19 +204,19 @@ fn trial<A: Adapter>(
             return Ok(Completion::ignored_with(reason));
         }
         let start = Instant::now();
-        let outcome = attempt(name.clone(), move || run(adapter(), setting, scenario.run));
+        let outcome = run_in_named_thread(name.clone(), move || run(adapter(), setting, scenario.run));
         times.record(name, start.elapsed());
         outcome.map(|()| Completion::Completed).map_err(Failed::from)
     })
 }
 
 /// Runs a test in a thread of this name, so that panic messages begin with it.
-fn attempt(name: String, body: impl FnOnce() + Send + 'static) -> Result<(), String> {
+fn run_in_named_thread(name: String, body: impl FnOnce() + Send + 'static) -> Result<(), String> {
     let thread = thread::Builder::new().name(name).spawn(body).expect("the system has a thread left");
-    thread.join().map_err(|payload| message(&*payload))
+    thread.join().map_err(|payload| panic_message(&*payload))
 }
 
-fn message(payload: &(dyn Any + Send)) -> String {
+fn panic_message(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(String::as_str));
     text.unwrap_or("it panicked").to_owned()
 }

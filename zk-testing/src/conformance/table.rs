@@ -1,4 +1,8 @@
 //! The table of all scenarios, with their names and requirements.
+//!
+//! Each block is a module of [`scenarios`](super::scenarios), followed by the [`Layer`] that it
+//! tests. Each line is a function of that module. `needs` lists the [`Need`]s of a scenario, or of
+//! all scenarios in the block.
 
 use super::{
     Need,
@@ -6,6 +10,7 @@ use super::{
 };
 
 define_scenarios! {
+    // A literal `$`, for the macro that this one defines.
     $
     create: Core {
         an_ephemeral_node_belongs_to_the_session,

@@ -25,10 +25,11 @@ pub(super) type EventAndPath = (WatchedEventKind, String);
 /// Waits for a future, and panics if it takes too long.
 #[track_caller]
 pub(super) fn in_time<F: IntoFuture>(future: F) -> impl Future<Output = F::Output> {
-    limited(EVENT_TIMEOUT, future, Location::caller())
+    await_or_panic(EVENT_TIMEOUT, future, Location::caller())
 }
 
-pub(super) async fn limited<F: IntoFuture>(limit: Duration, future: F, caller: &Location<'_>) -> F::Output {
+/// Waits for a future, and panics with the caller's location after `limit`.
+pub(super) async fn await_or_panic<F: IntoFuture>(limit: Duration, future: F, caller: &Location<'_>) -> F::Output {
     match within(limit, future.into_future()).await {
         Some(output) => output,
         None => panic!("timed out after {limit:?}: {caller}"),
@@ -96,7 +97,7 @@ fn event_and_path(event: WatchedEvent) -> EventAndPath {
 #[track_caller]
 pub(super) fn error_code<T: std::fmt::Debug>(outcome: Result<T, Error>) -> ErrorCode {
     let error = outcome.expect_err("the server must refuse this");
-    error.code().unwrap_or_else(|| panic!("not an error of the server's: {error:?}"))
+    error.code().unwrap_or_else(|| panic!("not a server error: {error:?}"))
 }
 
 /// Waits until a condition holds, by polling it. For conditions that only the server knows and does

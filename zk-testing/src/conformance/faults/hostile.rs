@@ -1,4 +1,5 @@
-//! Peers that are not servers: closed ports, silent listeners, black holes.
+//! Unusual endpoints for connection tests: closed ports, silent listeners, black holes, and an IPv6
+//! proxy.
 
 use std::{
     io,
@@ -62,7 +63,7 @@ pub(crate) struct BlackHole {
 }
 
 impl BlackHole {
-    const MOST_QUEUED: usize = 64;
+    const MAX_QUEUED: usize = 64;
     const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
     pub(crate) fn new() -> Self {
@@ -70,7 +71,7 @@ impl BlackHole {
         SockRef::from(&listener).listen(0).unwrap();
         let mut queued = Vec::new();
         loop {
-            assert!(queued.len() < Self::MOST_QUEUED, "the system queues more connections than it was told to");
+            assert!(queued.len() < Self::MAX_QUEUED, "the system queues more connections than it was told to");
             match TcpStream::connect_timeout(&address, Self::PROBE_TIMEOUT) {
                 Ok(stream) => queued.push(stream),
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => break,
@@ -98,6 +99,6 @@ pub(crate) fn ipv6(server: SocketAddr) -> SocketAddr {
         }
         Err(error) => panic!("[::1] cannot be bound ({error}); where that is as it should be, set ZK_TESTING_NO_IPV6"),
     };
-    // It stays, so that the client can close its session after the scenario.
+    // The proxy is leaked, so that the client can close its session after the scenario.
     ManuallyDrop::new(proxy).address()
 }

@@ -25,6 +25,10 @@ use crate::{
 /// The most writes that a scenario may make.
 const MAX_WRITES: usize = 100;
 
+/// A request's frame begins with its length, xid and opcode, of four bytes each.
+const XID_OFFSET: usize = 4;
+const OPCODE_OFFSET: usize = 8;
+
 /// The state of one run.
 #[derive(Default)]
 struct ProxiedRun {
@@ -34,7 +38,7 @@ struct ProxiedRun {
     xid_to_drop: AtomicI32,
 }
 
-/// Runs a scenario with a lost reply at each of its writes in turn, until every write had its turn.
+/// Runs a scenario once for each of its writes, and drops the reply to that write.
 /// The scenario gets a client behind the proxy, the path of an existing node that no other run
 /// uses, and the number of the run.
 ///
@@ -109,13 +113,13 @@ impl ProxiedRun {
     }
 }
 
-fn field(frame: &[u8], at: usize) -> i32 {
-    frame.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map_or(0, i32::from_be_bytes)
+fn read_i32(frame: &[u8], offset: usize) -> i32 {
+    frame.get(offset..offset + 4).and_then(|bytes| bytes.try_into().ok()).map_or(0, i32::from_be_bytes)
 }
 
 /// Returns the xid of a request or a reply.
 fn xid(frame: &[u8]) -> i32 {
-    field(frame, 4)
+    read_i32(frame, XID_OFFSET)
 }
 
 fn is_write(request: &[u8]) -> bool {
@@ -129,5 +133,5 @@ fn is_write(request: &[u8]) -> bool {
         OpCode::SetAcl,
         OpCode::SetData,
     ];
-    xid(request) > 0 && WRITES.contains(&OpCode::from(field(request, 8)))
+    xid(request) > 0 && WRITES.contains(&OpCode::from(read_i32(request, OPCODE_OFFSET)))
 }

@@ -3,9 +3,9 @@
 //! `table.rs` lists them all.
 //!
 //! A scenario belongs here if an adapter or a real server can break it, or if it shows the ordinary
-//! use of a recipe. Recipes meet faults in virtual time: in `every_recipe` of `zk-proto`'s tests,
-//! and in the workloads of the simulator. Those accept an unknown outcome after a lost reply, so
-//! the scenarios that lose replies here check which outcomes a recipe must know.
+//! use of a recipe. Recipes are tested with faults in virtual time: in `every_recipe` of
+//! `zk-proto`'s tests, and in the workloads of the simulator. Those accept an unknown outcome after
+//! a lost reply, so the scenarios that lose replies here check which outcomes a recipe must know.
 
 /// Requests and their replies, on a connection that works.
 mod operations {

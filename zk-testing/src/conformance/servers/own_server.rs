@@ -31,7 +31,7 @@ pub enum Settings {
 /// A server of the same kind as the scenario's shared one.
 #[derive(Debug)]
 pub enum OwnServer {
-    /// A server in memory.
+    /// An in-memory server.
     Memory(TestServer),
     /// A real server, as a child process.
     Real(Box<ensemble::Server>),
@@ -106,7 +106,7 @@ impl OwnServer {
 
     /// Kills the server. It keeps all answered writes, and sessions do not expire while it is down.
     ///
-    /// Meanwhile, a server in memory closes new connections at once, where the host of a real
+    /// Meanwhile, an in-memory server closes new connections at once, where the host of a real
     /// server would refuse them.
     pub fn kill(&self) {
         match self {

@@ -1,4 +1,6 @@
-//! Caches of a node's children.
+//! Conformance scenarios for [`ChildrenCache`].
+//!
+//! Expected events are written `+path=data` (added), `*path=data` (updated) and `-path` (removed).
 
 use std::time::Duration;
 
@@ -43,8 +45,9 @@ pub async fn children_are_followed_with_their_data_and_in_their_order(context: T
     let view = cache.snapshot();
     assert_eq!(view.names().collect::<Vec<_>>(), ["b"]);
     assert_eq!(view.get("b").unwrap().data, "2");
-    assert_eq!((cache.get("b").unwrap().stat.version, cache.get("a")), (0, None));
-    assert!(ChildrenCache::new(&client, "/parent/").is_err(), "no path");
+    assert_eq!(cache.get("b").unwrap().stat.version, 0);
+    assert_eq!(cache.get("a"), None);
+    assert!(ChildrenCache::new(&client, "/parent/").is_err(), "the path is invalid");
 }
 
 pub async fn a_slow_reader_gets_the_newest_state_of_each_child(context: TestContext) {
@@ -99,13 +102,14 @@ pub async fn an_unreadable_child_is_left_out_and_does_not_delay_the_others(conte
     let cache = ChildrenCache::new(&client, "/parent").unwrap();
 
     let view = wait_for_children(&cache, ["open"]).await;
-    let troubles: Vec<_> = view.errors().collect();
-    assert_eq!(troubles, [("/parent/mine", &Error::Server(ErrorCode::NoAuth))]);
+    let errors: Vec<_> = view.errors().collect();
+    assert_eq!(errors, [("/parent/mine", &Error::Server(ErrorCode::NoAuth))]);
     // There is no event when the node becomes readable.
     owner.set_acl("/parent/mine", &Acl::open()).await.unwrap();
 
     let view = wait_for_children(&cache, ["mine", "open"]).await;
-    assert_eq!((view.get("mine").unwrap().data.as_ref(), view.errors().next()), (&b"secret"[..], None));
+    assert_eq!(view.get("mine").unwrap().data.as_ref(), &b"secret"[..]);
+    assert_eq!(view.errors().next(), None);
 }
 
 pub async fn a_cache_can_skip_the_data_of_children(context: TestContext) {
@@ -140,7 +144,7 @@ pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestCo
     expect_events(&mut events, ["stale"]).await;
     assert_eq!(in_time(events.next()).await, None);
     wait_until(|| context.watched_paths(session).is_empty()).await;
-    // Watches on lists of children are not counted there. They would fire here, and the cache would
+    // `watched_paths` does not list child watches. They would fire here, and the cache would
     // read again.
     client.create("/parent/b", b"").await.unwrap();
     in_time(Client::close(&client)).await;

@@ -1,4 +1,4 @@
-//! Caches of one node.
+//! Conformance scenarios for [`NodeCache`], which follows the data of one node.
 
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ async fn current_view(cache: &NodeCache) -> NodeView {
 
 /// Waits for a view with this data, or of a missing node.
 async fn wait_for_data(cache: &NodeCache, data: Option<&str>) -> NodeView {
-    let is_it = |view: &NodeView| match (&view.node, data) {
+    let is_met = |view: &NodeView| match (&view.node, data) {
         (NodeState::Absent, None) => true,
         (NodeState::Present { data, .. }, Some(expected)) => data == expected,
         _ => false,
     };
-    in_time(cache.when(|view| is_it(view).then(|| view.clone()))).await.unwrap()
+    in_time(cache.when(|view| is_met(view).then(|| view.clone()))).await.unwrap()
 }
 
 pub async fn a_node_is_followed_through_deletions_and_creations(context: TestContext) {
@@ -55,7 +55,7 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
     let reported: Vec<_> = reported.iter().map(|data| data.as_deref().unwrap_or(b"-")).collect();
     assert_eq!(reported, expected.map(str::as_bytes));
     assert_eq!(other.exists("/node").await.unwrap(), None, "it creates nothing");
-    assert!(NodeCache::new(&client, "node").is_err(), "no path");
+    assert!(NodeCache::new(&client, "node").is_err(), "the path is invalid");
 }
 
 pub async fn an_unreadable_node_shows_the_error_until_it_is_readable(context: TestContext) {
@@ -66,13 +66,16 @@ pub async fn an_unreadable_node_shows_the_error_until_it_is_readable(context: Te
     let cache = NodeCache::new(&client, "/mine").unwrap();
 
     let hidden = in_time(cache.when(|view| view.trouble.is_some().then(|| view.clone()))).await.unwrap();
-    let trouble = Some(Error::Server(ErrorCode::NoAuth));
-    assert_eq!((&hidden.node, hidden.is_stale, &hidden.trouble), (&NodeState::Unknown, true, &trouble));
+    let no_auth = Some(Error::Server(ErrorCode::NoAuth));
+    assert_eq!(hidden.node, NodeState::Unknown);
+    assert!(hidden.is_stale);
+    assert_eq!(hidden.trouble, no_auth);
     // There is no event when the node becomes readable.
     owner.set_acl("/mine", &Acl::open()).await.unwrap();
 
     let view = wait_for_data(&cache, Some("secret")).await;
-    assert_eq!((view.is_stale, view.trouble), (false, None));
+    assert!(!view.is_stale);
+    assert_eq!(view.trouble, None);
 }
 
 pub async fn a_dropped_cache_leaves_no_watch(context: TestContext) {
@@ -99,9 +102,9 @@ pub async fn a_dropped_cache_leaves_no_watch(context: TestContext) {
 }
 
 pub async fn a_cache_keeps_its_last_view_when_its_client_ends(context: TestContext) {
-    // Closing gives work in the background this much time. A cache must not use it.
-    let patient = context.builder(&context.servers()).close_timeout(Duration::from_secs(3600));
-    let client = in_time(patient.connect()).await.unwrap();
+    // `close` waits this long for background tasks. A cache must not make it wait.
+    let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(3600));
+    let client = in_time(builder.connect()).await.unwrap();
     client.create("/node", b"last").await.unwrap();
     let cache = NodeCache::new(&client, "/node").unwrap();
     current_view(&cache).await;

@@ -1,4 +1,7 @@
-//! Caches of a tree, with a recursive watch and with one-shot watches.
+//! Conformance scenarios for [`TreeCache`], both with one recursive watch and with one-shot watches
+//! on each node.
+//!
+//! Expected events are written `+path=data` (added), `*path=data` (updated) and `-path` (removed).
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
@@ -16,14 +19,14 @@ use crate::{
     sim::Rng,
 };
 
-/// Builds a cache of each kind.
+/// Returns a builder that uses a recursive watch, and one that watches each node.
 fn builders(client: &Client, root: &str) -> [TreeCacheBuilder; 2] {
     let builder = || TreeCache::builder(client, root).unwrap();
     [builder(), builder().watch_each_node()]
 }
 
 /// Returns an event as text.
-fn written(event: CacheEvent) -> String {
+fn format_event(event: CacheEvent) -> String {
     match event {
         CacheEvent::Added { path, node } => format!("+{path}={}", String::from_utf8_lossy(&node.data)),
         CacheEvent::Updated { path, node, .. } => format!("*{path}={}", String::from_utf8_lossy(&node.data)),
@@ -37,14 +40,14 @@ fn written(event: CacheEvent) -> String {
 /// Asserts that these are the next events.
 pub(super) async fn expect_events<const N: usize>(events: &mut CacheEvents, expected: [&str; N]) {
     for expected in expected {
-        assert_eq!(written(in_time(events.next()).await.expect("there is more to come")), expected);
+        assert_eq!(format_event(in_time(events.next()).await.expect("the events have not ended")), expected);
     }
 }
 
 /// Waits until the cache shows a view that meets a condition, and is not stale.
-async fn wait_for_view(cache: &TreeCache, is_it: impl Fn(&CacheView) -> bool) -> Arc<CacheView> {
+async fn wait_for_view(cache: &TreeCache, is_met: impl Fn(&CacheView) -> bool) -> Arc<CacheView> {
     let mut view = cache.snapshot();
-    while view.is_stale() || !is_it(&view) {
+    while view.is_stale() || !is_met(&view) {
         view = in_time(cache.changed(&view)).await.unwrap();
     }
     view
@@ -73,7 +76,8 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
         expect_events(&mut events, ["*/root/a/b=1"]).await;
         other.create("/root/a/b/c", b"2").await.unwrap();
         expect_events(&mut events, ["+/root/a/b/c=2"]).await;
-        assert_eq!((cache.children("/root"), cache.children("/root/a-b")), (vec!["a".into(), "a-b".into()], vec![]));
+        assert_eq!(cache.children("/root"), ["a", "a-b"]);
+        assert!(cache.children("/root/a-b").is_empty());
         assert_eq!(cache.get("/root/a/b").unwrap().data, "1");
         let all = ["/root/a/b/c", "/root/a/b", "/root/a-b", "/root/a", "/root"];
         let deletions = all.map(|path| Op::Delete(zk_proto::request::Delete { path, version: Version::Any }));
@@ -84,14 +88,14 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
         multi.await.unwrap();
 
         let mut reported = BTreeMap::new();
-        for turn in 0..all.len() {
-            reported.insert(written(in_time(events.next()).await.unwrap()), turn);
+        for position in 0..all.len() {
+            reported.insert(format_event(in_time(events.next()).await.unwrap()), position);
         }
         assert_eq!(reported.len(), all.len());
-        for (below, above) in
+        for (child, parent) in
             [("/root/a/b/c", "/root/a/b"), ("/root/a/b", "/root/a"), ("/root/a-b", "/root"), ("/root/a", "/root")]
         {
-            assert!(reported[&format!("-{below}")] < reported[&format!("-{above}")], "{reported:?}");
+            assert!(reported[&format!("-{child}")] < reported[&format!("-{parent}")], "{reported:?}");
         }
     }
 }
@@ -119,7 +123,8 @@ pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
 
         assert_eq!(paths(&view), ["/root", "/root/a/b", "/root/a/b/c", "/root/a/d", "/root/closed"]);
         let seen = view.get("/root/a/d").unwrap();
-        assert_eq!((seen.data.len(), seen.stat.data_length), (0, 4), "only numbers");
+        assert_eq!(seen.data.len(), 0, "only the Stat is cached");
+        assert_eq!(seen.stat.data_length, 4, "only the Stat is cached");
         other.delete("/root/a/d").await.unwrap();
         other.delete("/root/closed/y").await.unwrap();
     }
@@ -170,16 +175,17 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
         if rng.once_in(60) {
             line.proxy.cut();
         }
+        // Compares after every 20th edit, and after the last.
         if edit % 20 > 0 && edit + 1 < EDITS {
             continue;
         }
-        let is_model = |view: &CacheView| {
+        let matches_model = |view: &CacheView| {
             let nodes =
                 view.iter().map(|(path, node)| (path.to_owned(), String::from_utf8_lossy(&node.data).into_owned()));
             nodes.eq(model.clone())
         };
         for ((cache, events), replay) in caches.iter().zip(&mut streams).zip(&mut replays) {
-            let view = wait_for_view(cache, is_model).await;
+            let view = wait_for_view(cache, matches_model).await;
             while !replay.iter().map(|(path, node)| (&**path, node)).eq(view.iter()) {
                 apply(replay, in_time(events.next()).await.unwrap());
             }
@@ -188,6 +194,7 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
     assert!(model.len() > 3, "{model:?}");
 }
 
+/// Applies an event to a copy of the tree, and asserts that it fits the copy's state.
 fn apply(replay: &mut BTreeMap<Arc<str>, Arc<CachedNode>>, event: CacheEvent) {
     match event {
         CacheEvent::Added { path, node } => assert_eq!(replay.insert(path, node), None),
@@ -202,14 +209,14 @@ pub async fn dropped_caches_leave_no_watch(context: TestContext) {
     let session = client.session().unwrap();
     create(&client, ["/root", "/root/a"]).await;
     let builders = ["/root", "/absent"].into_iter().flat_map(|root| builders(&client, root));
-    let each: Vec<_> = builders.map(TreeCacheBuilder::start).collect();
-    for (cache, has_root) in each.iter().zip([true, true, false, false]) {
+    let caches: Vec<_> = builders.map(TreeCacheBuilder::start).collect();
+    for (cache, has_root) in caches.iter().zip([true, true, false, false]) {
         assert_eq!(in_time(cache.synced()).await.unwrap().has_root(), has_root);
     }
     assert_eq!(client.exists("/absent").await.unwrap(), None, "a cache creates no node");
     assert!(!context.watched_paths(session).is_empty());
 
-    drop(each);
+    drop(caches);
 
     wait_until(|| context.watched_paths(session).is_empty()).await;
     in_time(Client::close(&client)).await;
@@ -264,18 +271,15 @@ pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
         while view.get("new").is_none() {
             view = in_time(children.changed(&view)).await.unwrap();
         }
-        let mut whole = tree.snapshot();
-        while whole.len() < count + 2 {
-            whole = in_time(tree.changed(&whole)).await.unwrap();
+        let mut tree_view = tree.snapshot();
+        while tree_view.len() < count + 2 {
+            tree_view = in_time(tree.changed(&tree_view)).await.unwrap();
         }
 
         let after = client.metrics();
         let cost = |op| answered_requests(&after, op) - answered_requests(&before, op);
-        assert_eq!(
-            (cost(OpCode::GetData), cost(OpCode::GetChildren2)),
-            (2, 0),
-            "of {count} children, one for each cache"
-        );
+        assert_eq!(cost(OpCode::GetData), 2, "{count} children: one read for each cache");
+        assert_eq!(cost(OpCode::GetChildren2), 0, "{count} children");
         assert_eq!(view.len(), count + 1);
     }
 }

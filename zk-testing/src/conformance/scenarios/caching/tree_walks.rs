@@ -1,4 +1,4 @@
-//! Reading a whole tree once.
+//! Conformance scenarios for [`TreeWalk`], which reads a whole tree once.
 
 use zk_proto::{
     acl::Perms,
@@ -21,12 +21,12 @@ async fn create_tree(client: &Client) {
 }
 
 /// Returns all remaining nodes of a walk.
-async fn all<N>(mut walk: TreeWalk<N>) -> Vec<WalkedNode<N>> {
+async fn collect<N>(mut walk: TreeWalk<N>) -> Vec<WalkedNode<N>> {
     let mut walked = Vec::new();
     while let Some(node) = in_time(walk.next()).await {
         walked.push(node.unwrap());
     }
-    assert!(in_time(walk.next()).await.is_none(), "it stays at its end");
+    assert!(in_time(walk.next()).await.is_none(), "a finished walk returns no more nodes");
     walked
 }
 
@@ -38,7 +38,7 @@ pub async fn nodes_come_before_their_children_and_by_name(context: TestContext) 
     let client = context.client().await;
     create_tree(&client).await;
 
-    let walked = all(TreeWalk::new(&client, "/tree").unwrap()).await;
+    let walked = collect(TreeWalk::new(&client, "/tree").unwrap()).await;
 
     let expected = ["/tree", "/tree/a", "/tree/a/x", "/tree/a/y", "/tree/a/y/z", "/tree/a-b", "/tree/b", "/tree/é"];
     assert_eq!(paths(&walked), expected);
@@ -48,9 +48,10 @@ pub async fn nodes_come_before_their_children_and_by_name(context: TestContext) 
     for node in &walked {
         let (data, stat) = client.get_data(&node.path).await.unwrap();
         let read = node.node.as_ref().unwrap();
-        assert_eq!((read.data.clone().unwrap_or_default(), &read.stat), (data, &stat), "{}", node.path);
+        assert_eq!(read.data.clone().unwrap_or_default(), data, "{}", node.path);
+        assert_eq!(read.stat, stat, "{}", node.path);
     }
-    let stats = all(TreeWalk::new(&client, "/tree").unwrap().stats_only()).await;
+    let stats = collect(TreeWalk::new(&client, "/tree").unwrap().stats_only()).await;
     assert_eq!(paths(&stats), expected);
     for (stat, node) in stats.iter().zip(&walked) {
         assert_eq!(stat.node.as_ref().unwrap(), &node.node.as_ref().unwrap().stat, "{}", node.path);
@@ -62,20 +63,21 @@ pub async fn a_walk_can_go_children_first_skip_nodes_and_end_early(context: Test
     create_tree(&client).await;
     let walk = || TreeWalk::new(&client, "/tree").unwrap();
 
-    let from_below = all(walk().paths_only().children_first()).await;
+    let children_first = collect(walk().paths_only().children_first()).await;
     let expected = ["/tree/a/x", "/tree/a/y/z", "/tree/a/y", "/tree/a", "/tree/a-b", "/tree/b", "/tree/é", "/tree"];
-    assert_eq!(paths(&from_below), expected);
+    assert_eq!(paths(&children_first), expected);
 
-    let filtered = all(walk().filter(|path| path != "/tree/a" && path != "/tree/é")).await;
+    let filtered = collect(walk().filter(|path| path != "/tree/a" && path != "/tree/é")).await;
     assert_eq!(paths(&filtered), ["/tree", "/tree/a-b", "/tree/b"]);
     assert!(filtered[2].is_last);
 
-    assert_eq!(paths(&all(walk().max_depth(1)).await), ["/tree", "/tree/a", "/tree/a-b", "/tree/b", "/tree/é"]);
-    assert_eq!(paths(&all(walk().paths_only().max_depth(0)).await), ["/tree"]);
+    assert_eq!(paths(&collect(walk().max_depth(1)).await), ["/tree", "/tree/a", "/tree/a-b", "/tree/b", "/tree/é"]);
+    assert_eq!(paths(&collect(walk().paths_only().max_depth(0)).await), ["/tree"]);
 
-    let with_acl = all(walk().with_acl().max_depth(0)).await;
+    let with_acl = collect(walk().with_acl().max_depth(0)).await;
     let (node, acl) = with_acl[0].node.as_ref().unwrap();
-    assert_eq!((node.stat.num_children, &acl[..]), (4, &[Acl::anyone(Perms::ALL)][..]));
+    assert_eq!(node.stat.num_children, 4);
+    assert_eq!(&acl[..], &[Acl::anyone(Perms::ALL)][..]);
 
     // A dropped walk leaves nothing behind.
     let mut dropped = walk();
@@ -90,16 +92,17 @@ pub async fn a_node_that_cannot_be_read_does_not_end_the_walk(context: TestConte
     client.set_acl("/tree/a", &[Acl::anyone(Perms::ADMIN)]).await.unwrap();
 
     for walked in [
-        all(TreeWalk::new(&client, "/tree").unwrap().paths_only()).await,
-        all(TreeWalk::new(&client, "/tree").unwrap().paths_only().children_first()).await,
+        collect(TreeWalk::new(&client, "/tree").unwrap().paths_only()).await,
+        collect(TreeWalk::new(&client, "/tree").unwrap().paths_only().children_first()).await,
     ] {
-        let closed: Vec<_> = walked.iter().filter(|node| node.node.is_err()).collect();
-        assert_eq!((&*closed[0].path, closed.len()), ("/tree/a", 1));
-        assert_eq!(closed[0].node, Err(Error::Server(ErrorCode::NoAuth)));
+        let unreadable: Vec<_> = walked.iter().filter(|node| node.node.is_err()).collect();
+        assert_eq!(&*unreadable[0].path, "/tree/a");
+        assert_eq!(unreadable.len(), 1);
+        assert_eq!(unreadable[0].node, Err(Error::Server(ErrorCode::NoAuth)));
         assert_eq!(walked.len(), 5, "nodes below it cannot be listed");
     }
-    let walked = all(TreeWalk::new(&client, "/tree/a").unwrap()).await;
-    assert_eq!(walked[0].node, Err(Error::Server(ErrorCode::NoAuth)), "the first one too");
+    let walked = collect(TreeWalk::new(&client, "/tree/a").unwrap()).await;
+    assert_eq!(walked[0].node, Err(Error::Server(ErrorCode::NoAuth)), "the root of the walk is unreadable");
 }
 
 pub async fn a_walk_from_a_missing_node_is_an_error(context: TestContext) {
@@ -162,5 +165,5 @@ pub async fn requests_refused_by_a_busy_server_are_retried(context: TestContext)
     for op in [OpCode::GetData, OpCode::GetChildren, OpCode::MultiRead] {
         server.throttle_request(op);
     }
-    assert_eq!(all(TreeWalk::new(&client.with_small_nodes(4), "/wide").unwrap()).await.len(), count);
+    assert_eq!(collect(TreeWalk::new(&client.with_small_nodes(4), "/wide").unwrap()).await.len(), count);
 }

@@ -1,4 +1,4 @@
-//! Host names with several addresses.
+//! Conformance scenarios for host names that resolve to several addresses.
 
 use crate::{
     conformance::{
@@ -19,7 +19,8 @@ pub async fn a_name_works_if_one_of_its_addresses_does(context: TestContext) {
 
     in_time(client.connected()).await.unwrap();
     let server = client.server().unwrap();
-    assert_eq!((server.to_string(), server.attempt), (NAME.to_string(), 0), "the next address is tried at once");
+    assert_eq!(server.to_string(), NAME);
+    assert_eq!(server.attempt, 0, "the next address is tried at once");
     in_time(client.close()).await;
 }
 
@@ -44,7 +45,7 @@ pub async fn an_unreachable_address_is_skipped_quickly(context: TestContext) {
         let client = context.resolving_to(NAME, [black_hole.address(), context.address()]);
         in_time(client.connected()).await.unwrap();
 
-        assert_eq!(client.server().unwrap().attempt, 0, "the next address is tried beside it");
+        assert_eq!(client.server().unwrap().attempt, 0, "the next address is tried in parallel");
         in_time(client.close()).await;
     }
 }
@@ -53,7 +54,7 @@ pub async fn an_address_that_did_not_answer_is_not_tried_first_again(context: Te
     let silent = SilentListener::new();
 
     for _ in 0..4 {
-        // This connection opens, so the client does not try the next address beside it.
+        // This connection opens, so the client does not try the next address in parallel.
         let client = context.resolving_to(NAME, [silent.address(), context.address()]);
         in_time(client.connected()).await.unwrap();
 

@@ -1,4 +1,6 @@
-//! Barriers, single and double.
+//! Conformance scenarios for [`Barrier`] and [`DoubleBarrier`].
+//!
+//! A double barrier opens when a member creates its child `ready`.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use zk_proto::{
 use crate::conformance::{TestContext, child_names, in_time, losing_replies, wait_until};
 
 /// Waits until a node has this many children.
-async fn children(client: &Client, path: &str, count: usize) {
+async fn wait_for_children(client: &Client, path: &str, count: usize) {
     in_time(async { while client.get_children(path).await.map_or(0, |(names, _)| names.len()) != count {} }).await;
 }
 
@@ -37,7 +39,7 @@ pub async fn all_waiters_pass_when_the_barrier_is_removed_and_not_before(context
     }
 
     // Each change of the node fires the watches. A waiter that has set its watch again has seen the
-    // change, and decided to wait on.
+    // change, and decided to keep waiting.
     for change in [None, Some("one"), Some("two")] {
         if let Some(text) = change {
             client.set_data("/barriers/gate", text).await.unwrap();
@@ -85,7 +87,7 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
         let barrier = DoubleBarrier::new(&client, "/rooms/three", 3).unwrap().layout(layout).data(b"who");
         entering.push(context.spawn(async move { barrier.enter().await.unwrap() }));
     }
-    children(&client, "/rooms/three", 2).await;
+    wait_for_children(&client, "/rooms/three", 2).await;
     assert!(entering.iter().all(|entering| !entering.is_finished()));
 
     let last = in_time(DoubleBarrier::new(&client, "/rooms/three", 3).unwrap().enter()).await.unwrap();
@@ -105,7 +107,7 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
     for leaving in leaving {
         in_time(leaving).await;
     }
-    assert_eq!(child_names(&client, "/rooms/three").await.len(), 0, "not even ready is left");
+    assert_eq!(child_names(&client, "/rooms/three").await.len(), 0, "`ready` is deleted too");
 }
 
 pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(context: TestContext) {
@@ -127,7 +129,7 @@ pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(conte
     // last.
     kazoo.delete("/rooms/mixed/ready").await.unwrap();
     let leaving = [inside, other].map(|inside| context.spawn(async move { inside.leave().await.unwrap() }));
-    children(&kazoo, "/rooms/mixed", 1).await;
+    wait_for_children(&kazoo, "/rooms/mixed", 1).await;
     assert!(leaving.iter().all(|leaving| !leaving.is_finished()), "kazoo's member is still inside");
 
     kazoo.delete(theirs).await.unwrap();
@@ -144,7 +146,7 @@ pub async fn a_ready_node_of_a_crashed_round_lets_no_member_in(context: TestCont
     let barrier = DoubleBarrier::new(&client, "/stale", 2).unwrap();
 
     assert!(in_time(barrier.enter_timeout(Duration::from_millis(20))).await.unwrap().is_none());
-    assert!(client.exists("/stale/ready").await.unwrap().is_none(), "it is closed");
+    assert!(client.exists("/stale/ready").await.unwrap().is_none(), "the stale `ready` is deleted");
 }
 
 pub async fn a_spurious_event_lets_no_member_in(context: TestContext) {
@@ -152,13 +154,13 @@ pub async fn a_spurious_event_lets_no_member_in(context: TestContext) {
     let two = context.client().await;
     let barrier = DoubleBarrier::new(&one, "/rooms/startled", 2).unwrap();
     let waiting = context.spawn(async move { barrier.enter().await.unwrap() });
-    children(&two, "/rooms/startled", 1).await;
+    wait_for_children(&two, "/rooms/startled", 1).await;
 
     // Another client creates and deletes `ready` in one transaction, so there is an event, but the
     // barrier is not open.
-    let startle = || two.multi().create("/rooms/startled/ready", b"").delete("/rooms/startled/ready", None);
+    let fire_spurious_event = || two.multi().create("/rooms/startled/ready", b"").delete("/rooms/startled/ready", None);
     for _ in 0..3 {
-        startle().await.unwrap();
+        fire_spurious_event().await.unwrap();
     }
     in_time(two.sync("/")).await.unwrap();
     assert!(!waiting.is_finished());

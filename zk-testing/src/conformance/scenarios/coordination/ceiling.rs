@@ -1,4 +1,7 @@
-//! Recipes with sequential nodes when the server's counter for them reaches its end.
+//! Conformance scenarios for recipes whose sequence numbers run out.
+//!
+//! A server numbers sequential nodes with a signed 32-bit counter in their parent. "Without
+//! numbers" means that this counter has reached `i32::MAX`.
 
 use zk_proto::{
     client::Client,
@@ -11,7 +14,7 @@ use crate::{
     conformance::{TestContext, error_code, in_time},
 };
 
-/// Creates a path below which this many numbers are left.
+/// Creates a path below which this many sequence numbers are left.
 async fn create_near_last_number(server: &TestServer, client: &Client, path: &str, left: i32) {
     ensure_path(client, path, None).await.unwrap();
     assert!(server.set_sequence(path, i32::MAX - left));
@@ -20,15 +23,15 @@ async fn create_near_last_number(server: &TestServer, client: &Client, path: &st
 pub async fn a_holder_learns_how_many_numbers_are_left(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     let lock = Lock::new(&client, "/lock").unwrap();
-    let held = in_time(lock.acquire()).await.unwrap();
-    assert_eq!(held.remaining_sequence(), i32::MAX.unsigned_abs());
-    in_time(held.release()).await.unwrap();
+    let guard = in_time(lock.acquire()).await.unwrap();
+    assert_eq!(guard.remaining_sequence(), i32::MAX.unsigned_abs());
+    in_time(guard.release()).await.unwrap();
 
     assert!(server.set_sequence("/lock", i32::MAX - 1));
     for left in [1, 0, 0] {
-        let held = in_time(lock.acquire()).await.unwrap();
-        assert_eq!(held.remaining_sequence(), left);
-        in_time(held.release()).await.unwrap();
+        let guard = in_time(lock.acquire()).await.unwrap();
+        assert_eq!(guard.remaining_sequence(), left);
+        in_time(guard.release()).await.unwrap();
     }
 
     // Servers delete empty containers by themselves. Then the numbers begin again at zero, and the
@@ -37,43 +40,43 @@ pub async fn a_holder_learns_how_many_numbers_are_left(context: TestContext) {
     let token = last.fencing_token();
     in_time(last.release()).await.unwrap();
     client.delete("/lock").await.unwrap();
-    let held = in_time(lock.acquire()).await.unwrap();
-    assert_eq!(held.remaining_sequence(), i32::MAX.unsigned_abs());
-    assert!(held.fencing_token() > token);
-    in_time(held.release()).await.unwrap();
+    let guard = in_time(lock.acquire()).await.unwrap();
+    assert_eq!(guard.remaining_sequence(), i32::MAX.unsigned_abs());
+    assert!(guard.fencing_token() > token);
+    in_time(guard.release()).await.unwrap();
 }
 
 pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     create_near_last_number(&server, &client, "/lock", 1).await;
     let lock = Lock::new(&client, "/lock").unwrap();
-    let mut held = in_time(lock.acquire()).await.unwrap();
+    let mut guard = in_time(lock.acquire()).await.unwrap();
     // Servers that handle several creates at once can give this name.
-    let beyond = "/lock/_c_3be498f4-e420-4aaa-bb40-031367eba665-lock--2147483648";
+    let overflowed = "/lock/_c_3be498f4-e420-4aaa-bb40-031367eba665-lock--2147483648";
     let mut waiting = Vec::new();
     for number in 0..5 {
         if number == 2 {
-            client.create(beyond, b"").ephemeral().await.unwrap();
+            client.create(overflowed, b"").ephemeral().await.unwrap();
         }
         let newcomer = lock.clone().layout([LockLayout::Curator, LockLayout::Kazoo][number % 2]);
         waiting.push(context.spawn(async move { newcomer.acquire().await.unwrap() }));
-        let all = number + 2 + usize::from(number >= 2);
-        while in_time(lock.contenders()).await.unwrap().len() < all {}
+        let contender_count = number + 2 + usize::from(number >= 2);
+        while in_time(lock.contenders()).await.unwrap().len() < contender_count {}
     }
 
     for (number, next) in waiting.into_iter().enumerate() {
-        let token = held.fencing_token();
-        in_time(held.release()).await.unwrap();
+        let token = guard.fencing_token();
+        in_time(guard.release()).await.unwrap();
         if number == 2 {
             in_time(client.sync("/")).await.unwrap();
             assert!(!next.is_finished(), "another waiter is ahead of it");
-            client.delete(beyond).await.unwrap();
+            client.delete(overflowed).await.unwrap();
         }
-        held = in_time(next).await;
-        assert_eq!(held.remaining_sequence(), 0);
-        assert!(held.fencing_token() > token, "number {number} in order");
+        guard = in_time(next).await;
+        assert_eq!(guard.remaining_sequence(), 0);
+        assert!(guard.fencing_token() > token, "number {number} in order");
     }
-    in_time(held.release()).await.unwrap();
+    in_time(guard.release()).await.unwrap();
 }
 
 pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: TestContext) {
@@ -98,6 +101,8 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     in_time(in_time(writing).await.release()).await.unwrap();
 }
 
+/// The native layout still works. In the simple layout, the second item's name collides with the
+/// first.
 pub async fn only_a_queue_with_its_own_names_works_without_numbers(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     create_near_last_number(&server, &client, "/ceiling", 0).await;

@@ -1,4 +1,8 @@
-//! Elections.
+//! Conformance scenarios for leader election with [`LeaderLatch`] and [`LeaderObserver`].
+//!
+//! A [`Term`] is one period in which a [`Candidate`] leads.
+//!
+//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
 
 use std::{
     future::pending,
@@ -23,12 +27,12 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, error_code, follow_until, in_time, poll_once};
 
-fn stand(client: &Client, path: &str, id: &str) -> Candidate {
+fn campaign(client: &Client, path: &str, id: &str) -> Candidate {
     LeaderLatch::new(client, path).unwrap().data(id.as_bytes()).campaign()
 }
 
-async fn leads(candidacy: &Candidate) -> Term {
-    in_time(candidacy.gained()).await.unwrap()
+async fn wait_for_term(candidate: &Candidate) -> Term {
+    in_time(candidate.gained()).await.unwrap()
 }
 
 /// Waits until there are this many candidates, and returns their ids.
@@ -41,8 +45,8 @@ async fn wait_for_candidates(latch: &LeaderLatch, count: usize) -> Vec<String> {
     }
 }
 
-async fn wait_until_observed(observation: &Observation, is_it: impl Fn(&Observed) -> bool) -> Observed {
-    follow_until(observation.now(), async |now| observation.changed(now).await, is_it).await
+async fn wait_until_observed(observation: &Observation, is_met: impl Fn(&Observed) -> bool) -> Observed {
+    follow_until(observation.now(), async |now| observation.changed(now).await, is_met).await
 }
 
 async fn wait_for_leader(observation: &Observation, id: &str) {
@@ -52,23 +56,24 @@ async fn wait_for_leader(observation: &Observation, id: &str) {
 pub async fn candidates_lead_in_order_of_arrival(context: TestContext) {
     let witness = context.client().await;
     let latch = LeaderLatch::new(&witness, "/elections/order").unwrap();
-    assert_eq!(latch.participants().await.unwrap(), [], "there is not even a node");
+    assert_eq!(latch.participants().await.unwrap(), [], "the parent node does not exist yet");
     let names = ["a", "b", "c", "d"];
-    let mut standing = Vec::new();
+    let mut candidates = Vec::new();
     for (number, name) in names.iter().enumerate() {
         let client = context.client().await;
-        standing.push(stand(&client, "/elections/order", name));
+        candidates.push(campaign(&client, "/elections/order", name));
         assert_eq!(wait_for_candidates(&latch, number + 1).await, names[..=number]);
     }
 
     let mut tokens = Vec::new();
-    while !standing.is_empty() {
-        let term = leads(&standing[0]).await;
+    while !candidates.is_empty() {
+        let term = wait_for_term(&candidates[0]).await;
         let first = &latch.participants().await.unwrap()[0];
-        assert_eq!((first.token, first.path.as_str()), (term.fencing_token(), term.path()));
-        assert!(standing[1..].iter().all(|other| other.leadership() == Leadership::Standing));
+        assert_eq!(first.token, term.fencing_token());
+        assert_eq!(first.path.as_str(), term.path());
+        assert!(candidates[1..].iter().all(|other| other.leadership() == Leadership::Standing));
         tokens.push(term.fencing_token());
-        drop(standing.remove(0));
+        drop(candidates.remove(0));
     }
 
     assert!(tokens.is_sorted() && tokens[0] < tokens[3], "{tokens:?}");
@@ -78,18 +83,18 @@ pub async fn candidates_lead_in_order_of_arrival(context: TestContext) {
 pub async fn a_lost_connection_ends_a_term_and_keeps_its_node(context: TestContext) {
     let line = context.line();
     let client = context.connect(&line.through).await;
-    let candidacy = stand(&client, "/elections/link", "a");
-    let term = leads(&candidacy).await;
-    assert!(candidacy.valid_until().is_some());
+    let candidate = campaign(&client, "/elections/link", "a");
+    let term = wait_for_term(&candidate).await;
+    assert!(candidate.valid_until().is_some());
 
     line.sever();
-    let lost = in_time(candidacy.changed(&Leadership::Leading(term.clone()))).await;
+    let lost = in_time(candidate.changed(&Leadership::Leading(term.clone()))).await;
     assert_eq!(lost, Leadership::Lost(term.fencing_token(), LeadershipLoss::Suspended));
-    assert_eq!(candidacy.valid_until(), None);
+    assert_eq!(candidate.valid_until(), None);
     line.mend();
 
-    assert_eq!(in_time(candidacy.changed(&lost)).await, Leadership::Leading(term));
-    assert_eq!(wait_for_candidates(candidacy.latch(), 1).await, ["a"]);
+    assert_eq!(in_time(candidate.changed(&lost)).await, Leadership::Leading(term));
+    assert_eq!(wait_for_candidates(candidate.latch(), 1).await, ["a"]);
 }
 
 pub async fn a_candidate_can_enter_and_withdraw_before_it_is_connected(context: TestContext) {
@@ -97,16 +102,17 @@ pub async fn a_candidate_can_enter_and_withdraw_before_it_is_connected(context: 
     line.sever();
     let client = context.builder(&line.through).connect_lazy();
     assert!(matches!(LeaderLatch::new(&client, "elections"), Err(Error::Invalid(_))));
-    let withdrawn = stand(&client, "/elections/early", "withdrawn");
-    let candidacy = stand(&client, "/elections/early", "a");
+    let withdrawn = campaign(&client, "/elections/early", "withdrawn");
+    let candidate = campaign(&client, "/elections/early", "a");
     let observation = LeaderObserver::new(&client, "/elections/early").unwrap().observe();
-    assert!(poll_once(candidacy.gained()).is_pending());
+    assert!(poll_once(candidate.gained()).is_pending());
     drop(withdrawn);
-    assert_eq!((candidacy.leadership(), observation.now()), (Leadership::Standing, Observed::Unknown));
+    assert_eq!(candidate.leadership(), Leadership::Standing);
+    assert_eq!(observation.now(), Observed::Unknown);
 
     line.mend();
 
-    let term = leads(&candidacy).await;
+    let term = wait_for_term(&candidate).await;
     wait_for_leader(&observation, "a").await;
     assert!(term.path().ends_with("-0000000000"), "there was no other candidate: {}", term.path());
 }
@@ -115,24 +121,24 @@ pub async fn a_candidate_without_permission_is_refused_and_enters_when_it_has_it
     let client = context.client().await;
     let read_only = [Acl::new(Perms::READ | Perms::ADMIN, "world", "anyone")];
     client.create("/closed", b"").acl(&read_only).await.unwrap();
-    let candidacy = stand(&client, "/closed", "a");
+    let candidate = campaign(&client, "/closed", "a");
 
-    let refused = in_time(candidacy.changed(&Leadership::Standing)).await;
+    let refused = in_time(candidate.changed(&Leadership::Standing)).await;
     assert_eq!(refused, Leadership::Refused(Error::Server(ErrorCode::NoAuth)));
-    assert_eq!(error_code(candidacy.gained().await), ErrorCode::NoAuth);
-    assert_eq!(error_code(candidacy.lead(|_| async {}).await), ErrorCode::NoAuth);
+    assert_eq!(error_code(candidate.gained().await), ErrorCode::NoAuth);
+    assert_eq!(error_code(candidate.lead(|_| async {}).await), ErrorCode::NoAuth);
     client.set_acl("/closed", &Acl::open()).await.unwrap();
 
     let mut known = refused;
     while !known.is_leading() {
-        known = in_time(candidacy.changed(&known)).await;
+        known = in_time(candidate.changed(&known)).await;
     }
 }
 
-/// Notes when it is dropped.
-struct Dropped(Arc<AtomicBool>);
+/// Sets the flag when it is dropped.
+struct DropFlag(Arc<AtomicBool>);
 
-impl Drop for Dropped {
+impl Drop for DropFlag {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
@@ -141,68 +147,69 @@ impl Drop for Dropped {
 pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestContext) {
     let client = context.client().await;
     let operator = context.client().await;
-    let candidacy = stand(&client, "/elections/work", "a");
-    let term = leads(&candidacy).await;
+    let candidate = campaign(&client, "/elections/work", "a");
+    let term = wait_for_term(&candidate).await;
     let is_dropped = Arc::new(AtomicBool::new(false));
-    let dropped = Dropped(is_dropped.clone());
+    let dropped = DropFlag(is_dropped.clone());
 
-    let mut led = Box::pin(candidacy.lead(|_| async move {
+    let mut leading = Box::pin(candidate.lead(|_| async move {
         let _dropped = dropped;
         pending::<()>().await;
     }));
-    assert!(poll_once(led.as_mut()).is_pending());
+    assert!(poll_once(leading.as_mut()).is_pending());
     operator.delete(term.path()).await.unwrap();
-    assert_eq!(in_time(led).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
+    assert_eq!(in_time(leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
     assert!(is_dropped.load(Ordering::Acquire));
 
-    let next = leads(&candidacy).await;
-    let mut led = Box::pin(candidacy.lead(|_| pending::<()>()));
-    assert!(poll_once(led.as_mut()).is_pending());
-    drop(led);
+    let next = wait_for_term(&candidate).await;
+    let mut leading = Box::pin(candidate.lead(|_| pending::<()>()));
+    assert!(poll_once(leading.as_mut()).is_pending());
+    drop(leading);
     let given_up = Leadership::Lost(next.fencing_token(), LeadershipLoss::GivenUp);
     // The driver may have won the next term already. `changed` reports the end of this one first.
     let known = Leadership::Leading(next.clone());
-    assert_eq!(poll_once(candidacy.changed(&known)), Poll::Ready(given_up));
-    let third = leads(&candidacy).await;
+    assert_eq!(poll_once(candidate.changed(&known)), Poll::Ready(given_up));
+    let third = wait_for_term(&candidate).await;
     assert!(third.fencing_token() > next.fencing_token());
 
-    candidacy.relinquish(&next);
-    assert_eq!(candidacy.leadership(), Leadership::Leading(third), "giving up an earlier term has no effect");
+    candidate.relinquish(&next);
+    assert_eq!(candidate.leadership(), Leadership::Leading(third), "giving up an earlier term has no effect");
 }
 
 pub async fn writes_of_a_former_leader_are_refused(context: TestContext) {
     let one = context.client().await;
     let operator = context.client().await;
     one.create("/guarded", b"").await.unwrap();
-    let candidacy = stand(&one, "/elections/guard", "a");
-    let term = leads(&candidacy).await;
-    candidacy.transaction(&term).set_data("/guarded", b"mine", None).await.unwrap();
+    let candidate = campaign(&one, "/elections/guard", "a");
+    let term = wait_for_term(&candidate).await;
+    candidate.transaction(&term).set_data("/guarded", b"mine", None).await.unwrap();
 
     operator.delete(term.path()).await.unwrap();
 
-    let refused = candidacy.transaction(&term).set_data("/guarded", b"not mine", None).await;
+    let refused = candidate.transaction(&term).set_data("/guarded", b"not mine", None).await;
     assert_eq!(error_code(refused), ErrorCode::NoNode);
-    assert_eq!(error_code(candidacy.proclaim(&term, b"x").await), ErrorCode::NoNode);
+    assert_eq!(error_code(candidate.proclaim(&term, b"x").await), ErrorCode::NoNode);
     assert_eq!(one.get_data("/guarded").await.unwrap().0, "mine");
-    assert_eq!(in_time(candidacy.lost(&term)).await, LeadershipLoss::Removed);
+    assert_eq!(in_time(candidate.lost(&term)).await, LeadershipLoss::Removed);
 }
 
 pub async fn observers_see_the_leader_and_its_data(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
-    let onlooker = context.client().await;
-    let observer = LeaderObserver::new(&onlooker, "/elections/seen").unwrap();
+    let observer_client = context.client().await;
+    let observer = LeaderObserver::new(&observer_client, "/elections/seen").unwrap();
     let observation = observer.observe();
     assert_eq!(wait_until_observed(&observation, |observed| *observed != Observed::Unknown).await, Observed::Nobody);
     assert_eq!(observer.participants().await.unwrap(), []);
 
-    let first = stand(&one, "/elections/seen", "a");
-    let term = leads(&first).await;
+    let first = campaign(&one, "/elections/seen", "a");
+    let term = wait_for_term(&first).await;
     wait_for_leader(&observation, "a").await;
     let leader = observation.leader().unwrap();
-    assert_eq!((leader.path.as_str(), leader.token), (term.path(), term.fencing_token()));
+    assert_eq!(leader.path.as_str(), term.path());
+    assert_eq!(leader.token, term.fencing_token());
 
-    let second = stand(&two, "/elections/seen", "b");
+    let second = campaign(&two, "/elections/seen", "b");
     wait_for_candidates(second.latch(), 2).await;
     first.proclaim(&term, b"a, at your service").await.unwrap();
     wait_for_leader(&observation, "a, at your service").await;
@@ -211,7 +218,7 @@ pub async fn observers_see_the_leader_and_its_data(context: TestContext) {
     wait_for_leader(&observation, "b").await;
     drop(second);
     wait_until_observed(&observation, |observed| *observed == Observed::Nobody).await;
-    let third = stand(&one, "/elections/seen", "c");
+    let third = campaign(&one, "/elections/seen", "c");
     wait_for_leader(&observation, "c").await;
     drop(third);
 }
@@ -231,25 +238,25 @@ pub async fn participants_can_have_names_that_another_program_expects(context: T
     wait_for_leader(&observation, "bookieId: \"a:3181\"").await;
 
     one.delete(&vote).await.unwrap();
-    assert_eq!(leads(&candidate).await.path(), "/auditors/V_0000000001");
+    assert_eq!(wait_for_term(&candidate).await.path(), "/auditors/V_0000000001");
     wait_for_leader(&observation, "bookieId: \"b:3181\"").await;
 }
 
 pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     let client = context.client().await;
     let latch = LeaderLatch::new(&client, "/elections/epochs").unwrap();
-    let candidacy = latch.campaign();
+    let candidate = latch.campaign();
     for expected in 1..=3 {
-        let term = leads(&candidacy).await;
+        let term = wait_for_term(&candidate).await;
         for _ in 0..2 {
-            assert_eq!(in_time(candidacy.epoch(&term, "/epochs/one")).await, Ok(expected), "the same in one term");
+            assert_eq!(in_time(candidate.epoch(&term, "/epochs/one")).await, Ok(expected), "the same in one term");
         }
-        candidacy.relinquish(&term);
+        candidate.relinquish(&term);
         if expected == 3 {
             while latch.participants().await.unwrap().iter().any(|other| other.path == term.path()) {}
-            let late = in_time(candidacy.epoch(&term, "/epochs/one")).await;
-            assert_eq!(late, Ok(3), "it was counted, and is known");
-            let refused = in_time(candidacy.epoch(&term, "/epochs/two")).await.unwrap_err();
+            let late = in_time(candidate.epoch(&term, "/epochs/one")).await;
+            assert_eq!(late, Ok(3), "a term that has ended keeps its epoch");
+            let refused = in_time(candidate.epoch(&term, "/epochs/two")).await.unwrap_err();
             assert!(
                 matches!(&refused, EpochError::Client(error) if error.code() == Some(ErrorCode::NoNode)),
                 "{refused}"
@@ -259,12 +266,12 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     let data = client.get_data("/epochs/one").await.unwrap().0;
     assert!(data.starts_with(b"3 "), "{data:?}");
 
-    let term = leads(&candidacy).await;
+    let term = wait_for_term(&candidate).await;
     client.create("/epochs/words", b"one").await.unwrap();
-    let foreign = in_time(candidacy.epoch(&term, "/epochs/words")).await;
+    let foreign = in_time(candidate.epoch(&term, "/epochs/words")).await;
     assert_eq!(foreign, Err(EpochError::Foreign { path: "/epochs/words".into() }));
     client.create("/epochs/plain", b"41").await.unwrap();
-    assert_eq!(in_time(candidacy.epoch(&term, "/epochs/plain")).await, Ok(42));
+    assert_eq!(in_time(candidate.epoch(&term, "/epochs/plain")).await, Ok(42));
 }
 
 pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
@@ -272,19 +279,19 @@ pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
     // Longer than any scenario waits.
     let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(600));
     let client = in_time(builder.connect()).await.unwrap();
-    let candidacy = stand(&client, "/elections/closing", "a");
+    let candidate = campaign(&client, "/elections/closing", "a");
     let observation = LeaderObserver::new(&client, "/elections/closing").unwrap().observe();
-    let held = in_time(Lock::new(&client, "/elections/beside").unwrap().acquire()).await.unwrap();
-    let term = leads(&candidacy).await;
+    let guard = in_time(Lock::new(&client, "/elections/beside").unwrap().acquire()).await.unwrap();
+    let term = wait_for_term(&candidate).await;
     wait_for_leader(&observation, "a").await;
 
     in_time(client.close()).await;
 
-    assert_eq!(candidacy.leadership(), Leadership::Over);
-    assert_eq!(in_time(candidacy.lost(&term)).await, LeadershipLoss::SessionOver);
-    assert!(matches!(candidacy.gained().await, Err(Error::Ended { .. })));
+    assert_eq!(candidate.leadership(), Leadership::Over);
+    assert_eq!(in_time(candidate.lost(&term)).await, LeadershipLoss::SessionOver);
+    assert!(matches!(candidate.gained().await, Err(Error::Ended { .. })));
     assert_eq!(observation.now(), Observed::Over);
-    in_time(held.lost()).await;
+    in_time(guard.lost()).await;
     let latch = LeaderLatch::new(&witness, "/elections/closing").unwrap();
     assert_eq!(latch.participants().await.unwrap(), []);
 }

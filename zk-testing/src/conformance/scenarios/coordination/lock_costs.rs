@@ -1,4 +1,5 @@
-//! The cost of a lock with many waiters, counted by a server that only this scenario uses.
+//! A conformance scenario that counts the requests and events of handing over a [`Lock`] with many
+//! waiters. The count must not grow with their number.
 
 use std::{
     collections::BTreeMap,
@@ -23,11 +24,12 @@ use crate::{
 const CLIENTS: usize = 10;
 const CONTENDERS: usize = 100;
 
-/// The number of hand-overs that are counted one by one, of the longest queue and of the shortest.
-const COUNTED: usize = 20;
+/// How many hand-overs are measured with a long queue, and again with a short one.
+const MEASURED_HANDOVERS: usize = 20;
 
-type Waiting = Pin<Box<dyn Future<Output = Result<LockGuard, Error>> + Send>>;
+type Waiter = Pin<Box<dyn Future<Output = Result<LockGuard, Error>> + Send>>;
 
+/// A release wakes only the next two of 100 contenders, and takes as many requests as with few.
 pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_a_few(context: TestContext) {
     let server = context.test_server();
     let mut clients = Vec::new();
@@ -36,14 +38,14 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     }
     // The server could delete a container before the last assertion on its children.
     in_time(clients[0].create("/lock", b"")).await.unwrap();
-    let mut held = in_time(Lock::new(&clients[0], "/lock").unwrap().acquire()).await.unwrap();
+    let mut guard = in_time(Lock::new(&clients[0], "/lock").unwrap().acquire()).await.unwrap();
     // In this order, no contenders that watch the same node belong to one session, which would
     // share its watches.
-    let mut waiting: Vec<Waiting> = Vec::new();
+    let mut waiting: Vec<Waiter> = Vec::new();
     for number in 1..CONTENDERS {
         let client = &clients[number % CLIENTS];
         let lock = Lock::new(client, "/lock").unwrap().fast_handover();
-        let mut newcomer: Waiting = Box::pin(async move { lock.acquire().await });
+        let mut newcomer: Waiter = Box::pin(async move { lock.acquire().await });
         while server.children("/lock").unwrap().len() <= number {
             poll_waiters(slice::from_mut(&mut newcomer)).await;
             in_time(client.sync("/")).await.unwrap();
@@ -55,19 +57,19 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     let mut costs = Vec::new();
     while !waiting.is_empty() {
         let before = Traffic::of(&server);
-        in_time(held.release()).await.unwrap();
-        held = next_holder(&mut waiting).await;
+        in_time(guard.release()).await.unwrap();
+        guard = next_holder(&mut waiting).await;
         wait_until_all_watch(&server, &clients, &mut waiting).await;
         costs.push(Traffic::of(&server).since(&before));
-        if costs.len() == COUNTED {
+        if costs.len() == MEASURED_HANDOVERS {
             // The waiters in the middle give up. They delete their nodes in the background.
-            waiting.drain(COUNTED..);
+            waiting.drain(MEASURED_HANDOVERS..);
         }
     }
-    in_time(held.release()).await.unwrap();
+    in_time(guard.release()).await.unwrap();
     assert_eq!(server.children("/lock").unwrap(), [""; 0]);
 
-    for (number, cost) in costs.iter().enumerate().filter(|(number, _)| *number != COUNTED) {
+    for (number, cost) in costs.iter().enumerate().filter(|(number, _)| *number != MEASURED_HANDOVERS) {
         // The waiter behind the next holder lists the queue, and watches that holder and itself.
         let second_waiters = u64::from(number + 1 < costs.len());
         let mut requests = cost.requests.clone();
@@ -81,16 +83,16 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
         let replies: u64 = cost.requests.values().sum();
         assert!(cost.sent <= replies + 3, "hand-over {number}: {} frames sent", cost.sent);
     }
-    assert!(costs.len() >= 2 * COUNTED, "{} hand-overs", costs.len());
+    assert!(costs.len() >= 2 * MEASURED_HANDOVERS, "{} hand-overs", costs.len());
 }
 
 /// Waits until the next waiter holds the lock.
-async fn next_holder(waiting: &mut Vec<Waiting>) -> LockGuard {
+async fn next_holder(waiting: &mut Vec<Waiter>) -> LockGuard {
     let one = poll_fn(|cx| {
-        for place in 0..waiting.len() {
-            if let Poll::Ready(held) = waiting[place].as_mut().poll(cx) {
-                drop(waiting.remove(place));
-                return Poll::Ready(held.unwrap());
+        for index in 0..waiting.len() {
+            if let Poll::Ready(guard) = waiting[index].as_mut().poll(cx) {
+                drop(waiting.remove(index));
+                return Poll::Ready(guard.unwrap());
             }
         }
         Poll::Pending
@@ -99,7 +101,7 @@ async fn next_holder(waiting: &mut Vec<Waiting>) -> LockGuard {
 }
 
 /// Waits until every contender has set its watches, which are its last requests.
-async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiting: &mut [Waiting]) {
+async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiting: &mut [Waiter]) {
     let began = Instant::now();
     loop {
         assert!(began.elapsed() < Duration::from_secs(120), "other nodes are watched: {:?}", watched(server));
@@ -114,7 +116,7 @@ async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiting: 
 }
 
 /// Polls all waiters, none of which may acquire the lock.
-async fn poll_waiters(waiting: &mut [Waiting]) {
+async fn poll_waiters(waiting: &mut [Waiter]) {
     poll_fn(|cx| {
         for waiting in waiting.iter_mut() {
             assert!(waiting.as_mut().poll(cx).is_pending(), "two hold the lock");
@@ -135,11 +137,14 @@ fn watched(server: &TestServer) -> Vec<String> {
 /// Returns the names of the nodes that the contenders must watch: the holder its own, the next one
 /// the holder's and its own, and the others the second node ahead.
 fn expected_watches(server: &TestServer) -> Vec<String> {
-    let line = sorted_by_number(server.children("/lock").unwrap());
-    let by_next = if line.len() > 1 { &line[..2] } else { &[] };
-    sorted_by_number([&line[..1], by_next, &line[..line.len().saturating_sub(2)]].concat())
+    let queue = sorted_by_number(server.children("/lock").unwrap());
+    let by_holder = &queue[..1];
+    let by_next = if queue.len() > 1 { &queue[..2] } else { &[] };
+    let by_others = &queue[..queue.len().saturating_sub(2)];
+    sorted_by_number([by_holder, by_next, by_others].concat())
 }
 
+/// Sorts names by their last ten digits, the sequence number.
 fn sorted_by_number(names: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut names: Vec<String> = names.into_iter().collect();
     names.sort_unstable_by_key(|name| name[name.len() - 10..].to_string());
@@ -157,8 +162,8 @@ impl Traffic {
     fn of(server: &TestServer) -> Self {
         let mut requests = server.requests();
         let sent = u64::try_from(monitored(server.address(), "zk_packets_sent")).unwrap();
-        let aside: u64 = [OpCode::Ping, OpCode::Sync].iter().filter_map(|op| requests.remove(op)).sum();
-        Self { requests, sent: sent - aside }
+        let ignored: u64 = [OpCode::Ping, OpCode::Sync].iter().filter_map(|op| requests.remove(op)).sum();
+        Self { requests, sent: sent - ignored }
     }
 
     fn since(self, before: &Self) -> Self {

@@ -1,4 +1,4 @@
-//! Several locks, acquired together.
+//! Conformance scenarios for [`MultiLock`], which acquires several locks together.
 
 use std::time::Duration;
 
@@ -26,25 +26,25 @@ pub async fn several_locks_are_held_all_or_none(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
     let locks = MultiLock::new(&one, ["/locks/b", "/locks/a", "/locks/b"]).unwrap();
-    assert_eq!(locks.paths().collect::<Vec<_>>(), BOTH, "in order, and none twice");
+    assert_eq!(locks.paths().collect::<Vec<_>>(), BOTH, "sorted and deduplicated");
     let others = MultiLock::new(&two, BOTH).unwrap();
 
-    let all = in_time(locks.acquire()).await.unwrap();
-    assert_eq!(all.iter().map(|(path, _)| path).collect::<Vec<_>>(), BOTH);
-    let token = |path| all.get(path).unwrap().fencing_token();
-    assert!(token("/locks/a") < token("/locks/b") && all.get("/locks/c").is_none());
-    assert!(all.valid_until().is_some());
+    let guards = in_time(locks.acquire()).await.unwrap();
+    assert_eq!(guards.iter().map(|(path, _)| path).collect::<Vec<_>>(), BOTH);
+    let token = |path| guards.get(path).unwrap().fencing_token();
+    assert!(token("/locks/a") < token("/locks/b") && guards.get("/locks/c").is_none());
+    assert!(guards.valid_until().is_some());
     assert!(in_time(others.try_acquire()).await.unwrap().is_none());
     assert!(in_time(lock(&two, "/locks/b").try_acquire()).await.unwrap().is_none());
-    in_time(all.release()).await.unwrap();
+    in_time(guards.release()).await.unwrap();
 
-    let held = in_time(lock(&one, "/locks/b").acquire()).await.unwrap();
+    let guard = in_time(lock(&one, "/locks/b").acquire()).await.unwrap();
     assert!(in_time(others.try_acquire()).await.unwrap().is_none());
-    assert_eq!(lock(&one, "/locks/a").contenders().await.unwrap(), [""; 0], "the first was given back");
+    assert_eq!(lock(&one, "/locks/a").contenders().await.unwrap(), [""; 0], "the first was released");
     assert!(in_time(others.acquire_timeout(Duration::from_millis(20))).await.unwrap().is_none());
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
     wait_for_contenders(&lock(&one, "/locks/b"), 1).await;
-    in_time(held.release()).await.unwrap();
+    in_time(guard.release()).await.unwrap();
     drop(in_time(others.try_acquire()).await.unwrap().expect("no client holds any"));
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
     wait_for_contenders(&lock(&one, "/locks/b"), 0).await;
@@ -52,11 +52,12 @@ pub async fn several_locks_are_held_all_or_none(context: TestContext) {
 
 pub async fn when_one_lock_cannot_be_released_the_others_still_are(context: TestContext) {
     let client = context.client().await;
-    let all = in_time(MultiLock::new(&client, ["/locks/a", "/locks/b", "/locks/c"]).unwrap().acquire()).await.unwrap();
+    let guards =
+        in_time(MultiLock::new(&client, ["/locks/a", "/locks/b", "/locks/c"]).unwrap().acquire()).await.unwrap();
     let no_delete = Acl::new(Perms::READ | Perms::CREATE | Perms::ADMIN, "world", "anyone");
     client.set_acl("/locks/b", &[no_delete]).await.unwrap();
 
-    assert_eq!(error_code(in_time(all.release()).await), ErrorCode::NoAuth);
+    assert_eq!(error_code(in_time(guards.release()).await), ErrorCode::NoAuth);
 
     for (path, left) in [("/locks/a", 0), ("/locks/b", 1), ("/locks/c", 0)] {
         assert_eq!(lock(&client, path).contenders().await.unwrap().len(), left, "{path}");
@@ -67,15 +68,15 @@ pub async fn writes_under_several_locks_are_refused_when_one_is_lost(context: Te
     let one = context.client().await;
     let two = context.client().await;
     one.create("/guarded", b"").await.unwrap();
-    let all = in_time(MultiLock::new(&one, BOTH).unwrap().acquire()).await.unwrap();
-    all.transaction().set_data("/guarded", b"mine", None).await.unwrap();
-    assert!(poll_once(all.lost()).is_pending());
+    let guards = in_time(MultiLock::new(&one, BOTH).unwrap().acquire()).await.unwrap();
+    guards.transaction().set_data("/guarded", b"mine", None).await.unwrap();
+    assert!(poll_once(guards.lost()).is_pending());
 
-    two.delete(all.get("/locks/b").unwrap().path()).await.unwrap();
+    two.delete(guards.get("/locks/b").unwrap().path()).await.unwrap();
 
-    assert_eq!(error_code(all.transaction().set_data("/guarded", b"not mine", None).await), ErrorCode::NoNode);
-    assert_eq!(in_time(all.lost()).await, ("/locks/b", Loss::Removed));
-    assert_eq!(all.valid_until(), None);
-    in_time(all.release()).await.unwrap();
+    assert_eq!(error_code(guards.transaction().set_data("/guarded", b"not mine", None).await), ErrorCode::NoNode);
+    assert_eq!(in_time(guards.lost()).await, ("/locks/b", Loss::Removed));
+    assert_eq!(guards.valid_until(), None);
+    in_time(guards.release()).await.unwrap();
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
 }

@@ -1,4 +1,4 @@
-//! Readers-writer locks.
+//! Conformance scenarios for [`RwLock`], with Curator's and with kazoo's node names.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Semaphores.
+//! Conformance scenarios for [`Semaphore`], with Curator's and with kazoo's node layout.
 
 use std::{
     sync::{
@@ -35,8 +35,8 @@ fn waiter_lock(client: &Client, path: &str, layout: SemaphoreLayout) -> Lock {
     Lock::new(client, &path).unwrap().layout(names)
 }
 
-async fn wait_for_waiters(line: &Lock, count: usize) {
-    while in_time(line.contenders()).await.unwrap().len() != count {}
+async fn wait_for_waiters(queue: &Lock, count: usize) {
+    while in_time(queue.contenders()).await.unwrap().len() != count {}
 }
 
 async fn wait_for_leases(semaphore: &Semaphore, count: usize) {
@@ -56,7 +56,7 @@ pub async fn no_more_leases_are_held_than_the_maximum(context: TestContext) {
         let path = format!("/semaphores/{layout:?}");
         let mine = with_three_leases(&one, &path, layout).data(b"me");
         let others = with_three_leases(&two, &path, layout);
-        assert_eq!(mine.leases().await.unwrap(), [""; 0], "there is not even a node");
+        assert_eq!(mine.leases().await.unwrap(), [""; 0], "the parent node does not exist yet");
 
         let first = in_time(mine.acquire()).await.unwrap();
         let second = in_time(others.acquire()).await.unwrap();
@@ -81,22 +81,22 @@ pub async fn leases_are_granted_in_order_of_arrival(context: TestContext) {
     for layout in LAYOUTS {
         let path = format!("/semaphores/{layout:?}");
         let semaphore = with_three_leases(&client, &path, layout);
-        let mut held = in_time(semaphore.acquire_many(3)).await.unwrap();
-        let line = waiter_lock(&client, &path, layout);
+        let mut leases = in_time(semaphore.acquire_many(3)).await.unwrap();
+        let queue = waiter_lock(&client, &path, layout);
         let mut waiting = Vec::new();
         for number in 0..4 {
             let newcomer = semaphore.clone();
             waiting.push(context.spawn(async move { newcomer.acquire().await.unwrap() }));
-            wait_for_waiters(&line, number + 1).await;
+            wait_for_waiters(&queue, number + 1).await;
         }
 
         for number in 0..4 {
-            in_time(held.remove(0).release()).await.unwrap();
-            held.push(in_time(waiting.remove(0)).await);
-            wait_for_waiters(&line, 3 - number).await;
+            in_time(leases.remove(0).release()).await.unwrap();
+            leases.push(in_time(waiting.remove(0)).await);
+            wait_for_waiters(&queue, 3 - number).await;
             assert!(waiting.iter().all(|waiting| !waiting.is_finished()));
         }
-        release(held).await;
+        release(leases).await;
     }
 }
 
@@ -109,7 +109,7 @@ pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestCon
         let others = with_three_leases(&two, &path, layout);
         assert_eq!(in_time(mine.acquire_many(4)).await.unwrap_err(), SemaphoreError::TooMany { wanted: 4, max: 3 });
         assert!(in_time(mine.acquire_many(0)).await.unwrap().is_empty());
-        let mut held = in_time(mine.acquire_many(2)).await.unwrap();
+        let mut leases = in_time(mine.acquire_many(2)).await.unwrap();
 
         assert!(in_time(others.try_acquire_many(2)).await.unwrap().is_none());
         assert!(in_time(others.acquire_many_timeout(2, Duration::from_millis(20))).await.unwrap().is_none());
@@ -120,13 +120,13 @@ pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestCon
             async move { others.acquire_many(3).await.unwrap() }
         });
         wait_for_waiters(&waiter_lock(&one, &path, layout), 1).await;
-        in_time(held.remove(0).release()).await.unwrap();
+        in_time(leases.remove(0).release()).await.unwrap();
         in_time(one.sync("/")).await.unwrap();
-        assert!(!waiting.is_finished(), "that is not enough");
+        assert!(!waiting.is_finished(), "only two of three leases are free");
         // A newcomer waits behind the first waiter, although there is a lease left.
         assert!(in_time(mine.try_acquire()).await.unwrap().is_none());
 
-        in_time(held.remove(0).release()).await.unwrap();
+        in_time(leases.remove(0).release()).await.unwrap();
         let all = in_time(waiting).await;
         assert_eq!(all.len(), 3);
         release(all).await;
@@ -172,40 +172,41 @@ pub async fn with_kazoos_layout_all_clients_must_use_the_same_maximum(context: T
 pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
-    let count = |max: i32| max.to_be_bytes().to_vec();
+    let encode = |max: i32| max.to_be_bytes().to_vec();
     for layout in LAYOUTS {
         let path = format!("/semaphores/{layout:?}");
-        let counted = format!("/count-{layout:?}");
-        let max = Maximum::Node(Arc::from(counted.as_str()));
+        let max_path = format!("/count-{layout:?}");
+        let max = Maximum::Node(Arc::from(max_path.as_str()));
         let mine = Semaphore::new(&one, &path, max.clone()).unwrap().layout(layout);
         let others = Semaphore::new(&two, &path, max).unwrap().layout(layout);
         assert!(in_time(mine.try_acquire()).await.unwrap().is_none(), "the maximum is not set yet");
-        let line = waiter_lock(&one, &path, layout);
+        let queue = waiter_lock(&one, &path, layout);
         let waiting = mine.clone();
         let waiting = context.spawn(async move { waiting.acquire().await.unwrap() });
-        wait_for_waiters(&line, 1).await;
-        two.create(&counted, count(1)).await.unwrap();
+        wait_for_waiters(&queue, 1).await;
+        two.create(&max_path, encode(1)).await.unwrap();
         let first = in_time(waiting).await;
 
         let waiting = context.spawn(async move { mine.acquire_many(2).await.unwrap() });
-        two.set_data(&counted, count(2)).await.unwrap();
-        wait_for_waiters(&line, 1).await;
-        two.set_data(&counted, count(3)).await.unwrap();
+        two.set_data(&max_path, encode(2)).await.unwrap();
+        wait_for_waiters(&queue, 1).await;
+        two.set_data(&max_path, encode(3)).await.unwrap();
         let both = in_time(waiting).await;
 
-        two.set_data(&counted, count(1)).await.unwrap();
+        two.set_data(&max_path, encode(1)).await.unwrap();
         in_time(first.release()).await.unwrap();
         assert!(in_time(others.try_acquire()).await.unwrap().is_none(), "two leases are above the maximum");
-        both[0].transaction().set_data(&counted, count(1), None).await.unwrap();
+        both[0].transaction().set_data(&max_path, encode(1), None).await.unwrap();
         release(both).await;
         release(vec![in_time(others.acquire()).await.unwrap()]).await;
 
-        two.set_data(&counted, b"a few more").await.unwrap();
+        two.set_data(&max_path, b"a few more").await.unwrap();
         let error = in_time(others.acquire()).await.unwrap_err();
-        assert_eq!(error, SemaphoreError::NotACount { path: counted, length: 10 });
+        assert_eq!(error, SemaphoreError::NotACount { path: max_path, length: 10 });
     }
 }
 
+/// Semaphores leak no nodes, even if the server throttles their deletions.
 pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context: TestContext) {
     let server = ensemble::Builder::new()
         .system_property("zookeeper.throttled_op_wait_time", "2")
@@ -216,12 +217,12 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
     let address = server.address().to_string();
     let user = context.connect(&address).await;
     let load = context.connect(&address).await;
-    let is_over = Arc::new(AtomicBool::new(false));
+    let should_stop = Arc::new(AtomicBool::new(false));
     let use_semaphore = |number: usize| {
         let semaphore = Semaphore::new(&user, &format!("/{number}"), 1).unwrap();
-        let is_over = is_over.clone();
+        let should_stop = should_stop.clone();
         context.spawn(async move {
-            while !is_over.load(Ordering::Relaxed) {
+            while !should_stop.load(Ordering::Relaxed) {
                 let lease = semaphore.acquire_timeout(Duration::from_secs(2)).await.unwrap();
                 if let Some(lease) = lease.filter(|_| number % 2 == 0) {
                     lease.release().await.unwrap();
@@ -246,7 +247,7 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
         }
     })
     .await;
-    is_over.store(true, Ordering::Relaxed);
+    should_stop.store(true, Ordering::Relaxed);
     for running in users {
         in_time(running).await;
     }

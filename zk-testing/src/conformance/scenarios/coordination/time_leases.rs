@@ -1,4 +1,5 @@
-//! Leases that end at a time of day. The scenario sets the clock.
+//! Conformance scenarios for [`TimeLease`] and [`MultiTimeLease`], which expire at a wall-clock
+//! time. Each scenario controls that clock.
 
 use std::{
     sync::{
@@ -22,12 +23,12 @@ const HOUR: Duration = Duration::from_secs(3_600);
 struct Clock(Arc<AtomicU64>);
 
 impl Clock {
-    fn pass(&self, hours: u64) {
+    fn advance_hours(&self, hours: u64) {
         self.0.fetch_add(hours, Ordering::Relaxed);
     }
 
     fn now(&self) -> SystemTime {
-        at(self.0.load(Ordering::Relaxed))
+        at_hour(self.0.load(Ordering::Relaxed))
     }
 
     fn lease(&self, client: &Client, holder: &str) -> TimeLease {
@@ -36,16 +37,16 @@ impl Clock {
     }
 }
 
-fn at(hour: u64) -> SystemTime {
+fn at_hour(hour: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000) + HOUR * u32::try_from(hour).unwrap()
 }
 
 fn obtained(hour: u64) -> Leased {
-    Leased::Obtained { until: at(hour) }
+    Leased::Obtained { until: at_hour(hour) }
 }
 
 fn held(holder: &str, hour: u64) -> Leased {
-    Leased::Held { holder: holder.into(), until: at(hour) }
+    Leased::Held { holder: holder.into(), until: at_hour(hour) }
 }
 
 pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestContext) {
@@ -54,11 +55,11 @@ pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestC
     let ours = clock.lease(&client, "us");
     let theirs = clock.lease(&client, "them");
     assert_eq!(in_time(ours.try_obtain(2 * HOUR)).await.unwrap(), obtained(2));
-    clock.pass(1);
+    clock.advance_hours(1);
     assert_eq!(in_time(theirs.try_obtain(HOUR)).await.unwrap(), held("us", 2));
 
     // The lease is free at this moment, and not before.
-    clock.pass(1);
+    clock.advance_hours(1);
     assert_eq!(in_time(theirs.try_obtain(HOUR)).await.unwrap(), obtained(3));
     assert_eq!(in_time(ours.try_obtain(HOUR)).await.unwrap(), held("them", 3));
 }
@@ -80,8 +81,8 @@ pub async fn a_lease_that_cannot_be_decoded_is_left_alone(context: TestContext) 
     let client = context.client().await;
     let clock = Clock::default();
     assert_eq!(in_time(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), obtained(1));
-    let later = br#"{"version": 2, "holders": ["us"]}"#.as_slice();
-    for data in [later, b"", b"us"] {
+    let newer_format = br#"{"version": 2, "holders": ["us"]}"#.as_slice();
+    for data in [newer_format, b"", b"us"] {
         client.set_data("/leases/job/lease_holder", data).await.unwrap();
         assert_eq!(in_time(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), Leased::Unreadable);
         assert_eq!(client.get_data("/leases/job/lease_holder").await.unwrap().0, data);
@@ -109,18 +110,18 @@ pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: 
         let clock = clock.clone();
         MultiTimeLease::new(&client, "/leases/many", 2, holder, move || clock.now()).unwrap()
     };
-    assert_eq!(in_time(lease("a").try_obtain(HOUR)).await.unwrap(), Some((0, at(1))));
-    assert_eq!(in_time(lease("b").try_obtain(2 * HOUR)).await.unwrap(), Some((1, at(2))));
+    assert_eq!(in_time(lease("a").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(1))));
+    assert_eq!(in_time(lease("b").try_obtain(2 * HOUR)).await.unwrap(), Some((1, at_hour(2))));
     assert_eq!(in_time(lease("c").try_obtain(HOUR)).await.unwrap(), None);
-    assert_eq!(in_time(lease("b").try_obtain(HOUR)).await.unwrap(), Some((1, at(1))), "renewed");
+    assert_eq!(in_time(lease("b").try_obtain(HOUR)).await.unwrap(), Some((1, at_hour(1))), "renewed");
 
-    clock.pass(1);
-    assert_eq!(in_time(lease("c").try_obtain(HOUR)).await.unwrap(), Some((0, at(2))));
+    clock.advance_hours(1);
+    assert_eq!(in_time(lease("c").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(2))));
 }
 
 pub async fn whichever_reply_is_lost_a_lease_is_obtained(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
-        let lease = TimeLease::new(&client, &format!("{path}/lease"), "us", || at(0)).unwrap();
+        let lease = TimeLease::new(&client, &format!("{path}/lease"), "us", || at_hour(0)).unwrap();
         assert_eq!(in_time(lease.try_obtain(HOUR)).await.unwrap(), obtained(1));
         assert!(in_time(lease.give_up()).await.unwrap());
     })

@@ -1,4 +1,4 @@
-//! Ensembles with members that crash, halt and come back.
+//! Conformance scenarios for real ensembles whose members crash, pause and restart.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::conformance::{
 };
 
 /// Returns the member that serves a client.
-fn member(client: &Client, ensemble: &Ensemble) -> usize {
+fn serving_member(client: &Client, ensemble: &Ensemble) -> usize {
     let port = client.server().unwrap().port;
     ensemble.servers().iter().position(|server| server.port() == port).unwrap()
 }
@@ -26,7 +26,7 @@ async fn connect_to_a_follower(context: &TestContext, ensemble: &Ensemble, timeo
     loop {
         let client =
             in_time(context.builder(&ensemble.connect_string()).session_timeout(timeout).connect()).await.unwrap();
-        if member(&client, ensemble) != leader {
+        if serving_member(&client, ensemble) != leader {
             return client;
         }
         in_time(client.close()).await;
@@ -64,10 +64,10 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     let writer = keep_writing(&context, &client);
     let mut states = client.states();
 
-    let first = member(&client, &ensemble);
+    let first = serving_member(&client, &ensemble);
     ensemble.server(first).kill().unwrap();
     wait_for_resume(&mut states).await;
-    assert_ne!(member(&client, &ensemble), first);
+    assert_ne!(serving_member(&client, &ensemble), first);
     ensemble.start_again(&[first]).unwrap();
     ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
 
@@ -103,7 +103,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
 pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
     let ensemble = Ensemble::start(3).unwrap();
     let client = connect_to_a_follower(&context, &ensemble, Duration::from_secs(6)).await;
-    let follower = member(&client, &ensemble);
+    let follower = serving_member(&client, &ensemble);
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
     let (_, mut absent) = client.exists("/absent").watch().await.unwrap();
@@ -114,7 +114,7 @@ pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
     wait_for_resume(&mut states).await;
 
     in_time(stuck).await.unwrap();
-    assert_ne!(member(&client, &ensemble), follower);
+    assert_ne!(serving_member(&client, &ensemble), follower);
     assert_eq!(client.session(), session);
     client.create("/absent", b"").await.unwrap();
     assert_eq!(next_event(&mut absent).await, (NodeCreated, "/absent".to_string()));
@@ -124,8 +124,8 @@ pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
 pub async fn sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeout(context: TestContext) {
     let ensemble = Ensemble::start(3).unwrap();
     let timeout = Duration::from_secs(4);
-    let settings = context.builder(&ensemble.connect_string()).session_timeout(timeout).link_timeout(timeout / 10);
-    let client = in_time(settings.connect()).await.unwrap();
+    let builder = context.builder(&ensemble.connect_string()).session_timeout(timeout).link_timeout(timeout / 10);
+    let client = in_time(builder.connect()).await.unwrap();
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
     let (_, mut watcher) = client.exists("/own").watch().await.unwrap();
@@ -151,8 +151,8 @@ pub async fn members_without_a_quorum_accept_no_client_and_nothing_is_lost(conte
     let client = context.connect(&ensemble.connect_string()).await;
     let session = client.session();
     let mut states = client.states();
-    let stays = member(&client, &ensemble);
-    let others = [(stays + 1) % 3, (stays + 2) % 3];
+    let survivor = serving_member(&client, &ensemble);
+    let others = [(survivor + 1) % 3, (survivor + 2) % 3];
 
     others.iter().for_each(|index| ensemble.server(*index).kill().unwrap());
     // The remaining member closes its connections when it has noticed that the quorum is lost.

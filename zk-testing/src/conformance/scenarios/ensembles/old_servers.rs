@@ -1,5 +1,5 @@
-//! Servers that lack operations: old ones, and ClickHouse Keeper. Detecting that must cost no
-//! request of the caller.
+//! Conformance scenarios for servers that do not support some operations: old ZooKeeper releases,
+//! and ClickHouse Keeper. The client must detect that without failing any of the caller's requests.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::{
     server::Version,
 };
 
-/// The number of clients, each of which detects it again.
+/// The number of clients, each of which detects the server's capabilities anew.
 const CLIENTS: usize = 40;
 
 pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestContext) {
@@ -25,12 +25,12 @@ pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestC
 
         let before = client.get_data("/").send();
         let created = client.create("/node-", b"").sequential().send();
-        let behind = client.get_children("/").send();
+        let after = client.get_children("/").send();
         let written = client.set_data("/", b"").send();
 
         in_time(before).await.unwrap();
         let (path, _) = in_time(created).await.unwrap();
-        let (children, _) = in_time(behind).await.unwrap();
+        let (children, _) = in_time(after).await.unwrap();
         assert!(children.iter().any(|child| path.ends_with(child)), "a read shows what was written before it");
         in_time(written).await.unwrap();
         in_time(client.close()).await;
@@ -49,11 +49,12 @@ pub async fn detecting_an_old_server_by_a_watch_removal_loses_no_request(context
     }
 }
 
-/// Starts a server in memory that imitates a current ClickHouse Keeper.
+/// Starts an in-memory server that imitates a current ClickHouse Keeper.
 fn start_keeper() -> TestServer {
     TestServer::builder().version(Version::Keeper26).start().unwrap()
 }
 
+/// Keeper's recursive watch events do not name the changed node. A `TreeCache` works anyway.
 pub async fn a_tree_is_followed_though_events_do_not_name_the_node(context: TestContext) {
     let server = start_keeper();
     let client = context.connect(&server.connect_string()).await;
@@ -69,7 +70,7 @@ pub async fn a_tree_is_followed_though_events_do_not_name_the_node(context: Test
     }
     client.create("/a/c", b"").await.unwrap();
     while view.get("/a/c").is_none() {
-        assert!(view.get("/a").is_some(), "only a node below it has gone");
+        assert!(view.get("/a").is_some(), "only its child was deleted");
         view = in_time(cache.changed(&view)).await.unwrap();
     }
 
@@ -85,7 +86,7 @@ pub async fn containers_and_nodes_with_ttl_are_created_if_the_server_announces_t
     client.create("/ttl", b"").ttl(Duration::from_secs(60)).await.unwrap();
 
     let below = client.create("/ttl/below", b"").await;
-    assert_eq!(below.err(), Some(Error::Server(ErrorCode::BadArguments)), "there it has no children");
+    assert_eq!(below.err(), Some(Error::Server(ErrorCode::BadArguments)), "Keeper's TTL nodes cannot have children");
 }
 
 pub async fn a_missing_node_among_other_reads_is_an_error(context: TestContext) {
@@ -95,7 +96,7 @@ pub async fn a_missing_node_among_other_reads_is_an_error(context: TestContext) 
     let container = Op::Create(Create2::new("/a", b"hello").mode(CreateMode::Container));
     client.multi().ops([container]).await.unwrap();
 
-    // Reads share a request only if the driver finds them together.
+    // Reads are batched only if they are queued together, so this repeats until they were.
     let client = client.with_small_nodes(100);
     while !server.requests().contains_key(&OpCode::MultiRead) {
         let missing = client.get_data("/missing").send();

@@ -1,4 +1,4 @@
-//! A server that stops and starts again.
+//! Conformance scenarios for a single server that restarts or pauses.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ pub async fn a_paused_server_is_noticed_and_its_session_continues(context: TestC
 }
 
 /// About 10 MiB of paths.
-const MANY: usize = 100_000;
+const WATCH_COUNT: usize = 100_000;
 
 fn long_path(number: usize) -> String {
     format!("/{number:0>104}")
@@ -69,16 +69,16 @@ fn long_path(number: usize) -> String {
 pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) {
     let server = context.server();
     let client = context.connect(&server.connect_string()).await;
-    let mut watchers = Vec::with_capacity(MANY);
-    for start in (0..MANY).step_by(10_000) {
+    let mut watchers = Vec::with_capacity(WATCH_COUNT);
+    for start in (0..WATCH_COUNT).step_by(10_000) {
         let paths = (start..start + 10_000).map(long_path);
         let pending: Vec<_> = paths.map(|path| client.exists(&path).watch().send()).collect();
         for pending in pending {
             watchers.push(in_time(pending).await.unwrap().1);
         }
     }
-    let is_complete = || server.monitored("zk_watch_count") == MANY as i64;
-    assert!(is_complete());
+    let has_all_watches = || server.monitored("zk_watch_count") == WATCH_COUNT as i64;
+    assert!(has_all_watches());
     let mut states = client.states();
 
     server.kill();
@@ -88,15 +88,19 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     // The watches are sent before every request.
     in_time(client.sync("/")).await.unwrap();
 
-    assert!(is_complete());
-    for number in [0, 1, 1_234, MANY / 2, MANY - 2, MANY - 1] {
+    assert!(has_all_watches());
+    for number in [0, 1, 1_234, WATCH_COUNT / 2, WATCH_COUNT - 2, WATCH_COUNT - 1] {
         let path = long_path(number);
         client.create(&path, b"").await.unwrap();
         assert_eq!(received_events(&mut watchers[number]), [(NodeCreated, path)]);
     }
-    assert_eq!(watchers.iter_mut().map(|watcher| received_events(watcher).len()).sum::<usize>(), 0, "nobody else");
+    assert_eq!(
+        watchers.iter_mut().map(|watcher| received_events(watcher).len()).sum::<usize>(),
+        0,
+        "no other watch fired"
+    );
     // Old servers remove some thousand watches a second. Of the watches that stay, four have fired.
-    let stay = MANY - MANY / 10;
-    watchers.truncate(stay);
-    wait_until(|| server.monitored("zk_watch_count") == stay as i64 - 4).await;
+    let kept = WATCH_COUNT - WATCH_COUNT / 10;
+    watchers.truncate(kept);
+    wait_until(|| server.monitored("zk_watch_count") == kept as i64 - 4).await;
 }

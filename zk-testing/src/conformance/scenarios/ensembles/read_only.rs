@@ -1,4 +1,5 @@
-//! A minority of an ensemble, which serves clients that accept read-only servers.
+//! Conformance scenarios for read-only mode, in which a server without a quorum serves only clients
+//! that allow it.
 
 use std::time::Duration;
 
@@ -17,19 +18,20 @@ use crate::{
     server::ReadOnly,
 };
 
-const LEFT: usize = 0;
+/// The member that [`kill_all_but_one`] leaves running.
+const SURVIVOR: usize = 0;
 
 /// Kills all members but one, and waits until that one serves readers.
 fn kill_all_but_one(ensemble: &Ensemble) {
     for server in &ensemble.servers()[1..] {
         server.kill().unwrap();
     }
-    ensemble.server(LEFT).wait_mode(Mode::ReadOnly, EVENT_TIMEOUT).unwrap();
+    ensemble.server(SURVIVOR).wait_mode(Mode::ReadOnly, EVENT_TIMEOUT).unwrap();
 }
 
 pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_again(context: TestContext) {
     let ensemble = Builder::new().read_only().start_ensemble(3).unwrap();
-    let writer = context.connect(&ensemble.server(LEFT).connect_string()).await;
+    let writer = context.connect(&ensemble.server(SURVIVOR).connect_string()).await;
     writer.create("/node", b"data").await.unwrap();
     kill_all_but_one(&ensemble);
 
@@ -51,18 +53,18 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     for _ in 0..200 {
         let before = reader.get_data("/node").send();
         let refused = reader.set_data("/node", b"").send();
-        let behind = reader.exists("/node").send();
+        let after = reader.exists("/node").send();
         in_time(before).await.unwrap();
         assert_eq!(error_code(in_time(refused).await), ErrorCode::NotReadOnly);
-        in_time(behind).await.unwrap();
+        in_time(after).await.unwrap();
     }
     assert_eq!(reader.metrics().links_lost, lost);
 
-    let impatient = context.builder(&servers).connect_timeout(Duration::from_millis(500));
-    let error = in_time(impatient.connect()).await.unwrap_err();
+    let writer_builder = context.builder(&servers).connect_timeout(Duration::from_millis(500));
+    let error = in_time(writer_builder.connect()).await.unwrap_err();
     assert!(matches!(error, Error::Connect(_)), "{error:?}");
-    let patient = context.builder(&servers).connect_lazy();
-    let queued = patient.create("/new", b"").send();
+    let lazy_writer = context.builder(&servers).connect_lazy();
+    let queued = lazy_writer.create("/new", b"").send();
 
     let mut states = reader.states();
     ensemble.start_again(&[1]).unwrap();
@@ -72,11 +74,12 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     assert_eq!(next_event(&mut watcher).await, (NodeDataChanged, "/node".to_string()));
 }
 
+/// A session that the quorum created survives, although a read-only server refuses to resume it.
 pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(context: TestContext) {
     let ensemble = Builder::new().read_only().property("localSessionsEnabled", "false").start_ensemble(3).unwrap();
     let timeout = Duration::from_secs(60);
-    let settings = context.builder(&ensemble.connect_string()).read_only().session_timeout(timeout);
-    let client = in_time(settings.connect()).await.unwrap();
+    let builder = context.builder(&ensemble.connect_string()).read_only().session_timeout(timeout);
+    let client = in_time(builder.connect()).await.unwrap();
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
     let (_, mut watcher) = client.exists("/own").watch().await.unwrap();
@@ -84,7 +87,7 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
 
     // Such a server refuses the session, which the client must not take for an expiry.
     kill_all_but_one(&ensemble);
-    let refused = context.builder(&ensemble.server(LEFT).connect_string()).read_only();
+    let refused = context.builder(&ensemble.server(SURVIVOR).connect_string()).read_only();
     let error = in_time(refused.connect_timeout(Duration::from_millis(500)).connect()).await.unwrap_err();
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
     let cause = failure.servers[0].1.as_deref().unwrap_or_default();
@@ -97,24 +100,25 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
     assert_eq!(received_events(&mut watcher), []);
 }
 
+/// A client on a read-only server moves to a writable one, once the other members form a quorum.
 pub async fn the_search_for_a_writable_server_finds_it_beside_the_present_one(context: TestContext) {
     let ensemble = Builder::new().read_only().start_ensemble(3).unwrap();
     kill_all_but_one(&ensemble);
     let client = in_time(context.builder(&ensemble.connect_string()).read_only().connect()).await.unwrap();
-    assert_eq!(client.server().unwrap().port, ensemble.server(LEFT).port());
+    assert_eq!(client.server().unwrap().port, ensemble.server(SURVIVOR).port());
     let mut states = client.states();
     assert!(is_connected(&in_time(states.next()).await.unwrap()));
 
     // The two others form a quorum, while the present server is kept from joining it.
-    ensemble.server(LEFT).pause().unwrap();
+    ensemble.server(SURVIVOR).pause().unwrap();
     ensemble.start_again(&[1, 2]).unwrap();
     ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
     wait_for_state(&mut states, |state| matches!(state, State::Connected { read_only: false, .. })).await;
 
-    assert_ne!(client.server().unwrap().port, ensemble.server(LEFT).port());
+    assert_ne!(client.server().unwrap().port, ensemble.server(SURVIVOR).port());
     in_time(client.create("/own", b"").ephemeral()).await.unwrap();
-    ensemble.server(LEFT).resume().unwrap();
-    ensemble.server(LEFT).wait_mode(Mode::Follower, EVENT_TIMEOUT).unwrap();
+    ensemble.server(SURVIVOR).resume().unwrap();
+    ensemble.server(SURVIVOR).wait_mode(Mode::Follower, EVENT_TIMEOUT).unwrap();
 }
 
 pub async fn a_server_cut_off_from_its_quorum_serves_readers_only(context: TestContext) {

@@ -1,4 +1,4 @@
-//! Ensembles that change their members, and the node with their configuration.
+//! Conformance scenarios for dynamic reconfiguration and the node `/zookeeper/config`.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +19,8 @@ use crate::{
 };
 
 fn reconfigurable() -> Ensemble {
-    let settings = Builder::new().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
-    settings.start_ensemble(3).unwrap()
+    let builder = Builder::new().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
+    builder.start_ensemble(3).unwrap()
 }
 
 pub async fn a_removed_member_disappears_from_the_configuration(context: TestContext) {
@@ -37,11 +37,11 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     // to reconnect.
     let leader = ensemble.leader().unwrap();
     let own = ensemble.servers().iter().position(|server| server.port() == client.server().unwrap().port).unwrap();
-    let leaves = (0..3).find(|index| ![leader, own].contains(index)).unwrap();
+    let leaving = (0..3).find(|index| ![leader, own].contains(index)).unwrap();
     in_time(client.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
     let stale = client.reconfig().leaving("1").from_config(Zxid(1)).await;
     assert_eq!(error_code(stale), ErrorCode::BadVersion);
-    let number = (leaves + 1).to_string();
+    let number = (leaving + 1).to_string();
     let (changed, _) = in_time(client.reconfig().leaving(&number)).await.unwrap();
 
     assert_eq!(next_event(&mut watcher).await, (NodeDataChanged, CONFIG_NODE.to_string()));
@@ -52,10 +52,13 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     assert_eq!(read.data.as_deref(), Some(changed.as_bytes()));
 }
 
+/// A client with a local session returns to the server that knows it, and `follow_ensemble` keeps a
+/// client's server list current.
+///
 /// Both parts share an ensemble, which takes long to start. Its servers have one host.
 pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(context: TestContext) {
-    let settings = Builder::new().read_only().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
-    let ensemble = settings.start_ensemble(3).unwrap();
+    let builder = Builder::new().read_only().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
+    let ensemble = builder.start_ensemble(3).unwrap();
     let leader = ensemble.leader().unwrap();
     let admin = context.builder(&ensemble.server(leader).connect_string()).auth(AuthInfo::digest("super", "test"));
     let admin = context.connect_by(admin).await;
@@ -63,32 +66,33 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     let client = context.connect(&ensemble.connect_string()).await;
     let (_, mut watcher) = client.exists("/config").watch().await.unwrap();
     let session = client.session();
-    let home = client.server().unwrap().port;
+    let first_port = client.server().unwrap().port;
     let mut states = client.states();
     client.move_to_another_server();
     wait_for_resume(&mut states).await;
-    assert_eq!((client.session(), client.server().unwrap().port), (session, home));
+    assert_eq!(client.session(), session);
+    assert_eq!(client.server().unwrap().port, first_port);
     admin.create("/config", b"").await.unwrap();
     assert_eq!(next_event(&mut watcher).await, (NodeCreated, "/config".to_string()));
 
     // An ephemeral node makes the session known to all servers. They may still be behind it.
     client.create("/mine", b"").ephemeral().await.unwrap();
-    while client.server().unwrap().port == home {
+    while client.server().unwrap().port == first_port {
         client.move_to_another_server();
         wait_for_resume(&mut states).await;
     }
     assert_eq!(client.session(), session);
 
-    let leaves = (leader + 1) % 3;
-    let follower = context.connect(&ensemble.server(leaves).connect_string()).await;
-    follower.follow_ensemble().await.unwrap();
-    let ports = || follower.servers().iter().map(|server| server.port).collect::<BTreeSet<_>>();
+    let leaving = (leader + 1) % 3;
+    let tracking_client = context.connect(&ensemble.server(leaving).connect_string()).await;
+    tracking_client.follow_ensemble().await.unwrap();
+    let ports = || tracking_client.servers().iter().map(|server| server.port).collect::<BTreeSet<_>>();
     let mut members: BTreeSet<_> = ensemble.servers().iter().map(|server| server.port()).collect();
     assert_eq!(ports(), members);
-    in_time(admin.reconfig().leaving(&(leaves + 1).to_string())).await.unwrap();
-    members.remove(&ensemble.server(leaves).port());
+    in_time(admin.reconfig().leaving(&(leaving + 1).to_string())).await.unwrap();
+    members.remove(&ensemble.server(leaving).port());
     wait_until(|| ports() == members).await;
-    ensemble.server(leaves).kill().unwrap();
+    ensemble.server(leaving).kill().unwrap();
     // Its local session ends with the server that has left.
-    while in_time(follower.exists("/")).await.is_err() {}
+    while in_time(tracking_client.exists("/")).await.is_err() {}
 }

@@ -1,11 +1,11 @@
-//! Groups.
+//! Conformance scenarios for group membership with [`Group`].
 
 use zk_proto::recipes::{Group, GroupEvent, GroupEvents};
 
 use crate::conformance::{TestContext, in_time};
 
 async fn next_event(events: &mut GroupEvents) -> GroupEvent {
-    in_time(events.next()).await.expect("the client is not over")
+    in_time(events.next()).await.expect("the client is still open")
 }
 
 pub async fn members_see_others_join_change_and_leave(context: TestContext) {
@@ -14,7 +14,7 @@ pub async fn members_see_others_join_change_and_leave(context: TestContext) {
     let group = Group::new(&one, "/groups/seen").unwrap();
     let same = Group::new(&two, "/groups/seen").unwrap();
     let mut events = group.members().unwrap().events();
-    assert_eq!(next_event(&mut events).await, GroupEvent::Synced, "there is not even a node");
+    assert_eq!(next_event(&mut events).await, GroupEvent::Synced, "the parent node does not exist yet");
 
     assert!(group.join("a/b", b"").is_err(), "the id would not name a child of the group");
 
@@ -23,12 +23,16 @@ pub async fn members_see_others_join_change_and_leave(context: TestContext) {
         GroupEvent::Joined(member) => member,
         other => panic!("{other:?}"),
     };
-    assert_eq!((&*joined.id, &*joined.payload), ("ann", &b"one"[..]));
+    assert_eq!(&*joined.id, "ann");
+    assert_eq!(&*joined.payload, &b"one"[..]);
     assert_eq!(joined.joined, Some(in_time(ann.joined()).await.unwrap().created));
 
     ann.set_payload(b"two");
     match next_event(&mut events).await {
-        GroupEvent::Updated(member) => assert_eq!((&*member.payload, member.joined), (&b"two"[..], joined.joined)),
+        GroupEvent::Updated(member) => {
+            assert_eq!(&*member.payload, &b"two"[..]);
+            assert_eq!(member.joined, joined.joined);
+        }
         other => panic!("{other:?}"),
     }
 

@@ -1,4 +1,7 @@
-//! Kept nodes.
+//! Conformance scenarios for [`KeptNode`], which recreates its node whenever it is lost, like
+//! Curator's `PersistentNode`.
+//!
+//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
 
 use std::time::Duration;
 
@@ -44,13 +47,15 @@ pub async fn a_kept_node_has_its_data_until_it_is_removed(context: TestContext) 
     let client = context.client().await;
     let other = context.client().await;
     let kept = KeptNode::new(&client, "/up/here/node").unwrap().data(b"one").keep();
-    let there = wait_until_present(&kept).await;
+    let presence = wait_until_present(&kept).await;
     let (data, stat) = other.get_data("/up/here/node").await.unwrap();
-    assert_eq!((&*there.path, there.created), ("/up/here/node", stat.czxid));
-    assert_eq!((&*data, Some(stat.ephemeral_owner)), (&b"one"[..], client.session()));
+    assert_eq!(&*presence.path, "/up/here/node");
+    assert_eq!(presence.created, stat.czxid);
+    assert_eq!(&*data, &b"one"[..]);
+    assert_eq!(Some(stat.ephemeral_owner), client.session());
 
     kept.set_data(b"two");
-    assert_eq!(wait_until_present(&kept).await.created, there.created);
+    assert_eq!(wait_until_present(&kept).await.created, presence.created);
     assert_eq!(other.get_data("/up/here/node").await.unwrap().0, "two");
 
     in_time(kept.remove()).await.unwrap();
@@ -62,22 +67,22 @@ pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_no
     let other = context.client().await;
     // A server that is silent for long must not make the client lose a reply.
     let client = context.connect_by(context.builder(&line.through).session_timeout(Duration::from_secs(60))).await;
-    // The client's first questions to a server must be answered before.
+    // The client must detect the server's capabilities before replies are held back.
     client.create("/beside", b"").await.unwrap();
     let keep = || KeptNode::new(&client, "/beside/node-").unwrap().mode(KeptMode::EphemeralSequential).keep();
-    let there_are = async |number| while child_names(&other, "/beside").await.len() != number {};
+    let wait_for_child_count = async |number| while child_names(&other, "/beside").await.len() != number {};
 
     for _ in 0..8 {
         line.proxy.black_hole(Direction::ToClient);
         let dropped = keep();
-        in_time(there_are(1)).await;
+        in_time(wait_for_child_count(1)).await;
         let kept = keep();
-        in_time(there_are(2)).await;
+        in_time(wait_for_child_count(2)).await;
         drop(dropped);
         line.proxy.allow().unwrap();
 
         let before = wait_until_present(&kept).await;
-        in_time(there_are(1)).await;
+        in_time(wait_for_child_count(1)).await;
         assert_eq!(child_names(&other, "/beside").await, [before.path.strip_prefix("/beside/").unwrap()]);
         in_time(kept.remove()).await.unwrap();
         assert_eq!(child_names(&other, "/beside").await, [""; 0]);
@@ -130,20 +135,20 @@ pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: 
     let owner = context.client().await;
     let client = context.client().await;
     owner.create("/taken", b"theirs").ephemeral().await.unwrap();
-    let plan = KeptNode::new(&client, "/taken").unwrap().data(b"ours");
+    let builder = KeptNode::new(&client, "/taken").unwrap().data(b"ours");
 
-    let refused = plan.clone().on_foreign(OnForeign::Fail).keep();
+    let refused = builder.clone().on_foreign(OnForeign::Fail).keep();
     assert_eq!(in_time(refused.established()).await.unwrap_err().code(), Some(ErrorCode::NodeExists));
     drop(refused);
 
-    let waiting = plan.clone().keep();
+    let waiting = builder.clone().keep();
     let blocked = KeptState::Blocked { owner: owner.session().unwrap() };
     wait_for_kept_state(&waiting, |state| *state == blocked).await;
     in_time(owner.set_data("/taken", b"still theirs")).await.unwrap();
     in_time(waiting.remove()).await.unwrap();
     assert_eq!(owner.get_data("/taken").await.unwrap().0, "still theirs", "a waiting client must not delete it");
 
-    let waiting = plan.clone().keep();
+    let waiting = builder.clone().keep();
     wait_for_kept_state(&waiting, |state| *state == blocked).await;
     // The node ends with its owner's session.
     in_time(owner.close()).await;
@@ -153,8 +158,8 @@ pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: 
     let thief = context.client().await;
     let stolen = KeptNode::new(&thief, "/taken").unwrap().on_foreign(OnForeign::Steal).keep();
     wait_until_present(&stolen).await;
-    let robbed = KeptState::Blocked { owner: thief.session().unwrap() };
-    wait_for_kept_state(&waiting, |state| *state == robbed).await;
+    let blocked_by_thief = KeptState::Blocked { owner: thief.session().unwrap() };
+    wait_for_kept_state(&waiting, |state| *state == blocked_by_thief).await;
 }
 
 pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: TestContext) {
@@ -180,7 +185,7 @@ pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: Tes
 }
 
 pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestContext) {
-    // Closing gives work in the background this much time. A kept node must not use it.
+    // `close` waits this long for background tasks. A kept node must not make it wait.
     let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(3600));
     let client = context.connect_by(builder).await;
     let other = context.client().await;
@@ -203,21 +208,21 @@ pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: Test
     wait_until_present(&kept).await;
     let mut parent = other.add_watch("/ttl", AddWatchMode::Persistent).await.unwrap();
     let mut node = other.add_watch("/ttl/node", AddWatchMode::Persistent).await.unwrap();
-    let touched = async |above: i32| {
-        while other.exists("/ttl/node/touch").await.unwrap().is_none_or(|stat| stat.version <= above) {
+    let wait_for_touch = async |version: i32| {
+        while other.exists("/ttl/node/touch").await.unwrap().is_none_or(|stat| stat.version <= version) {
             pause(Duration::from_millis(5)).await;
         }
     };
-    in_time(touched(1)).await;
+    in_time(wait_for_touch(1)).await;
     assert_eq!(received_events(&mut parent), [], "the node does not change");
-    let of_children = |heard: Vec<(WatchedEventKind, String)>| {
-        heard.iter().all(|(kind, _)| *kind == WatchedEventKind::NodeChildrenChanged)
+    let are_child_events = |events: Vec<(WatchedEventKind, String)>| {
+        events.iter().all(|(kind, _)| *kind == WatchedEventKind::NodeChildrenChanged)
     };
-    assert!(of_children(received_events(&mut node)));
+    assert!(are_child_events(received_events(&mut node)));
 
     // Another client deletes the child that keeps the node alive, so the server may delete both.
     other.delete("/ttl/node/touch").await.unwrap();
-    in_time(touched(0)).await;
+    in_time(wait_for_touch(0)).await;
 
     in_time(kept.remove()).await.unwrap();
     in_time(other.sync("/")).await.unwrap();

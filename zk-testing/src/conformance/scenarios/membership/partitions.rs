@@ -1,4 +1,8 @@
-//! Partitions.
+//! Conformance scenarios for [`Partitioner`], which divides named partitions among the members of a
+//! group.
+//!
+//! A [`Share`] is one member's handle, and `due` lists the partitions assigned to it. A member
+//! owns a partition while it holds that partition's lock.
 
 use std::time::Duration;
 
@@ -13,14 +17,14 @@ use zk_proto::{
 use crate::conformance::{TestContext, follow_until, in_time, poll_once};
 
 const PATH: &str = "/shared";
-const FIVE: [&str; 5] = ["p0", "p1", "p2", "p3", "p4"];
+const PARTITIONS: [&str; 5] = ["p0", "p1", "p2", "p3", "p4"];
 
 fn partitioner(client: &Client, partitions: &[&str]) -> Partitioner {
     Partitioner::new(client, PATH, partitions).unwrap().settle(Duration::from_millis(10))
 }
 
 fn join(client: &Client, id: &str) -> Share {
-    partitioner(client, &FIVE).join(id).unwrap()
+    partitioner(client, &PARTITIONS).join(id).unwrap()
 }
 
 /// Waits until a share meets a condition.
@@ -33,22 +37,22 @@ async fn wait_for_members(share: &Share, ids: &[&str]) {
 }
 
 /// Takes partitions until the member has all that it is assigned.
-async fn take_all(share: &Share, mut had: Vec<Partition>) -> Vec<Partition> {
-    let due = share.state().due;
-    while had.len() < due.len() {
-        had.push(in_time(share.next()).await.unwrap());
+async fn take_all(share: &Share, mut owned: Vec<Partition>) -> Vec<Partition> {
+    let assigned = share.state().due;
+    while owned.len() < assigned.len() {
+        owned.push(in_time(share.next()).await.unwrap());
     }
-    had.sort_by(|one, other| one.name().cmp(other.name()));
-    assert!(had.iter().map(Partition::name).eq(due.iter().map(|name| &**name)));
-    had
+    owned.sort_by(|one, other| one.name().cmp(other.name()));
+    assert!(owned.iter().map(Partition::name).eq(assigned.iter().map(|name| &**name)));
+    owned
 }
 
 /// Releases the partitions that are assigned to other members now, and returns the rest.
-async fn release_surplus(share: &Share, had: Vec<Partition>) -> Vec<Partition> {
-    let due = share.state().due;
-    let (kept, asked_for): (Vec<_>, Vec<_>) =
-        had.into_iter().partition(|partition| due.iter().any(|name| **name == *partition.name()));
-    for partition in asked_for {
+async fn release_surplus(share: &Share, owned: Vec<Partition>) -> Vec<Partition> {
+    let assigned = share.state().due;
+    let (kept, revoked): (Vec<_>, Vec<_>) =
+        owned.into_iter().partition(|partition| assigned.iter().any(|name| **name == *partition.name()));
+    for partition in revoked {
         assert_eq!(in_time(partition.ended()).await, PartitionEnd::Reassigned);
         in_time(partition.release()).await.unwrap();
     }
@@ -65,16 +69,16 @@ pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(c
     let two = context.client().await;
     let ann = join(&one, "ann");
     wait_for_members(&ann, &["ann"]).await;
-    let had = take_all(&ann, Vec::new()).await;
-    assert_eq!(had.len(), 5);
+    let owned = take_all(&ann, Vec::new()).await;
+    assert_eq!(owned.len(), 5);
 
     let bob = join(&two, "bob");
     wait_for_members(&ann, &["ann", "bob"]).await;
     wait_for_members(&bob, &["ann", "bob"]).await;
-    let had = release_surplus(&ann, had).await;
+    let owned = release_surplus(&ann, owned).await;
     let others = take_all(&bob, Vec::new()).await;
-    assert!(had.len().abs_diff(others.len()) == 1 && had.len() + others.len() == 5, "{} of 5", had.len());
-    assert!(had.iter().all(|partition| others.iter().all(|other| other.name() != partition.name())));
+    assert!(owned.len().abs_diff(others.len()) == 1 && owned.len() + others.len() == 5, "{} of 5", owned.len());
+    assert!(owned.iter().all(|partition| others.iter().all(|other| other.name() != partition.name())));
 
     in_time(bob.leave()).await.unwrap();
     wait_for_members(&ann, &["ann"]).await;
@@ -82,9 +86,9 @@ pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(c
         assert_eq!(in_time(partition.ended()).await, PartitionEnd::Left);
         wait_for_contenders(&one, partition.name(), 2).await;
     }
-    assert!(poll_once(ann.next()).is_pending(), "nothing was given back yet");
+    assert!(poll_once(ann.next()).is_pending(), "nothing was released yet");
     drop(others);
-    assert_eq!(take_all(&ann, had).await.len(), 5);
+    assert_eq!(take_all(&ann, owned).await.len(), 5);
 }
 
 pub async fn a_partition_is_reassigned_only_after_its_release(context: TestContext) {
@@ -92,24 +96,24 @@ pub async fn a_partition_is_reassigned_only_after_its_release(context: TestConte
     let two = context.client().await;
     let ann = join(&one, "ann");
     wait_for_members(&ann, &["ann"]).await;
-    let had = take_all(&ann, Vec::new()).await;
+    let owned = take_all(&ann, Vec::new()).await;
 
     let bob = join(&two, "bob");
     wait_for_members(&bob, &["ann", "bob"]).await;
-    let due = bob.state().due;
-    for name in due.iter() {
+    let assigned = bob.state().due;
+    for name in assigned.iter() {
         wait_for_contenders(&one, name, 2).await;
     }
     assert!(poll_once(bob.next()).is_pending());
-    let (mut asked_for, kept): (Vec<_>, Vec<_>) =
-        had.into_iter().partition(|partition| due.iter().any(|name| **name == *partition.name()));
-    for partition in &asked_for {
+    let (mut revoked, kept): (Vec<_>, Vec<_>) =
+        owned.into_iter().partition(|partition| assigned.iter().any(|name| **name == *partition.name()));
+    for partition in &revoked {
         assert_eq!(in_time(partition.ended()).await, PartitionEnd::Reassigned);
         assert_eq!(partition.held().status(), LockStatus::Held);
     }
     assert!(kept.iter().all(|partition| poll_once(partition.ended()).is_pending()));
 
-    let first = asked_for.remove(0);
+    let first = revoked.remove(0);
     let name = first.name().to_string();
     let token = first.held().fencing_token();
     in_time(first.release()).await.unwrap();
@@ -117,15 +121,16 @@ pub async fn a_partition_is_reassigned_only_after_its_release(context: TestConte
     let handed = in_time(bob.next()).await.unwrap();
     assert_eq!(handed.name(), name);
     assert!(handed.held().fencing_token() > token);
-    assert!(poll_once(bob.next()).is_pending(), "the others were not given back");
+    assert!(poll_once(bob.next()).is_pending(), "the others were not released");
 }
 
+/// A member need not release a partition that it never took with `next`.
 pub async fn a_partition_that_was_not_taken_is_reassigned_without_asking(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
     let ann = join(&one, "ann");
     wait_for_members(&ann, &["ann"]).await;
-    for name in FIVE {
+    for name in PARTITIONS {
         wait_for_contenders(&one, name, 1).await;
     }
 

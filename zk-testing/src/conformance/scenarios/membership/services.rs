@@ -1,4 +1,4 @@
-//! Service discovery.
+//! Conformance scenarios for service discovery with [`Discovery`], in Curator's format.
 
 use std::{
     collections::BTreeSet,
@@ -32,7 +32,7 @@ async fn wait_for_view(directory: &ServiceDirectory, is_met: impl Fn(&ServiceVie
     follow_until(synced, async |view| directory.changed(view).await.unwrap(), is_met).await
 }
 
-async fn registered(registration: &ServiceRegistration) -> String {
+async fn wait_until_registered(registration: &ServiceRegistration) -> String {
     in_time(registration.registered()).await.unwrap().path.to_string()
 }
 
@@ -44,7 +44,7 @@ pub async fn an_instance_has_curators_format_until_it_is_unregistered(context: T
     let client = context.client().await;
     let other = context.client().await;
     let registration = Discovery::new(&client, "/base").unwrap().register(&instance("id1").payload("text")).unwrap();
-    assert_eq!(registered(&registration).await, "/base/svc/id1");
+    assert_eq!(wait_until_registered(&registration).await, "/base/svc/id1");
     let expected = concat!(
         r#"{"name":"svc","id":"id1","address":"10.0.0.7","port":80,"sslPort":null,"payload":"text","#,
         r#""registrationTimeUTC":0,"serviceType":"DYNAMIC","uriSpec":null,"enabled":true}"#
@@ -68,7 +68,7 @@ pub async fn static_instances_stay_when_their_registration_is_dropped(context: T
     let discovery = Discovery::new(&client, "/base").unwrap();
     for (id, service_type) in [("s", ServiceType::Static), ("p", ServiceType::Permanent), ("d", ServiceType::Dynamic)] {
         let registration = discovery.register(&instance(id).service_type(service_type)).unwrap();
-        registered(&registration).await;
+        wait_until_registered(&registration).await;
         drop(registration);
     }
     let directory = Discovery::new(&other, "/base").unwrap().directory("svc").unwrap();
@@ -76,7 +76,7 @@ pub async fn static_instances_stay_when_their_registration_is_dropped(context: T
     assert_eq!(view.iter().map(|found| found.id.as_str()).collect::<Vec<_>>(), ["p", "s"]);
 
     let again = discovery.register(&instance("s").service_type(ServiceType::Static)).unwrap();
-    registered(&again).await;
+    wait_until_registered(&again).await;
     in_time(again.unregister()).await.unwrap();
     wait_for_view(&directory, |view| view.len() == 1).await;
 }
@@ -87,11 +87,11 @@ pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context:
     let owner = in_time(context.builder(&context.servers()).auth(auth).connect()).await.unwrap();
     let discovery = Discovery::new(&client, "/base").unwrap();
     let registration = discovery.register(&instance("good")).unwrap();
-    registered(&registration).await;
+    wait_until_registered(&registration).await;
     let hidden = Discovery::new(&owner, "/base").unwrap().acl(&Acl::creator_all());
     let hidden = [hidden.register(&instance("hidden")), hidden.register(&ServiceInstance::new("secret", "id1"))];
     for hidden in &hidden {
-        registered(hidden.as_ref().unwrap()).await;
+        wait_until_registered(hidden.as_ref().unwrap()).await;
     }
     client.create("/base/svc/empty", b"").await.unwrap();
     client.create("/base/svc/garbage", b"\xFF{").await.unwrap();
@@ -118,6 +118,7 @@ pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context:
     wait_for_view(&directory, |view| view.len() == 3).await;
 }
 
+/// Picking an instance does not scan all instances.
 pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
     const INSTANCES: usize = 3_000;
     const PICKS: usize = 300;
@@ -137,23 +138,23 @@ pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
     for (strategy, distinct) in
         [(Strategy::RoundRobin, PICKS..=PICKS), (Strategy::Random, PICKS / 2..=PICKS), (Strategy::Sticky, 1..=1)]
     {
-        let looks = Arc::new(AtomicUsize::new(0));
-        let counter = looks.clone();
+        let filter_calls = Arc::new(AtomicUsize::new(0));
+        let counter = filter_calls.clone();
         let provider = directory.provider(strategy).filter(move |one| {
             counter.fetch_add(1, Ordering::Relaxed);
             !one.id.ends_with('7')
         });
         // A sticky provider looks at all instances to choose one.
         let first = provider.pick().unwrap().id.clone();
-        looks.store(0, Ordering::Relaxed);
+        filter_calls.store(0, Ordering::Relaxed);
 
         let picked: BTreeSet<String> = (0..PICKS).map(|_| provider.pick().unwrap().id.clone()).collect();
 
         assert!(distinct.contains(&picked.len()), "{strategy:?}: {} instances", picked.len());
         assert!(picked.iter().all(|id| !id.ends_with('7')), "{strategy:?}");
         assert!(distinct != (1..=1) || picked.contains(&first));
-        let looks = looks.load(Ordering::Relaxed);
-        assert!(looks < 2 * PICKS, "{strategy:?}: {looks} looks at instances for {PICKS} picks");
+        let filter_calls = filter_calls.load(Ordering::Relaxed);
+        assert!(filter_calls < 2 * PICKS, "{strategy:?}: {filter_calls} filter calls for {PICKS} picks");
     }
 }
 
@@ -162,8 +163,8 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     let discovery = Discovery::new(&client, "/base").unwrap();
     let one = discovery.register(&instance("one")).unwrap();
     let two = discovery.register(&instance("two")).unwrap();
-    registered(&one).await;
-    registered(&two).await;
+    wait_until_registered(&one).await;
+    wait_until_registered(&two).await;
     let directory = discovery.directory("svc").unwrap();
     wait_for_view(&directory, |view| view.len() == 2).await;
     let policy = DownPolicy { errors: 2, window: Duration::from_secs(3_600), hides_last: false };
@@ -187,7 +188,7 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
 
     in_time(one.unregister()).await.unwrap();
     let again = discovery.register(&instance("one")).unwrap();
-    registered(&again).await;
+    wait_until_registered(&again).await;
     wait_until(|| provider.all().iter().map(|found| found.id.as_str()).eq(["one"])).await;
     let filtered = provider.clone().filter(|instance| instance.id == "two");
     assert_eq!(filtered.pick().map(|found| found.id.clone()).as_deref(), Some("two"));
@@ -198,7 +199,7 @@ pub async fn changes_by_other_clients_can_be_accepted(context: TestContext) {
     let other = context.client().await;
     let discovery = Discovery::new(&client, "/base").unwrap().on_change(OnChange::Accept);
     let registration = discovery.register(&instance("id1")).unwrap();
-    let path = registered(&registration).await;
+    let path = wait_until_registered(&registration).await;
 
     other.set_data(&path, instance("id1").port(99).to_json()).await.unwrap();
     wait_until(|| registration.instance().port == Some(99)).await;
@@ -207,16 +208,18 @@ pub async fn changes_by_other_clients_can_be_accepted(context: TestContext) {
         instance.name = "other".to_string();
         instance.enabled = false;
     });
-    registered(&registration).await;
+    wait_until_registered(&registration).await;
     let found = ServiceInstance::from_json(&other.get_data(&path).await.unwrap().0).unwrap();
-    assert_eq!((&*found.name, found.port, found.enabled), ("svc", Some(99), false), "a service keeps its name");
+    assert_eq!(&*found.name, "svc", "a service keeps its name");
+    assert_eq!(found.port, Some(99));
+    assert!(!found.enabled);
 }
 
 pub async fn registering_waits_for_an_id_that_another_client_uses(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
     let first = Discovery::new(&client, "/base").unwrap().register(&instance("id1")).unwrap();
-    registered(&first).await;
+    wait_until_registered(&first).await;
     let second = Discovery::new(&other, "/base").unwrap().register(&instance("id1").port(81)).unwrap();
     let owner = client.session().unwrap();
     let is_blocked = |state: &KeptState| *state == KeptState::Blocked { owner };
@@ -224,7 +227,7 @@ pub async fn registering_waits_for_an_id_that_another_client_uses(context: TestC
 
     drop(first);
 
-    registered(&second).await;
+    wait_until_registered(&second).await;
     let data = client.get_data("/base/svc/id1").await.unwrap().0;
     assert_eq!(ServiceInstance::from_json(&data).unwrap().port, Some(81));
 }
@@ -242,16 +245,42 @@ pub async fn instances_of_druid_spring_cloud_and_dubbo_are_found(context: TestCo
     let dubbo = r#"{"@class":"org.apache.dubbo.registry.zookeeper.ZookeeperInstance","id":null,"metadata":{}}"#;
     let dubbo_go = r#"{"Name":"a:b","Id":"go","Address":"host","Port":20000,"Payload":{},"RegistrationTimeUTC":0}"#;
     let plain = r#""port":80,"sslPort":null"#;
-    let table = [
-        ("druid", curator("druid", r#""port":8082,"sslPort":-1"#, "null"), (Some(8082), None)),
-        ("druid-tls", curator("druid-tls", r#""port":-1,"sslPort":8282"#, "null"), (None, Some(8282))),
-        ("spring", curator("spring", plain, &spring("UP")), (Some(80), None)),
-        ("spring-out", curator("spring-out", plain, &spring("OUT_OF_SERVICE")), (Some(80), None)),
-        ("host:80", curator("host:80", plain, dubbo), (Some(80), None)),
-        ("go", dubbo_go.to_string(), (Some(20000), None)),
-        ("marked", format!("\u{FEFF}{}\r\n", curator("marked", plain, "null")), (Some(80), None)),
+    struct Case {
+        id: &'static str,
+        json: String,
+        port: Option<u16>,
+        ssl_port: Option<u16>,
+    }
+    let cases = [
+        Case {
+            id: "druid",
+            json: curator("druid", r#""port":8082,"sslPort":-1"#, "null"),
+            port: Some(8082),
+            ssl_port: None,
+        },
+        Case {
+            id: "druid-tls",
+            json: curator("druid-tls", r#""port":-1,"sslPort":8282"#, "null"),
+            port: None,
+            ssl_port: Some(8282),
+        },
+        Case { id: "spring", json: curator("spring", plain, &spring("UP")), port: Some(80), ssl_port: None },
+        Case {
+            id: "spring-out",
+            json: curator("spring-out", plain, &spring("OUT_OF_SERVICE")),
+            port: Some(80),
+            ssl_port: None,
+        },
+        Case { id: "host:80", json: curator("host:80", plain, dubbo), port: Some(80), ssl_port: None },
+        Case { id: "go", json: dubbo_go.to_string(), port: Some(20000), ssl_port: None },
+        Case {
+            id: "marked",
+            json: format!("\u{FEFF}{}\r\n", curator("marked", plain, "null")),
+            port: Some(80),
+            ssl_port: None,
+        },
     ];
-    for (id, json, _) in &table {
+    for Case { id, json, .. } in &cases {
         client.create(&format!("/base/a:b/{id}"), json.as_bytes()).ephemeral().parents().await.unwrap();
     }
 
@@ -259,11 +288,13 @@ pub async fn instances_of_druid_spring_cloud_and_dubbo_are_found(context: TestCo
     let view = in_time(directory.synced()).await.unwrap();
 
     assert!(view.unreadable().is_empty(), "{:?}", view.unreadable());
-    for (id, _, ports) in &table {
+    for Case { id, port, ssl_port, .. } in &cases {
         let found = view.iter().find(|found| found.id == *id).unwrap();
-        assert_eq!((found.address.as_deref(), (found.port, found.ssl_port)), (Some("host"), *ports), "{id}");
+        assert_eq!(found.address.as_deref(), Some("host"), "{id}");
+        assert_eq!(found.port, *port, "{id}");
+        assert_eq!(found.ssl_port, *ssl_port, "{id}");
     }
     let provider = directory.provider(Strategy::RoundRobin);
-    let picked: BTreeSet<_> = table.iter().map(|_| provider.pick().unwrap().id.clone()).collect();
-    assert!(picked.len() == table.len() - 1 && !picked.contains("spring-out"), "{picked:?}");
+    let picked: BTreeSet<_> = cases.iter().map(|_| provider.pick().unwrap().id.clone()).collect();
+    assert!(picked.len() == cases.len() - 1 && !picked.contains("spring-out"), "{picked:?}");
 }

@@ -1,4 +1,4 @@
-//! Clients that see a node as `/`.
+//! Conformance scenarios for chroots: clients that see a node as `/`.
 
 use zk_proto::{
     client::Error,
@@ -12,15 +12,15 @@ use crate::conformance::{TestContext, error_code, received_events};
 
 pub async fn the_connect_string_sets_the_chroot(context: TestContext) {
     let path = context.chroot();
-    let below = context.client().await;
-    let above = context.connect(&context.address().to_string()).await;
+    let chrooted = context.client().await;
+    let unrooted = context.connect(&context.address().to_string()).await;
 
-    below.create("/node", b"data").await.unwrap();
+    chrooted.create("/node", b"data").await.unwrap();
 
-    assert_eq!(below.root().as_str(), path);
-    assert_eq!(above.get_data(&format!("{path}/node")).await.unwrap().0, "data");
-    assert_eq!(below.get_children("/").await.unwrap().0.to_sorted(), ["node"]);
-    assert_eq!(below.get_data("/").await.unwrap().1, above.get_data(path).await.unwrap().1);
+    assert_eq!(chrooted.root().as_str(), path);
+    assert_eq!(unrooted.get_data(&format!("{path}/node")).await.unwrap().0, "data");
+    assert_eq!(chrooted.get_children("/").await.unwrap().0.to_sorted(), ["node"]);
+    assert_eq!(chrooted.get_data("/").await.unwrap().1, unrooted.get_data(path).await.unwrap().1);
 }
 
 pub async fn clients_of_one_session_can_have_different_chroots(context: TestContext) {
@@ -62,7 +62,7 @@ pub async fn the_chroot_itself_can_be_watched(context: TestContext) {
 
     client.create("/app", b"").await.unwrap();
     let (_, _, mut data) = app.get_data("/").watch().await.unwrap();
-    let (_, _, mut list) = app.get_children("/").watch().await.unwrap();
+    let (_, _, mut children) = app.get_children("/").watch().await.unwrap();
     client.set_data("/app", b"").await.unwrap();
     client.create("/app/child", b"").await.unwrap();
     client.delete("/app/child").await.unwrap();
@@ -71,7 +71,7 @@ pub async fn the_chroot_itself_can_be_watched(context: TestContext) {
     let root = |kinds: &[_]| kinds.iter().map(|kind| (*kind, "/".to_string())).collect::<Vec<_>>();
     assert_eq!(received_events(&mut absent), root(&[NodeCreated]));
     assert_eq!(received_events(&mut data), root(&[NodeDataChanged]));
-    assert_eq!(received_events(&mut list), root(&[NodeChildrenChanged]));
+    assert_eq!(received_events(&mut children), root(&[NodeChildrenChanged]));
     let all = [NodeCreated, NodeDataChanged, NodeChildrenChanged, NodeChildrenChanged, NodeDeleted];
     assert_eq!(received_events(&mut persistent), root(&all));
 }

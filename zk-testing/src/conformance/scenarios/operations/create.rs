@@ -1,4 +1,4 @@
-//! Creating nodes: every mode, and every error.
+//! Conformance scenarios for creating nodes: every mode, and every error.
 
 use std::time::Duration;
 
@@ -41,7 +41,8 @@ pub async fn a_container_is_deleted_after_its_last_child(context: TestContext) {
     let (_, stat) = client.create("/container", b"").container().await.unwrap();
     client.create("/container/child", b"").await.unwrap();
     let (found, mut watcher) = client.exists("/container").watch().await.unwrap();
-    assert_eq!((stat.ephemeral_owner, found.unwrap().num_children), (SessionId(0), 1));
+    assert_eq!(stat.ephemeral_owner, SessionId(0));
+    assert_eq!(found.unwrap().num_children, 1);
 
     client.delete("/container/child").await.unwrap();
 
@@ -54,7 +55,8 @@ pub async fn a_node_with_a_ttl_is_deleted_when_it_is_unused(context: TestContext
     client.create("/node", b"").ttl(ttl).await.unwrap();
     let (path, stat) = client.create("/node-", b"").ttl(ttl).sequential().await.unwrap();
     client.create("/stays", b"").ttl(MAX_TTL).await.unwrap();
-    assert_eq!((path.as_str(), stat.ephemeral_owner), ("/node-0000000001", SessionId(0)));
+    assert_eq!(path.as_str(), "/node-0000000001");
+    assert_eq!(stat.ephemeral_owner, SessionId(0));
 
     for path in ["/node", &path] {
         // The node may be gone already.
@@ -74,7 +76,8 @@ pub async fn the_create_operation_of_old_servers_works_too(context: TestContext)
     let numbered = client.request(Create(numbered)).await.unwrap();
     let container = client.request(Create(Create2::new("/c", b"").mode(CreateMode::Container))).await;
 
-    assert_eq!((plain.as_str(), numbered.as_str()), ("/plain", "/n-0000000001"));
+    assert_eq!(plain.as_str(), "/plain");
+    assert_eq!(numbered.as_str(), "/n-0000000001");
     let expected = InvalidRequest::ModeNeedsCreate2(CreateMode::Container);
     assert_eq!(container.unwrap_err(), Error::Invalid(Box::new(expected)));
 }
@@ -94,6 +97,7 @@ pub async fn the_server_refuses_nodes_that_do_not_fit_the_tree(context: TestCont
     assert_eq!(client.exists("/other").await.unwrap(), None);
 }
 
+/// The client rejects an invalid argument itself, with an error that says which one it is.
 pub async fn invalid_arguments_are_refused_by_name_and_not_sent(context: TestContext) {
     let client = context.client().await;
     let zxid = client.create("/before", b"").await.unwrap().1.czxid;
@@ -137,9 +141,9 @@ pub async fn a_server_without_extended_types_refuses_only_ttls(context: TestCont
     let session = client.session();
 
     let refused = client.create("/node", b"").ttl(Duration::from_secs(60)).send();
-    let behind = client.create("/node", b"").container().send();
+    let after = client.create("/node", b"").container().send();
 
     assert_eq!(error_code(in_time(refused).await), ErrorCode::Unimplemented);
-    in_time(behind).await.unwrap();
+    in_time(after).await.unwrap();
     assert_eq!(client.session(), session);
 }

@@ -1,4 +1,5 @@
-//! Every operation with every error code that a single server can return, in tables.
+//! Conformance scenarios for error codes: every operation with every code that a single server can
+//! return.
 //!
 //! Other scenarios cover the rest: refused credentials end the session (`auth`), and a server may
 //! not support TTL nodes (`create`) or be read-only (`read_only`). No server returns `SessionMoved`
@@ -21,7 +22,7 @@ use zk_proto::{
 use crate::conformance::{Settings, TestContext};
 
 /// Compares the outcome of each call with the expected error code.
-macro_rules! table {
+macro_rules! assert_codes {
     ($($call:expr => $code:expr,)*) => {$(
         assert_eq!(outcome_code($call.await), $code, stringify!($call));
     )*};
@@ -31,7 +32,7 @@ macro_rules! table {
 fn outcome_code<T>(outcome: Result<T, Error>) -> ErrorCode {
     match outcome {
         Result::Ok(_) => Ok,
-        Err(error) => error.code().unwrap_or_else(|| panic!("not an error of the server's: {error:?}")),
+        Err(error) => error.code().unwrap_or_else(|| panic!("not a server error: {error:?}")),
     }
 }
 
@@ -50,33 +51,33 @@ pub async fn creating(context: TestContext) {
     create_tree(&client).await;
     let creator = Acl::creator_all();
     let unknown = [Acl::new(Perms::ALL, "no-such-scheme", "somebody")];
-    let odd_ip = [Acl::new(Perms::ALL, "ip", "somewhere")];
-    let odd_digest = [Acl::new(Perms::ALL, "digest", "without a colon")];
-    let old = |path| client.request(Create(Create2::new(path, b"")));
-    let of = |path, mode| client.create(path, b"").mode(mode);
+    let invalid_ip = [Acl::new(Perms::ALL, "ip", "somewhere")];
+    let invalid_digest = [Acl::new(Perms::ALL, "digest", "without a colon")];
+    let legacy_create = |path| client.request(Create(Create2::new(path, b"")));
+    let with_mode = |path, mode| client.create(path, b"").mode(mode);
 
-    table! {
+    assert_codes! {
         client.create("/node", b"") => NodeExists,
         client.create("/", b"") => NodeExists,
         client.create("/no/parent", b"") => NoNode,
         client.create("/own/child", b"") => NoChildrenForEphemerals,
-        // Servers check the list before everything but the mode.
+        // Servers check the ACL before everything but the mode.
         client.create("/x", b"").acl(&unknown) => InvalidAcl,
-        client.create("/x", b"").acl(&odd_ip) => InvalidAcl,
-        client.create("/x", b"").acl(&odd_digest) => InvalidAcl,
+        client.create("/x", b"").acl(&invalid_ip) => InvalidAcl,
+        client.create("/x", b"").acl(&invalid_digest) => InvalidAcl,
         client.create("/x", b"").acl(&creator) => InvalidAcl,
         client.create("/no/parent", b"").acl(&unknown) => InvalidAcl,
-        old("/node") => NodeExists,
-        old("/no/parent") => NoNode,
-        old("/own/child") => NoChildrenForEphemerals,
-        of("/own", CreateMode::Ephemeral) => NodeExists,
-        of("/no/parent", CreateMode::Ephemeral) => NoNode,
-        of("/own/child", CreateMode::Ephemeral) => NoChildrenForEphemerals,
-        of("/no/parent-", CreateMode::PersistentSequential) => NoNode,
-        of("/own/child-", CreateMode::EphemeralSequential) => NoChildrenForEphemerals,
-        of("/node", CreateMode::Container) => NodeExists,
-        of("/no/parent", CreateMode::Container) => NoNode,
-        of("/own/child", CreateMode::Container) => NoChildrenForEphemerals,
+        legacy_create("/node") => NodeExists,
+        legacy_create("/no/parent") => NoNode,
+        legacy_create("/own/child") => NoChildrenForEphemerals,
+        with_mode("/own", CreateMode::Ephemeral) => NodeExists,
+        with_mode("/no/parent", CreateMode::Ephemeral) => NoNode,
+        with_mode("/own/child", CreateMode::Ephemeral) => NoChildrenForEphemerals,
+        with_mode("/no/parent-", CreateMode::PersistentSequential) => NoNode,
+        with_mode("/own/child-", CreateMode::EphemeralSequential) => NoChildrenForEphemerals,
+        with_mode("/node", CreateMode::Container) => NodeExists,
+        with_mode("/no/parent", CreateMode::Container) => NoNode,
+        with_mode("/own/child", CreateMode::Container) => NoChildrenForEphemerals,
         client.create("/node", b"").ttl(HOUR) => NodeExists,
         client.create("/no/parent", b"").ttl(HOUR) => NoNode,
         client.create("/own/child", b"").ttl(HOUR) => NoChildrenForEphemerals,
@@ -89,9 +90,9 @@ pub async fn changing_and_deleting(context: TestContext) {
     create_tree(&client).await;
     let unknown = [Acl::new(Perms::ALL, "no-such-scheme", "somebody")];
     let open = Acl::open();
-    let above = context.connect(&context.address().to_string()).await;
+    let unrooted = context.connect(&context.address().to_string()).await;
 
-    table! {
+    assert_codes! {
         client.delete("/none") => NoNode,
         client.delete("/no/parent") => NoNode,
         client.delete("/node") => NotEmpty,
@@ -100,10 +101,10 @@ pub async fn changing_and_deleting(context: TestContext) {
         client.delete("/node").version(1) => BadVersion,
         client.delete("/leaf").version(1) => BadVersion,
         client.delete("/leaf").version(-2) => BadVersion,
-        above.delete("/") => BadArguments,
-        above.delete("/zookeeper") => BadArguments,
-        above.delete("/zookeeper/quota") => BadArguments,
-        above.delete("/zookeeper/config") => BadArguments,
+        unrooted.delete("/") => BadArguments,
+        unrooted.delete("/zookeeper") => BadArguments,
+        unrooted.delete("/zookeeper/quota") => BadArguments,
+        unrooted.delete("/zookeeper/config") => BadArguments,
         client.set_data("/none", b"") => NoNode,
         client.set_data("/leaf", b"").version(1) => BadVersion,
         client.set_data("/leaf", b"").version(-2) => BadVersion,
@@ -126,7 +127,7 @@ pub async fn reading(context: TestContext) {
     create_tree(&client).await;
 
     assert_eq!(client.exists("/none").await.unwrap(), None);
-    table! {
+    assert_codes! {
         client.exists("/no/parent") => Ok,
         client.get_data("/none") => NoNode,
         client.get_data("/none").watch() => NoNode,
@@ -145,13 +146,13 @@ pub async fn reading(context: TestContext) {
 
 pub async fn without_permission(context: TestContext) {
     let client = context.client().await;
-    let nothing = [Acl::new(Perms::CREATE, "digest", "nobody:x")];
+    let no_access = [Acl::new(Perms::CREATE, "digest", "nobody:x")];
     client.create("/closed", b"").await.unwrap();
     client.create("/closed/child", b"").await.unwrap();
-    client.set_acl("/closed", &nothing).await.unwrap();
+    client.set_acl("/closed", &no_access).await.unwrap();
     let open = Acl::open();
 
-    table! {
+    assert_codes! {
         client.get_data("/closed") => NoAuth,
         client.get_data("/closed").watch() => NoAuth,
         client.get_children("/closed") => NoAuth,
@@ -200,19 +201,19 @@ pub async fn one_permission_at_a_time(context: TestContext) {
     }
 
     for path in ["/read", "/write", "/create", "/delete", "/admin"] {
-        let only = |wanted| if path == wanted { Ok } else { NoAuth };
+        let ok_only_on = |wanted| if path == wanted { Ok } else { NoAuth };
         let child = format!("{path}/child");
         let new = format!("{path}/new");
-        table! {
-            client.get_data(path) => only("/read"),
-            client.get_children(path) => only("/read"),
-            client.get_all_children_number(path) => only("/read"),
-            client.multi().check(path, None) => only("/read"),
-            client.set_data(path, b"") => only("/write"),
-            client.create(&new, b"") => only("/create"),
-            client.delete(&child) => only("/delete"),
-            client.get_acl(path) => if path == "/read" { Ok } else { only("/admin") },
-            client.set_acl(path, &open) => only("/admin"),
+        assert_codes! {
+            client.get_data(path) => ok_only_on("/read"),
+            client.get_children(path) => ok_only_on("/read"),
+            client.get_all_children_number(path) => ok_only_on("/read"),
+            client.multi().check(path, None) => ok_only_on("/read"),
+            client.set_data(path, b"") => ok_only_on("/write"),
+            client.create(&new, b"") => ok_only_on("/create"),
+            client.delete(&child) => ok_only_on("/delete"),
+            client.get_acl(path) => if path == "/read" { Ok } else { ok_only_on("/admin") },
+            client.set_acl(path, &open) => ok_only_on("/admin"),
         }
     }
 }
@@ -221,18 +222,18 @@ pub async fn operations_of_a_multi(context: TestContext) {
     let client = context.client().await;
     create_tree(&client).await;
     let ttl = |path| Create2::new(path, b"").mode(CreateMode::PersistentWithTtl).ttl(HOUR);
-    let of = |path, mode| Create2::new(path, b"").mode(mode);
+    let with_mode = |path, mode| Create2::new(path, b"").mode(mode);
     let unknown = [Acl::new(Perms::ALL, "no-such-scheme", "somebody")];
-    let odd_acl = Create2 { acl: Some(&unknown), ..Create2::new("/x", b"") };
+    let invalid_acl = Create2 { acl: Some(&unknown), ..Create2::new("/x", b"") };
     let multi = || client.multi();
 
-    table! {
+    assert_codes! {
         multi().create("/node", b"") => NodeExists,
         multi().create("/no/parent", b"") => NoNode,
         multi().create("/own/child", b"") => NoChildrenForEphemerals,
-        multi().create_with(odd_acl) => InvalidAcl,
-        multi().create_with(of("/node", CreateMode::Container)) => NodeExists,
-        multi().create_with(of("/own/c", CreateMode::Ephemeral)) => NoChildrenForEphemerals,
+        multi().create_with(invalid_acl) => InvalidAcl,
+        multi().create_with(with_mode("/node", CreateMode::Container)) => NodeExists,
+        multi().create_with(with_mode("/own/c", CreateMode::Ephemeral)) => NoChildrenForEphemerals,
         multi().create_with(ttl("/no/parent")) => NoNode,
         multi().delete("/none", None) => NoNode,
         multi().delete("/node", None) => NotEmpty,
@@ -258,7 +259,7 @@ pub async fn watches_that_are_not_there(context: TestContext) {
     let check = |path, watcher_type| client.request(CheckWatches { path, watcher_type });
     let remove = |path, watcher_type| client.request(RemoveWatches { path, watcher_type });
 
-    table! {
+    assert_codes! {
         check("/node", WatcherType::Data) => Ok,
         check("/node", WatcherType::Any) => Ok,
         check("/node", WatcherType::Children) => NoWatcher,
@@ -283,7 +284,7 @@ pub async fn beyond_a_quota(context: TestContext) {
     client.create("/zookeeper/quota/limited/zookeeper_stats", b"").await.unwrap();
     let large = [b'x'; 21];
 
-    table! {
+    assert_codes! {
         client.create("/limited/large", &large) => QuotaExceeded,
         client.set_data("/limited", &large) => QuotaExceeded,
         client.create("/limited/1", b"") => Ok,

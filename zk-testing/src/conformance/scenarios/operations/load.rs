@@ -1,5 +1,5 @@
-//! Load: large nodes, long lists, replies above the limit, many requests in flight, many tasks on
-//! one session, and the metrics that count them.
+//! Conformance scenarios for load: large nodes, long child lists, replies above the limit, many
+//! requests in flight, many tasks on one session, and the metrics that count them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,23 +24,23 @@ pub async fn data_up_to_the_limit_is_written_and_read_and_more_is_refused(contex
     let session = client.session();
     let limit = Limits::default().send_frame_bytes;
     let path = client.root().to_server("/node").len();
-    let most: Vec<u8> = (0..limit - SET_DATA_OVERHEAD - path).map(|index| (index % 251) as u8).collect();
+    let largest: Vec<u8> = (0..limit - SET_DATA_OVERHEAD - path).map(|index| (index % 251) as u8).collect();
 
-    let stat = in_time(client.set_data("/node", &most)).await.unwrap();
-    assert_eq!(stat.data_length as usize, most.len());
+    let stat = in_time(client.set_data("/node", &largest)).await.unwrap();
+    assert_eq!(stat.data_length as usize, largest.len());
     // The reply is larger than the largest request.
     let (data, _) = in_time(client.get_data("/node")).await.unwrap();
-    assert!(data == most, "{} bytes read", data.len());
+    assert!(data == largest, "{} bytes read", data.len());
 
-    let more = [&most[..], b"x"].concat();
+    let too_large = [&largest[..], b"x"].concat();
     let before = client.set_data("/node", b"before").send();
-    let refused = client.set_data("/node", more).send();
-    let behind = client.set_data("/node", b"behind").send();
+    let refused = client.set_data("/node", too_large).send();
+    let after = client.set_data("/node", b"behind").send();
     let error = in_time(refused).await.unwrap_err();
     assert_eq!(error, Error::TooLarge { bytes: limit + 1, limit });
     assert!(error.is_certainly_not_applied());
     assert_eq!(in_time(before).await.unwrap().version, 2);
-    assert_eq!(in_time(behind).await.unwrap().version, 3);
+    assert_eq!(in_time(after).await.unwrap().version, 3);
     assert_eq!(client.session(), session);
 }
 
@@ -58,7 +58,8 @@ pub async fn a_list_of_children_may_be_longer_than_any_request(context: TestCont
 
     let (children, stat) = in_time(client.get_children("/")).await.unwrap();
 
-    assert_eq!((children.len(), stat.num_children), (6_500, 6_500));
+    assert_eq!(children.len(), 6_500);
+    assert_eq!(stat.num_children, 6_500);
     let listed = children.to_sorted();
     assert!(listed.iter().zip(&names).all(|(listed, name)| *listed == name[1..]));
 }
@@ -76,7 +77,8 @@ pub async fn requests_are_sent_in_the_order_of_the_calls_awaited_or_not(context:
     assert_eq!(in_time(found).await.unwrap(), None);
     in_time(deleted).await.unwrap();
     let (data, stat) = in_time(read).await.unwrap();
-    assert_eq!((&data[..], stat.version), (&b"100"[..], 100));
+    assert_eq!(&data[..], &b"100"[..]);
+    assert_eq!(stat.version, 100);
     for (index, set) in set.into_iter().enumerate().rev() {
         assert_eq!(in_time(set).await.unwrap().version as usize, index + 1);
     }
@@ -88,7 +90,7 @@ pub async fn many_tasks_share_a_session_and_each_gets_its_own_replies(context: T
     client.create("/counter", b"0").await.unwrap();
     let session = client.session();
 
-    let tasks: Vec<_> = (0..64).map(|number| context.spawn(work(client.clone(), number))).collect();
+    let tasks: Vec<_> = (0..64).map(|number| context.spawn(write_and_read_back(client.clone(), number))).collect();
     for task in tasks {
         in_time(task).await.unwrap();
     }
@@ -97,7 +99,7 @@ pub async fn many_tasks_share_a_session_and_each_gets_its_own_replies(context: T
     assert_eq!(client.session(), session);
 }
 
-async fn work(client: Client, number: usize) -> Result<(), Error> {
+async fn write_and_read_back(client: Client, number: usize) -> Result<(), Error> {
     let path = format!("/node-{number}");
     client.create(&path, b"").await?;
     for round in 0..25 {
@@ -105,11 +107,13 @@ async fn work(client: Client, number: usize) -> Result<(), Error> {
         client.set_data("/counter", b"").await?;
         let stat = client.set_data(&path, &content).await?;
         let (data, read) = client.get_data(&path).await?;
-        assert_eq!((&data[..], read), (content.as_bytes(), stat));
+        assert_eq!(&data[..], content.as_bytes());
+        assert_eq!(read, stat);
     }
     Ok(())
 }
 
+/// When the send queue is full, `.await` waits for room, and `.send()` fails with `Error::Full`.
 pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: TestContext) {
     let mut limits = Limits::default();
     limits.backlog_requests = 8;
@@ -141,14 +145,14 @@ pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: Tes
 
 const LIMIT_BYTES: usize = 10_000;
 
-/// The limits of a client in these scenarios.
+/// Returns limits that allow replies of at most [`LIMIT_BYTES`].
 pub(crate) fn limits() -> Limits {
     let mut limits = Limits::default();
     limits.receive_frame_bytes = LIMIT_BYTES;
     limits
 }
 
-/// Creates a node with a list of children that is three times as long as the limit.
+/// Creates a node with a child list that is three times as long as the limit.
 async fn create_children(client: &Client, path: &str) {
     client.create(path, b"").await.unwrap();
     let children: Vec<_> = (0..300).map(|number| format!("{path}/{number:0100}")).collect();
@@ -163,12 +167,12 @@ fn assert_too_large<T>(outcome: Result<T, Error>) {
     match outcome {
         Err(Error::ReplyTooLarge { bytes, limit: LIMIT_BYTES }) if bytes > 30_000 => {}
         Err(error) => panic!("{error:?}"),
-        Ok(_) => panic!("a reply above the limit was taken"),
+        Ok(_) => panic!("a reply above the limit was accepted"),
     }
 }
 
 /// Requests a reply above the limit, between other requests.
-pub(crate) async fn fails_alone(client: &Client) {
+pub(crate) async fn assert_only_large_replies_fail(client: &Client) {
     create_children(client, "/large").await;
     let session = client.session();
 
@@ -176,21 +180,23 @@ pub(crate) async fn fails_alone(client: &Client) {
         let before = client.get_data("/").send();
         let list = client.get_children("/large").send();
         let watched = client.get_children("/large").watch().send();
-        let behind = client.exists("/large").send();
+        let after = client.exists("/large").send();
         in_time(before).await.unwrap();
         assert_too_large(in_time(list).await);
         assert_too_large(in_time(watched).await);
-        assert_eq!(in_time(behind).await.unwrap().unwrap().num_children, 300);
+        assert_eq!(in_time(after).await.unwrap().unwrap().num_children, 300);
     }
 
     let metrics = client.metrics();
-    assert_eq!((metrics.links_lost, metrics.watches, client.session()), (0, 0, session));
+    assert_eq!(metrics.links_lost, 0);
+    assert_eq!(metrics.watches, 0);
+    assert_eq!(client.session(), session);
 }
 
 pub async fn a_reply_above_the_limit_fails_its_request_alone(context: TestContext) {
     let servers = context.servers();
     let client = in_time(context.builder(&servers).limits(limits()).connect()).await.unwrap();
-    fails_alone(&client).await;
+    assert_only_large_replies_fail(&client).await;
 }
 
 pub async fn recipes_report_a_list_that_is_too_large(context: TestContext) {
@@ -210,14 +216,26 @@ pub async fn recipes_report_a_list_that_is_too_large(context: TestContext) {
     assert_eq!(client.metrics().links_lost, 0);
 }
 
-fn of(metrics: &Metrics, op: OpCode) -> OperationMetrics {
+fn operation_metrics(metrics: &Metrics, op: OpCode) -> OperationMetrics {
     let found = metrics.operations.iter().find(|operation| operation.op == op);
-    found.unwrap_or_else(|| panic!("there was a {op}: {metrics:?}")).clone()
+    found.unwrap_or_else(|| panic!("no metrics for {op}: {metrics:?}")).clone()
 }
 
-fn outcomes(client: &Client, op: OpCode) -> [u64; 6] {
-    let OperationMetrics { ok, errors, lost, timed_out, ended, withdrawn, .. } = of(&client.metrics(), op);
-    [ok, errors, lost, timed_out, ended, withdrawn]
+/// The number of requests with each outcome.
+#[derive(Debug, Default, PartialEq)]
+struct Outcomes {
+    ok: u64,
+    errors: u64,
+    lost: u64,
+    timed_out: u64,
+    ended: u64,
+    withdrawn: u64,
+}
+
+fn outcomes(client: &Client, op: OpCode) -> Outcomes {
+    let OperationMetrics { ok, errors, lost, timed_out, ended, withdrawn, .. } =
+        operation_metrics(&client.metrics(), op);
+    Outcomes { ok, errors, lost, timed_out, ended, withdrawn }
 }
 
 pub async fn requests_are_counted_by_operation_and_outcome(context: TestContext) {
@@ -232,16 +250,23 @@ pub async fn requests_are_counted_by_operation_and_outcome(context: TestContext)
     let metrics = client.metrics();
 
     assert_eq!(metrics.operations.len(), 2, "{metrics:?}");
-    assert_eq!(outcomes(&client, OpCode::Create2), [1, 0, 0, 0, 0, 0]);
-    assert_eq!(outcomes(&client, OpCode::GetData), [9, 1, 0, 0, 0, 0]);
-    let latency = of(&metrics, OpCode::GetData).latency;
+    assert_eq!(outcomes(&client, OpCode::Create2), Outcomes { ok: 1, ..Outcomes::default() });
+    assert_eq!(outcomes(&client, OpCode::GetData), Outcomes { ok: 9, errors: 1, ..Outcomes::default() });
+    let latency = operation_metrics(&metrics, OpCode::GetData).latency;
     assert_eq!(latency.count(), 10);
     assert!(latency.longest() > Duration::ZERO && latency.sum() >= latency.longest(), "{latency:?}");
     assert!(latency.percentile(50) <= latency.percentile(99) && latency.percentile(99) <= Some(latency.longest()));
     // Ten requests of at least 17 bytes, and nine answers with a Stat.
     assert!(metrics.bytes_sent > 170 && metrics.bytes_received > 9 * 68, "{metrics:?}");
-    assert_eq!((metrics.queued, metrics.queued_bytes, metrics.in_flight, metrics.waiting), (0, 0, 0, 0));
-    assert_eq!((metrics.sessions, metrics.resumed, metrics.links_lost, metrics.expired), (1, 0, 0, 0));
-    assert_eq!((metrics.session, metrics.last_zxid), (client.session(), client.last_zxid()));
+    assert_eq!(metrics.queued, 0);
+    assert_eq!(metrics.queued_bytes, 0);
+    assert_eq!(metrics.in_flight, 0);
+    assert_eq!(metrics.waiting, 0);
+    assert_eq!(metrics.sessions, 1);
+    assert_eq!(metrics.resumed, 0);
+    assert_eq!(metrics.links_lost, 0);
+    assert_eq!(metrics.expired, 0);
+    assert_eq!(metrics.session, client.session());
+    assert_eq!(metrics.last_zxid, client.last_zxid());
     assert!(matches!(metrics.state, State::Connected { .. }) && metrics.server.is_some(), "{metrics:?}");
 }

@@ -1,4 +1,5 @@
-//! Several operations in one request: writes by `multi`, and reads by `multi_read`.
+//! Conformance scenarios for several operations in one request: writes with `multi`, and reads with
+//! `multi_read`.
 
 use std::time::Duration;
 
@@ -67,7 +68,8 @@ pub async fn a_failed_multi_names_the_failed_operation_and_applies_none(context:
     let call = client.multi().set_data("/node", b"1", 0).create("/new", b"").delete("/missing", None);
     let Err(Error::Multi(failure)) = call.check("/node", 0).await else { panic!("it must fail") };
 
-    assert_eq!((failure.index, failure.error), (2, ErrorCode::NoNode));
+    assert_eq!(failure.index, 2);
+    assert_eq!(failure.error, ErrorCode::NoNode);
     let codes = [ErrorCode::Ok, ErrorCode::Ok, ErrorCode::NoNode, ErrorCode::RuntimeInconsistency];
     assert_eq!(failure.codes, codes);
     assert_eq!(client.exists("/new").await.unwrap(), None);

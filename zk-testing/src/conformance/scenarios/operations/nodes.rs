@@ -1,4 +1,4 @@
-//! Reading, changing and deleting nodes, their `Stat`, and information about the server.
+//! Conformance scenarios for reading, changing and deleting nodes, and for their `Stat` and ACL.
 
 use zk_proto::{
     SessionId,
@@ -16,7 +16,8 @@ pub async fn data_is_replaced_only_at_the_expected_version(context: TestContext)
     client.create("/node", b"0").await.unwrap();
 
     let stat = client.set_data("/node", b"1").version(0).await.unwrap();
-    assert_eq!((stat.version, stat.data_length), (1, 1));
+    assert_eq!(stat.version, 1);
+    assert_eq!(stat.data_length, 1);
     assert_eq!(error_code(client.set_data("/node", b"2").version(0).await), ErrorCode::BadVersion);
     assert_eq!(error_code(client.set_data("/node", b"2").version(-2).await), ErrorCode::BadVersion);
     assert_eq!(client.set_data("/node", b"").await.unwrap().version, 2);
@@ -57,6 +58,7 @@ pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version
     assert_eq!(error_code(client.get_data("/node").await), ErrorCode::NoNode);
 }
 
+/// On the wire, version -1 matches any version. So the client rejects it as an expected version.
 pub async fn version_minus_one_matches_any_version(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"0").await.unwrap();
@@ -105,7 +107,8 @@ pub async fn children_are_listed_and_all_descendants_are_counted(context: TestCo
 
     let (children, stat) = client.get_children("/a").await.unwrap();
     assert_eq!(children.to_sorted(), ["1", "2"]);
-    assert_eq!((stat.num_children, stat.cversion), (2, 2));
+    assert_eq!(stat.num_children, 2);
+    assert_eq!(stat.cversion, 2);
     assert_eq!(client.request(GetChildren::new("/")).await.unwrap().to_sorted(), ["a", "b"]);
     assert!(client.get_children("/b").await.unwrap().0.is_empty());
     assert_eq!(client.get_all_children_number("/").await.unwrap(), 5);
@@ -138,7 +141,8 @@ pub async fn access_control_lists_are_read_and_replaced_under_their_own_version(
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();
     let (acl, stat) = client.get_acl("/node").await.unwrap();
-    assert_eq!((acl, stat.aversion), (Acl::open(), 0));
+    assert_eq!(acl, Acl::open());
+    assert_eq!(stat.aversion, 0);
 
     let guarded = [Acl::new(Perms::READ | Perms::ADMIN, "world", "anyone")];
     assert_eq!(client.set_acl("/node", &guarded).version(0).await.unwrap().aversion, 1);
@@ -163,6 +167,7 @@ pub async fn the_identities_of_a_connection_are_listed(context: TestContext) {
     assert_eq!(of_ip.and_then(|info| info.user.as_deref()), Some("127.0.0.1"));
 }
 
+/// All zxids and times in the `Stat` of a new node are those of its creation.
 pub async fn all_fields_of_a_new_node_name_one_transaction(context: TestContext) {
     let client = context.client().await;
 

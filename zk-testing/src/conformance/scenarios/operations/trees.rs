@@ -1,4 +1,4 @@
-//! Creating paths and deleting whole trees.
+//! Conformance scenarios for creating a node's missing parents, and for deleting whole trees.
 
 use zk_proto::{
     AuthInfo, SessionId,
@@ -53,14 +53,16 @@ pub async fn a_node_is_created_with_its_missing_parents(context: TestContext) {
     let acl = [Acl::anyone(Perms::ALL), Acl::ip(Perms::READ, "10.0.0.1")];
 
     let (path, _) = in_time(client.create("/a/b/c-", b"x").acl(&acl).ephemeral().sequential().parents()).await.unwrap();
-    let taken = in_time(client.create(&path, b"").parents()).await.unwrap_err();
+    let duplicate = in_time(client.create(&path, b"").parents()).await.unwrap_err();
     in_time(client.chroot("/below").unwrap().create("/d", b"").parents()).await.unwrap();
 
-    assert_eq!((client.get_data(&path).await.unwrap().0, path::sequence(&path)), ("x".into(), Some(0)));
-    assert_eq!(taken.code(), Some(ErrorCode::NodeExists));
-    for above in ["/a", "/a/b"] {
-        let (found, stat) = client.get_acl(above).await.unwrap();
-        assert_eq!((found.as_slice(), stat.ephemeral_owner), (&acl[..], SessionId(0)), "{above}");
+    assert_eq!(client.get_data(&path).await.unwrap().0, "x");
+    assert_eq!(path::sequence(&path), Some(0));
+    assert_eq!(duplicate.code(), Some(ErrorCode::NodeExists));
+    for parent in ["/a", "/a/b"] {
+        let (found, stat) = client.get_acl(parent).await.unwrap();
+        assert_eq!(found.as_slice(), &acl[..], "{parent}");
+        assert_eq!(stat.ephemeral_owner, SessionId(0), "{parent}");
     }
     assert!(client.exists("/below/d").await.unwrap().is_some());
 }
@@ -71,7 +73,8 @@ pub async fn a_missing_chroot_is_named_in_the_error_and_can_be_created(context: 
 
     let missing = app.create("/jobs", b"").await.unwrap_err();
     let sent = app.create("/jobs", b"").send().await.unwrap_err();
-    assert_eq!((&missing, missing.code()), (&Error::NoChroot(app.root().clone()), Some(ErrorCode::NoNode)));
+    assert_eq!(missing, Error::NoChroot(app.root().clone()));
+    assert_eq!(missing.code(), Some(ErrorCode::NoNode));
     assert!(sent == missing && missing.to_string().contains(&format!("the chroot {} does not exist", app.root())));
     assert_eq!(app.create("/jobs/a", b"").await.unwrap_err(), Error::Server(ErrorCode::NoNode));
 
@@ -98,13 +101,14 @@ pub async fn trees_larger_than_one_transaction_are_deleted(context: TestContext)
     const NODES: usize = 600;
     let client = context.client().await;
     client.create("/wide", b"").await.unwrap();
-    let made: Vec<_> = (0..NODES).map(|number| client.create(&format!("/wide/{number}"), b"").send()).collect();
-    for made in made {
-        in_time(made).await.unwrap();
+    let created: Vec<_> = (0..NODES).map(|number| client.create(&format!("/wide/{number}"), b"").send()).collect();
+    for created in created {
+        in_time(created).await.unwrap();
     }
     assert_eq!(in_time(delete_recursive(&client, "/wide")).await.unwrap(), NODES + 1);
 }
 
+/// Parents that are created for a node with a read-only ACL still accept more children.
 pub async fn the_parents_of_a_read_only_node_take_other_children(context: TestContext) {
     let client = context.client().await;
     let read_only = Acl::read_only();
@@ -122,26 +126,34 @@ pub async fn the_parents_of_a_read_only_node_take_other_children(context: TestCo
     client.set_acl("/app", &Acl::open()).await.unwrap();
 }
 
+/// Automatically created parents give their creator full access, and let no anonymous client create
+/// children.
 pub async fn parents_admit_their_creator_and_no_stranger(context: TestContext) {
     let alice = context.connect_by(context.builder(&context.servers()).auth(AuthInfo::digest("alice", "secret"))).await;
     let anonymous = context.client().await;
     alice.create("/own", b"").acl(&Acl::creator_all()).await.unwrap();
-    let own = alice.get_acl("/own").await.unwrap().0;
+    let alices = alice.get_acl("/own").await.unwrap().0;
     let bobs = vec![Acl::digest(Perms::ALL, "bob:AAAAAAAAAAAAAAAAAAAAAAAAAAA=")];
 
-    for (parent, acl, expected) in [
-        ("/a", Acl::creator_all(), own.clone()),
-        ("/b", own.clone(), own.clone()),
-        ("/c", Acl::read_only(), [Acl::read_only(), own.clone()].concat()),
-        ("/d", bobs.clone(), [bobs.clone(), own.clone()].concat()),
-    ] {
-        alice.create(&format!("{parent}/x/node"), b"").acl(&acl).parents().await.unwrap();
+    struct Case {
+        parent: &'static str,
+        node_acl: Vec<Acl>,
+        parent_acl: Vec<Acl>,
+    }
+    let cases = [
+        Case { parent: "/a", node_acl: Acl::creator_all(), parent_acl: alices.clone() },
+        Case { parent: "/b", node_acl: alices.clone(), parent_acl: alices.clone() },
+        Case { parent: "/c", node_acl: Acl::read_only(), parent_acl: [Acl::read_only(), alices.clone()].concat() },
+        Case { parent: "/d", node_acl: bobs.clone(), parent_acl: [bobs.clone(), alices.clone()].concat() },
+    ];
+    for Case { parent, node_acl, parent_acl } in cases {
+        alice.create(&format!("{parent}/x/node"), b"").acl(&node_acl).parents().await.unwrap();
 
-        assert_eq!(alice.get_acl(parent).await.unwrap().0, expected, "{parent}");
+        assert_eq!(alice.get_acl(parent).await.unwrap().0, parent_acl, "{parent}");
         assert_eq!(alice.get_children(parent).await.unwrap().0.to_sorted(), ["x"]);
         assert_eq!(error_code(anonymous.create(&format!("{parent}/y"), b"").await), ErrorCode::NoAuth);
     }
-    // A client that has forgotten to authenticate opens nothing, and leaves nothing behind.
-    assert_eq!(error_code(anonymous.create("/e/node", b"").acl(&own).parents().await), ErrorCode::NoAuth);
+    // A client that has forgotten to authenticate must not leave parents with an open ACL behind.
+    assert_eq!(error_code(anonymous.create("/e/node", b"").acl(&alices).parents().await), ErrorCode::NoAuth);
     assert_eq!(anonymous.exists("/e").await.unwrap(), None);
 }

@@ -1,5 +1,7 @@
-//! Credentials: from the beginning, added later, after a reconnect and after an expiry, and
-//! refused.
+//! Conformance scenarios for `addAuth` credentials: set in the builder, added later, resent after a
+//! reconnect, and refused.
+//!
+//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
 
 use zk_proto::{
     AuthInfo,
@@ -21,10 +23,10 @@ pub async fn credentials_added_later_apply_to_later_requests(context: TestContex
 
     let before = client.create("/before", b"").acl(&acl).send();
     let added = client.add_auth(alice());
-    let behind = client.create("/behind", b"").acl(&acl).send();
+    let after = client.create("/behind", b"").acl(&acl).send();
 
     assert_eq!(error_code(in_time(before).await), ErrorCode::InvalidAcl);
-    in_time(behind).await.unwrap();
+    in_time(after).await.unwrap();
     in_time(added).await.unwrap();
     let bob = AuthInfo::digest("bob", "");
     in_time(client.add_auth(bob)).await.unwrap();

@@ -1,5 +1,5 @@
-//! SASL with DIGEST-MD5: authentication on every connection, before all requests, and wrong
-//! passwords.
+//! Conformance scenarios for SASL with DIGEST-MD5: authentication on every connection, before all
+//! requests, and wrong passwords.
 
 use std::sync::Arc;
 
@@ -66,8 +66,8 @@ pub async fn a_client_with_a_wrong_password_is_refused_with_the_reason(context: 
         let text = "session ended: authentication failed: the server refused SASL authentication";
         assert!(error.to_string().starts_with(text), "{error}");
     }
-    let misled = DigestMd5::new("bob", "secret").realm("another");
-    let error = in_time(context.builder(&servers).sasl(Arc::new(misled)).connect()).await.unwrap_err();
+    let wrong_realm = DigestMd5::new("bob", "secret").realm("another");
+    let error = in_time(context.builder(&servers).sasl(Arc::new(wrong_realm)).connect()).await.unwrap_err();
     assert!(error.to_string().contains("the server does not offer the realm"), "{error}");
 }
 
@@ -120,8 +120,8 @@ pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestC
     let server = context.server_with(Settings::SaslRequired);
     let servers = server.connect_string();
     let by_digest = context.builder(&servers).auth(AuthInfo::digest("bob", "secret")).connect_lazy();
-    let by_nothing = context.builder(&servers).connect_lazy();
-    for client in [by_digest, by_nothing] {
+    let anonymous = context.builder(&servers).connect_lazy();
+    for client in [by_digest, anonymous] {
         let mut states = client.states();
 
         let error = in_time(client.create("/node", b"")).await.unwrap_err();

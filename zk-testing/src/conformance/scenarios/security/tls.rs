@@ -1,4 +1,5 @@
-//! TLS: which peers are trusted, and that a TLS connection behaves like any other.
+//! Conformance scenarios for TLS: which peers are trusted, and that a TLS connection behaves like
+//! any other.
 
 use std::{net::TcpListener, time::Duration};
 
@@ -21,14 +22,14 @@ use crate::{
 };
 
 /// The names of the servers in these scenarios.
-const HERE: [&str; 2] = ["127.0.0.1", "localhost"];
+const LOCAL_NAMES: [&str; 2] = ["127.0.0.1", "localhost"];
 
-fn server(context: &TestContext, clients: Clients) -> SecureServer {
-    context.secure_server(clients, |authority| authority.issue(HERE))
+fn start_server(context: &TestContext, clients: Clients) -> SecureServer {
+    context.secure_server(clients, |authority| authority.issue(LOCAL_NAMES))
 }
 
 /// Tries to connect, and returns the reason for the failure.
-async fn failure(context: &TestContext, servers: &str, tls: Option<Tls>) -> String {
+async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -> String {
     loop {
         let mut builder = context.builder(servers).connect_timeout(Duration::from_millis(700));
         if let Some(tls) = tls.clone() {
@@ -45,16 +46,16 @@ async fn failure(context: &TestContext, servers: &str, tls: Option<Tls>) -> Stri
 }
 
 pub async fn server_and_client_authenticate_by_certificates(context: TestContext) {
-    let server = server(&context, Clients::Certified);
+    let server = start_server(&context, Clients::Certified);
     let tls = server.trusting_as("alice");
 
     let client = in_time(context.builder(&server.address().to_string()).tls(tls).connect()).await.unwrap();
     client.create("/secret", b"x").await.unwrap();
     assert_eq!(client.get_data("/secret").await.unwrap().0, "x");
 
-    let who = client.who_am_i().await.unwrap();
+    let identities = client.who_am_i().await.unwrap();
     let id = |info: &ClientInfo| (info.auth_scheme.as_deref() == Some("x509")).then(|| info.user.clone().unwrap());
-    assert_eq!(who.iter().find_map(id).as_deref(), Some("CN=alice"), "{who:?}");
+    assert_eq!(identities.iter().find_map(id).as_deref(), Some("CN=alice"), "{identities:?}");
     let mine = [Acl::new(Perms::ALL, "x509", "CN=alice")];
     client.create("/mine", b"").acl(&mine).await.unwrap();
     client.set_data("/mine", b"still mine").await.unwrap();
@@ -68,7 +69,7 @@ pub async fn server_and_client_authenticate_by_certificates(context: TestContext
 }
 
 pub async fn a_client_without_a_certificate_is_anonymous_where_none_is_required(context: TestContext) {
-    let server = server(&context, Clients::Invited);
+    let server = start_server(&context, Clients::Invited);
     let servers = server.address().to_string();
     let anonymous = in_time(context.builder(&servers).tls(server.trusting().build().unwrap()).connect()).await.unwrap();
     let alice = in_time(context.builder(&servers).tls(server.trusting_as("alice")).connect()).await.unwrap();
@@ -82,38 +83,38 @@ pub async fn a_client_without_a_certificate_is_anonymous_where_none_is_required(
 
     let stranger = Authority::new("another authority").issue(["alice"]);
     let stranger = server.trusting().identity(&stranger.certificates, &stranger.key).build().unwrap();
-    failure(&context, &servers, Some(stranger)).await;
+    connect_error(&context, &servers, Some(stranger)).await;
 }
 
 pub async fn a_server_with_an_invalid_certificate_is_refused(context: TestContext) {
-    let honest = server(&context, Clients::Anybody);
-    let servers = honest.address().to_string();
-    let revoking = honest.trusting().revocations(honest.authority.revoke([&honest.identity]));
+    let valid = start_server(&context, Clients::Anybody);
+    let servers = valid.address().to_string();
+    let revoking = valid.trusting().revocations(valid.authority.revoke([&valid.identity]));
     let other = Tls::builder().roots(Authority::new("another authority").pem());
     for (builder, expected) in [(other, "UnknownIssuer"), (revoking, "Revoked")] {
-        let failure = failure(&context, &servers, Some(builder.build().unwrap())).await;
+        let failure = connect_error(&context, &servers, Some(builder.build().unwrap())).await;
         assert!(failure.contains(expected), "{failure}");
         assert!(failure.ends_with(&format!("cause: TLS with {servers} failed")), "{failure}");
     }
 
     let elsewhere: fn(&Authority) -> Identity = |authority| authority.issue(["elsewhere.example.com"]);
-    let expired: fn(&Authority) -> Identity = |authority| authority.issue_expired(HERE);
+    let expired: fn(&Authority) -> Identity = |authority| authority.issue_expired(LOCAL_NAMES);
     for (certify, expected) in [(elsewhere, "not valid for name"), (expired, "expired")] {
         let server = context.secure_server(Clients::Anybody, certify);
         let trusting = server.trusting().build().unwrap();
-        let failure = failure(&context, &server.address().to_string(), Some(trusting)).await;
+        let failure = connect_error(&context, &server.address().to_string(), Some(trusting)).await;
         assert!(failure.contains(expected), "{failure}");
     }
 }
 
 pub async fn a_client_without_a_certificate_is_refused_where_one_is_required(context: TestContext) {
-    let server = server(&context, Clients::Certified);
+    let server = start_server(&context, Clients::Certified);
     let servers = server.address().to_string();
     let stranger = Authority::new("another authority").issue(["alice"]);
-    let strange = server.trusting().identity(&stranger.certificates, &stranger.key);
+    let untrusted = server.trusting().identity(&stranger.certificates, &stranger.key);
 
-    for builder in [server.trusting(), strange] {
-        let failure = failure(&context, &servers, Some(builder.build().unwrap())).await;
+    for builder in [server.trusting(), untrusted] {
+        let failure = connect_error(&context, &servers, Some(builder.build().unwrap())).await;
         // With TLS 1.3 the refusal comes when the client takes the handshake for complete, and some
         // servers close without a reason.
         assert!(failure.contains("TLS: ") || failure.contains("closed") || failure.contains("reset"), "{failure}");
@@ -121,7 +122,7 @@ pub async fn a_client_without_a_certificate_is_refused_where_one_is_required(con
 }
 
 pub async fn tls_connections_are_replaced_with_their_watches(context: TestContext) {
-    let server = server(&context, Clients::Certified);
+    let server = start_server(&context, Clients::Certified);
     let proxy = context.proxy_to(server.address());
     let tls = server.trusting_as("alice");
     let client = in_time(context.builder(&proxy.connect_string()).tls(tls.clone()).connect()).await.unwrap();
@@ -145,49 +146,49 @@ pub async fn tls_connections_are_replaced_with_their_watches(context: TestContex
 }
 
 pub async fn large_data_goes_through_tls_in_pieces_of_any_size(context: TestContext) {
-    let server = server(&context, Clients::Anybody);
+    let server = start_server(&context, Clients::Anybody);
     let proxy = context.proxy_to(server.address());
     proxy.set_pieces(Pieces::Random(7));
     let tls = server.trusting().build().unwrap();
     // So many small pieces take long on a busy machine.
-    let patient = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(40));
-    let client = in_time(patient.tls(tls).connect()).await.unwrap();
+    let builder = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(40));
+    let client = in_time(builder.tls(tls).connect()).await.unwrap();
     let data: Vec<u8> = (0..200_000_u32).map(|byte| (byte % 251) as u8).collect();
 
     in_time(client.create("/large", &data[..])).await.unwrap();
     let reads: Vec<_> = (0..4).map(|_| client.get_data("/large").send()).collect();
 
     for read in reads {
-        assert!(in_time(read).await.unwrap().0 == data, "the data has changed on its way");
+        assert!(in_time(read).await.unwrap().0 == data, "the data was corrupted in transit");
     }
 }
 
 pub async fn a_reply_above_the_limit_fails_its_request_alone_behind_tls(context: TestContext) {
-    let server = server(&context, Clients::Anybody);
+    let server = start_server(&context, Clients::Anybody);
     let builder = context.builder(&server.address().to_string()).tls(server.trusting().build().unwrap());
     let client = in_time(builder.limits(load::limits()).connect()).await.unwrap();
-    load::fails_alone(&client).await;
+    load::assert_only_large_replies_fail(&client).await;
 }
 
 pub async fn plain_text_and_tls_are_told_apart_by_clear_errors(context: TestContext) {
-    let server = server(&context, Clients::Anybody);
+    let server = start_server(&context, Clients::Anybody);
     let trusting = server.trusting().build().unwrap();
 
-    let by_tls = failure(&context, &context.address().to_string(), Some(trusting)).await;
+    let by_tls = connect_error(&context, &context.address().to_string(), Some(trusting)).await;
     assert!(by_tls.contains("TLS"), "{by_tls}");
-    // The server decides what to do with a greeting that is not TLS.
-    let plain = failure(&context, &server.address().to_string(), None).await;
+    // The server decides what to do with a handshake that is not TLS.
+    let plain = connect_error(&context, &server.address().to_string(), None).await;
     assert!(!plain.contains("no leader"), "{plain}");
-    let unasked = failure(&context, &format!("tls://{},tcp://127.0.0.1:1", server.address()), None).await;
-    assert!(unasked.contains("not configured for it"), "{unasked}");
+    let unconfigured = connect_error(&context, &format!("tls://{},tcp://127.0.0.1:1", server.address()), None).await;
+    assert!(unconfigured.contains("not configured for it"), "{unconfigured}");
     // With no other server left, the client does not wait.
     let waiting = context.builder(&format!("tls://{}", server.address())).connect_timeout(Duration::MAX).connect();
-    let unasked = in_time(waiting).await.unwrap_err().to_string();
-    assert!(unasked.contains("not configured for it"), "{unasked}");
+    let unconfigured = in_time(waiting).await.unwrap_err().to_string();
+    assert!(unconfigured.contains("not configured for it"), "{unconfigured}");
 }
 
 pub async fn a_client_with_tls_uses_plain_text_for_servers_listed_without_it(context: TestContext) {
-    let server = server(&context, Clients::Anybody);
+    let server = start_server(&context, Clients::Anybody);
     let tls = server.trusting().build().unwrap();
 
     let plain = context.below(&format!("tcp://{}", context.address()));

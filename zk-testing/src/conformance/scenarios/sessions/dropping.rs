@@ -1,4 +1,5 @@
-//! Clients that are dropped in any state, and leave nothing behind.
+//! Conformance scenarios for dropping a client in any state: it must leak no connection, session,
+//! watch or task.
 
 use std::time::Duration;
 
@@ -55,12 +56,12 @@ async fn connect(context: &TestContext, server: &OwnServer) -> Client {
 
 pub async fn a_connected_client_leaves_nothing(context: TestContext) {
     let server = context.server();
-    let idle = Baseline::new(&context, &server);
+    let baseline = Baseline::new(&context, &server);
 
     let client = connect(&context, &server).await;
     assert_eq!(server.monitored("zk_global_sessions"), 1);
     drop(client);
-    idle.wait_until_restored().await;
+    baseline.wait_until_restored().await;
 
     // With requests and a watch in flight.
     let client = connect(&context, &server).await;
@@ -68,7 +69,7 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
     let watched = client.exists("/node").watch().send();
     assert!(within(Duration::ZERO, client.get_data("/").into_future()).await.is_none());
     drop((client, watched, pending));
-    idle.wait_until_restored().await;
+    baseline.wait_until_restored().await;
 
     // With watchers.
     let client = connect(&context, &server).await;
@@ -78,11 +79,11 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
         client.exists("/absent").watch().await.unwrap().1,
     ];
     drop((client, watchers));
-    idle.wait_until_restored().await;
+    baseline.wait_until_restored().await;
 
     // With work in the background that never ends.
-    let settings = builder_with_long_timeout(&context, &server.connect_string());
-    let client = in_time(settings.close_timeout(Duration::from_secs(1)).connect()).await.unwrap();
+    let builder = builder_with_long_timeout(&context, &server.connect_string());
+    let client = in_time(builder.close_timeout(Duration::from_secs(1)).connect()).await.unwrap();
     client.spawn(|client| async move {
         while client.create("/n-", b"").ephemeral().sequential().await.is_ok() {
             client.delete("/none").await.unwrap_err();
@@ -91,23 +92,23 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
     client.spawn(|_| std::future::pending());
     client.exists("/").await.unwrap();
     drop(client);
-    idle.wait_until_restored().await;
+    baseline.wait_until_restored().await;
 
     // While it closes.
     let client = connect(&context, &server).await;
     client.create("/own", b"").ephemeral().await.unwrap();
     drop(client.close());
     drop(client);
-    idle.wait_until_restored().await;
+    baseline.wait_until_restored().await;
 }
 
 pub async fn a_disconnected_client_leaves_only_its_session_to_expire(context: TestContext) {
     let server = context.server();
-    let idle = Baseline::new(&context, &server);
+    let baseline = Baseline::new(&context, &server);
     let proxy = context.proxy_to(server.address());
 
-    let settings = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(1));
-    let client = in_time(settings.connect()).await.unwrap();
+    let builder = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(1));
+    let client = in_time(builder.connect()).await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
     let mut states = client.states();
     proxy.black_hole(Direction::Both);
@@ -115,17 +116,17 @@ pub async fn a_disconnected_client_leaves_only_its_session_to_expire(context: Te
     wait_for_state(&mut states, is_suspended).await;
     drop(client);
     assert_eq!(in_time(states.next()).await, Some(State::Ended(End::Closed)));
-    // The ends of the connections arrive now too.
+    // Lets the proxy forward the EOFs that it has held back.
     proxy.allow().unwrap();
 
-    idle.wait_until_restored().await;
+    baseline.wait_until_restored().await;
     wait_until(|| proxy.connections() == 0).await;
 }
 
 pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: TestContext) {
     let server = context.server();
     let servers = server.connect_string();
-    let idle = Baseline::new(&context, &server);
+    let baseline = Baseline::new(&context, &server);
 
     drop(builder_with_long_timeout(&context, &servers).connect_lazy());
     for delay_us in 0..100 {
@@ -138,25 +139,25 @@ pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: 
         drop((lazy, pending));
     }
 
-    idle.wait_until_restored().await;
+    baseline.wait_until_restored().await;
 }
 
 pub async fn a_client_dropped_while_disconnected_stops_connecting(context: TestContext) {
     let proxy = context.proxy();
-    let settings = context.builder(&proxy.connect_string()).close_timeout(Duration::from_millis(200));
-    let suspended = in_time(settings.clone().connect()).await.unwrap();
+    let builder = context.builder(&proxy.connect_string()).close_timeout(Duration::from_millis(200));
+    let suspended = in_time(builder.clone().connect()).await.unwrap();
     let mut states = suspended.states();
     proxy.black_hole(Direction::Both);
     proxy.cut();
     wait_for_state(&mut states, is_suspended).await;
-    let connecting = settings.connect_lazy();
+    let connecting = builder.connect_lazy();
     wait_until(|| proxy.connections() == 2).await;
 
     drop((suspended, connecting));
 
     assert_eq!(in_time(states.next()).await, Some(State::Ended(End::Closed)));
     assert_eq!(in_time(states.next()).await, None);
-    // The ends of the connections arrive now too.
+    // Lets the proxy forward the EOFs that it has held back.
     proxy.allow().unwrap();
     wait_until(|| proxy.connections() == 0).await;
 }

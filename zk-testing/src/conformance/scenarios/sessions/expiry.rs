@@ -1,5 +1,7 @@
-//! Sessions that end on the server, and processes that are halted with their clients, as by a
+//! Conformance scenarios for session expiry, and for client processes that are suspended, as by a
 //! debugger, an overloaded machine, or the migration of a virtual one.
+//!
+//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
 
 use std::time::Duration;
 
@@ -31,14 +33,14 @@ pub async fn a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins
     let other = context.connect(&line.direct).await;
     let session = client.session().unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
-    let (_, mut gone) = other.exists("/own").watch().await.unwrap();
+    let (_, mut deletion) = other.exists("/own").watch().await.unwrap();
     let mut states = client.states();
     assert!(is_connected(&in_time(states.next()).await.unwrap()));
 
     line.sever();
     let mut seen = vec![in_time(states.next()).await.unwrap(), in_time(states.next()).await.unwrap()];
-    assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
-    assert_eq!(client.session(), Some(session), "only the server can say so");
+    assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
+    assert_eq!(client.session(), Some(session), "only the server can expire a session");
     line.mend();
     while !is_connected(seen.last().unwrap()) {
         seen.push(in_time(states.next()).await.unwrap());
@@ -117,7 +119,7 @@ pub async fn a_process_halted_for_longer_than_a_ping_keeps_its_session(context: 
     pause(timeout / 2).await;
     process.resume();
 
-    process.wait_for_line("told NodeCreated");
+    process.wait_for_line("event NodeCreated");
     observer.create("/ask", b"").await.unwrap();
     assert_eq!(process.wait_for_line("session "), session);
     assert_eq!(observer.exists("/own").await.unwrap(), Some(stat));
@@ -127,10 +129,10 @@ pub async fn a_process_halted_for_longer_than_its_session_learns_of_the_end_befo
     let observer = context.client().await;
     let mut process = Process::hold_a_session(&context.servers(), Duration::from_secs(1));
     let session = process.wait_for_line("connected ");
-    let (_, mut gone) = observer.exists("/own").watch().await.unwrap();
+    let (_, mut deletion) = observer.exists("/own").watch().await.unwrap();
 
     process.pause();
-    assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
+    assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
     process.resume();
 
     process.wait_for_line("ended expired");

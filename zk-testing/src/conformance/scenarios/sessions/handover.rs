@@ -1,4 +1,4 @@
-//! Sessions that are closed, dropped, or handed over to another client.
+//! Conformance scenarios for sessions that are closed, dropped, or handed over to another client.
 
 use std::time::Duration;
 
@@ -11,29 +11,29 @@ use zk_proto::{
 use crate::conformance::{TestContext, in_time, next_event};
 
 /// Creates an ephemeral node, and watches it with another client.
-async fn own_node(owner: &Client, observer: &Client) -> Watcher {
+async fn create_watched_ephemeral(owner: &Client, observer: &Client) -> Watcher {
     owner.create("/own", b"").ephemeral().await.unwrap();
     observer.exists("/own").watch().await.unwrap().1
 }
 
 /// Connects with a session timeout that is longer than any scenario waits.
-async fn connect_for_long(context: &TestContext, servers: &str) -> Client {
+async fn connect_with_long_timeout(context: &TestContext, servers: &str) -> Client {
     in_time(context.builder(servers).session_timeout(Duration::from_secs(60)).connect()).await.unwrap()
 }
 
 pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: TestContext) {
     let servers = context.servers();
-    let owner = connect_for_long(&context, &servers).await;
+    let owner = connect_with_long_timeout(&context, &servers).await;
     let observer = context.connect(&servers).await;
     let clone = owner.clone();
-    let mut gone = own_node(&owner, &observer).await;
+    let mut deletion = create_watched_ephemeral(&owner, &observer).await;
     let mut watcher = owner.add_watch("/own", Persistent).await.unwrap();
 
     let before = owner.create("/before", b"").send();
     in_time(owner.close()).await;
 
     assert_eq!(observer.exists("/own").await.unwrap(), None);
-    assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
+    assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
     in_time(before).await.unwrap();
     let ended = Error::Ended { end: End::Closed, sent: Sent::No };
     assert_eq!(in_time(clone.exists("/")).await.unwrap_err(), ended);
@@ -48,27 +48,27 @@ pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: Test
 
 pub async fn dropping_the_last_handle_closes_the_session(context: TestContext) {
     let servers = context.servers();
-    let owner = connect_for_long(&context, &servers).await;
+    let owner = connect_with_long_timeout(&context, &servers).await;
     let observer = context.connect(&servers).await;
-    let mut gone = own_node(&owner, &observer).await;
+    let mut deletion = create_watched_ephemeral(&owner, &observer).await;
     let clone = owner.clone();
-    let below = owner.chroot("/below").unwrap();
+    let chrooted = owner.chroot("/below").unwrap();
     let watcher = owner.add_watch("/node", Persistent).await.unwrap();
 
     drop((owner, clone));
-    below.exists("/").await.unwrap();
-    drop(below);
+    chrooted.exists("/").await.unwrap();
+    drop(chrooted);
     assert!(observer.exists("/own").await.unwrap().is_some(), "a watcher keeps it open");
     drop(watcher);
 
-    assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
+    assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
 }
 
 pub async fn a_session_is_handed_over_with_its_nodes(context: TestContext) {
     let servers = context.servers();
     let first = context.connect(&servers).await;
     let observer = context.connect(&servers).await;
-    let mut gone = own_node(&first, &observer).await;
+    let mut deletion = create_watched_ephemeral(&first, &observer).await;
     let mut watcher = first.add_watch("/own", Persistent).await.unwrap();
     let session = first.session();
 
@@ -83,9 +83,9 @@ pub async fn a_session_is_handed_over_with_its_nodes(context: TestContext) {
     assert!(matches!(second.state(), State::Connected { resumed: true, .. }));
     assert_eq!(second.session(), session);
     assert_eq!(second.get_ephemerals("/").await.unwrap(), ["/own"]);
-    assert_eq!(crate::conformance::received_events(&mut gone), []);
+    assert_eq!(crate::conformance::received_events(&mut deletion), []);
     in_time(second.close()).await;
-    assert_eq!(next_event(&mut gone).await, (NodeDeleted, "/own".to_string()));
+    assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
 }
 
 pub async fn a_closed_session_cannot_be_resumed(context: TestContext) {
@@ -105,11 +105,11 @@ pub async fn a_closed_session_cannot_be_resumed(context: TestContext) {
 pub async fn secrets_are_not_printed(context: TestContext) {
     let servers = context.servers();
     let user = zk_proto::AuthInfo::digest("user", "open sesame");
-    let settings = context.builder(&servers).auth(user.clone());
-    let client = in_time(settings.clone().connect()).await.unwrap();
+    let builder = context.builder(&servers).auth(user.clone());
+    let client = in_time(builder.clone().connect()).await.unwrap();
 
     let credentials = client.session_ticket().unwrap();
-    let printed = format!("{settings:?} {client:?} {credentials:?} {user:?}");
+    let printed = format!("{builder:?} {client:?} {credentials:?} {user:?}");
 
     assert!(!printed.contains("open sesame"), "{printed}");
     let password = format!("{:?}", credentials.password.as_bytes());

@@ -1,4 +1,5 @@
-//! Clients that connect: by name and address, and to servers that refuse, are silent or start late.
+//! Conformance scenarios for connecting: by name and by address, and to servers that refuse, are
+//! silent or start late.
 
 use std::{
     future::Future,
@@ -23,8 +24,8 @@ pub async fn a_failure_to_connect_names_each_server_and_its_cause(context: TestC
     let servers = format!("{},{},{},name.invalid:1", closed.address(), silent.address(), closing_listener());
     let limit = Duration::from_millis(1500);
 
-    let settings = context.builder(&servers).link_timeout(Duration::from_millis(100)).connect_timeout(limit);
-    let error = in_time(settings.connect()).await.unwrap_err();
+    let builder = context.builder(&servers).link_timeout(Duration::from_millis(100)).connect_timeout(limit);
+    let error = in_time(builder.connect()).await.unwrap_err();
 
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
     assert_eq!(failure.waited, limit);
@@ -44,7 +45,8 @@ pub async fn a_lazy_client_takes_requests_before_there_is_a_server(context: Test
     let client = context.builder(&server.connect_string()).connect_lazy();
     let created = client.create("/node", b"").send();
     let (_, mut watcher) = {
-        assert_eq!((client.state(), client.session()), (State::Connecting, None));
+        assert_eq!(client.state(), State::Connecting);
+        assert_eq!(client.session(), None);
         server.start_again();
         in_time(client.exists("/later").watch()).await.unwrap()
     };
@@ -93,7 +95,7 @@ fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 /// Long enough for a working server to answer on a busy machine.
-const SHORT: Duration = Duration::from_millis(400);
+const LINK_TIMEOUT: Duration = Duration::from_millis(400);
 
 pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: TestContext) {
     let closed = ClosedPort::new();
@@ -102,7 +104,7 @@ pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: T
     let servers = format!("{},{},{},{}", closed.address(), silent.address(), black_hole.address(), context.servers());
 
     for _ in 0..8 {
-        let client = in_time(context.builder(&servers).link_timeout(SHORT).connect()).await.unwrap();
+        let client = in_time(context.builder(&servers).link_timeout(LINK_TIMEOUT).connect()).await.unwrap();
         assert_eq!(client.server().unwrap().port, context.address().port());
         assert!(client.exists("/").await.unwrap().is_some());
     }
@@ -112,11 +114,11 @@ pub async fn connecting_to_silent_servers_ends_at_its_timeout(context: TestConte
     let silent = SilentListener::new();
     let black_hole = BlackHole::new();
     let servers = format!("{},{}", silent.address(), black_hole.address());
-    let limit = 3 * SHORT;
+    let limit = 3 * LINK_TIMEOUT;
 
     let begin = Instant::now();
-    let settings = context.builder(&servers).link_timeout(SHORT / 4).connect_timeout(limit);
-    let error = in_time(settings.connect()).await.unwrap_err();
+    let builder = context.builder(&servers).link_timeout(LINK_TIMEOUT / 4).connect_timeout(limit);
+    let error = in_time(builder.connect()).await.unwrap_err();
 
     assert!(begin.elapsed() >= limit);
     let Error::Connect(failure) = &error else { panic!("{error:?}") };

@@ -1,4 +1,5 @@
-//! Many writes, hundreds in a request.
+//! Conformance scenarios for [`BulkWrites`], which batches writes into transactions of up to 1,000
+//! operations.
 
 use std::time::Duration;
 
@@ -39,10 +40,12 @@ pub async fn many_writes_are_applied_in_order(context: TestContext) {
     assert_eq!(written.len(), NODES + 3);
     for ((path, result), expected) in written.iter().skip(1).zip(&paths) {
         let Ok(OpResult::Created { path: created, .. }) = result else { panic!("{path}: {result:?}") };
-        assert_eq!((path, created), (expected, expected));
+        assert_eq!(path, expected);
+        assert_eq!(created, expected);
     }
     let (data, stat) = client.get_data("/many/0").await.unwrap();
-    assert_eq!((&data[..], stat.version), (&b"3"[..], 2));
+    assert_eq!(&data[..], &b"3"[..]);
+    assert_eq!(stat.version, 2);
 
     // Large operations go in smaller transactions.
     let large = vec![b'x'; 200_000];
@@ -71,7 +74,8 @@ pub async fn an_operation_that_fails_fails_alone(context: TestContext) {
     let results: Vec<_> = write(&client, ops).await.into_iter().map(|(_, result)| result.map(|_| ())).collect();
 
     let [first, twice, missing, large, invalid, version, below, not_empty] = &results[..] else { panic!() };
-    assert_eq!((first, below), (&Ok(()), &Ok(())));
+    assert_eq!(first, &Ok(()));
+    assert_eq!(below, &Ok(()));
     assert_eq!(twice, &Err(Error::Server(ErrorCode::NodeExists)));
     assert_eq!(missing, &Err(Error::Server(ErrorCode::NoNode)));
     assert!(matches!(large, Err(Error::TooLarge { .. })), "{large:?}");
@@ -81,6 +85,7 @@ pub async fn an_operation_that_fails_fails_alone(context: TestContext) {
     assert_eq!(client.get_data("/a").await.unwrap().0, "1");
 }
 
+/// Only the operations of a failed transaction are retried one by one.
 pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
     const NODES: u64 = 2_000;
     let (server, client) = context.test_server_and_client().await;
@@ -102,6 +107,7 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
     assert_eq!(requests, 1 + 1_000 + 1, "the failed transaction, its operations, and the next one");
 }
 
+/// When one transaction times out, the later ones are still sent.
 pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestContext) {
     const LIMIT: Duration = Duration::from_millis(500);
     let (server, client) = context.test_server_and_client().await;
@@ -120,6 +126,7 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
     assert!(results[1_000..].iter().all(Result::is_ok));
 }
 
+/// Transactions stay small enough for the server's log, also when ACLs or a chroot enlarge them.
 pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     for id in 0..30 {
@@ -129,13 +136,18 @@ pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(
     client.create(&format!("/{long}"), b"").await.unwrap();
     let long_id = Id { scheme: Some("digest".into()), id: Some(format!("{long}:hash").as_str().into()) };
     let long_acl = vec![Acl { id: long_id, ..Acl::open().remove(0) }];
-    let kinds = [
-        ("many-ids", client.clone(), Acl::creator_all()),
-        ("long-id", client.clone(), long_acl),
-        ("long-chroot", client.chroot(&format!("/{long}")).unwrap(), Acl::open()),
+    struct Case {
+        kind: &'static str,
+        client: Client,
+        acl: Vec<Acl>,
+    }
+    let cases = [
+        Case { kind: "many-ids", client: client.clone(), acl: Acl::creator_all() },
+        Case { kind: "long-id", client: client.clone(), acl: long_acl },
+        Case { kind: "long-chroot", client: client.chroot(&format!("/{long}")).unwrap(), acl: Acl::open() },
     ];
 
-    for (kind, client, acl) in kinds {
+    for Case { kind, client, acl } in cases {
         let create = |number| Op::Create(Create2::new(&format!("/{kind}-{number}"), b"").acl(&acl)).into_owned();
         let written = write(&client, (0..200).map(create).collect()).await;
 
@@ -145,6 +157,8 @@ pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(
     }
 }
 
+/// After a transaction was too large and caused a disconnect, the remaining writes are sent one by
+/// one.
 pub async fn writes_go_singly_after_a_transaction_has_cost_the_connection(context: TestContext) {
     let server = TestServer::builder().jute_max_buffer(40_000).start().unwrap();
     let client = context.connect(&server.connect_string()).await;
@@ -177,6 +191,8 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     assert!(written[..2].iter().all(|(_, result)| result.is_ok()), "the child follows its parent: {written:?}");
 }
 
+/// The metric `ephemeral_bytes` equals the encoded size of the session's ephemeral paths on the
+/// server.
 pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them(context: TestContext) {
     let (server, root) = context.test_server_and_client().await;
     root.create("/app", b"").await.unwrap();

@@ -1,4 +1,5 @@
-//! Shared maps.
+//! Conformance scenarios for [`SharedMap`], which stores each entry in a node and caches all of
+//! them.
 
 use zk_proto::{
     SessionId,
@@ -19,15 +20,15 @@ fn map(client: &Client, path: &str) -> Strings {
 }
 
 /// Waits until the map shows a view that meets a condition.
-async fn wait_for_view(map: &Strings, is_it: impl FnMut(&View) -> bool) -> View {
-    follow_until(map.current(), async |seen| map.changed(seen).await.unwrap(), is_it).await
+async fn wait_for_view(map: &Strings, is_met: impl FnMut(&View) -> bool) -> View {
+    follow_until(map.current(), async |view| map.changed(view).await.unwrap(), is_met).await
 }
 
 /// Waits until the map shows these entries, and is not stale.
 async fn wait_for_entries(map: &Strings, expected: &[(&str, &str)]) -> View {
-    let values = |seen: &View| seen.iter().map(|(key, value)| (key.to_string(), value.clone())).collect::<Vec<_>>();
+    let values = |view: &View| view.iter().map(|(key, value)| (key.to_string(), value.clone())).collect::<Vec<_>>();
     let expected: Vec<_> = expected.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-    wait_for_view(map, |seen| !seen.is_stale() && values(seen) == expected).await
+    wait_for_view(map, |view| !view.is_stale() && values(view) == expected).await
 }
 
 async fn set(map: &Strings, key: &str, value: &str) {
@@ -39,8 +40,9 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
     let two = context.client().await;
     let first = map(&one, "/settings");
     let second = map(&two, "/settings");
-    let seen = in_time(first.ready()).await.unwrap();
-    assert_eq!((seen.entries().count(), seen.is_stale()), (0, false));
+    let view = in_time(first.ready()).await.unwrap();
+    assert_eq!(view.entries().count(), 0);
+    assert!(!view.is_stale());
 
     set(&first, "db/host", "db-7").await;
     set(&second, "motto", "first come").await;
@@ -53,13 +55,13 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
 
     let all = [("db", "postgres"), ("db/host", "db-7"), ("db/port", "5432"), ("motto", "first come")];
     for map in [&first, &second] {
-        let seen = wait_for_entries(map, &all).await;
-        assert_eq!(seen.get("db/host").map(String::as_str), Some("db-7"));
-        assert!(seen.get("db/user").is_none() && seen.entry("").is_none());
+        let view = wait_for_entries(map, &all).await;
+        assert_eq!(view.get("db/host").map(String::as_str), Some("db-7"));
+        assert!(view.get("db/user").is_none() && view.entry("").is_none());
     }
     assert_eq!(one.get_data("/settings/db/host").await.unwrap().0, b"db-7".as_slice());
     one.create("/settings/by-hand", b"hello").await.unwrap();
-    wait_for_view(&second, |seen| seen.get("by-hand").is_some_and(|value| value == "hello")).await;
+    wait_for_view(&second, |view| view.get("by-hand").is_some_and(|value| value == "hello")).await;
     for key in ["", "/a", "a/", "a//b", ".."] {
         assert!(matches!(first.set(key, &"x".into()).await, Err(Error::Invalid(_))), "{key:?}");
     }
@@ -68,27 +70,27 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
 pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: TestContext) {
     let client = context.client().await;
     let map = map(&client, "/settings");
-    let nothing = in_time(map.ready()).await.unwrap();
-    assert!(in_time(map.compare_and_set(&nothing, "a/b", &"1".into())).await.unwrap().applied().is_some());
-    assert!(in_time(map.compare_and_set(&nothing, "a/b", &"2".into())).await.unwrap().applied().is_none());
+    let empty = in_time(map.ready()).await.unwrap();
+    assert!(in_time(map.compare_and_set(&empty, "a/b", &"1".into())).await.unwrap().applied().is_some());
+    assert!(in_time(map.compare_and_set(&empty, "a/b", &"2".into())).await.unwrap().applied().is_none());
     // The parent node has no value: it was only created for the entry below it.
-    assert!(in_time(map.compare_and_set(&nothing, "a", &"0".into())).await.unwrap().applied().is_some());
-    let seen = wait_for_entries(&map, &[("a", "0"), ("a/b", "1")]).await;
+    assert!(in_time(map.compare_and_set(&empty, "a", &"0".into())).await.unwrap().applied().is_some());
+    let view = wait_for_entries(&map, &[("a", "0"), ("a/b", "1")]).await;
 
     // The same value, written again.
     client.set_data("/settings/a", b"0").await.unwrap();
     // The same value and version, but a new node.
     client.multi().delete("/settings/a/b", None).create("/settings/a/b", b"1").await.unwrap();
     for key in ["a", "a/b"] {
-        let outcome = in_time(map.compare_and_set(&seen, key, &"2".into())).await.unwrap();
+        let outcome = in_time(map.compare_and_set(&view, key, &"2".into())).await.unwrap();
         assert_eq!(outcome, Outcome::NotApplied(Reason::Declined), "{key}");
     }
-    let newer = |seen: &View, key: &str| seen.entry(key).map(|entry| entry.set_by());
-    let seen = wait_for_view(&map, |now| ["a", "a/b"].iter().all(|key| newer(now, key) > newer(&seen, key))).await;
+    let set_by = |view: &View, key: &str| view.entry(key).map(|entry| entry.set_by());
+    let view = wait_for_view(&map, |now| ["a", "a/b"].iter().all(|key| set_by(now, key) > set_by(&view, key))).await;
     // Changes of other entries do not matter.
     set(&map, "c", "3").await;
     for key in ["a", "a/b"] {
-        assert!(in_time(map.compare_and_set(&seen, key, &"2".into())).await.unwrap().applied().is_some(), "{key}");
+        assert!(in_time(map.compare_and_set(&view, key, &"2".into())).await.unwrap().applied().is_some(), "{key}");
     }
     wait_for_entries(&map, &[("a", "2"), ("a/b", "2"), ("c", "3")]).await;
 }
@@ -107,11 +109,11 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
     }
     assert_eq!(in_time(map.remove("never")).await.unwrap(), Outcome::NotApplied(Reason::Declined));
 
-    let seen = wait_for_entries(&map, &[("a/b", "x")]).await;
-    assert!(seen.entry("a").is_none() && seen.rejected().next().is_none());
+    let view = wait_for_entries(&map, &[("a/b", "x")]).await;
+    assert!(view.entry("a").is_none() && view.rejected().next().is_none());
     assert_eq!(child_names(&client, "/settings").await, ["a"]);
     // The entry can be set again.
-    assert!(in_time(map.compare_and_set(&seen, "a", &"y".into())).await.unwrap().applied().is_some());
+    assert!(in_time(map.compare_and_set(&view, "a", &"y".into())).await.unwrap().applied().is_some());
     wait_for_entries(&map, &[("a", "y"), ("a/b", "x")]).await;
     // It is no container, which the server would delete with the entries below it.
     let stat = client.exists("/settings/a").await.unwrap().unwrap();
@@ -126,15 +128,16 @@ pub async fn an_entry_that_may_not_be_read_is_reported(context: TestContext) {
     let map = map(&client, "/settings");
     set(&map, "open", "1").await;
 
-    let seen = wait_for_view(&map, |seen| !seen.errors().is_empty() && seen.get("open").is_some()).await;
-    let error = seen.errors().get("/settings/hidden").and_then(Error::code);
-    assert_eq!((error, seen.entry("hidden").is_some()), (Some(ErrorCode::NoAuth), false));
+    let view = wait_for_view(&map, |view| !view.errors().is_empty() && view.get("open").is_some()).await;
+    let error = view.errors().get("/settings/hidden").and_then(Error::code);
+    assert_eq!(error, Some(ErrorCode::NoAuth));
+    assert!(view.entry("hidden").is_none());
     assert_eq!(in_time(map.set("hidden", &"3".into())).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
 
     // The map reads the entry again after a while.
     client.set_acl("/settings/hidden", &[Acl::new(Perms::ALL, "world", "anyone")]).await.unwrap();
-    let seen = wait_for_entries(&map, &[("hidden", "2"), ("open", "1")]).await;
-    assert!(seen.errors().is_empty());
+    let view = wait_for_entries(&map, &[("hidden", "2"), ("open", "1")]).await;
+    assert!(view.errors().is_empty());
 }
 
 pub async fn a_dropped_map_keeps_no_watch(context: TestContext) {
@@ -154,8 +157,8 @@ pub async fn a_dropped_map_keeps_no_watch(context: TestContext) {
 pub async fn whichever_reply_is_lost_an_entry_is_set_once(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         let map = map(&client, &format!("{path}/map")).unique_writes();
-        let nothing = in_time(map.ready()).await.unwrap();
-        let outcome = in_time(map.compare_and_set(&nothing, "a/b", &"one".into())).await.unwrap();
+        let empty = in_time(map.ready()).await.unwrap();
+        let outcome = in_time(map.compare_and_set(&empty, "a/b", &"one".into())).await.unwrap();
         assert!(outcome.applied().is_some());
         let one = wait_for_entries(&map, &[("a/b", "one")]).await;
         assert!(in_time(map.compare_and_set(&one, "a/b", &"two".into())).await.unwrap().applied().is_some());

@@ -1,4 +1,7 @@
-//! Numbers, and other updates of existing data.
+//! Conformance scenarios for [`AtomicNumber`], [`IdAllocator`], and the read-modify-write of
+//! [`update()`].
+//!
+//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
 
 use std::{num::NonZeroU32, time::Duration};
 
@@ -47,11 +50,11 @@ pub async fn data_that_is_no_number_is_an_error_until_it_is_overwritten(context:
 
 pub async fn an_addition_that_overflows_changes_nothing(context: TestContext) {
     let client = context.client().await;
-    for (layout, most) in LAYOUTS.into_iter().zip([i64::MAX, i32::MAX.into(), i64::MAX]) {
+    for (layout, max) in LAYOUTS.into_iter().zip([i64::MAX, i32::MAX.into(), i64::MAX]) {
         let number = AtomicNumber::new(&client, "/full").unwrap().layout(layout);
-        assert_eq!(in_time(number.set(most)).await.unwrap(), Outcome::Applied(()));
+        assert_eq!(in_time(number.set(max)).await.unwrap(), Outcome::Applied(()));
         assert_eq!(in_time(number.add(1)).await.unwrap_err(), NumberError::Overflow);
-        assert_eq!(in_time(number.get()).await.unwrap(), most, "{layout:?}");
+        assert_eq!(in_time(number.get()).await.unwrap(), max, "{layout:?}");
         client.delete("/full").await.unwrap();
     }
 }
@@ -73,10 +76,10 @@ pub async fn an_addition_counts_once_when_its_reply_is_lost(context: TestContext
         let number = AtomicNumber::new(&client, &path).unwrap();
         let outcomes = [in_time(number.add(1)).await.unwrap(), in_time(number.add(1)).await.unwrap()];
 
-        let sure = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Applied(_))).count();
-        let perhaps = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Unknown)).count();
+        let applied = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Applied(_))).count();
+        let unknown = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Unknown)).count();
         let value = usize::try_from(in_time(number.get()).await.unwrap()).unwrap();
-        assert!((sure..=sure + perhaps).contains(&value), "{value} of {outcomes:?}");
+        assert!((applied..=applied + unknown).contains(&value), "{value} of {outcomes:?}");
         assert_eq!(value, 2, "each was applied once");
     })
     .await;
@@ -92,7 +95,7 @@ pub async fn an_exactly_once_addition_always_knows_its_outcome(context: TestCont
         }
         assert_eq!(in_time(number.get()).await.unwrap(), 2);
         in_time(async {
-            // The client deletes the markers in the background.
+            // The client deletes the nodes that mark applied operations in the background.
             while !child_names(&client, &format!("{path}-ops")).await.is_empty() {}
         })
         .await;
@@ -102,15 +105,16 @@ pub async fn an_exactly_once_addition_always_knows_its_outcome(context: TestCont
 
 pub async fn an_update_can_create_change_and_delete_a_node(context: TestContext) {
     let client = context.client().await;
-    let made = in_time(update(&client, "/updated/node", |found| {
+    let created = in_time(update(&client, "/updated/node", |found| {
         assert_eq!(found, None);
         Change::set("one")
     }));
-    assert!(made.await.unwrap().applied().is_some());
+    assert!(created.await.unwrap().applied().is_some());
 
     let changed = in_time(update(&client, "/updated/node", |found| {
         let found = found.expect("it was made");
-        assert_eq!((&*found.data, found.stat.version), (&b"one"[..], 0));
+        assert_eq!(&*found.data, &b"one"[..]);
+        assert_eq!(found.stat.version, 0);
         Change::set("two")
     }));
     let stat = changed.await.unwrap().applied().expect("there is no conflict").expect("it is there");
@@ -144,7 +148,8 @@ pub async fn a_failing_update_function_writes_nothing_and_returns_its_error(cont
     let applied = in_time(try_update(&client, "/number", next)).await.unwrap();
 
     assert!(failures[0].is::<std::num::ParseIntError>() && failures[2].is::<Error>(), "{failures:?}");
-    assert_eq!((failures[1].to_string().as_str(), stat.version), ("there is none", 0));
+    assert_eq!(failures[1].to_string().as_str(), "there is none");
+    assert_eq!(stat.version, 0);
     assert!(applied.applied().is_some());
     assert_eq!(client.get_data("/number").await.unwrap().0, "8");
 }
@@ -158,16 +163,16 @@ pub async fn an_update_sees_concurrent_writes_and_ends_with_its_retry_policy(con
 
     // Each time, another client writes between the read and the write: its request is sent when the
     // function is called.
-    for (policy, seen_twice) in [(RetryPolicy::never(), false), (RetryPolicy::default().attempts(times), true)] {
-        let mut asked = 0;
+    for (policy, expected_calls) in [(RetryPolicy::never(), 1), (RetryPolicy::default().attempts(times), times)] {
+        let mut calls = 0;
         let outcome = in_time(contended.clone().retry(policy).run(|_| {
-            asked += 1;
+            calls += 1;
             client.set_data("/contended", b"theirs").send().detach();
             Change::set("ours")
         }))
         .await;
         assert_eq!(outcome.unwrap(), Outcome::NotApplied(Reason::GaveUp));
-        assert_eq!(asked, if seen_twice { times } else { 1 });
+        assert_eq!(calls, expected_calls);
     }
     assert_eq!(other.get_data("/contended").await.unwrap().0, "theirs");
 }
@@ -181,7 +186,7 @@ pub async fn an_update_ends_at_its_deadline_without_a_connection(context: TestCo
 
     assert_eq!(in_time(number.add(1)).await.unwrap(), Outcome::NotApplied(Reason::GaveUp));
     line.mend();
-    assert_eq!(in_time(number.get()).await.unwrap(), 0, "and is not counted later");
+    assert_eq!(in_time(number.get()).await.unwrap(), 0, "the addition is not applied later");
 }
 
 pub async fn an_update_that_the_server_refuses_was_not_applied(context: TestContext) {
@@ -214,7 +219,9 @@ pub async fn each_id_is_given_out_once(context: TestContext) {
     let mut third = ids(&one, 1);
     let number = AtomicNumber::new(&one, "/ids").unwrap();
     _ = number.set(-2).await.unwrap();
-    assert_eq!((third.take().await, third.take().await, third.take().await), (Ok(-2), Ok(-1), Ok(0)));
+    for expected in [-2, -1, 0] {
+        assert_eq!(third.take().await, Ok(expected));
+    }
     // The number goes back, as after a restore from a backup.
     _ = number.set(-1).await.unwrap();
     for found in [-1, 0, 0, 0] {

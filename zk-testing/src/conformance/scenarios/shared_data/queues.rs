@@ -1,4 +1,9 @@
-//! Queues that delete an item when it is taken.
+//! Conformance scenarios for [`Queue`], [`PriorityQueue`] and [`DelayQueue`], which delete an item
+//! when it is taken.
+//!
+//! A *layout* sets the node names and data format, for compatibility with Curator or kazoo.
+//!
+//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
 
 use std::{
     pin::pin,
@@ -29,14 +34,15 @@ pub async fn items_are_taken_in_order(context: TestContext) {
     let client = context.client().await;
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
         let queue = Queue::new(&client, &format!("/queues/order-{number}")).unwrap().layout(layout);
-        assert_eq!(in_time(queue.try_take()).await.unwrap(), None, "there is not even a node");
-        assert_eq!((queue.len().await.unwrap(), queue.peek().await.unwrap()), (0, None));
+        assert_eq!(in_time(queue.try_take()).await.unwrap(), None, "the parent node does not exist yet");
+        assert_eq!(queue.len().await.unwrap(), 0);
+        assert_eq!(queue.peek().await.unwrap(), None);
 
         for data in ["one", "two", "three"] {
             assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
         }
         client.create(&format!("{}/stranger", queue.path()), b"not an item").await.unwrap();
-        assert_eq!(queue.len().await.unwrap(), 3, "the stranger is no entry");
+        assert_eq!(queue.len().await.unwrap(), 3, "a node with another name is not an item");
         assert_eq!(queue.peek().await.unwrap().expect("it is not empty").data(), "one");
 
         assert_eq!(text(in_time(queue.take()).await.unwrap()), "one");
@@ -59,17 +65,18 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
 
     let curator = Queue::new(&client, "/queues/poison").unwrap().layout(QueueLayout::Curator);
     client.create("/queues/poison", b"").await.unwrap();
-    let poison = [
+    let malformed = [
         &b""[..],
-        b"\x00\x01\x00\x01",                              // no end
-        b"\x00\x01\x00\x01\x01\x7f\xff\xff\xffshort\x02", // longer than there is
-        b"\x00\x01\x00\x01\x01\xff\xff\xff\xff\x02",      // of negative length
+        b"\x00\x01\x00\x01",                              // no end marker
+        b"\x00\x01\x00\x01\x01\x7f\xff\xff\xffshort\x02", // a length beyond the data
+        b"\x00\x01\x00\x01\x01\xff\xff\xff\xff\x02",      // a negative length
         b"\x00\x01\x00\x09\x02",                          // another version
     ];
-    for data in poison {
+    for data in malformed {
         client.create("/queues/poison/queue-", data).sequential().await.unwrap();
         let item = in_time(curator.take()).await.unwrap().into_item();
-        assert_eq!((item.data(), item.parts().len()), (data.into(), 1));
+        assert_eq!(item.data(), data);
+        assert_eq!(item.parts().len(), 1);
     }
 
     let first = client.create("/queues/poison/queue-", b"").sequential().await.unwrap().0;
@@ -146,7 +153,8 @@ pub async fn urgent_items_overtake_and_equal_ones_keep_their_order(context: Test
             assert_eq!(queue.put(priority, data.as_bytes()).await.unwrap(), Put::Done);
         }
         let first = queue.take().await.unwrap().into_item();
-        assert_eq!((first.data(), first.priority()), ("a".into(), Some(5)));
+        assert_eq!(first.data(), "a");
+        assert_eq!(first.priority(), Some(5));
         assert_eq!(queue.put(0, b"fire").await.unwrap(), Put::Done);
         for expected in ["fire", "b", "c"] {
             assert_eq!(text(queue.take().await.unwrap()), expected, "{layout:?}");
@@ -199,9 +207,9 @@ pub async fn numbers_of_existing_entries_are_skipped(context: TestContext) {
 
 pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context: TestContext) {
     let witness = context.client().await;
-    losing_replies(&context, async |client, path, number| {
+    losing_replies(&context, async |client, path, lost_write| {
         let path = format!("{path}/queue");
-        let layout = LAYOUTS[number % LAYOUTS.len()];
+        let layout = LAYOUTS[lost_write % LAYOUTS.len()];
         let queue = Queue::new(&client, &path).unwrap().layout(layout).exact();
         for data in ["one", "two"] {
             assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
@@ -218,29 +226,32 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
 }
 
 pub async fn whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown(context: TestContext) {
-    losing_replies(&context, async |client, path, number| {
+    losing_replies(&context, async |client, path, lost_write| {
         // The queue exists, so the first write is the put and the second one the take.
-        let layout = if number % 2 == 0 { QueueLayout::Simple } else { QueueLayout::Native };
+        let layout = if lost_write % 2 == 0 { QueueLayout::Simple } else { QueueLayout::Native };
         let queue = Queue::new(&client, &path).unwrap().layout(layout);
         let put = in_time(queue.put(b"data")).await.unwrap();
         // The reply to the put is lost. One layout cannot tell whether it was applied, the other
         // can.
-        assert_eq!(put, if number == 0 { Put::Unknown } else { Put::Done });
+        assert_eq!(put, if lost_write == 0 { Put::Unknown } else { Put::Done });
         let taken = in_time(queue.take()).await.unwrap();
-        assert_eq!((taken.is_certain(), taken.into_item().data()), (number != 1, "data".into()));
+        assert_eq!(taken.is_certain(), lost_write != 1);
+        assert_eq!(taken.into_item().data(), "data");
         assert_eq!(queue.len().await.unwrap(), 0);
     })
     .await;
 }
 
+/// After a lost reply, the native layout finds its item by name. With `put_again`, the simple
+/// layout puts it a second time.
 pub async fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request(context: TestContext) {
-    losing_replies(&context, async |client, path, number| {
+    losing_replies(&context, async |client, path, lost_write| {
         let native = Queue::new(&client, &path).unwrap();
         assert_eq!(in_time(native.put(b"native")).await.unwrap(), Put::Done);
         assert_eq!(native.len().await.unwrap(), 1, "found, not put again");
         let simple = native.layout(QueueLayout::Simple).put_again();
         assert_eq!(in_time(simple.put(b"simple")).await.unwrap(), Put::Done);
-        assert_eq!(simple.len().await.unwrap(), if number == 1 { 2 } else { 1 });
+        assert_eq!(simple.len().await.unwrap(), if lost_write == 1 { 2 } else { 1 });
     })
     .await;
 }

@@ -1,4 +1,8 @@
-//! Releases.
+//! Conformance scenarios for [`ConfigReleases`], which publishes a set of settings atomically, as a
+//! *release*.
+//!
+//! Each release is a node below `releases`, and the node `current` names the one that subscribers
+//! see.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -11,13 +15,13 @@ use crate::conformance::{TestContext, follow_until, in_time, losing_replies, wai
 
 /// Waits until a condition holds for the shown release.
 async fn wait_for_release<T: Send + Sync + 'static>(
-    followed: &FollowedRelease<T>,
-    is_it: impl FnMut(&ReleaseView<T>) -> bool,
+    subscriber: &FollowedRelease<T>,
+    is_met: impl FnMut(&ReleaseView<T>) -> bool,
 ) -> ReleaseView<T> {
-    follow_until(followed.current(), async |seen| followed.changed(seen).await.unwrap(), is_it).await
+    follow_until(subscriber.current(), async |view| subscriber.changed(view).await.unwrap(), is_met).await
 }
 
-fn raw(client: &Client, path: &str) -> ConfigReleases<RawSettings> {
+fn raw_releases(client: &Client, path: &str) -> ConfigReleases<RawSettings> {
     ConfigReleases::new(client, path, RawSettings).unwrap()
 }
 
@@ -30,62 +34,63 @@ async fn publish<C: ReleaseCodec>(releases: &ConfigReleases<C>, value: &C::Value
     in_time(releases.publish(value)).await.unwrap().applied().unwrap()
 }
 
-async fn children(client: &Client, path: &str) -> usize {
+async fn child_count(client: &Client, path: &str) -> usize {
     client.exists(path).await.unwrap().map_or(0, |stat| usize::try_from(stat.num_children).unwrap())
 }
 
 pub async fn all_followers_see_a_release_as_a_whole(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
-    let publisher = raw(&one, "/config");
-    let reader = raw(&two, "/config").follow().unwrap();
+    let publisher = raw_releases(&one, "/config");
+    let reader = raw_releases(&two, "/config").follow().unwrap();
     assert!(in_time(reader.ready()).await.unwrap().value().is_none());
 
-    let odd = Settings::from([("a/b".into(), "1".into()), ("..".into(), "2".into()), (String::new(), Bytes::new())]);
-    let first = publish(&publisher, &odd).await;
-    let seen = wait_for_release(&reader, |seen| seen.name() == Some(&first)).await;
-    assert_eq!(seen.value(), Some(&odd));
+    let unusual_keys =
+        Settings::from([("a/b".into(), "1".into()), ("..".into(), "2".into()), (String::new(), Bytes::new())]);
+    let first = publish(&publisher, &unusual_keys).await;
+    let view = wait_for_release(&reader, |view| view.name() == Some(&first)).await;
+    assert_eq!(view.value(), Some(&unusual_keys));
 
     let second = publish(&publisher, &settings(3, "x")).await;
-    let seen = wait_for_release(&reader, |seen| seen.name() == Some(&second)).await;
-    assert_eq!(seen.value(), Some(&settings(3, "x")));
+    let view = wait_for_release(&reader, |view| view.name() == Some(&second)).await;
+    assert_eq!(view.value(), Some(&settings(3, "x")));
     assert!(first < second, "numbers grow");
-    let nothing = publish(&publisher, &Settings::new()).await;
-    let seen = wait_for_release(&reader, |seen| seen.name() == Some(&nothing)).await;
-    assert_eq!(seen.value(), Some(&Settings::new()));
-    assert_eq!(in_time(publisher.list()).await.unwrap(), [first, second, nothing]);
+    let empty = publish(&publisher, &Settings::new()).await;
+    let view = wait_for_release(&reader, |view| view.name() == Some(&empty)).await;
+    assert_eq!(view.value(), Some(&Settings::new()));
+    assert_eq!(in_time(publisher.list()).await.unwrap(), [first, second, empty]);
 }
 
 pub async fn a_large_release_becomes_current_when_it_is_complete(context: TestContext) {
     let client = context.client().await;
-    let releases = raw(&client, "/config");
-    let followed = releases.follow().unwrap();
+    let releases = raw_releases(&client, "/config");
+    let subscriber = releases.follow().unwrap();
     publish(&releases, &settings(1, "small")).await;
-    wait_for_release(&followed, |seen| seen.value().is_some()).await;
+    wait_for_release(&subscriber, |view| view.value().is_some()).await;
 
     // More nodes and more bytes than one transaction takes.
     let mut large = settings(300, "large");
     large.extend([("one".into(), vec![1; 700_000].into()), ("two".into(), vec![2; 700_000].into())]);
     publish(&releases, &large).await;
-    let seen = wait_for_release(&followed, |seen| seen.value() != Some(&settings(1, "small"))).await;
-    assert!(seen.value() == Some(&large), "all of it");
-    assert_eq!(children(&client, "/config/writing").await, 0);
+    let view = wait_for_release(&subscriber, |view| view.value() != Some(&settings(1, "small"))).await;
+    assert!(view.value() == Some(&large), "the release is complete");
+    assert_eq!(child_count(&client, "/config/writing").await, 0);
 }
 
 pub async fn switching_makes_an_earlier_release_current_again(context: TestContext) {
     let client = context.client().await;
-    let releases = raw(&client, "/config");
-    let followed = releases.follow().unwrap();
+    let releases = raw_releases(&client, "/config");
+    let subscriber = releases.follow().unwrap();
     let old = publish(&releases, &settings(2, "old")).await;
     let new = publish(&releases, &settings(2, "new")).await;
-    let seen = wait_for_release(&followed, |seen| seen.name() == Some(&new)).await;
+    let view = wait_for_release(&subscriber, |view| view.name() == Some(&new)).await;
 
-    assert_eq!(in_time(releases.switch_after(&seen, &old)).await.unwrap(), Outcome::Applied(()));
-    let back = wait_for_release(&followed, |seen| seen.name() == Some(&old)).await;
+    assert_eq!(in_time(releases.switch_after(&view, &old)).await.unwrap(), Outcome::Applied(()));
+    let back = wait_for_release(&subscriber, |view| view.name() == Some(&old)).await;
     assert_eq!(back.value(), Some(&settings(2, "old")));
-    assert_eq!(in_time(releases.switch_after(&seen, &new)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    assert_eq!(in_time(releases.switch_after(&view, &new)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     assert_eq!(in_time(releases.switch_to(&new)).await.unwrap(), Outcome::Applied(()));
-    wait_for_release(&followed, |seen| seen.name() == Some(&new)).await;
+    wait_for_release(&subscriber, |view| view.name() == Some(&new)).await;
 
     for missing in ["nothing", "0000000099-0123456789abcdef0123456789abcdef"] {
         assert_eq!(in_time(releases.switch_to(missing)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
@@ -94,7 +99,7 @@ pub async fn switching_makes_an_earlier_release_current_again(context: TestConte
 
 pub async fn old_releases_are_deleted_but_not_the_current_one(context: TestContext) {
     let client = context.client().await;
-    let releases = raw(&client, "/config").keep(100);
+    let releases = raw_releases(&client, "/config").keep(100);
     let mut names = Vec::new();
     for number in 0..5 {
         names.push(publish(&releases, &settings(2, &number.to_string())).await);
@@ -104,7 +109,7 @@ pub async fn old_releases_are_deleted_but_not_the_current_one(context: TestConte
 
     assert_eq!(in_time(releases.clone().keep(2).prune()).await.unwrap(), 2);
     assert_eq!(in_time(releases.list()).await.unwrap(), [&*names[0], &*names[3], &*names[4]]);
-    assert_eq!(children(&client, "/config/releases").await, 4);
+    assert_eq!(child_count(&client, "/config/releases").await, 4);
 
     // Publishing prunes too.
     let last = publish(&releases.clone().keep(1), &settings(1, "last")).await;
@@ -119,7 +124,7 @@ pub async fn old_releases_are_deleted_but_not_the_current_one(context: TestConte
 pub async fn an_incomplete_release_is_not_deleted_while_its_writer_is_connected(context: TestContext) {
     let client = context.client().await;
     let writer = context.client().await;
-    let releases = raw(&client, "/config");
+    let releases = raw_releases(&client, "/config");
     publish(&releases, &settings(1, "a")).await;
     let name = "0000000002-0123456789abcdef0123456789abcdef";
     let release = format!("/config/releases/{name}");
@@ -140,38 +145,39 @@ pub async fn an_incomplete_release_is_not_deleted_while_its_writer_is_connected(
 
 pub async fn a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays(context: TestContext) {
     let client = context.client().await;
-    let releases = raw(&client, "/config");
-    let followed = releases.follow().unwrap();
+    let releases = raw_releases(&client, "/config");
+    let subscriber = releases.follow().unwrap();
     let name = publish(&releases, &settings(3, "a")).await;
-    let whole = wait_for_release(&followed, |seen| seen.value().is_some()).await;
+    let whole = wait_for_release(&subscriber, |view| view.value().is_some()).await;
 
-    let mut seen = whole.clone();
+    let mut view = whole.clone();
     for bad in ["", "nonsense", "0000000099-0123456789abcdef0123456789abcdef"] {
         client.set_data("/config/current", bad).await.unwrap();
-        seen = wait_for_release(&followed, |now| now.rejected().is_some() && now.set_by() != seen.set_by()).await;
-        assert_eq!((seen.name(), seen.value()), (Some(&*name), Some(&settings(3, "a"))), "{bad}");
+        view = wait_for_release(&subscriber, |now| now.rejected().is_some() && now.set_by() != view.set_by()).await;
+        assert_eq!(view.name(), Some(&*name), "{bad}");
+        assert_eq!(view.value(), Some(&settings(3, "a")), "{bad}");
     }
     // An operator may delete a node by hand.
     client.delete(&format!("/config/releases/{name}/db%2F1")).await.unwrap();
     client.set_data("/config/current", format!("{name}\n")).await.unwrap();
-    let damaged = wait_for_release(&followed, |now| now.rejected().is_some() && now.set_by() != seen.set_by()).await;
+    let damaged = wait_for_release(&subscriber, |now| now.rejected().is_some() && now.set_by() != view.set_by()).await;
     assert_eq!(damaged.value(), Some(&settings(3, "a")));
 
     publish(&releases, &settings(1, "b")).await;
-    let seen = wait_for_release(&followed, |seen| seen.rejected().is_none()).await;
-    assert_eq!(seen.value(), Some(&settings(1, "b")));
+    let view = wait_for_release(&subscriber, |view| view.rejected().is_none()).await;
+    assert_eq!(view.value(), Some(&settings(1, "b")));
 }
 
 pub async fn a_dropped_follower_keeps_no_watch(context: TestContext) {
     let client = context.client().await;
     let session = client.session().unwrap();
-    let releases = raw(&client, "/config");
-    let followed = releases.follow().unwrap();
-    in_time(followed.ready()).await.unwrap();
-    let clone = followed.clone();
-    drop(followed);
+    let releases = raw_releases(&client, "/config");
+    let subscriber = releases.follow().unwrap();
+    in_time(subscriber.ready()).await.unwrap();
+    let clone = subscriber.clone();
+    drop(subscriber);
     publish(&releases, &settings(1, "a")).await;
-    wait_for_release(&clone, |seen| seen.value().is_some()).await;
+    wait_for_release(&clone, |view| view.value().is_some()).await;
 
     drop(clone);
     wait_until(|| context.watched_paths(session).is_empty()).await;
@@ -179,20 +185,20 @@ pub async fn a_dropped_follower_keeps_no_watch(context: TestContext) {
 
 pub async fn whichever_reply_is_lost_a_release_is_published_once(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
-        let releases = raw(&client, &path).batch(2);
-        let followed = releases.follow().unwrap();
+        let releases = raw_releases(&client, &path).batch(2);
+        let subscriber = releases.follow().unwrap();
         let small = publish(&releases, &settings(1, "small")).await;
         let large = publish(&releases, &settings(5, "large")).await;
-        let seen = wait_for_release(&followed, |seen| seen.name() == Some(&large)).await;
-        assert_eq!(seen.value(), Some(&settings(5, "large")));
+        let view = wait_for_release(&subscriber, |view| view.name() == Some(&large)).await;
+        assert_eq!(view.value(), Some(&settings(5, "large")));
         assert_eq!(in_time(releases.switch_to(&small)).await.unwrap(), Outcome::Applied(()));
-        let seen = wait_for_release(&followed, |seen| seen.name() == Some(&small)).await;
-        assert_eq!(seen.value(), Some(&settings(1, "small")));
+        let view = wait_for_release(&subscriber, |view| view.name() == Some(&small)).await;
+        assert_eq!(view.value(), Some(&settings(1, "small")));
 
         // No release was published twice or left incomplete.
         assert_eq!(in_time(releases.list()).await.unwrap(), [small.clone(), large]);
-        assert_eq!(in_time(releases.clone().keep(1).prune()).await.unwrap(), 0, "the newest and the one that counts");
-        assert_eq!(children(&client, &format!("{path}/releases")).await, 2);
+        assert_eq!(in_time(releases.clone().keep(1).prune()).await.unwrap(), 0, "the newest and the current one stay");
+        assert_eq!(child_count(&client, &format!("{path}/releases")).await, 2);
     })
     .await;
 }

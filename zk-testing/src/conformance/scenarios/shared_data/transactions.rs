@@ -1,4 +1,5 @@
-//! Transactions over several nodes.
+//! Conformance scenarios for [`transact`], which reads and writes several nodes atomically, and
+//! retries on a conflict.
 
 use std::time::Duration;
 
@@ -54,11 +55,11 @@ pub async fn nodes_that_were_only_read_must_not_change_either(context: TestConte
     let client = context.client().await;
     client.create("/rule", b"on").await.unwrap();
     client.create("/act", b"0").await.unwrap();
-    let mut asked = 0;
+    let mut calls = 0;
     let outcome = in_time(transact(&client, POLICY, async |nodes: &mut Transaction| {
-        asked += 1;
+        calls += 1;
         let rule = nodes.read("/rule").await?.unwrap();
-        if asked == 1 {
+        if calls == 1 {
             // Another client writes between the read and the commit.
             client.set_data("/rule", b"off").send().detach();
         }
@@ -66,29 +67,40 @@ pub async fn nodes_that_were_only_read_must_not_change_either(context: TestConte
     }))
     .await;
 
-    assert_eq!((outcome.unwrap(), asked), (Outcome::Applied(()), 2));
+    assert_eq!(outcome.unwrap(), Outcome::Applied(()));
+    assert_eq!(calls, 2);
     assert_eq!(data(&client, "/act").await.unwrap(), "off");
 }
 
 pub async fn nodes_that_were_missing_must_still_be_missing(context: TestContext) {
+    struct Case {
+        missing: &'static str,
+        attempts: usize,
+        written: &'static str,
+    }
     let client = context.client().await;
     client.create("/act", b"0").await.unwrap();
     // Another client creates the first node meanwhile. For the second one it creates only a distant
     // ancestor, so the node is still missing.
-    for (missing, attempts, written) in [("/missing", 2, "there"), ("/missing/far/below", 1, "missing")] {
-        let mut asked = 0;
+    let cases = [
+        Case { missing: "/missing", attempts: 2, written: "there" },
+        Case { missing: "/missing/far/below", attempts: 1, written: "missing" },
+    ];
+    for Case { missing, attempts, written } in cases {
+        let mut calls = 0;
         let outcome = in_time(transact(&client, POLICY, async |nodes: &mut Transaction| {
-            asked += 1;
+            calls += 1;
             let is_missing = nodes.read(missing).await?.is_none();
-            if asked == 1 {
+            if calls == 1 {
                 client.create("/missing", b"").send().detach();
             }
             nodes.write("/act", if is_missing { "missing" } else { "there" })
         }))
         .await;
 
-        assert_eq!((outcome.unwrap(), asked), (Outcome::Applied(()), attempts), "{missing}");
-        assert_eq!(data(&client, "/act").await.unwrap(), written);
+        assert_eq!(outcome.unwrap(), Outcome::Applied(()), "{missing}");
+        assert_eq!(calls, attempts, "{missing}");
+        assert_eq!(data(&client, "/act").await.unwrap(), written, "{missing}");
         client.delete("/missing").await.unwrap();
     }
     assert_eq!(client.get_children("/").await.unwrap().0.len(), 1, "reading creates no node");

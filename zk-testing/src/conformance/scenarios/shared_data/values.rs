@@ -1,4 +1,5 @@
-//! Shared values.
+//! Conformance scenarios for [`SharedValue`], a typed value in one node that clients cache and
+//! update.
 
 use zk_proto::{
     client::{Client, Error},
@@ -10,24 +11,24 @@ use crate::conformance::{TestContext, follow_until, in_time, losing_replies, wai
 /// Waits until a value is shown that meets a condition.
 async fn wait_for_value<C: ValueCodec>(
     shared: &SharedValue<C>,
-    is_it: impl FnMut(&SharedView<C::Value>) -> bool,
+    is_met: impl FnMut(&SharedView<C::Value>) -> bool,
 ) -> SharedView<C::Value> {
-    follow_until(shared.current(), async |seen| shared.changed(seen).await.unwrap(), is_it).await
+    follow_until(shared.current(), async |view| shared.changed(view).await.unwrap(), is_met).await
 }
 
 fn has_value<T: PartialEq>(value: T) -> impl FnMut(&SharedView<T>) -> bool {
-    move |seen| seen.value() == Some(&value)
+    move |view| view.value() == Some(&value)
 }
 
-fn count(client: &Client, path: &str) -> SharedCount {
+fn shared_count(client: &Client, path: &str) -> SharedCount {
     SharedValue::new(client, path, Count).unwrap()
 }
 
 pub async fn the_first_initial_value_wins_and_all_clients_see_it(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
-    let first = count(&one, "/shared/count");
-    let second = count(&two, "/shared/count");
+    let first = shared_count(&one, "/shared/count");
+    let second = shared_count(&two, "/shared/count");
     assert!(in_time(first.ready()).await.unwrap().value().is_none());
 
     assert!(in_time(first.set_if_missing(&7)).await.unwrap().applied().is_some());
@@ -39,8 +40,8 @@ pub async fn the_first_initial_value_wins_and_all_clients_see_it(context: TestCo
 
 pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
     let client = context.client().await;
-    let one = count(&client, "/count");
-    let two = count(&context.client().await, "/count");
+    let one = shared_count(&client, "/count");
+    let two = shared_count(&context.client().await, "/count");
     let add = |count: Option<i32>| Some(count.unwrap_or_default() + 1);
 
     for shared in [&one, &two, &one] {
@@ -59,19 +60,20 @@ pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
 
 pub async fn a_value_is_set_only_if_it_is_unchanged_since_it_was_read(context: TestContext) {
     let client = context.client().await;
-    let shared = count(&client, "/shared");
-    let nothing = in_time(shared.ready()).await.unwrap();
-    assert!(in_time(shared.compare_and_set(&nothing, &1)).await.unwrap().applied().is_some());
-    let seen = wait_for_value(&shared, has_value(1)).await;
+    let shared = shared_count(&client, "/shared");
+    let empty = in_time(shared.ready()).await.unwrap();
+    assert!(in_time(shared.compare_and_set(&empty, &1)).await.unwrap().applied().is_some());
+    let view = wait_for_value(&shared, has_value(1)).await;
 
     // The same value, written again.
     client.set_data("/shared", b"\0\0\0\x01").await.unwrap();
-    assert_eq!(in_time(shared.compare_and_set(&seen, &2)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
-    let seen = in_time(shared.changed(&seen)).await.unwrap();
-    assert!(in_time(shared.compare_and_set(&seen, &2)).await.unwrap().applied().is_some());
+    assert_eq!(in_time(shared.compare_and_set(&view, &2)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    let view = in_time(shared.changed(&view)).await.unwrap();
+    assert!(in_time(shared.compare_and_set(&view, &2)).await.unwrap().applied().is_some());
     wait_for_value(&shared, has_value(2)).await;
 }
 
+/// `compare_and_set` fails if the node was recreated, even though its version is the same.
 pub async fn a_recreated_value_is_another_one_at_any_version(context: TestContext) {
     let client = context.client().await;
     client.create("/anew", b"old").await.unwrap();
@@ -90,7 +92,7 @@ pub async fn a_recreated_value_is_another_one_at_any_version(context: TestContex
     client.set_data("/anew", b"newer").await.unwrap();
     wait_for_value(&shared, has_value("newer".into())).await;
     client.delete("/anew").await.unwrap();
-    wait_for_value(&shared, |seen| seen.value().is_none()).await;
+    wait_for_value(&shared, |view| view.value().is_none()).await;
     client.create("/anew", b"newest").await.unwrap();
     wait_for_value(&shared, has_value("newest".into())).await;
 }
@@ -100,7 +102,7 @@ pub async fn a_dropped_value_keeps_no_session_and_no_watch(context: TestContext)
     client.create("/dropped", b"x").await.unwrap();
     let session = client.session().unwrap();
     let shared = SharedValue::new(&client, "/dropped", Raw).unwrap();
-    wait_for_value(&shared, |seen| seen.value().is_some()).await;
+    wait_for_value(&shared, |view| view.value().is_some()).await;
     let clone = shared.clone();
     drop(shared);
     assert!(clone.current().value().is_some());
@@ -112,8 +114,8 @@ pub async fn a_dropped_value_keeps_no_session_and_no_watch(context: TestContext)
 pub async fn whichever_reply_is_lost_a_value_is_set_once(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         let shared = SharedValue::new(&client, &format!("{path}/value"), Utf8).unwrap().unique_writes();
-        let nothing = in_time(shared.ready()).await.unwrap();
-        assert!(in_time(shared.compare_and_set(&nothing, &"one".into())).await.unwrap().applied().is_some());
+        let empty = in_time(shared.ready()).await.unwrap();
+        assert!(in_time(shared.compare_and_set(&empty, &"one".into())).await.unwrap().applied().is_some());
         let one = wait_for_value(&shared, has_value("one".into())).await;
         assert!(in_time(shared.compare_and_set(&one, &"two".into())).await.unwrap().applied().is_some());
         wait_for_value(&shared, has_value("two".into())).await;

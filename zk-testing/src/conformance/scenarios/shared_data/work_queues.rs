@@ -1,4 +1,9 @@
-//! Work queues.
+//! Conformance scenarios for [`WorkQueue`] and [`IdQueue`], which keep an item until a worker
+//! acknowledges it.
+//!
+//! A worker *claims* an item with an ephemeral node, so that no other worker gets it.
+//!
+//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
 
 use std::time::Duration;
 
@@ -31,17 +36,19 @@ pub async fn an_item_is_delivered_to_one_worker_and_deleted_when_acknowledged(co
     let client = context.client().await;
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
         let queue = WorkQueue::new(&client, &format!("/work/one-{number}")).unwrap().layout(layout);
-        assert!(in_time(queue.try_take()).await.unwrap().is_none(), "there is not even a node");
+        assert!(in_time(queue.try_take()).await.unwrap().is_none(), "the parent node does not exist yet");
         for data in ["one", "two"] {
             assert_eq!(in_time(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
         }
 
         let one = in_time(queue.take()).await.unwrap();
         let two = in_time(queue.take()).await.unwrap();
-        assert_eq!((text(&one), text(&two)), ("one".into(), "two".into()), "{layout:?}");
-        assert!(in_time(queue.try_take()).await.unwrap().is_none(), "both are worked on");
-        assert_eq!(queue.len().await.unwrap(), 2, "and are still there");
-        assert_eq!((one.status(), one.session()), (LockStatus::Held, client.session().unwrap()));
+        assert_eq!(text(&one), "one", "{layout:?}");
+        assert_eq!(text(&two), "two", "{layout:?}");
+        assert!(in_time(queue.try_take()).await.unwrap().is_none(), "both are claimed");
+        assert_eq!(queue.len().await.unwrap(), 2, "claimed items stay in the queue");
+        assert_eq!(one.status(), LockStatus::Held);
+        assert_eq!(one.session(), client.session().unwrap());
 
         assert_eq!(in_time(one.ack()).await.unwrap(), Settled::Done);
         assert_eq!(in_time(two.ack()).await.unwrap(), Settled::Done);
@@ -61,11 +68,7 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
     assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Done);
     for path in ["/kazoo", "/kazoo/entries", "/kazoo/taken"] {
         let owner = client.exists(path).await.unwrap().expect("it is there").ephemeral_owner;
-        assert_eq!(
-            owner,
-            SessionId(0),
-            "{path} stays when it is empty: a worker of kazoo's that waits there fails when it goes"
-        );
+        assert_eq!(owner, SessionId(0), "{path} stays when it is empty: a waiting kazoo worker fails if it is deleted");
     }
 
     let curator = WorkQueue::new(&client, "/curator").unwrap().layout(WorkLayout::Curator);
@@ -115,7 +118,8 @@ pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext
     assert_eq!(in_time(lost.lost()).await, Loss::Removed);
 
     let again = in_time(WorkQueue::new(&other, "/work/claim").unwrap().divert_after(9).take()).await.unwrap();
-    assert_eq!((again.count(), again.claim()), (Some(2), lost.claim()), "the claims have the same name");
+    assert_eq!(again.count(), Some(2));
+    assert_eq!(again.claim(), lost.claim(), "the claims have the same name");
     assert_eq!(in_time(lost.ack()).await.unwrap(), Settled::ClaimLost, "the count tells the claims apart");
     // The late acknowledgement must not delete the second claim.
     in_time(client.sync("/")).await.unwrap();
@@ -134,11 +138,11 @@ pub async fn an_item_is_gone_when_another_client_deletes_it(context: TestContext
 
 pub async fn an_acknowledgement_does_not_delete_another_item_of_the_same_name(context: TestContext) {
     let client = context.client().await;
-    for (number, most_claims) in [None, Some(5)].into_iter().enumerate() {
+    for (number, max_claims) in [None, Some(5)].into_iter().enumerate() {
         let path = format!("/work/again-{number}");
         let mut queue = WorkQueue::new(&client, &path).unwrap().layout(WorkLayout::Curator);
-        if let Some(most_claims) = most_claims {
-            queue = queue.divert_after(most_claims);
+        if let Some(max_claims) = max_claims {
+            queue = queue.divert_after(max_claims);
         }
         assert_eq!(queue.put(b"one").await.unwrap(), Put::Done);
         let delivery = in_time(queue.take()).await.unwrap();
@@ -148,7 +152,7 @@ pub async fn an_acknowledgement_does_not_delete_another_item_of_the_same_name(co
         assert_eq!(queue.put(b"two").await.unwrap(), Put::Done);
         assert!(client.exists(delivery.item().path()).await.unwrap().is_some());
 
-        assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Gone, "{most_claims:?}");
+        assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Gone, "{max_claims:?}");
 
         let next = in_time(queue.take()).await.unwrap();
         assert_eq!(text(&next), "two");
@@ -164,7 +168,8 @@ pub async fn a_returned_item_keeps_its_place_or_goes_to_the_end(context: TestCon
     in_time(first.nack()).await.unwrap();
 
     let again = in_time(queue.take()).await.unwrap();
-    assert_eq!((text(&again), again.item().id()), ("one".into(), id));
+    assert_eq!(text(&again), "one");
+    assert_eq!(again.item().id(), id);
     drop(again);
     // After a drop, the claim is deleted in the background.
     while !child_names(&client, "/work/back/taken").await.is_empty() {}
@@ -188,15 +193,18 @@ pub async fn an_item_claimed_too_often_becomes_a_dead_letter(context: TestContex
         }
         for count in 1..=2 {
             let delivery = in_time(queue.take()).await.unwrap();
-            assert_eq!((text(&delivery), delivery.count()), ("poison".into(), Some(count)));
+            assert_eq!(text(&delivery), "poison");
+            assert_eq!(delivery.count(), Some(count));
             in_time(delivery.nack()).await.unwrap();
         }
 
         let next = in_time(queue.take()).await.unwrap();
-        assert_eq!((text(&next), next.count()), ("fine".into(), Some(1)), "{layout:?}");
+        assert_eq!(text(&next), "fine", "{layout:?}");
+        assert_eq!(next.count(), Some(1), "{layout:?}");
         assert_eq!(queue.len().await.unwrap(), 1);
         let dead = in_time(queue.dead_letters().take()).await.unwrap();
-        assert_eq!((text(&dead), dead.count()), ("poison".into(), None));
+        assert_eq!(text(&dead), "poison");
+        assert_eq!(dead.count(), None);
         assert_eq!(in_time(dead.ack()).await.unwrap(), Settled::Done);
         assert_eq!(in_time(next.ack()).await.unwrap(), Settled::Done);
     }
@@ -209,15 +217,17 @@ pub async fn an_item_is_removed_by_its_id_unless_it_is_claimed(context: TestCont
         assert_eq!(queue.put(id, data.as_bytes()).await.unwrap(), Put::Done);
     }
     let first = in_time(queue.take()).await.unwrap();
-    assert_eq!((text(&first), first.item().key()), ("one".into(), Some("a")));
+    assert_eq!(text(&first), "one");
+    assert_eq!(first.item().key(), Some("a"));
 
-    assert_eq!(in_time(queue.remove("a")).await.unwrap(), 1, "the other one is in work");
+    assert_eq!(in_time(queue.remove("a")).await.unwrap(), 1, "the other one is claimed");
     assert_eq!(in_time(queue.remove("none")).await.unwrap(), 0);
     assert_eq!(in_time(first.requeue_at_tail()).await.unwrap(), Settled::Done);
 
     for (id, expected) in [("b", "two"), ("a", "one")] {
         let delivery = in_time(queue.take()).await.unwrap();
-        assert_eq!((text(&delivery), delivery.item().key()), (expected.into(), Some(id)), "it keeps its id");
+        assert_eq!(text(&delivery), expected);
+        assert_eq!(delivery.item().key(), Some(id), "it keeps its id");
         assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Done);
     }
     assert!(queue.is_empty().await.unwrap());
@@ -244,7 +254,8 @@ pub async fn removing_by_id_does_not_list_a_long_queue_each_time(context: TestCo
     for number in 0..ENTRIES {
         assert_eq!(in_time(queue.put(&number.to_string(), b"")).await.unwrap(), Put::Done);
     }
-    // The first call finds that the queue is long, and the second one begins to keep the list.
+    // The first call finds that the queue is long, and the second one begins to cache the child
+    // list.
     for id in ["1", "2"] {
         assert_eq!(in_time(queue.remove(id)).await.unwrap(), 1);
     }

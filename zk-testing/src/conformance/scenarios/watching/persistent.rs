@@ -1,5 +1,5 @@
-//! Persistent watches, alone and together with one-shot ones on the same path, which servers before
-//! 3.9 do not keep apart.
+//! Conformance scenarios for persistent watches, alone and together with one-shot ones on the same
+//! path, which servers before 3.9 do not keep apart.
 
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ fn assert_events<const N: usize>(watcher: &mut Watcher, expected: [(WatchedEvent
     assert_eq!(received_events(watcher), expected.map(|(kind, path)| (kind, path.to_string())));
 }
 
+/// A recursive watch reports changes of all descendants, but never `NodeChildrenChanged`.
 pub async fn a_recursive_watch_reports_every_descendant_and_no_list(context: TestContext) {
     let client = context.client().await;
     let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
@@ -26,7 +27,7 @@ pub async fn a_recursive_watch_reports_every_descendant_and_no_list(context: Tes
     client.create("/nodes", b"").await.unwrap();
     client.create("/node/a", b"").await.unwrap();
     // An event of the other watch must not be taken for one of the recursive watch.
-    let (_, _, mut list) = client.get_children("/node/a").watch().await.unwrap();
+    let (_, _, mut children) = client.get_children("/node/a").watch().await.unwrap();
     client.create("/node/a/b", b"").await.unwrap();
     client.set_data("/node/a/b", b"").await.unwrap();
     client.delete("/node/a/b").await.unwrap();
@@ -43,7 +44,7 @@ pub async fn a_recursive_watch_reports_every_descendant_and_no_list(context: Tes
             (NodeDataChanged, "/node"),
         ],
     );
-    assert_events(&mut list, [(NodeChildrenChanged, "/node/a")]);
+    assert_events(&mut children, [(NodeChildrenChanged, "/node/a")]);
 }
 
 pub async fn nested_recursive_watches_each_report_everything(context: TestContext) {
@@ -71,14 +72,14 @@ pub async fn a_persistent_watch_stays_when_one_shot_ones_on_its_path_fire(contex
 
     for _ in 0..3 {
         let (_, _, mut data) = client.get_data("/node").watch().await.unwrap();
-        let (_, _, mut list) = client.get_children("/node").watch().await.unwrap();
+        let (_, _, mut children) = client.get_children("/node").watch().await.unwrap();
         let (path, _) = client.create("/node/child-", b"").sequential().await.unwrap();
         client.set_data("/node", b"").await.unwrap();
         client.set_data("/node", b"").await.unwrap();
         client.delete(&path).await.unwrap();
 
         assert_events(&mut data, [(NodeDataChanged, "/node")]);
-        assert_events(&mut list, [(NodeChildrenChanged, "/node")]);
+        assert_events(&mut children, [(NodeChildrenChanged, "/node")]);
         assert_events(
             &mut persistent,
             [
@@ -108,6 +109,8 @@ pub async fn a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire(context
     assert_events(&mut tree, expected);
 }
 
+/// With a recursive watch on the same path, child watches still fire for a child that the client
+/// may not read.
 pub async fn a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list(context: TestContext) {
     let servers = context.servers();
     let client = context.connect(&servers).await;
@@ -115,14 +118,14 @@ pub async fn a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list(co
     in_time(other.add_auth(AuthInfo::digest("bob", "secret"))).await.unwrap();
     for (node, recursive_first) in [("/a", true), ("/b", false)] {
         client.create(node, b"").await.unwrap();
-        let (mut list, mut persistent);
+        let (mut children, mut persistent);
         let _tree;
         if recursive_first {
             _tree = client.add_watch(node, PersistentRecursive).await.unwrap();
-            (_, _, list) = client.get_children(node).watch().await.unwrap();
+            (_, _, children) = client.get_children(node).watch().await.unwrap();
             persistent = client.add_watch(node, Persistent).await.unwrap();
         } else {
-            (_, _, list) = client.get_children(node).watch().await.unwrap();
+            (_, _, children) = client.get_children(node).watch().await.unwrap();
             persistent = client.add_watch(node, Persistent).await.unwrap();
             _tree = client.add_watch(node, PersistentRecursive).await.unwrap();
         }
@@ -131,7 +134,7 @@ pub async fn a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list(co
             other.create(&format!("{node}/hidden-{number}"), b"").acl(&Acl::creator_all()).await.unwrap();
             assert_eq!(next_event(&mut persistent).await, (NodeChildrenChanged, node.to_string()));
         }
-        assert_eq!(next_event(&mut list).await, (NodeChildrenChanged, node.to_string()));
+        assert_eq!(next_event(&mut children).await, (NodeChildrenChanged, node.to_string()));
     }
 }
 
@@ -165,13 +168,14 @@ pub async fn both_kinds_of_persistent_watches_work_on_one_path_in_either_order(c
 
             let (persistent, tree) =
                 if modes[0] == Persistent { (&mut first, &mut second) } else { (&mut second, &mut first) };
-            let list = (NodeChildrenChanged, node);
-            assert_events(persistent, [list, (NodeDataChanged, node), list]);
+            let children = (NodeChildrenChanged, node);
+            assert_events(persistent, [children, (NodeDataChanged, node), children]);
             assert_events(tree, [(NodeCreated, &*child), (NodeDataChanged, node), (NodeDeleted, &*child)]);
         }
     }
 }
 
+/// A recursive watch misses no event while one-shot watches on its path are set and dropped.
 pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: TestContext) {
     const CHILDREN: usize = 250;
     // In single bytes, that many take minutes on a busy machine.
@@ -183,15 +187,15 @@ pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: Tes
     let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
     let writer = context.spawn(async move {
         let begin = Instant::now();
-        let mut made = 0;
-        while made < CHILDREN && begin.elapsed() < LIMIT {
-            let path = format!("/node/{made}");
+        let mut created = 0;
+        while created < CHILDREN && begin.elapsed() < LIMIT {
+            let path = format!("/node/{created}");
             other.create(&path, b"").await.unwrap();
             // Keeps the list of children short, because it is read again and again.
             other.delete(&path).await.unwrap();
-            made += 1;
+            created += 1;
         }
-        made
+        created
     });
 
     let mut reported = 0;

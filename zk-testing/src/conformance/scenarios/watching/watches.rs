@@ -1,4 +1,5 @@
-//! One-shot watches, and the removal of watches that no watcher needs any more.
+//! Conformance scenarios for one-shot watches, and for removing a watch from the server when its
+//! last [`Watcher`] is dropped.
 
 use zk_proto::{
     client::{Client, Error, WatchEnd, Watcher},
@@ -127,14 +128,14 @@ pub async fn only_the_kind_of_watch_without_a_watcher_is_removed(context: TestCo
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();
     let (_, _, data) = client.get_data("/node").watch().await.unwrap();
-    let (_, _, mut list) = client.get_children("/node").watch().await.unwrap();
+    let (_, _, mut children) = client.get_children("/node").watch().await.unwrap();
 
     drop(data);
 
     assert!(!has_watch(&client, "/node", WatcherType::Data).await);
     assert!(has_watch(&client, "/node", WatcherType::Children).await);
     client.create("/node/child", b"").await.unwrap();
-    assert_eq!(received_events(&mut list).len(), 1);
+    assert_eq!(received_events(&mut children).len(), 1);
 }
 
 pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestContext) {
@@ -143,11 +144,11 @@ pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestCont
     let mut kept = Vec::new();
     for round in 0..50 {
         let (_, _, data) = client.get_data("/node").watch().await.unwrap();
-        let (_, _, list) = client.get_children("/node").watch().await.unwrap();
+        let (_, _, children) = client.get_children("/node").watch().await.unwrap();
         let persistent = client.add_watch("/node", Persistent).await.unwrap();
         let tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
         // Each round keeps another watch, and drops the others in another order.
-        let mut all = [data, list, persistent, tree];
+        let mut all = [data, children, persistent, tree];
         all.rotate_left(round % 4);
         let [stays, rest @ ..] = all;
         drop(rest);
