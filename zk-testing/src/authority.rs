@@ -11,6 +11,11 @@ use rcgen::{
     KeyIdMethod, KeyPair, KeyUsagePurpose, RevocationReason, RevokedCertParams, SerialNumber, date_time_ymd,
 };
 
+/// The year in which valid certificates expire.
+const FAR_FUTURE_YEAR: i32 = 4000;
+/// The year in which expired certificates expired, and revoked ones were revoked.
+const PAST_YEAR: i32 = 2000;
+
 /// A certificate authority for tests, which issues any certificate.
 ///
 /// ```
@@ -59,17 +64,17 @@ impl Authority {
     /// Issues a certificate for a server with these names and addresses, or for a client. The
     /// subject is `CN=` and the first of them.
     pub fn issue<const N: usize>(&self, names: [&str; N]) -> Identity {
-        self.issue_until(names, 4_000)
+        self.issue_until(names, FAR_FUTURE_YEAR)
     }
 
     /// As [`issue`](Self::issue), with a certificate that has expired long ago.
     pub fn issue_expired<const N: usize>(&self, names: [&str; N]) -> Identity {
-        self.issue_until(names, 2_000)
+        self.issue_until(names, PAST_YEAR)
     }
 
     /// As [`issue`](Self::issue), with a certificate that is valid for this long.
     pub fn issue_for<const N: usize>(&self, names: [&str; N], validity: Duration) -> Identity {
-        let (mut params, key, serial) = params(names, 4_000);
+        let (mut params, key, serial) = params(names, FAR_FUTURE_YEAR);
         params.not_after = (SystemTime::now() + validity).into();
         self.sign(&params, &key, serial)
     }
@@ -77,13 +82,13 @@ impl Authority {
     /// Issues a certificate for a server as old tools do: with its name as common name, and without
     /// a subject alternative name.
     pub fn issue_by_common_name(&self, name: &str) -> Identity {
-        let (mut params, key, serial) = params([], 4_000);
+        let (mut params, key, serial) = params([], FAR_FUTURE_YEAR);
         params.distinguished_name.push(DnType::CommonName, name);
         self.sign(&params, &key, serial)
     }
 
-    fn issue_until<const N: usize>(&self, names: [&str; N], year: i32) -> Identity {
-        let (params, key, serial) = params(names, year);
+    fn issue_until<const N: usize>(&self, names: [&str; N], expiry_year: i32) -> Identity {
+        let (params, key, serial) = params(names, expiry_year);
         self.sign(&params, &key, serial)
     }
 
@@ -96,13 +101,13 @@ impl Authority {
     pub fn revoke<'a>(&self, revoked: impl IntoIterator<Item = &'a Identity>) -> String {
         let revoked_certs = revoked.into_iter().map(|identity| RevokedCertParams {
             serial_number: identity.serial.clone(),
-            revocation_time: date_time_ymd(2_000, 1, 1),
+            revocation_time: date_time_ymd(PAST_YEAR, 1, 1),
             reason_code: Some(RevocationReason::KeyCompromise),
             invalidity_date: None,
         });
         let params = CertificateRevocationListParams {
-            this_update: date_time_ymd(2_000, 1, 1),
-            next_update: date_time_ymd(4_000, 1, 1),
+            this_update: date_time_ymd(PAST_YEAR, 1, 1),
+            next_update: date_time_ymd(FAR_FUTURE_YEAR, 1, 1),
             crl_number: SerialNumber::from(1),
             issuing_distribution_point: None,
             revoked_certs: revoked_certs.collect(),
@@ -114,12 +119,12 @@ impl Authority {
 }
 
 /// Creates a key, and the parameters of a certificate for it.
-fn params<const N: usize>(names: [&str; N], year: i32) -> (CertificateParams, KeyPair, SerialNumber) {
+fn params<const N: usize>(names: [&str; N], expiry_year: i32) -> (CertificateParams, KeyPair, SerialNumber) {
     let mut params =
         CertificateParams::new(names.map(str::to_owned)).expect("what is to be certified is a name or an address");
     params.distinguished_name.push(DnType::CommonName, names.first().copied().unwrap_or("nobody"));
     params.not_before = date_time_ymd(1990, 1, 1);
-    params.not_after = date_time_ymd(year, 1, 1);
+    params.not_after = date_time_ymd(expiry_year, 1, 1);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate().expect("there is randomness");
     // Derived from the key, as in rcgen: positive, and different for each key.
@@ -132,32 +137,30 @@ fn params<const N: usize>(names: [&str; N], year: i32) -> (CertificateParams, Ke
 
 impl Identity {
     /// Creates a self-signed certificate for a server, as `openssl req -x509` does: it is marked as
-    /// that of an authority.
+    /// a CA certificate.
     pub fn self_signed<const N: usize>(names: [&str; N]) -> Self {
-        Self::self_signed_until(names, 4_000, true)
+        Self::self_signed_until(names, FAR_FUTURE_YEAR, IsCa::Ca(BasicConstraints::Unconstrained))
     }
 
-    /// As [`self_signed`](Self::self_signed), but not marked as that of an authority, as `keytool`
+    /// As [`self_signed`](Self::self_signed), but not marked as a CA certificate, as `keytool`
     /// does.
     pub fn self_signed_leaf<const N: usize>(names: [&str; N]) -> Self {
-        Self::self_signed_until(names, 4_000, false)
+        Self::self_signed_until(names, FAR_FUTURE_YEAR, IsCa::NoCa)
     }
 
     /// As [`self_signed`](Self::self_signed), with a certificate that has expired long ago.
     pub fn self_signed_expired<const N: usize>(names: [&str; N]) -> Self {
-        Self::self_signed_until(names, 2_000, true)
+        Self::self_signed_until(names, PAST_YEAR, IsCa::Ca(BasicConstraints::Unconstrained))
     }
 
-    fn self_signed_until<const N: usize>(names: [&str; N], year: i32, is_authority: bool) -> Self {
-        let (mut params, key, serial) = params(names, year);
-        if is_authority {
-            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        }
+    fn self_signed_until<const N: usize>(names: [&str; N], expiry_year: i32, is_ca: IsCa) -> Self {
+        let (mut params, key, serial) = params(names, expiry_year);
+        params.is_ca = is_ca;
         let certificate = params.self_signed(&key).expect("a key may sign for itself");
         Self { certificates: certificate.pem(), key: key.serialize_pem(), serial }
     }
 
-    /// Writes certificate and key to files of a directory, and returns them.
+    /// Writes certificate and key to files in `directory`, and returns the two paths.
     ///
     /// # Errors
     ///

@@ -20,7 +20,7 @@
 //! breaks them on demand: kill, pause, restart, partition. It knows nothing about any client
 //! library, so a test can use whichever it likes.
 //!
-//! [`server`] is a ZooKeeper server in memory, as a pure machine of bytes and time, and
+//! [`server`] is an in-memory ZooKeeper server, written as a sans-IO state machine, and
 //! [`TestServer`] serves it on a port of the loopback interface: the same answers in a millisecond,
 //! without Java, and with faults on demand.
 //!

@@ -1,5 +1,5 @@
-//! Names of the first release. Programs that use them still compile, and the compiler tells the new
-//! name.
+//! Deprecated names from the first release. Programs that use them still compile, and the compiler
+//! suggests the new name.
 //!
 //! Enums are re-exported, because `use Alias::Variant` does not compile with a type alias. The
 //! compiler does not warn about deprecated re-exports.

@@ -1,4 +1,4 @@
-//! Settings for servers, and the start of servers with them.
+//! Configures and starts real ZooKeeper servers.
 
 use std::{
     collections::BTreeMap,
@@ -24,9 +24,9 @@ const PORT_TRIES: usize = 5;
 
 /// Settings for a [`Server`] or an [`Ensemble`].
 ///
-/// The defaults suit tests: all four-letter words, TTL nodes, no limit on connections, no waiting
-/// for the disk, a check for empty containers every second, and a tick of 500 ms, which bounds
-/// session timeouts to 1 to 60 seconds.
+/// The defaults suit tests: all four-letter words, TTL nodes, no limit on connections, no fsync, a
+/// check for empty containers every second, and a tick of 500 ms, which bounds session timeouts to
+/// 1 to 60 seconds.
 ///
 /// ```no_run
 /// use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A Kerberos realm for tests: MIT's key server in a child process, with a database in a temporary
-//! directory.
+//! A Kerberos realm for tests: MIT's key distribution center (KDC) in a child process, with a
+//! database in a temporary directory.
 
 use std::{
     env,
@@ -19,10 +19,10 @@ use super::launch::{
     process::Process,
 };
 
-const TIME_LIMIT: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A key server (KDC) for the realm `EXAMPLE.COM`, in a child process. Dropping it ends the process
-/// and removes its directory.
+/// A key distribution center (KDC) for the realm `EXAMPLE.COM`, in a child process. Dropping it
+/// ends the process and removes its directory.
 ///
 /// It needs MIT Kerberos, which `.ci/install kerberos` of this repository installs on Debian and
 /// Ubuntu. Programs find the realm by the variables in [`environment`](Self::environment), which
@@ -37,7 +37,7 @@ impl Kdc {
     /// The realm's name.
     pub const REALM: &str = "EXAMPLE.COM";
 
-    /// Creates a realm without principals, and starts its key server.
+    /// Creates a realm without principals, and starts its KDC.
     ///
     /// # Errors
     ///
@@ -51,7 +51,7 @@ impl Kdc {
         Ok(kdc)
     }
 
-    /// Starts a stopped key server again, at the same port and with all principals. It answers when
+    /// Starts a stopped KDC again, at the same port and with all principals. It answers when
     /// this returns.
     ///
     /// # Errors
@@ -61,7 +61,7 @@ impl Kdc {
         let log = fs::File::options().create(true).append(true).open(self.path("log"))?;
         let command: Vec<OsString> = vec![program("krb5kdc")?.into(), "-n".into()];
         let mut process = Process::start(&command, &self.environment(), self.files.directory(), &log)?;
-        let deadline = Instant::now() + TIME_LIMIT;
+        let deadline = Instant::now() + START_TIMEOUT;
         while TcpStream::connect(loopback(self.port)).is_err() {
             if process.exit_status()?.is_some() || Instant::now() > deadline {
                 let log = fs::read_to_string(self.path("log")).unwrap_or_default();
@@ -73,7 +73,7 @@ impl Kdc {
         Ok(())
     }
 
-    /// Ends the key server's process.
+    /// Stops the KDC.
     pub fn stop(&self) {
         *self.process() = None;
     }
@@ -135,7 +135,7 @@ impl Kdc {
     fn krb5_conf(&self) -> String {
         let realm = Self::REALM;
         let port = self.port;
-        // Uses names as they are given, and soon gives up a key server that does not answer.
+        // Turns off DNS lookups and host name canonicalization, and uses a short KDC timeout.
         format!(
             "[libdefaults]\n default_realm = {realm}\n dns_lookup_realm = false\n dns_lookup_kdc = false\n \
              dns_canonicalize_hostname = false\n rdns = false\n udp_preference_limit = 1\n kdc_timeout = 2s\n\
@@ -147,8 +147,7 @@ impl Kdc {
     fn kdc_conf(&self) -> String {
         let realm = Self::REALM;
         let port = self.port;
-        // The key server listens on TCP only, because a socket on the UDP port of that number
-        // reserves it.
+        // The KDC listens on TCP only, because `free_port` keeps the UDP port of that number bound.
         let [database, stash, acl] = ["principal", "stash", "acl"].map(|file| self.path(file).display().to_string());
         format!(
             "[kdcdefaults]\n kdc_listen = \"\"\n kdc_tcp_listen = 127.0.0.1:{port}\n\
@@ -172,7 +171,7 @@ impl fmt::Debug for Kdc {
     }
 }
 
-/// Finds a program. Those of administrators are not in every user's path.
+/// Finds a program. Also searches the `sbin` directories, which are not in every user's `PATH`.
 fn program(name: &str) -> io::Result<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let directories = env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);

@@ -1,9 +1,9 @@
-//! What a server says it is, asked with `srvr`.
+//! A server's mode, such as leader or follower, as the four-letter word `srvr` reports it.
 
 use std::fmt;
 use std::io;
 
-/// What a serving server is to clients and to its ensemble.
+/// The role in which a server serves clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Mode {
@@ -13,7 +13,7 @@ pub enum Mode {
     Leader,
     /// A member that votes.
     Follower,
-    /// A member that only listens.
+    /// A member that replicates the tree, but does not vote.
     Observer,
     /// A member without a quorum that serves read-only clients.
     ReadOnly,
@@ -22,6 +22,7 @@ pub enum Mode {
 /// The answer of a server that was asked for its mode.
 #[derive(Debug)]
 pub(super) enum Answer {
+    /// The server did not answer, or its answer was invalid.
     Nothing(io::Error),
     NotServing,
     Serving(Mode),
@@ -56,8 +57,8 @@ impl Answer {
         }
     }
 
-    /// Returns whether an answer may still arrive.
-    pub(super) fn is_late(&self) -> bool {
+    /// Returns whether the query timed out, so that a longer timeout may help.
+    pub(super) fn is_timeout(&self) -> bool {
         match self {
             Self::Nothing(error) => matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut),
             Self::NotServing | Self::Serving(_) => false,
@@ -72,13 +73,14 @@ mod tests {
     #[test]
     fn the_mode_is_read_from_the_answer_to_srvr() {
         let text = |mode: &str| format!("Zookeeper version: 3.8.0\nZxid: 0x0\nMode: {mode}\nNode count: 5\n");
-        let is = |text: &str, wanted: Mode| matches!(Answer::parse(text), Answer::Serving(mode) if mode == wanted);
+        let parses_as =
+            |text: &str, wanted: Mode| matches!(Answer::parse(text), Answer::Serving(mode) if mode == wanted);
 
-        assert!(is(&text("standalone"), Mode::Standalone));
-        assert!(is(&text("leader"), Mode::Leader));
-        assert!(is(&text("follower"), Mode::Follower));
-        assert!(is(&text("observer"), Mode::Observer));
-        assert!(is(&text("read-only"), Mode::ReadOnly));
+        assert!(parses_as(&text("standalone"), Mode::Standalone));
+        assert!(parses_as(&text("leader"), Mode::Leader));
+        assert!(parses_as(&text("follower"), Mode::Follower));
+        assert!(parses_as(&text("observer"), Mode::Observer));
+        assert!(parses_as(&text("read-only"), Mode::ReadOnly));
         assert!(matches!(Answer::parse(&text("upside-down")), Answer::Nothing(_)));
         assert!(matches!(Answer::parse(""), Answer::Nothing(_)));
         let idle = "This ZooKeeper instance is not currently serving requests\n";

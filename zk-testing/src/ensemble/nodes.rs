@@ -9,8 +9,7 @@ use super::wire::Session;
 static CHROOTS: AtomicUsize = AtomicUsize::new(0);
 
 impl Server {
-    /// Creates a node of its own for the caller, open to all clients, and returns its path: `/` and
-    /// `name`, `-` and a number.
+    /// Creates a uniquely named node with an open ACL, and returns its path, `/{name}-{number}`.
     ///
     /// Appended to a connect string, it is a chroot.
     ///

@@ -21,21 +21,22 @@ use super::{
 /// [`proxied_peers`](super::Builder::proxied_peers). Members are counted from 0.
 #[derive(Debug)]
 pub struct Peers {
-    /// The two proxies of each pair of members: the one that connects, and the one that it connects
-    /// to.
-    ways: BTreeMap<(usize, usize), [Proxy; 2]>,
+    /// The proxies for the quorum port and the election port, keyed by the member that connects and
+    /// the member that it connects to.
+    proxies: BTreeMap<(usize, usize), [Proxy; 2]>,
 }
 
 impl Peers {
     pub(super) fn start(members: &[Member]) -> io::Result<Self> {
-        let mut ways = BTreeMap::new();
-        for dialler in 0..members.len() {
-            for (dialled, member) in members.iter().enumerate().filter(|(dialled, _)| *dialled != dialler) {
-                let proxy = |port| Proxy::start_at(SocketAddr::new(way(dialler, dialled), port), loopback(port));
-                ways.insert((dialler, dialled), [proxy(member.quorum_port)?, proxy(member.election_port)?]);
+        let mut proxies = BTreeMap::new();
+        for source in 0..members.len() {
+            for (target, member) in members.iter().enumerate().filter(|(target, _)| *target != source) {
+                let proxy =
+                    |port| Proxy::start_at(SocketAddr::new(proxy_address(source, target), port), loopback(port));
+                proxies.insert((source, target), [proxy(member.quorum_port)?, proxy(member.election_port)?]);
             }
         }
-        Ok(Self { ways })
+        Ok(Self { proxies })
     }
 
     /// Holds back everything that one member sends to the other, on present and future connections.
@@ -48,8 +49,8 @@ impl Peers {
     ///
     /// Panics if these are not two members.
     pub fn silence(&self, from: usize, to: usize) {
-        self.way(from, to).iter().for_each(|proxy| proxy.black_hole(Direction::ToServer));
-        self.way(to, from).iter().for_each(|proxy| proxy.black_hole(Direction::ToClient));
+        self.proxies_between(from, to).iter().for_each(|proxy| proxy.black_hole(Direction::ToServer));
+        self.proxies_between(to, from).iter().for_each(|proxy| proxy.black_hole(Direction::ToClient));
     }
 
     /// Closes all connections between two members, and refuses new ones.
@@ -58,7 +59,7 @@ impl Peers {
     ///
     /// Panics if these are not two members.
     pub fn sever(&self, one: usize, other: usize) {
-        for proxy in self.way(one, other).iter().chain(self.way(other, one)) {
+        for proxy in self.proxies_between(one, other).iter().chain(self.proxies_between(other, one)) {
             proxy.refuse();
             proxy.cut();
         }
@@ -71,18 +72,18 @@ impl Peers {
     ///
     /// Fails when another process has taken a port meanwhile.
     pub fn heal(&self) -> io::Result<()> {
-        self.ways.values().flatten().try_for_each(Proxy::allow)
+        self.proxies.values().flatten().try_for_each(Proxy::allow)
     }
 
-    fn way(&self, dialler: usize, dialled: usize) -> &[Proxy; 2] {
-        let way = self.ways.get(&(dialler, dialled));
-        way.unwrap_or_else(|| panic!("there is no way from member {dialler} to member {dialled}"))
+    fn proxies_between(&self, source: usize, target: usize) -> &[Proxy; 2] {
+        let pair = self.proxies.get(&(source, target));
+        pair.unwrap_or_else(|| panic!("there is no way from member {source} to member {target}"))
     }
 }
 
-/// Returns the address at which one member knows another. It has the other member's own ports,
-/// which this process has reserved.
-pub(super) fn way(dialler: usize, dialled: usize) -> IpAddr {
+/// Returns the address at which member `source` reaches member `target`. The proxies there listen
+/// on `target`'s own port numbers, which this process has reserved.
+pub(super) fn proxy_address(source: usize, target: usize) -> IpAddr {
     let octet = |member: usize| u8::try_from(member + 1).expect("no ensemble has 255 members");
-    Ipv4Addr::new(127, 77, octet(dialler), octet(dialled)).into()
+    Ipv4Addr::new(127, 77, octet(source), octet(target)).into()
 }

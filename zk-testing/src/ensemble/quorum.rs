@@ -11,13 +11,13 @@ use super::server::{START_TIMEOUT, Server};
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
-/// How long members of ZooKeeper 3.4 may take to elect a leader. They do it in a second, or in up
-/// to a minute.
-const SOON_ELECTED: Duration = Duration::from_secs(5);
+/// How long to wait for an election on ZooKeeper 3.4 before restarting members. An election there
+/// takes either a second, or up to a minute.
+const FAST_ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Several ZooKeeper servers that replicate one tree.
 ///
-/// [`server`](Self::server) gives access to a single member, to stop or halt it.
+/// [`server`](Self::server) gives access to a single member, to stop or pause it.
 #[derive(Debug)]
 pub struct Ensemble {
     servers: Vec<Server>,
@@ -78,7 +78,7 @@ impl Ensemble {
         self.peers.as_ref()
     }
 
-    /// Returns the leader, if one of the running members is it.
+    /// Returns the index of the leader, if a running member leads.
     pub fn leader(&self) -> Option<usize> {
         self.modes().iter().position(|mode| *mode == Some(Mode::Leader))
     }
@@ -96,7 +96,7 @@ impl Ensemble {
         let deadline = Instant::now() + time_limit;
         loop {
             for server in self.running() {
-                server.check()?;
+                server.check_running()?;
             }
             let modes = self.modes();
             if let Some(leader) = agreed_leader(&modes, self.running().count()) {
@@ -109,11 +109,13 @@ impl Ensemble {
         }
     }
 
-    /// Starts members again that were stopped or killed, for a quorum with those that run.
+    /// Restarts members that were stopped or killed, so that they form a quorum with the running
+    /// ones.
     ///
     /// They listen when this returns; see [`wait_quorum`](Self::wait_quorum). With ZooKeeper 3.4
     /// there is a quorum already: a member that has missed a vote there asks for it again after the
-    /// time that it has waited so far, up to a minute. This restarts `members` until none has.
+    /// time that it has waited so far, up to a minute. This restarts `members` until an election
+    /// finishes quickly.
     ///
     /// # Errors
     ///
@@ -127,7 +129,7 @@ impl Ensemble {
             if !self.servers[0].is_before_3_5() {
                 return Ok(());
             }
-            match self.wait_quorum(SOON_ELECTED) {
+            match self.wait_quorum(FAST_ELECTION_TIMEOUT) {
                 Err(error) if error.kind() == io::ErrorKind::TimedOut && Instant::now() < deadline => {
                     for member in members {
                         self.servers[*member].kill()?;
@@ -144,7 +146,7 @@ impl Ensemble {
 
     /// Returns the mode of each member, or none for those that do not serve.
     fn modes(&self) -> Vec<Option<Mode>> {
-        let mode = |server: &Server| match server.ask(PROBE_TIMEOUT) {
+        let mode = |server: &Server| match server.query_mode(PROBE_TIMEOUT) {
             Answer::Serving(mode) => Some(mode),
             Answer::NotServing | Answer::Nothing(_) => None,
         };
@@ -154,7 +156,7 @@ impl Ensemble {
 
     fn no_quorum(&self, modes: &[Option<Mode>], time_limit: Duration) -> io::Error {
         let what = format!("and the others had no quorum in {time_limit:?}, their modes being {modes:?}");
-        // The error quotes one log. That of a member that does not serve says most.
+        // The error quotes one log. The most useful is that of a member that does not serve.
         let silent = modes.iter().zip(&self.servers).find(|(mode, server)| mode.is_none() && server.is_running());
         let server = silent.map_or(&self.servers[0], |(_, server)| server);
         server.error(io::ErrorKind::TimedOut, &what)

@@ -1,4 +1,4 @@
-//! A single ZooKeeper server, which tests can stop, halt and start again.
+//! A single ZooKeeper server, which tests can stop, pause and restart.
 
 use std::{
     fmt, io,
@@ -24,13 +24,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the first attempts to reach a server wait for an answer. A server that is asked while
 /// it starts may leave the connection open and never answer.
-const FIRST_PROBE: Duration = Duration::from_millis(100);
-const LONGEST_PROBE: Duration = Duration::from_secs(2);
+const INITIAL_PROBE_TIMEOUT: Duration = Duration::from_millis(100);
+const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A ZooKeeper server in a child process, alone or in an [`Ensemble`](super::Ensemble).
 ///
-/// It keeps its ports, its configuration and, unless told to [`wipe`](Self::wipe), its data while
+/// It keeps its ports, its configuration and, unless [`wipe`](Self::wipe) is called, its data while
 /// it is down. Dropping it kills the process and removes the directory; if that happens in a panic,
 /// the end of the log is printed.
 pub struct Server {
@@ -92,7 +92,7 @@ impl Server {
 
     /// Returns the id of the process, unless the server was stopped or killed.
     pub fn process_id(&self) -> Option<u32> {
-        self.run().as_ref().map(|run| run.process.id())
+        self.current_run().as_ref().map(|run| run.process.id())
     }
 
     /// Asks the server to end, as an administrator would, and waits until it has.
@@ -113,7 +113,7 @@ impl Server {
         self.end(Process::kill)
     }
 
-    /// Halts the server. Its connections stay open and silent.
+    /// Suspends the server's process. Its connections stay open and silent.
     ///
     /// # Errors
     ///
@@ -131,7 +131,7 @@ impl Server {
         self.with_process(Process::resume)
     }
 
-    /// Starts a server again that was stopped or killed or has crashed, on the same ports and with
+    /// Restarts a server that was stopped or killed or has crashed, on the same ports and with
     /// its data.
     ///
     /// A single server serves when this returns. A member of an ensemble listens, and serves once
@@ -150,7 +150,7 @@ impl Server {
         };
         self.wait_until(START_TIMEOUT, "come up", is_up).map_err(|error| {
             let error = self.start_error(error);
-            *self.run() = None;
+            *self.current_run() = None;
             error
         })
     }
@@ -161,7 +161,7 @@ impl Server {
     ///
     /// Fails when the server is running.
     pub fn wipe(&self) -> io::Result<()> {
-        if self.run().is_some() {
+        if self.current_run().is_some() {
             return Err(self.error(io::ErrorKind::Other, "is running and needs its data"));
         }
         self.files.remove_data()?;
@@ -196,7 +196,7 @@ impl Server {
     ///
     /// Fails when the server does not answer.
     pub fn mode(&self) -> io::Result<Option<Mode>> {
-        match self.ask(ANSWER_TIMEOUT) {
+        match self.query_mode(ANSWER_TIMEOUT) {
             Answer::Nothing(error) => Err(error),
             Answer::NotServing => Ok(None),
             Answer::Serving(mode) => Ok(Some(mode)),
@@ -223,8 +223,12 @@ impl Server {
 
     /// Starts the process, and does not wait until it serves.
     pub(super) fn launch(&self) -> io::Result<()> {
-        let mut run = self.run();
-        if let Some(None) = run.as_mut().map(|run| run.process.exit_status()).transpose()? {
+        let mut run = self.current_run();
+        let is_alive = match run.as_mut() {
+            Some(run) => run.process.exit_status()?.is_none(),
+            None => false,
+        };
+        if is_alive {
             return Err(self.error(io::ErrorKind::Other, "is running already"));
         }
         let (log, log_start) = self.files.open_log()?;
@@ -242,12 +246,12 @@ impl Server {
 
     /// Returns whether the server was started, and neither stopped nor paused since.
     pub(super) fn is_running(&self) -> bool {
-        self.run().as_ref().is_some_and(|run| !run.process.is_paused())
+        self.current_run().as_ref().is_some_and(|run| !run.process.is_paused())
     }
 
     /// Fails when the server is not running, even if it has ended by itself.
-    pub(super) fn check(&self) -> io::Result<()> {
-        let status = match self.run().as_mut() {
+    pub(super) fn check_running(&self) -> io::Result<()> {
+        let status = match self.current_run().as_mut() {
             Some(run) => run.process.exit_status()?,
             None => return Err(self.error(io::ErrorKind::NotConnected, "is not running")),
         };
@@ -260,13 +264,13 @@ impl Server {
     /// Returns the error of a failed start. Its kind is `AddrInUse` if the log shows that a port
     /// was taken.
     pub(super) fn start_error(&self, error: io::Error) -> io::Error {
-        let log_start = self.run().as_ref().map_or(0, |run| run.log_start);
+        let log_start = self.current_run().as_ref().map_or(0, |run| run.log_start);
         let log = self.files.log_since(log_start).unwrap_or_default();
         if log.contains("Address already in use") { io::Error::new(io::ErrorKind::AddrInUse, error) } else { error }
     }
 
     /// Asks for the mode. Takes at most a small multiple of `time_limit`.
-    pub(super) fn ask(&self, time_limit: Duration) -> Answer {
+    pub(super) fn query_mode(&self, time_limit: Duration) -> Answer {
         let answer = match wire::four_letter(self.address(), "srvr", time_limit) {
             Ok(text) => Answer::parse(&text),
             Err(error) => Answer::Nothing(error),
@@ -288,10 +292,10 @@ impl Server {
 
     fn wait_until(&self, time_limit: Duration, what: &str, is_met: impl Fn(&Answer) -> bool) -> io::Result<()> {
         let deadline = Instant::now() + time_limit;
-        let mut probe = FIRST_PROBE;
+        let mut probe_timeout = INITIAL_PROBE_TIMEOUT;
         loop {
-            self.check()?;
-            let answer = self.ask(probe);
+            self.check_running()?;
+            let answer = self.query_mode(probe_timeout);
             if is_met(&answer) {
                 return Ok(());
             }
@@ -299,28 +303,28 @@ impl Server {
                 let what = format!("did not {what} in {time_limit:?}, the last answer being {answer:?}");
                 return Err(self.error(io::ErrorKind::TimedOut, &what));
             }
-            if answer.is_late() {
-                probe = (probe * 2).min(LONGEST_PROBE);
+            if answer.is_timeout() {
+                probe_timeout = (probe_timeout * 2).min(MAX_PROBE_TIMEOUT);
             }
             thread::sleep(PROBE_INTERVAL);
         }
     }
 
     fn with_process(&self, act: impl FnOnce(&mut Process) -> io::Result<()>) -> io::Result<()> {
-        match self.run().as_mut() {
+        match self.current_run().as_mut() {
             Some(run) => act(&mut run.process),
             None => Err(self.error(io::ErrorKind::NotConnected, "is not running")),
         }
     }
 
     fn end(&self, act: impl FnOnce(Process) -> io::Result<()>) -> io::Result<()> {
-        match self.run().take() {
+        match self.current_run().take() {
             Some(run) => act(run.process),
             None => Err(self.error(io::ErrorKind::NotConnected, "is not running")),
         }
     }
 
-    fn run(&self) -> MutexGuard<'_, Option<Run>> {
+    fn current_run(&self) -> MutexGuard<'_, Option<Run>> {
         self.run.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -331,7 +335,7 @@ impl Drop for Server {
             eprintln!("the log of ZooKeeper server {} ends with:\n{}", self.address(), self.files.log_tail());
         }
         // The process must end before its directory is removed, because it still writes there.
-        *self.run() = None;
+        *self.current_run() = None;
     }
 }
 
@@ -352,7 +356,7 @@ mod tests {
     use crate::ensemble::{launch::plan::Role, skip};
 
     #[test]
-    fn a_taken_port_is_told_from_other_failures() {
+    fn only_a_taken_port_fails_with_addr_in_use() {
         if skip::without_server() {
             return;
         }

@@ -1,4 +1,4 @@
-//! Lets the tests of this repository pass where a program that they need is missing. Not part of
+//! Skips tests of this repository when a program that they need is missing. Not part of
 //! the API.
 
 use std::{
@@ -9,13 +9,14 @@ use std::{
 
 use super::launch::java::Java;
 
-/// Returns whether the calling test has to return because it lacks `what`, and says so.
+/// Returns whether the calling test must be skipped because `what` is missing, and prints a notice
+/// if so.
 ///
 /// # Panics
 ///
-/// If it does, and `ZK_TEST_STRICT` is set.
-pub fn without(what: &str, is_there: bool) -> bool {
-    if is_there {
+/// If `what` is missing, and `ZK_TEST_STRICT` is set.
+pub fn without(what: &str, is_available: bool) -> bool {
+    if is_available {
         return false;
     }
     assert!(env::var_os("ZK_TEST_STRICT").is_none(), "the test needs {what}");

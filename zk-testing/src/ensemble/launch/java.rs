@@ -8,9 +8,8 @@ use std::{env, io};
 
 const MAIN_CLASS: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
 
-/// The paths in Debian's packages: the server, the simplest of the loggers that it can use, and the
-/// libraries of Netty that TLS needs. The manifest of the first names most of the class path, but
-/// not these.
+/// The jars of Debian's packages: the server, a logger, and the Netty libraries that TLS needs. The
+/// manifest of `zookeeper.jar` names the rest of the class path.
 const DEBIAN_JARS: [&str; 5] = [
     "/usr/share/java/zookeeper.jar",
     "/usr/share/java/slf4j-simple.jar",
@@ -20,9 +19,9 @@ const DEBIAN_JARS: [&str; 5] = [
 ];
 
 /// These flags make a server small and quick to start: it answers after 0.3 s, with 0.37 s of
-/// processor time instead of 0.43. An archive of its classes would save another 0.1 s, but it would
-/// have to be created, stored and deleted in time. With performance data enabled, every killed
-/// server would leave a file in the temporary directory.
+/// processor time instead of 0.43. A class data sharing archive would save another 0.1 s, but it
+/// would have to be created, stored and deleted in time. With performance data enabled, every
+/// killed server would leave a file in the temporary directory.
 const FLAGS: [&str; 8] = [
     "-Xmx128m",
     "-XX:+UseSerialGC",
@@ -46,7 +45,7 @@ impl Java {
         Ok(Self { program: program()?, class_path: class_path()? })
     }
 
-    /// Returns whether this is ZooKeeper 3.4 or older. Asks it only once.
+    /// Returns whether this is ZooKeeper 3.4 or older. Caches the answer.
     ///
     /// # Errors
     ///
@@ -69,11 +68,11 @@ impl Java {
         system_properties: impl IntoIterator<Item = (&'a String, &'a String)>,
         config: &Path,
     ) -> Vec<OsString> {
-        let mut words = vec![self.program.clone().into_os_string()];
-        words.extend(FLAGS.map(OsString::from));
-        words.extend(system_properties.into_iter().map(|(key, value)| format!("-D{key}={value}").into()));
-        words.extend(["-cp".into(), self.class_path.clone(), MAIN_CLASS.into(), config.into()]);
-        words
+        let mut arguments = vec![self.program.clone().into_os_string()];
+        arguments.extend(FLAGS.map(OsString::from));
+        arguments.extend(system_properties.into_iter().map(|(key, value)| format!("-D{key}={value}").into()));
+        arguments.extend(["-cp".into(), self.class_path.clone(), MAIN_CLASS.into(), config.into()]);
+        arguments
     }
 }
 

@@ -1,4 +1,5 @@
-//! The contents of a server's files, and its command line.
+//! Generates the configuration of a real server: `zoo.cfg`, `myid`, a hosts file, and Java's system
+//! properties.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +9,7 @@ use std::{
 };
 
 use super::ports::{free_port, loopback};
-use crate::ensemble::{builder::Builder, peers::way};
+use crate::ensemble::{builder::Builder, peers::proxy_address};
 
 /// The settings that determine a server's files and command line.
 #[derive(Clone, Debug)]
@@ -72,7 +73,7 @@ impl Plan {
     pub(crate) fn hosts(&self) -> Option<String> {
         match &self.role {
             Role::Member { own, members, .. } if self.settings.are_peers_proxied => {
-                let address = |other| if other == *own { loopback(0).ip() } else { way(*own, other) };
+                let address = |other| if other == *own { loopback(0).ip() } else { proxy_address(*own, other) };
                 let line = |(index, member): (usize, &Member)| format!("{} {}\n", address(index), member.name());
                 Some(members.iter().enumerate().map(line).chain(["127.0.0.1 localhost\n".to_owned()]).collect())
             }
@@ -120,7 +121,7 @@ impl Plan {
                 // Otherwise an ensemble with one member would run as a single server.
                 set("standaloneEnabled", "false".to_owned());
                 for member @ Member { id, client_port, quorum_port, election_port } in members {
-                    // With the client's address in it, the node with the configuration tells
+                    // The line includes the client address, so that `/zookeeper/config` tells
                     // clients where to connect.
                     let client = loopback(*client_port);
                     let host = if self.settings.are_peers_proxied { member.name() } else { client.ip().to_string() };
@@ -143,6 +144,7 @@ pub(crate) enum Role {
         client_port: u16,
     },
     Member {
+        /// This server's index in `members`.
         own: usize,
         members: Vec<Member>,
         /// Whether the server reads the addresses of clients and members in separate settings.

@@ -1,8 +1,8 @@
 //! Ports that stay reserved while a server is down.
 //!
-//! When asked for a free port, the system gives one from the range that outgoing connections also
-//! use for their own end. Such a port may be taken when a killed server needs it again. Worse, a
-//! client that keeps connecting to the closed port may get that same port for its own end, and
+//! When asked for a free port, the system picks one from the ephemeral range, which outgoing
+//! connections also use. Such a port may be taken when a killed server needs it again. Worse, a
+//! client that keeps connecting to the closed port may get that same port as its source port, and
 //! connect to itself. So ports come from the range below, 15000 to 31999, at random: with default
 //! settings, the system never gives these out.
 //!
@@ -17,8 +17,8 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::{Mutex, PoisonError};
 
-const FIRST: u16 = 15_000;
-const COUNT: u16 = 17_000;
+const FIRST_PORT: u16 = 15_000;
+const PORT_COUNT: u16 = 17_000;
 
 /// The sockets that reserve the ports of this process. They stay open, because each server may
 /// start again.
@@ -26,9 +26,9 @@ static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
 /// Returns a port of the loopback address on which no process listens.
 pub(crate) fn free_port() -> io::Result<u16> {
-    for _ in 0..COUNT {
-        let random = RandomState::new().build_hasher().finish() % u64::from(COUNT);
-        let port = FIRST + u16::try_from(random).expect("the remainder is below COUNT");
+    for _ in 0..PORT_COUNT {
+        let random = RandomState::new().build_hasher().finish() % u64::from(PORT_COUNT);
+        let port = FIRST_PORT + u16::try_from(random).expect("the remainder is below PORT_COUNT");
         if let (Ok(reservation), Ok(_)) = (UdpSocket::bind(loopback(port)), TcpListener::bind(loopback(port))) {
             RESERVED.lock().unwrap_or_else(PoisonError::into_inner).push(reservation);
             return Ok(port);
@@ -36,7 +36,7 @@ pub(crate) fn free_port() -> io::Result<u16> {
     }
     Err(io::Error::new(
         io::ErrorKind::AddrNotAvailable,
-        format!("no free port found from {FIRST} to {}", FIRST + COUNT - 1),
+        format!("no free port found from {FIRST_PORT} to {}", FIRST_PORT + PORT_COUNT - 1),
     ))
 }
 

@@ -79,7 +79,7 @@ impl Process {
         self.child.try_wait()
     }
 
-    /// Halts the program. Returns when it has halted.
+    /// Suspends the program with `SIGSTOP`, and waits until it has stopped.
     pub(crate) fn pause(&mut self) -> io::Result<()> {
         self.signal(Signal::STOP)?;
         // A program that ends counts too, or this would wait for ever. `exit_status` still reports

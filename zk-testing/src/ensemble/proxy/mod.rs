@@ -3,7 +3,7 @@
 //! It has a listening port, which it closes to refuse connections, and a [`Relay`], which forwards
 //! the connections that it has accepted.
 //!
-//! [`relay`] copies the bytes of its connections, in [`pieces`] of a chosen size.
+//! [`pieces`] can split the forwarded bytes into small writes.
 
 pub(super) mod pieces;
 pub(super) mod relay;
@@ -33,7 +33,7 @@ const PORT_TRIES: usize = 5;
 pub struct Proxy {
     address: SocketAddr,
     relay: Arc<Relay>,
-    listening: Mutex<Option<Listening>>,
+    listening: Mutex<Option<Listener>>,
 }
 
 /// A direction through a [`Proxy`].
@@ -97,7 +97,7 @@ impl Proxy {
     }
 
     fn listen(address: SocketAddr, relay: Arc<Relay>) -> io::Result<Self> {
-        let listening = Listening::start(address, &relay)?;
+        let listening = Listener::start(address, &relay)?;
         Ok(Self { address: listening.address, relay, listening: Mutex::new(Some(listening)) })
     }
 
@@ -126,8 +126,8 @@ impl Proxy {
         self.relay.cut();
     }
 
-    /// Refuses new connections, as a host does when no process listens on the port. Present ones
-    /// stay.
+    /// Refuses new connections, as a host does when no process listens on the port. Existing
+    /// connections stay open.
     pub fn refuse(&self) {
         *self.listening() = None;
     }
@@ -150,17 +150,17 @@ impl Proxy {
         self.relay.open_gates();
         let mut listening = self.listening();
         if listening.is_none() {
-            *listening = Some(Listening::start(self.address, &self.relay)?);
+            *listening = Some(Listener::start(self.address, &self.relay)?);
         }
         Ok(())
     }
 
-    /// Sets how bytes are divided, for all future connections.
+    /// Sets how forwarded bytes are split into writes, for all future connections.
     pub fn set_pieces(&self, pieces: Pieces) {
         self.relay.set_pieces(pieces);
     }
 
-    fn listening(&self) -> MutexGuard<'_, Option<Listening>> {
+    fn listening(&self) -> MutexGuard<'_, Option<Listener>> {
         self.listening.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -187,23 +187,23 @@ pub fn read_frame(mut from: impl Read) -> io::Result<Vec<u8>> {
 
 /// The open port. Dropping this closes it, so that it can be opened again.
 #[derive(Debug)]
-struct Listening {
+struct Listener {
     address: SocketAddr,
-    is_over: Arc<AtomicBool>,
+    is_stopped: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Listening {
+impl Listener {
     fn start(address: SocketAddr, relay: &Arc<Relay>) -> io::Result<Self> {
         let listener = TcpListener::bind(address)?;
         let address = listener.local_addr()?;
-        let is_over = Arc::new(AtomicBool::new(false));
+        let is_stopped = Arc::new(AtomicBool::new(false));
         let accept = {
-            let is_over = Arc::clone(&is_over);
+            let is_stopped = Arc::clone(&is_stopped);
             let relay = Arc::clone(relay);
             move || {
                 for client in listener.incoming() {
-                    if is_over.load(Ordering::Relaxed) {
+                    if is_stopped.load(Ordering::Relaxed) {
                         return;
                     }
                     // If the server cannot be reached, the client's connection is closed.
@@ -211,13 +211,13 @@ impl Listening {
                 }
             }
         };
-        Ok(Self { address, is_over, thread: Some(thread::spawn(accept)) })
+        Ok(Self { address, is_stopped, thread: Some(thread::spawn(accept)) })
     }
 }
 
-impl Drop for Listening {
+impl Drop for Listener {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.is_stopped.store(true, Ordering::Relaxed);
         // The thread waits in `accept`, and checks after each connection whether it must end.
         if TcpStream::connect(self.address).is_ok() {
             if let Some(thread) = self.thread.take() {

@@ -1,4 +1,5 @@
-//! The pieces in which a proxy forwards a stream. Receivers must not depend on them.
+//! Splits the stream that a proxy forwards into small writes, to test that receivers handle partial
+//! frames.
 
 use std::{
     io::{self, Write},
@@ -8,19 +9,19 @@ use std::{
 use super::Direction;
 use crate::sim::Rng;
 
-/// The largest random pieces: three in four are short, so less than most frames, and the fourth is
-/// long.
-const SMALL: usize = 48;
-const LARGE: usize = 4096;
+/// Three in four random pieces have at most this many bytes, which is less than most frames.
+const MAX_SMALL_PIECE: usize = 48;
+/// The maximum length of the other random pieces.
+const MAX_LARGE_PIECE: usize = 4096;
 
 /// How a [`Proxy`](crate::ensemble::Proxy) divides the bytes that it forwards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Pieces {
-    /// As it has read them.
+    /// Unsplit: one write for each read.
     #[default]
     AsTheyCome,
-    /// Each byte alone.
+    /// One write for each byte.
     SingleBytes,
     /// With random lengths from this seed, for each connection and direction anew: mostly up to 48
     /// bytes, some up to 4096.
@@ -28,24 +29,24 @@ pub enum Pieces {
 }
 
 impl Pieces {
-    pub(crate) fn cutter(self, connection: u64, direction: Direction) -> Cutter {
-        let way = match direction {
+    pub(crate) fn splitter(self, connection: u64, direction: Direction) -> Splitter {
+        let direction_bits = match direction {
             Direction::ToServer => 1,
             Direction::ToClient => 2,
             Direction::Both => 3,
         };
         let seed = if let Self::Random(seed) = self { Rng::new(seed).number() } else { 0 };
-        Cutter { pieces: self, rng: Rng::new(seed ^ (connection << 2 | way)) }
+        Splitter { pieces: self, rng: Rng::new(seed ^ (connection << 2 | direction_bits)) }
     }
 }
 
 /// Divides one direction of one connection.
-pub(crate) struct Cutter {
+pub(crate) struct Splitter {
     pieces: Pieces,
     rng: Rng,
 }
 
-impl Cutter {
+impl Splitter {
     pub(crate) fn write_all(&mut self, to: &mut impl Write, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let (piece, rest) = bytes.split_at(self.next_len(bytes.len()));
@@ -65,7 +66,7 @@ impl Cutter {
             Pieces::AsTheyCome => available,
             Pieces::SingleBytes => 1,
             Pieces::Random(_) => {
-                let largest = if self.rng.once_in(4) { LARGE } else { SMALL };
+                let largest = if self.rng.once_in(4) { MAX_LARGE_PIECE } else { MAX_SMALL_PIECE };
                 self.rng.between(1, largest).min(available)
             }
         }
@@ -95,31 +96,31 @@ mod tests {
         }
     }
 
-    fn cut(pieces: Pieces, connection: u64, direction: Direction) -> Vec<usize> {
+    fn piece_lengths(pieces: Pieces, connection: u64, direction: Direction) -> Vec<usize> {
         let bytes: Vec<u8> = (0..=255).cycle().take(50_000).collect();
         let mut writes = Writes::default();
-        pieces.cutter(connection, direction).write_all(&mut writes, &bytes).unwrap();
+        pieces.splitter(connection, direction).write_all(&mut writes, &bytes).unwrap();
         assert_eq!(writes.bytes, bytes, "nothing is lost and the order stays");
         writes.lengths
     }
 
     #[test]
-    fn streams_are_cut_as_told_and_repeatably() {
-        assert_eq!(cut(Pieces::AsTheyCome, 1, Direction::ToServer), [50_000]);
-        assert_eq!(cut(Pieces::SingleBytes, 1, Direction::ToServer), [1; 50_000]);
+    fn piece_lengths_follow_the_setting_and_the_seed() {
+        assert_eq!(piece_lengths(Pieces::AsTheyCome, 1, Direction::ToServer), [50_000]);
+        assert_eq!(piece_lengths(Pieces::SingleBytes, 1, Direction::ToServer), [1; 50_000]);
 
-        let random = cut(Pieces::Random(7), 1, Direction::ToServer);
-        assert_eq!(random, cut(Pieces::Random(7), 1, Direction::ToServer));
+        let random = piece_lengths(Pieces::Random(7), 1, Direction::ToServer);
+        assert_eq!(random, piece_lengths(Pieces::Random(7), 1, Direction::ToServer));
         for other in [
-            cut(Pieces::Random(8), 1, Direction::ToServer),
-            cut(Pieces::Random(7), 2, Direction::ToServer),
-            cut(Pieces::Random(7), 1, Direction::ToClient),
+            piece_lengths(Pieces::Random(8), 1, Direction::ToServer),
+            piece_lengths(Pieces::Random(7), 2, Direction::ToServer),
+            piece_lengths(Pieces::Random(7), 1, Direction::ToClient),
         ] {
             assert_ne!(random, other);
         }
-        let lengths = (1..=10).flat_map(|connection| cut(Pieces::Random(7), connection, Direction::ToClient));
-        let (small, large): (Vec<usize>, Vec<usize>) = lengths.partition(|len| *len <= SMALL);
+        let lengths = (1..=10).flat_map(|connection| piece_lengths(Pieces::Random(7), connection, Direction::ToClient));
+        let (small, large): (Vec<usize>, Vec<usize>) = lengths.partition(|len| *len <= MAX_SMALL_PIECE);
         assert!(small.contains(&1) && small.len() > large.len(), "{small:?} {large:?}");
-        assert!(!large.is_empty() && large.iter().all(|len| *len <= LARGE), "{large:?}");
+        assert!(!large.is_empty() && large.iter().all(|len| *len <= MAX_LARGE_PIECE), "{large:?}");
     }
 }

@@ -1,10 +1,10 @@
-//! The connections through a proxy, and the gates that can hold them up.
+//! Forwards the connections of a proxy, and stalls them on demand.
 //!
 //! A connection has two sockets and two threads, each of which copies in one direction. Each
 //! direction has a gate between the read and the write. While it is closed the bytes wait, first
 //! here, then in the buffers of the sockets, as they would for a network that loses every packet.
-//! When it opens, all of them go on. The end of a connection, orderly or not, waits at the gate
-//! like any byte.
+//! When it opens, all of them are forwarded. The end of a connection, orderly or not, waits at the
+//! gate like any byte.
 //!
 //! A piece that was read at once is written at once, unless [`Pieces`] are set.
 
@@ -113,12 +113,12 @@ impl Relay {
             });
             return Ok(());
         }
-        for way in [
+        for task in [
             CopyTask { id, direction: Direction::ToServer, from: from_client, to: to_server },
             CopyTask { id, direction: Direction::ToClient, from: from_server, to: to_client },
         ] {
             let relay = Arc::clone(self);
-            thread::spawn(move || relay.copy(way));
+            thread::spawn(move || relay.copy(task));
         }
         Ok(())
     }
@@ -155,36 +155,36 @@ impl Relay {
         }
     }
 
-    /// Copies until the sender ends, and forwards the end. A failure closes the connection in both
+    /// Copies until EOF, and forwards the EOF. A failure closes the connection in both
     /// directions, when both gates are open.
-    fn copy(&self, mut way: CopyTask) {
-        let is_over = match self.copy_all(&mut way).and_then(|()| way.to.shutdown(Shutdown::Write)) {
-            Ok(()) => self.count_end(way.id),
+    fn copy(&self, mut task: CopyTask) {
+        let is_over = match self.copy_all(&mut task).and_then(|()| task.to.shutdown(Shutdown::Write)) {
+            Ok(()) => self.count_end(task.id),
             Err(_) => {
-                self.wait(way.id, Direction::Both);
+                self.wait_for_gate(task.id, Direction::Both);
                 true
             }
         };
         if is_over {
-            self.close(way.id);
+            self.close(task.id);
         }
     }
 
-    fn copy_all(&self, way: &mut CopyTask) -> io::Result<()> {
+    fn copy_all(&self, task: &mut CopyTask) -> io::Result<()> {
         let mut buffer = [0; 1 << 14];
-        let mut cutter = self.state().pieces.cutter(way.id, way.direction);
+        let mut splitter = self.state().pieces.splitter(task.id, task.direction);
         loop {
-            let outcome = way.from.read(&mut buffer);
-            self.wait(way.id, way.direction);
+            let outcome = task.from.read(&mut buffer);
+            self.wait_for_gate(task.id, task.direction);
             match outcome? {
                 0 => return Ok(()),
-                len => cutter.write_all(&mut way.to, &buffer[..len])?,
+                len => splitter.write_all(&mut task.to, &buffer[..len])?,
             }
         }
     }
 
     /// Waits until the gates of `direction` are open or the connection is closed.
-    fn wait(&self, id: u64, direction: Direction) {
+    fn wait_for_gate(&self, id: u64, direction: Direction) {
         let mut state = self.state();
         while state.connections.contains_key(&id) && state.gate(direction) == Gate::Closed {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
