@@ -1,4 +1,4 @@
-//! Serves a ZooKeeper in memory until it is interrupted.
+//! Serves an in-memory ZooKeeper until it is interrupted.
 //!
 //! ```text
 //! cargo run -p zk-testing --example serve -- 127.0.0.1:2181

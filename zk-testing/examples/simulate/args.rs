@@ -1,4 +1,4 @@
-//! The flags of the command.
+//! The command-line flags of the `simulate` example.
 
 use std::ops::Range;
 use std::str::FromStr;
@@ -26,20 +26,20 @@ Usage: simulate [--seeds FIRST..END | --seed N] [flags]
 /// The parsed flags.
 #[derive(Clone, Debug)]
 pub(crate) struct Args {
-    /// The worlds to run.
+    /// The seeds to simulate, one run each.
     pub(crate) seeds: Range<u64>,
     /// The name of the workload.
     pub(crate) workload: String,
-    /// The properties of the worlds.
+    /// The settings of each run.
     pub(crate) config: Config,
-    /// Whether no flag changes the properties of the worlds.
+    /// Whether no flag changes `config`.
     pub(crate) is_default: bool,
-    /// Whether to print the digest of each world instead of the coverage.
+    /// Whether to print the digest of each run instead of the coverage.
     pub(crate) prints_digests: bool,
 }
 
 impl Args {
-    /// Parses flags. Returns nothing if help is asked for.
+    /// Parses flags. Returns `None` if help is asked for.
     ///
     /// # Errors
     ///
@@ -99,6 +99,7 @@ impl Args {
             }
             "--faults" => config.fault_limit = Some(number(value)?),
             _ => {
+                // The remaining flag is `--without`.
                 for name in value.split(',') {
                     config.faults = match (Fault::named(name), Refusal::named(name)) {
                         (Some(fault), _) => config.faults.without(fault),
@@ -117,24 +118,24 @@ fn number<T: FromStr>(text: &str) -> Result<T, String> {
 }
 
 fn range(text: &str) -> Result<std::ops::RangeInclusive<usize>, String> {
-    let (least, most) = text.split_once("..=").unwrap_or((text, text));
-    let least = number(least)?;
-    let most = number(most)?;
-    if least == 0 || least > most {
+    let (min, max) = text.split_once("..=").unwrap_or((text, text));
+    let min = number(min)?;
+    let max = number(max)?;
+    if min == 0 || min > max {
         return Err("there must be one at least".to_owned());
     }
-    Ok(least..=most)
+    Ok(min..=max)
 }
 
 /// Returns the flags for everything in a configuration that is not the default.
 pub(crate) fn flags(config: &Config) -> String {
     let default = Config::default();
     let mut flags = String::new();
-    for (name, now, usual) in
+    for (name, actual, default_range) in
         [("clients", &config.clients, &default.clients), ("servers", &config.servers, &default.servers)]
     {
-        if now != usual {
-            flags += &format!(" --{name} {}..={}", now.start(), now.end());
+        if actual != default_range {
+            flags += &format!(" --{name} {}..={}", actual.start(), actual.end());
         }
     }
     if config.trouble != default.trouble {
@@ -144,6 +145,7 @@ pub(crate) fn flags(config: &Config) -> String {
         flags += &format!(" --faults {limit}");
     }
     let faults = Faults::ALL.iter().filter(|fault| !config.faults.contains(*fault)).map(Fault::name);
+    // Removing the enabled refusals from all leaves the disabled ones.
     let refusals = config.faults.refusals().fold(Faults::ALL, Faults::without_refusal).refusals();
     let without: Vec<&str> = faults.chain(refusals.map(Refusal::name)).collect();
     if !without.is_empty() {

@@ -1,12 +1,13 @@
-//! Runs simulated worlds with faults, and prints what they covered.
+//! Simulates clients, servers and a faulty network once for each seed, and prints what the runs
+//! covered.
 //!
 //! ```text
 //! cargo run --release -p zk-testing --example simulate -- --seeds 0..10000
 //! ```
 //!
-//! If a world violates an invariant, the program shrinks it: it runs it again with fewer faults and
+//! If a run violates an invariant, the program shrinks it: it runs it again with fewer faults and
 //! clients while the same violation remains. Then it prints the command that repeats the smallest
-//! world, and the trace. The exit code is 1 then, and 2 for wrong flags.
+//! run, and the trace. The exit code is 1 then, and 2 for wrong flags.
 
 mod args;
 
@@ -21,7 +22,7 @@ use args::{Args, HELP};
 use zk_testing::sim::{self, Config, Coverage, Failure, Workload};
 
 /// Runs of at least this many seeds must cover everything.
-const ENOUGH_SEEDS: u64 = 2_000;
+const FULL_COVERAGE_SEEDS: u64 = 2_000;
 
 fn main() -> ExitCode {
     if std::env::args().skip(1).eq(["--list"]) {
@@ -44,7 +45,7 @@ fn main() -> ExitCode {
 
 /// Prints a line for each seed, in their order. `.ci/same-runs` compares these lines.
 fn print_digests(args: &Args) -> ExitCode {
-    let workload = sim::workload(&args.workload).expect("the name was looked at");
+    let workload = sim::workload(&args.workload).expect("`Args::parse` checked the name");
     let mut exit_code = ExitCode::SUCCESS;
     for seed in args.seeds.clone() {
         match sim::run(seed, &args.config, workload) {
@@ -60,40 +61,40 @@ fn print_digests(args: &Args) -> ExitCode {
 
 /// The combined results of all threads.
 #[derive(Default)]
-struct Sum {
+struct Totals {
     coverage: Coverage,
     simulated: Duration,
     failure: Option<Failure>,
 }
 
 fn simulate(args: &Args) -> ExitCode {
-    let workload = sim::workload(&args.workload).expect("the name was looked at");
+    let workload = sim::workload(&args.workload).expect("`Args::parse` checked the name");
     let begun = Instant::now();
-    let next = AtomicU64::new(args.seeds.start);
+    let next_seed = AtomicU64::new(args.seeds.start);
     let done = AtomicU64::new(0);
-    let is_over = AtomicBool::new(false);
-    let sum = Mutex::new(Sum::default());
+    let has_failed = AtomicBool::new(false);
+    let totals = Mutex::new(Totals::default());
     let count = args.seeds.end - args.seeds.start;
     let work = || {
-        while !is_over.load(Ordering::Relaxed) {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
+        while !has_failed.load(Ordering::Relaxed) {
+            let seed = next_seed.fetch_add(1, Ordering::Relaxed);
             if seed >= args.seeds.end {
                 return;
             }
             let outcome = sim::run(seed, &args.config, workload);
             done.fetch_add(1, Ordering::Relaxed);
-            let mut sum = sum.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
             match outcome {
                 Ok(report) => {
-                    sum.coverage.add(&report.coverage);
-                    sum.simulated += report.simulated;
+                    totals.coverage.add(&report.coverage);
+                    totals.simulated += report.simulated;
                     report.trace.iter().for_each(|line| println!("{line}"));
                 }
                 Err(failure) => {
-                    is_over.store(true, Ordering::Relaxed);
+                    has_failed.store(true, Ordering::Relaxed);
                     // Keeps the smallest failing seed, so that each run reports the same one.
-                    if sum.failure.as_ref().is_none_or(|known| known.seed > failure.seed) {
-                        sum.failure = Some(failure);
+                    if totals.failure.as_ref().is_none_or(|known| known.seed > failure.seed) {
+                        totals.failure = Some(failure);
                     }
                 }
             }
@@ -115,25 +116,25 @@ fn simulate(args: &Args) -> ExitCode {
     if std::io::stderr().is_terminal() {
         eprint!("\r\x1b[K");
     }
-    let sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
     let done = done.load(Ordering::Relaxed);
     let seconds = begun.elapsed().as_secs_f64();
-    if let Some(failure) = sum.failure {
+    if let Some(failure) = totals.failure {
         print_failure(&failure, &args.config, workload);
         return ExitCode::FAILURE;
     }
-    print!("{}", sum.coverage);
+    print!("{}", totals.coverage);
     println!(
         "{done} seeds in {seconds:.1} s, {:.0} seeds/s, {:.1} hours simulated",
         done as f64 / seconds.max(0.001),
-        sum.simulated.as_secs_f64() / 3600.0
+        totals.simulated.as_secs_f64() / 3600.0
     );
-    let missing = sum.coverage.missing(sim::expected(workload));
+    let missing = totals.coverage.missing(sim::expected(workload));
     for (class, name) in &missing {
         println!("never seen: {class} {name}");
     }
-    let is_full_run = args.is_default && count >= ENOUGH_SEEDS;
-    if sum.coverage.has_undecided() || (is_full_run && !missing.is_empty()) {
+    let is_full_run = args.is_default && count >= FULL_COVERAGE_SEEDS;
+    if totals.coverage.has_undecided() || (is_full_run && !missing.is_empty()) {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS
@@ -142,11 +143,11 @@ fn simulate(args: &Args) -> ExitCode {
 
 fn show_progress(done: u64, count: u64, elapsed: Duration, is_terminal: bool) {
     const WIDTH: usize = 40;
-    let share = done as f64 / count.max(1) as f64;
+    let fraction = done as f64 / count.max(1) as f64;
     let speed = done as f64 / elapsed.as_secs_f64().max(0.001);
     let left = (count - done.min(count)) as f64 / speed.max(0.001);
     if is_terminal {
-        let full = ((share * WIDTH as f64) as usize).min(WIDTH);
+        let full = ((fraction * WIDTH as f64) as usize).min(WIDTH);
         let bar = "█".repeat(full) + &"░".repeat(WIDTH - full);
         eprint!("\r\x1b[K{bar} {done}/{count} seeds, {speed:.0}/s, {left:.0} s left");
     } else {

@@ -1,4 +1,4 @@
-//! Tests of the server in memory, and of the control of real servers.
+//! Tests of the in-memory server, and of the control of real servers.
 
 mod memory_client;
 mod memory_hooks;

@@ -1,4 +1,5 @@
-//! A client that sends and receives raw frames.
+//! A minimal blocking client that sends and receives raw frames, to test servers without the real
+//! client.
 #![cfg_attr(not(unix), allow(dead_code, reason = "the comparison with a real server needs Unix"))]
 
 use std::{
@@ -24,6 +25,9 @@ pub(crate) const FRAME_LIMIT: usize = 64 << 20;
 /// The length of a reply's header.
 pub(crate) const HEADER_BYTES: usize = 16;
 
+/// The xid of pings and their replies.
+pub(crate) const PING_XID: i32 = -2;
+
 /// A frame that follows the connect response.
 #[derive(Clone, Debug)]
 pub(crate) struct Frame {
@@ -38,7 +42,7 @@ impl Frame {
     }
 
     pub(crate) fn decode<T: Jute>(&self) -> T {
-        Decoder::new(self.body.clone()).get().expect("the server sends what belongs to the operation")
+        Decoder::new(self.body.clone()).get().expect("the reply has the operation's record type")
     }
 }
 
@@ -166,18 +170,18 @@ impl Client {
 
     /// Sends a ping, and returns the frames before its reply.
     pub(crate) fn events(&mut self) -> Vec<Frame> {
-        self.send(OpCode::Ping, &NOTHING);
-        std::iter::repeat_with(|| self.receive()).take_while(|frame| frame.header.xid != -2).collect()
+        self.send(OpCode::Ping, &EMPTY_BODY);
+        std::iter::repeat_with(|| self.receive()).take_while(|frame| frame.header.xid != PING_XID).collect()
     }
 
     /// Returns whether the server closes the connection without another frame.
-    pub(crate) fn is_hung_up(&mut self) -> bool {
+    pub(crate) fn is_closed_by_server(&mut self) -> bool {
         self.receive_raw().is_none()
     }
 }
 
 /// The body of a request that has none.
-pub(crate) const NOTHING: Option<bool> = None;
+pub(crate) const EMPTY_BODY: Option<bool> = None;
 
 pub(crate) fn encoded(record: &impl Jute) -> BytesMut {
     let mut bytes = BytesMut::new();
@@ -205,7 +209,7 @@ pub(crate) fn create(path: &str, data: &str, mode: CreateMode) -> CreateRequest 
     CreateRequest { path: text(path), data, acl: Some(Acl::open()), mode }
 }
 
-pub(crate) fn read(path: &str, watch: bool) -> GetDataRequest {
+pub(crate) fn read_request(path: &str, watch: bool) -> GetDataRequest {
     GetDataRequest { path: text(path), watch }
 }
 

@@ -1,4 +1,4 @@
-//! The server in memory over TCP, with its faults and inspection.
+//! Tests of `TestServer` over TCP: its fault injection and its inspection methods.
 
 use std::{
     io::Read,
@@ -13,10 +13,10 @@ use zk_proto::{
 };
 use zk_testing::TestServer;
 
-use crate::memory_client::{Client, create, read, text};
+use crate::memory_client::{Client, create, read_request, text};
 
 /// Long enough for any reply that the server does not hold back.
-const A_WHILE: Duration = Duration::from_millis(200);
+const REPLY_DELAY: Duration = Duration::from_millis(200);
 
 fn connected() -> (TestServer, Client) {
     let server = TestServer::start().unwrap();
@@ -25,14 +25,14 @@ fn connected() -> (TestServer, Client) {
 }
 
 #[test]
-fn a_server_is_one_line_and_its_end_closes_everything() {
+fn dropping_the_server_closes_its_port_and_connections() {
     let (server, mut client) = connected();
     assert_eq!(server.connect_string(), format!("127.0.0.1:{}", server.port()));
 
     let address = server.address();
     drop(server);
 
-    assert!(client.is_hung_up());
+    assert!(client.is_closed_by_server());
     assert!(TcpStream::connect(address).is_err());
 }
 
@@ -44,11 +44,13 @@ fn an_expired_session_is_refused_and_its_nodes_are_gone() {
 
     assert!(server.expire_session(client.session_id()));
 
-    assert_eq!((server.get("/e"), server.sessions().len(), server.connections()), (None, 0, 0));
-    assert!(client.is_hung_up());
+    assert_eq!(server.get("/e"), None);
+    assert_eq!(server.sessions().len(), 0);
+    assert_eq!(server.connections(), 0);
+    assert!(client.is_closed_by_server());
     let again = Client::handshake(server.address(), &client.credentials()).unwrap();
     assert_eq!(again.session.timeout_ms, 0);
-    assert!(!server.expire_session(client.session_id()), "it is over already");
+    assert!(!server.expire_session(client.session_id()), "it has already expired");
 }
 
 #[test]
@@ -58,11 +60,11 @@ fn a_cut_connection_can_be_replaced() {
     let mut two = Client::connect(server.address());
 
     assert!(server.cut_session(one.session_id()));
-    assert!(one.is_hung_up());
+    assert!(one.is_closed_by_server());
     assert!(!server.cut_session(one.session_id()), "it has no connection any more");
     assert!(two.events().is_empty());
     server.cut_connections();
-    assert!(two.is_hung_up());
+    assert!(two.is_closed_by_server());
 
     let mut again = Client::handshake(server.address(), &two.credentials()).unwrap();
     assert_eq!(again.session_id(), two.session_id());
@@ -89,7 +91,7 @@ fn a_paused_server_can_still_lose_its_connections() {
 
     server.cut_connections();
 
-    assert!(client.is_hung_up());
+    assert!(client.is_closed_by_server());
     server.resume();
     Client::connect(server.address());
 }
@@ -97,7 +99,7 @@ fn a_paused_server_can_still_lose_its_connections() {
 #[test]
 fn delayed_replies_come_late_and_in_order() {
     let (server, mut client) = connected();
-    server.delay_replies(A_WHILE);
+    server.delay_replies(REPLY_DELAY);
 
     let begin = Instant::now();
     for number in 0..10 {
@@ -105,7 +107,7 @@ fn delayed_replies_come_late_and_in_order() {
     }
     let paths: Vec<_> = (0..10).map(|_| client.receive().decode::<CreateResponse>().path).collect();
 
-    assert!(begin.elapsed() >= A_WHILE);
+    assert!(begin.elapsed() >= REPLY_DELAY);
     assert_eq!(paths, (0..10).map(|number| text(&format!("/n{number}"))).collect::<Vec<_>>());
     server.delay_replies(Duration::ZERO);
     assert!(client.events().is_empty());
@@ -122,25 +124,28 @@ fn a_cut_does_not_wait_for_delayed_replies() {
 
     server.cut_connections();
 
-    assert!(client.is_hung_up());
+    assert!(client.is_closed_by_server());
 }
 
 #[test]
-fn nodes_and_watches_can_be_looked_at() {
+fn nodes_and_watches_can_be_inspected() {
     let (server, mut client) = connected();
     client.create("/a", "1", CreateMode::Persistent);
     client.create("/a/b", "2", CreateMode::Persistent);
-    client.call(OpCode::GetData, &read("/a", true));
+    client.call(OpCode::GetData, &read_request("/a", true));
 
     let (data, stat) = server.get("/a").unwrap();
-    assert_eq!((data.as_deref(), stat.num_children), (Some(&b"1"[..]), 1));
+    assert_eq!(data.as_deref(), Some(&b"1"[..]));
+    assert_eq!(stat.num_children, 1);
     assert_eq!(server.dump("/a").len(), 2);
     let watches = server.watches();
-    assert_eq!((watches.len(), watches[0].session, &*watches[0].path), (1, client.session_id(), "/a"));
+    assert_eq!(watches.len(), 1);
+    assert_eq!(watches[0].session, client.session_id());
+    assert_eq!(&*watches[0].path, "/a");
 }
 
 #[test]
-fn a_client_that_does_not_read_costs_no_other_and_gets_all_in_the_end() {
+fn a_slow_reader_blocks_no_other_client_and_loses_no_reply() {
     const READS: usize = 300;
     let server = TestServer::start().unwrap();
     let mut slow = Client::connect(server.address());
@@ -148,7 +153,7 @@ fn a_client_that_does_not_read_costs_no_other_and_gets_all_in_the_end() {
     let large = "x".repeat(500_000);
     other.create("/large", &large, CreateMode::Persistent);
     for _ in 0..READS {
-        slow.send(OpCode::GetData, &read("/large", false));
+        slow.send(OpCode::GetData, &read_request("/large", false));
     }
 
     assert!(other.events().is_empty());
@@ -163,7 +168,7 @@ fn an_event_reaches_hundreds_of_connections() {
     let server = TestServer::start().unwrap();
     let mut clients: Vec<_> = (0..500).map(|_| Client::connect(server.address())).collect();
     for client in &mut clients {
-        client.call(OpCode::Exists, &read("/all", true));
+        client.call(OpCode::Exists, &read_request("/all", true));
     }
 
     Client::connect(server.address()).create("/all", "", CreateMode::Persistent);
@@ -174,14 +179,14 @@ fn an_event_reaches_hundreds_of_connections() {
 }
 
 #[test]
-fn calls_come_through_while_the_server_is_busy() {
+fn inspection_works_while_the_server_is_busy() {
     let server = TestServer::start().unwrap();
     let address = server.address();
     let busy = thread::spawn(move || {
         let mut client = Client::connect(address);
         for _ in 0..200 {
             for _ in 0..100 {
-                client.send(OpCode::GetData, &read("/", false));
+                client.send(OpCode::GetData, &read_request("/", false));
             }
             for _ in 0..100 {
                 client.receive();

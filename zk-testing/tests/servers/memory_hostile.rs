@@ -1,4 +1,4 @@
-//! Invalid input to the server in memory, which must only close that connection.
+//! Invalid input to the in-memory server, which must only close that connection.
 
 use bytes::BytesMut;
 use zk_proto::{
@@ -12,16 +12,17 @@ use zk_testing::{
     sim::Rng,
 };
 
-use crate::memory_client::{NOTHING, connect_request, create, encoded, framed, read, request, text};
+use crate::memory_client::{EMPTY_BODY, connect_request, create, encoded, framed, read_request, request, text};
 
 const VERSIONS: [Version; 5] = [Version::Keeper, Version::V3_4, Version::V3_5, Version::V3_8, Version::V3_9];
 
-struct World {
+/// The sans-IO server and its virtual time.
+struct ClockedServer {
     server: Server,
     now: Instant,
 }
 
-impl World {
+impl ClockedServer {
     fn new(version: Version) -> Self {
         let mut options = Options::default();
         options.version = version;
@@ -29,18 +30,20 @@ impl World {
         Self { server: Server::new(options, 7), now: Instant::ORIGIN }
     }
 
+    /// Opens a connection without a session.
     fn dial(&mut self) -> ConnectionId {
         self.server.connect(([127, 0, 0, 1], 1).into(), self.now)
     }
 
+    /// Opens a connection and a session.
     fn connect(&mut self) -> ConnectionId {
         let connection = self.dial();
         assert!(self.input(connection, &framed(&encoded(&connect_request(10_000)))) > 0);
         connection
     }
 
-    /// Passes bytes to the server, and returns the length of its output. Replaces a connection that
-    /// was closed.
+    /// Passes bytes to the server, and returns the length of its output. Closes the connections
+    /// that the server wants closed.
     fn input(&mut self, connection: ConnectionId, bytes: &[u8]) -> usize {
         let mut input = BytesMut::from(bytes);
         let mut output = 0;
@@ -62,77 +65,79 @@ impl World {
     }
 
     /// Returns whether a well-behaved client is served.
-    fn is_well(&mut self) -> bool {
+    fn still_serves(&mut self) -> bool {
         let connection = self.connect();
-        let is_served = self.input(connection, &request(1, OpCode::GetData, &read("/", false))) > 80;
-        self.input(connection, &request(1, OpCode::CloseSession, &NOTHING));
+        // Only a successful reply, with its `Stat`, is this long.
+        let is_served = self.input(connection, &request(1, OpCode::GetData, &read_request("/", false))) > 80;
+        self.input(connection, &request(1, OpCode::CloseSession, &EMPTY_BODY));
         is_served
     }
 }
 
 #[test]
-fn noise_costs_at_most_its_connection() {
+fn random_bytes_close_at_most_their_own_connection() {
     for seed in 0..sized(100, 2000) {
         let mut rng = Rng::new(seed);
-        let mut world = World::new(VERSIONS[usize::try_from(seed % 5).unwrap()]);
-        let connection = if seed % 3 == 0 { world.dial() } else { world.connect() };
+        let mut fixture = ClockedServer::new(VERSIONS[usize::try_from(seed % 5).unwrap()]);
+        let connection = if seed % 3 == 0 { fixture.dial() } else { fixture.connect() };
         for _ in 0..20 {
-            let mut bytes: Vec<u8> = (0..rng.below(200)).map(|_| byte(&mut rng)).collect();
+            let mut bytes: Vec<u8> = (0..rng.below(200)).map(|_| random_byte(&mut rng)).collect();
             // Most inputs have a valid length in front, because otherwise none would pass the
             // framing.
             if rng.below(8) > 0 {
                 bytes = framed(&bytes);
             }
-            world.input(connection, &bytes);
+            fixture.input(connection, &bytes);
         }
-        assert!(world.is_well(), "seed {seed}");
+        assert!(fixture.still_serves(), "seed {seed}");
     }
 }
 
 #[test]
-fn spoilt_requests_cost_at_most_their_connection() {
+fn corrupted_requests_close_at_most_their_own_connection() {
     let samples = samples();
     for seed in 0..sized(200, 4000) {
         let mut rng = Rng::new(seed);
-        let mut world = World::new(VERSIONS[usize::try_from(seed % 5).unwrap()]);
-        let mut connection = world.connect();
+        let mut fixture = ClockedServer::new(VERSIONS[usize::try_from(seed % 5).unwrap()]);
+        let mut connection = fixture.connect();
         for _ in 0..40 {
-            if world.server.wants_close(connection) {
-                connection = world.connect();
+            if fixture.server.wants_close(connection) {
+                connection = fixture.connect();
             }
             let mut bytes = samples[rng.below(samples.len())].clone();
             for _ in 0..rng.below(4) {
-                let place = 4 + rng.below(bytes.len() - 4);
-                bytes[place] = byte(&mut rng);
+                // Leaves the four bytes of the length intact.
+                let position = 4 + rng.below(bytes.len() - 4);
+                bytes[position] = random_byte(&mut rng);
             }
             if rng.below(4) == 0 {
                 bytes = framed(&bytes[4..4 + rng.below(bytes.len() - 4)]);
             }
-            world.input(connection, &bytes);
-            world.now = world.now + rng.millis(0, 500);
-            world.server.handle_timeout(world.now);
+            fixture.input(connection, &bytes);
+            fixture.now = fixture.now + rng.millis(0, 500);
+            fixture.server.handle_timeout(fixture.now);
         }
-        assert!(world.is_well(), "seed {seed}");
+        assert!(fixture.still_serves(), "seed {seed}");
     }
 }
 
 #[test]
-fn a_small_request_for_gigabytes_costs_the_connection() {
-    let mut world = World::new(Version::V3_9);
-    let connection = world.connect();
+fn a_request_for_a_gigabyte_reply_closes_the_connection() {
+    let mut fixture = ClockedServer::new(Version::V3_9);
+    let connection = fixture.connect();
     let data = "x".repeat(100_000);
-    world.input(connection, &request(1, OpCode::Create, &create("/large", &data, CreateMode::Persistent)));
+    fixture.input(connection, &request(1, OpCode::Create, &create("/large", &data, CreateMode::Persistent)));
     let header = MultiHeader { op: OpCode::GetData, done: false, ..MultiHeader::END };
-    let entries = vec![MultiEntry { header, body: MultiOp::GetData(read("/large", false)) }; 10_000];
+    let entries = vec![MultiEntry { header, body: MultiOp::GetData(read_request("/large", false)) }; 10_000];
 
-    world.input(connection, &request(1, OpCode::MultiRead, &MultiRequest { entries, end: MultiHeader::END }));
+    fixture.input(connection, &request(1, OpCode::MultiRead, &MultiRequest { entries, end: MultiHeader::END }));
 
-    assert!(world.server.wants_close(connection));
-    assert!(world.is_well());
+    assert!(fixture.server.wants_close(connection));
+    assert!(fixture.still_serves());
 }
 
 /// Returns a byte that is often a meaningful one.
-fn byte(rng: &mut Rng) -> u8 {
+fn random_byte(rng: &mut Rng) -> u8 {
     const LIKELY: [u8; 12] = [0, 0, 0, 1, 2, 4, 14, b'/', b'a', 0x7F, 0xFE, 0xFF];
     match rng.below(3) {
         0 => u8::try_from(rng.below(256)).unwrap(),
@@ -149,7 +154,7 @@ fn samples() -> Vec<Vec<u8>> {
         MultiRequest { entries, end: MultiHeader::END }
     };
     let node = create("/a", "data", CreateMode::Persistent);
-    let read = read("/a", true);
+    let read = read_request("/a", true);
     let paths = || Some(vec![text("/a"), text("/b")]);
     let watches = SetWatches2 {
         relative_zxid: zk_proto::Zxid(1),
@@ -184,8 +189,8 @@ fn samples() -> Vec<Vec<u8>> {
         request(1, OpCode::SetWatches2, &watches),
         request(1, OpCode::GetEphemerals, &GetEphemeralsRequest { prefix_path: text("/") }),
         request(1, OpCode::GetAllChildrenNumber, &GetAllChildrenNumberRequest { path: text("/") }),
-        request(1, OpCode::WhoAmI, &NOTHING),
-        request(1, OpCode::Ping, &NOTHING),
+        request(1, OpCode::WhoAmI, &EMPTY_BODY),
+        request(1, OpCode::Ping, &EMPTY_BODY),
         request(1, OpCode::Auth, &AuthPacket { auth_type: 0, scheme: text("digest"), auth: "a:b".into() }),
         request(1, OpCode::Sasl, &GetSaslRequest { token: "token".into() }),
     ]

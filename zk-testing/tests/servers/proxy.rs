@@ -1,4 +1,4 @@
-//! Proxies in front of an echo server.
+//! Tests of the fault-injecting TCP [`Proxy`], mostly in front of an echo server.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -8,20 +8,20 @@ use std::time::Duration;
 use zk_testing::ensemble::{Direction, Proxy, read_frame};
 
 #[test]
-fn a_four_letter_word_is_no_reason_to_make_room_for_gigabytes() {
-    struct End;
-    impl Read for End {
-        fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-            assert!(room.len() < 1 << 20, "room for {} bytes", room.len());
+fn read_frame_does_not_allocate_by_the_claimed_length() {
+    struct Eof;
+    impl Read for Eof {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            assert!(buffer.len() < 1 << 20, "a buffer of {} bytes", buffer.len());
             Ok(0)
         }
     }
 
-    assert_eq!(read_frame(b"srvr".chain(End)).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+    assert_eq!(read_frame(b"srvr".chain(Eof)).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
 }
 
 #[test]
-fn bytes_and_the_end_go_through() -> io::Result<()> {
+fn bytes_and_eof_are_forwarded() -> io::Result<()> {
     let proxy = Proxy::start(echo()?)?;
     let mut client = connect(&proxy)?;
 
@@ -42,7 +42,7 @@ fn refusing_is_for_new_connections_only() -> io::Result<()> {
 
     proxy.refuse();
     proxy.refuse();
-    let error = connect(&proxy).expect_err("nobody listens");
+    let error = connect(&proxy).expect_err("the port is closed");
     assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
     assert!(is_echoed(&mut client)?);
 
@@ -80,15 +80,15 @@ fn a_black_hole_swallows_only_its_own_direction() -> io::Result<()> {
 }
 
 #[test]
-fn a_black_hole_hides_the_end_of_the_server_too() -> io::Result<()> {
+fn a_black_hole_holds_back_a_connection_reset() -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let proxy = Proxy::start(listener.local_addr()?)?;
     let mut client = connect(&proxy)?;
     let (server, _) = listener.accept()?;
 
     proxy.black_hole(Direction::ToClient);
-    // With unread bytes, the end of the server is a reset, and the client's next bytes arrive
-    // nowhere.
+    // With unread bytes, closing the server's socket causes a reset, and the client's next bytes
+    // arrive nowhere.
     client.write_all(b"unread")?;
     server.peek(&mut [0; 1])?;
     drop(server);

@@ -1,4 +1,4 @@
-//! Three real servers that elect a leader, and their faults.
+//! Tests of [`Ensemble`]: three real servers that are paused, killed and partitioned.
 
 #![cfg(unix)]
 
@@ -36,7 +36,7 @@ fn an_ensemble_survives_a_paused_leader_and_the_stop_of_all_members() -> io::Res
 
 #[test]
 #[ignore = "nightly"]
-fn a_minority_serves_read_only_clients_if_told_so() -> io::Result<()> {
+fn a_minority_serves_read_only_clients_if_enabled() -> io::Result<()> {
     let ensemble = Builder::new().read_only().start_ensemble(3)?;
     assert_eq!(ensemble.server(0).four_letter("isro")?, "rw");
 
@@ -59,9 +59,9 @@ fn a_minority_serves_read_only_clients_if_told_so() -> io::Result<()> {
 #[cfg(target_os = "linux")]
 #[test]
 #[ignore = "nightly"]
-fn a_follower_that_is_cut_off_from_its_leader_serves_again_when_that_is_healed() -> io::Result<()> {
+fn a_follower_serves_again_after_a_partition_heals() -> io::Result<()> {
     let ensemble = Builder::new().tick_time(Duration::from_millis(200)).proxied_peers().start_ensemble(3)?;
-    let peers = ensemble.peers().expect("the ways are proxied");
+    let peers = ensemble.peers().expect("the peers are proxied");
     let leader = ensemble.leader().expect("a quorum has a leader");
     let follower = (leader + 1) % 3;
     let other = (leader + 2) % 3;

@@ -1,4 +1,5 @@
-//! The table of scenarios, compared with the macros that read it and with the scenarios themselves.
+//! Checks that the conformance table lists every scenario, and that `conformance!` and `Suite`
+//! select the same ones from it.
 //!
 //! Not a unit test, because unit tests would compile all scenarios once more.
 #![cfg(all(target_os = "linux", feature = "conformance"))]
@@ -7,8 +8,8 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use zk_testing::conformance::{self, Setting};
 
-/// Notes the scenarios of a group for which `conformance!` makes tests in a setting.
-macro_rules! note_those_of_setting {
+/// Collects the scenarios of a group for which `conformance!` makes tests in a setting.
+macro_rules! collect_for_setting {
     ([$tests:ident $setting:ident] $group:ident $all:tt { $($name:ident $needs:tt)+ }) => {
         $(zk_testing::conformance_if_for! { $setting $all $needs {
             $tests.insert(concat!(stringify!($group), "::", stringify!($name)).to_owned());
@@ -16,8 +17,8 @@ macro_rules! note_those_of_setting {
     };
 }
 
-/// Notes all scenarios of a group.
-macro_rules! note {
+/// Collects all scenarios of a group.
+macro_rules! collect_all {
     ([$tests:ident] $group:ident $all:tt { $($name:ident $needs:tt)+ }) => {
         $($tests.insert(concat!(stringify!($group), "::", stringify!($name)).to_owned());)+
     };
@@ -28,7 +29,7 @@ fn macros_and_suites_run_the_same_scenarios() {
     macro_rules! compare {
         ($($setting:ident)+) => {$({
             let mut tests = BTreeSet::new();
-            zk_testing::conformance_groups!([note_those_of_setting] [tests $setting]);
+            zk_testing::conformance_groups!([collect_for_setting] [tests $setting]);
             assert_eq!(tests, conformance::selected(Setting::$setting), "{}", stringify!($setting));
         })+};
     }
@@ -41,7 +42,7 @@ fn macros_and_suites_run_the_same_scenarios() {
 #[test]
 fn every_scenario_that_is_written_is_in_the_table() {
     let mut listed = BTreeSet::new();
-    zk_testing::conformance_groups!([note][listed]);
+    zk_testing::conformance_groups!([collect_all][listed]);
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/conformance/scenarios");
     let mut written = BTreeSet::new();
     let mut paths = vec![directory];

@@ -1,4 +1,5 @@
-//! A single real server: its settings, its faults, and its end with the process that started it.
+//! Tests of a single real [`Server`]: its settings, its faults, and that it exits with the process
+//! that started it.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -41,7 +42,7 @@ fn data_survives_a_kill_and_a_stop_but_not_a_wipe() -> io::Result<()> {
 }
 
 #[test]
-fn a_paused_server_is_silent_until_it_goes_on() -> io::Result<()> {
+fn a_paused_server_is_silent_until_it_is_resumed() -> io::Result<()> {
     if skip::without_server() {
         return Ok(());
     }
@@ -126,13 +127,13 @@ fn a_server_ends_when_its_process_is_killed() -> io::Result<()> {
     if skip::without_server() {
         return Ok(());
     }
-    let mut started = Started::new("wait")?;
-    assert!(started.is_there(), "before the kill");
+    let mut owner = ServerOwner::new("wait")?;
+    assert!(owner.is_listening(), "before the kill");
 
-    started.child.kill()?;
-    started.child.wait()?;
+    owner.child.kill()?;
+    owner.child.wait()?;
 
-    started.wait_until_gone();
+    owner.wait_until_gone();
     Ok(())
 }
 
@@ -141,16 +142,16 @@ fn the_shared_server_ends_when_its_process_does() -> io::Result<()> {
     if skip::without_server() {
         return Ok(());
     }
-    let mut started = Started::new("end")?;
+    let mut owner = ServerOwner::new("end")?;
 
-    assert!(started.child.wait()?.success());
+    assert!(owner.child.wait()?.success());
 
-    started.wait_until_gone();
+    owner.wait_until_gone();
     Ok(())
 }
 
 #[test]
-#[ignore = "is what other tests run as a process of its own"]
+#[ignore = "other tests run it as a child process"]
 fn a_process_with_a_shared_server() {
     let server = shared();
     println!("\nserver {} {}", server.process_id().expect("it runs"), server.address());
@@ -160,23 +161,24 @@ fn a_process_with_a_shared_server() {
 }
 
 /// A process, and the server that it started.
-struct Started {
+struct ServerOwner {
     child: Child,
     /// Stays open, because the process writes more before it ends.
     _stdout: BufReader<ChildStdout>,
+    /// The server's directory in `/proc`.
     server: PathBuf,
     address: SocketAddr,
-    directories: PathBuf,
+    temp_dir: PathBuf,
 }
 
-impl Started {
+impl ServerOwner {
     fn new(then: &str) -> io::Result<Self> {
-        let directories = std::env::temp_dir().join(format!("zk-testing-{}-{then}", std::process::id()));
-        std::fs::create_dir(&directories)?;
+        let temp_dir = std::env::temp_dir().join(format!("zk-testing-{}-{then}", std::process::id()));
+        std::fs::create_dir(&temp_dir)?;
         let mut child = Command::new(std::env::current_exe()?)
             .args(["--ignored", "--exact", "--nocapture", "server::a_process_with_a_shared_server"])
             .env("ZK_TESTING_THEN", then)
-            .env("TMPDIR", &directories)
+            .env("TMPDIR", &temp_dir)
             .stdout(Stdio::piped())
             .spawn()?;
         let mut stdout = BufReader::new(child.stdout.take().expect("it is piped"));
@@ -185,41 +187,41 @@ impl Started {
             .lines()
             .map_while(Result::ok)
             .find_map(|line| line.strip_prefix("server ").map(str::to_owned))
-            .expect("the process tells of its server");
+            .expect("the process prints its server's id and address");
         let (process_id, address) = line.split_once(' ').expect("two words");
         let server = Path::new("/proc").join(process_id);
         let address = address.parse().map_err(io::Error::other)?;
-        Ok(Self { child, _stdout: stdout, server, address, directories })
+        Ok(Self { child, _stdout: stdout, server, address, temp_dir })
     }
 
-    fn is_there(&self) -> bool {
+    fn is_listening(&self) -> bool {
         TcpStream::connect(self.address).is_ok()
     }
 
     /// Returns whether the server runs, according to the system. A process that has ended but was
     /// not waited for does not count.
-    fn runs(&self) -> bool {
+    fn is_running(&self) -> bool {
         std::fs::read_to_string(self.server.join("stat")).is_ok_and(|stat| !stat.contains(") Z "))
     }
 
     fn is_clean(&self) -> bool {
-        std::fs::read_dir(&self.directories).is_ok_and(|mut entries| entries.next().is_none())
+        std::fs::read_dir(&self.temp_dir).is_ok_and(|mut entries| entries.next().is_none())
     }
 
     fn wait_until_gone(&self) {
         let deadline = Instant::now() + TIME_LIMIT;
-        while self.is_there() || self.runs() || !self.is_clean() {
+        while self.is_listening() || self.is_running() || !self.is_clean() {
             assert!(Instant::now() < deadline, "the server at {} is still there", self.address);
             thread::sleep(Duration::from_millis(50));
         }
     }
 }
 
-impl Drop for Started {
+impl Drop for ServerOwner {
     fn drop(&mut self) {
         // Leaves no process behind when an assertion fails.
         let _ = self.child.kill();
         let _ = self.child.wait();
-        let _ = std::fs::remove_dir_all(&self.directories);
+        let _ = std::fs::remove_dir_all(&self.temp_dir);
     }
 }

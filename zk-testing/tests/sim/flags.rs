@@ -1,4 +1,4 @@
-//! The flags of the command that runs worlds.
+//! Tests of the command-line flags of the `simulate` example.
 
 use std::time::Duration;
 
@@ -11,10 +11,12 @@ fn parse(line: &str) -> Result<Option<Args>, String> {
 }
 
 #[test]
-fn without_flags_ten_thousand_worlds_run() {
+fn the_default_is_ten_thousand_seeds() {
     let args = parse("").unwrap().unwrap();
 
-    assert_eq!((args.seeds, args.workload.as_str(), args.is_default), (0..10_000, "mixed", true));
+    assert_eq!(args.seeds, 0..10_000);
+    assert_eq!(args.workload.as_str(), "mixed");
+    assert!(args.is_default);
 }
 
 #[test]
@@ -22,10 +24,14 @@ fn each_flag_sets_its_option() {
     let line = "--seed 7 --trace --digests --clients 2 --servers 1..=3 --trouble 2.5 --faults 4 --without cut,lag";
     let args = parse(line).unwrap().unwrap();
 
-    assert_eq!((args.seeds, args.is_default, args.config.trace), (7..8, false, true));
+    assert_eq!(args.seeds, 7..8);
+    assert!(!args.is_default);
+    assert!(args.config.trace);
     assert!(args.prints_digests);
-    assert_eq!((args.config.clients, args.config.servers), (2..=2, 1..=3));
-    assert_eq!((args.config.trouble, args.config.fault_limit), (Duration::from_millis(2_500), Some(4)));
+    assert_eq!(args.config.clients, 2..=2);
+    assert_eq!(args.config.servers, 1..=3);
+    assert_eq!(args.config.trouble, Duration::from_millis(2_500));
+    assert_eq!(args.config.fault_limit, Some(4));
     assert!(!args.config.faults.contains(Fault::Cut) && args.config.faults.contains(Fault::Reset));
 }
 

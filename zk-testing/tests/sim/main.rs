@@ -3,4 +3,4 @@
 #[path = "../../examples/simulate/args.rs"]
 mod args;
 mod flags;
-mod worlds;
+mod runs;

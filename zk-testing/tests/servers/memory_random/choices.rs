@@ -1,4 +1,5 @@
-//! Draws paths and access control lists: mostly usual ones, and some that are strange or invalid.
+//! Random paths and ACLs for the comparison of the in-memory server with a real one: mostly usual
+//! ones, and some that are strange or invalid.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -104,6 +105,7 @@ pub(crate) fn path(rng: &mut Rng, server: &Server) -> Option<Text> {
         60..80 => existing(rng, server),
         80..86 => Some(Text::from(rng.pick(&QUOTAS))),
         86..88 => None,
+        // Invalid UTF-8: a stray byte, and an encoded surrogate pair.
         88 => Some(Text::from_wire(Bytes::from_static(b"/a\xFF"))),
         89 => Some(Text::from_wire(Bytes::from_static(b"/\xED\xA0\xBD\xED\xB8\x80"))),
         _ => Some(Text::from(rng.pick(&STRANGE))),
@@ -121,12 +123,12 @@ pub(crate) fn leaf(rng: &mut Rng, server: &Server) -> Option<Text> {
 }
 
 /// Walks down from the root, and stops at each node with this probability in percent.
-fn walk(rng: &mut Rng, server: &Server, stop: usize) -> Option<Text> {
+fn walk(rng: &mut Rng, server: &Server, stop_percent: usize) -> Option<Text> {
     let mut path = String::new();
     loop {
         let mut children = server.children(if path.is_empty() { "/" } else { &path }).unwrap_or_default();
         children.retain(|child| !path.is_empty() || child != "zookeeper");
-        if children.is_empty() || !path.is_empty() && rng.chance(stop) {
+        if children.is_empty() || !path.is_empty() && rng.chance(stop_percent) {
             return Some(Text::from(if path.is_empty() { "/" } else { path.as_str() }));
         }
         path = format!("{path}/{}", rng.pick(&children));

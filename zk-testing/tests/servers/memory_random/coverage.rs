@@ -1,4 +1,5 @@
-//! Counts the events of a run. A run is only valid if all required ones occurred.
+//! Counts which outcomes and watch events occurred in the random comparison of the in-memory server
+//! with a real one. A full run fails unless all required ones did.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -11,7 +12,7 @@ use zk_proto::{
 use zk_testing::server::{Version, WatchInfo, WatchList, WatchMode};
 
 use crate::{
-    memory_client::Frame,
+    memory_client::{Frame, HEADER_BYTES},
     memory_random::step::{Body, Damage},
 };
 
@@ -59,7 +60,8 @@ impl Coverage {
     pub(crate) fn count_handshake(&mut self, answer: Option<&Bytes>) {
         let outcome = match answer {
             None => "hung up",
-            Some(answer) if answer.len() == 16 => "not read-only",
+            Some(answer) if answer.len() == HEADER_BYTES => "not read-only",
+            // The negotiated timeout is zero.
             Some(answer) if answer[4..8] == [0; 4] => "refused",
             Some(_) => "accepted",
         };
@@ -118,12 +120,14 @@ impl Coverage {
         }
         for watch in watches {
             let is_child_event = event.event_type == EventType::NodeChildrenChanged;
-            let is_here = watch.path == path;
+            let is_same_path = watch.path == path;
             let row = match (watch.mode, watch.list) {
                 (WatchMode::PersistentRecursive, _) if is_child_event => continue,
-                (WatchMode::PersistentRecursive, _) if is_here || is_below(path, &watch.path) => "persistent recursive",
+                (WatchMode::PersistentRecursive, _) if is_same_path || is_below(path, &watch.path) => {
+                    "persistent recursive"
+                }
                 (WatchMode::PersistentRecursive, _) => continue,
-                (_, list) if !is_here || !fires(list, event.event_type) => continue,
+                (_, list) if !is_same_path || !fires(list, event.event_type) => continue,
                 (WatchMode::Persistent, _) => "persistent",
                 (WatchMode::OneShot, WatchList::Data) => "data",
                 (WatchMode::OneShot, WatchList::Children) => "children",
@@ -259,43 +263,49 @@ const WATCH_EVENTS: [(&str, &[&str]); 5] = [
     ("catching up", &["node created", "node deleted", "node data changed", "node children changed"]),
 ];
 
-const KINDS: [&str; 6] = ["children", "data", "any", "persistent", "persistent recursive", "unknown"];
+const WATCHER_TYPES: [&str; 6] = ["children", "data", "any", "persistent", "persistent recursive", "unknown"];
 
 /// Returns the outcomes and events that occurred rarely or never.
 pub(crate) fn rare(coverage: &Coverage, version: Version) -> Vec<(String, u64)> {
-    let mut required: Vec<(&str, String, &str)> = Vec::new();
+    let mut rare = Vec::new();
+    let mut require = |table: &str, row: &str, columns: &[&str]| {
+        for column in columns {
+            let count = coverage.count_of(table, row, column);
+            if count < RARE {
+                rare.push((format!("{table}: {row}: {column}"), count));
+            }
+        }
+    };
     for (table, rows) in [(OPERATIONS, &OUTCOMES[..]), (MULTI_OPERATIONS, &PART_OUTCOMES), (EVENTS, &WATCH_EVENTS)] {
-        required
-            .extend(rows.iter().flat_map(|(row, cells)| cells.iter().map(move |cell| (table, row.to_string(), *cell))));
+        for (row, columns) in rows {
+            require(table, row, columns);
+        }
     }
-    for kind in KINDS {
+    for kind in WATCHER_TYPES {
         let outcomes: &[&str] = match kind {
             "unknown" => &[MALFORMED],
             "persistent" | "persistent recursive" if version < Version::V3_9 => &[MALFORMED],
             _ => &["Ok", "NoWatcher"],
         };
         for verb in ["checked", "removed"] {
-            required.extend(outcomes.iter().map(|outcome| (WATCH_REQUESTS, format!("{verb}: {kind}"), *outcome)));
+            require(WATCH_REQUESTS, &format!("{verb}: {kind}"), outcomes);
         }
     }
-    let of_version: &[(&str, &str)] = if version < Version::V3_9 {
-        &[("check", "BadVersion"), ("check", "NoNode"), ("check", "BadArguments"), ("check", "NoAuth")]
+    if version < Version::V3_9 {
+        require(OPERATIONS, "check", &["BadVersion", "NoNode", "BadArguments", "NoAuth"]);
     } else {
-        &[("check", "Unimplemented"), ("exists", "NoAuth")]
-    };
-    required.extend(of_version.iter().map(|(op, outcome)| (OPERATIONS, op.to_string(), *outcome)));
+        require(OPERATIONS, "check", &["Unimplemented"]);
+        require(OPERATIONS, "exists", &["NoAuth"]);
+    }
     for op in ["notification", "error", "unknown (99)"] {
-        required.push((OPERATIONS, op.to_owned(), "Unimplemented"));
+        require(OPERATIONS, op, &["Unimplemented"]);
     }
-    for damage in ["cut", "lengthened"] {
-        let damaged =
-            OUTCOMES.iter().map(|(op, _)| op).filter(|op| !matches!(**op, "whoAmI" | "ping" | "closeSession"));
-        required.extend(damaged.map(|op| (DAMAGES, op.to_string(), damage)));
+    for (op, _) in OUTCOMES {
+        let has_body = !matches!(op, "whoAmI" | "ping" | "closeSession");
+        if has_body {
+            require(DAMAGES, op, &["cut", "lengthened"]);
+        }
     }
-    required.extend(["accepted", "refused", "hung up"].map(|outcome| (HANDSHAKES, "handshake".to_owned(), outcome)));
-    let counts = required.into_iter().map(|(table, row, cell)| {
-        let count = coverage.count_of(table, &row, cell);
-        (format!("{table}: {row}: {cell}"), count)
-    });
-    counts.filter(|(_, count)| *count < RARE).collect()
+    require(HANDSHAKES, "handshake", &["accepted", "refused", "hung up"]);
+    rare
 }

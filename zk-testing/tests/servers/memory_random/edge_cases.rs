@@ -1,4 +1,7 @@
-//! Requests that a random run draws seldom or never, sent to both servers.
+//! Compares the in-memory server with a real one on requests that the random comparison seldom or
+//! never generates.
+//!
+//! There are no expected values here: [`ServerPair`] panics if the two servers answer differently.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -9,7 +12,7 @@ use zk_proto::{
 };
 
 use crate::{
-    memory_client::{create, read, text},
+    memory_client::{create, read_request, text},
     memory_random::{
         REPLY_TIMEOUT,
         server_pair::ServerPair,
@@ -18,11 +21,12 @@ use crate::{
     },
 };
 
-/// A client that has authenticated, one that has not, the super user, and a client whose connection
-/// the server may close.
+/// A client that has authenticated.
 const ALICE: usize = 0;
-const STRANGER: usize = 1;
+/// A client that has not.
+const ANONYMOUS: usize = 1;
 const SUPER_USER: usize = 2;
+/// A client whose connection the server may close.
 const OFFENDER: usize = 3;
 
 #[test]
@@ -35,7 +39,7 @@ fn edge_cases_have_the_same_outcome_as_on_a_real_server() {
     paths(&mut servers);
     modes(&mut servers);
     credentials(&mut servers);
-    access_lists(&mut servers);
+    acls(&mut servers);
     handshakes(&mut servers);
     malformed_requests(&mut servers);
     frames(&mut servers);
@@ -64,22 +68,22 @@ fn paths(servers: &mut ServerPair) {
     paths.extend(not_utf_8.map(|bytes| Some(Text::from_wire(Bytes::from_static(bytes)))));
     paths.push(None);
 
-    servers.ask(ALICE, OpCode::Create, node("/p", CreateMode::Persistent));
-    servers.ask(ALICE, OpCode::Create, node("/p/e", CreateMode::Ephemeral));
+    servers.compare_request(ALICE, OpCode::Create, create_body("/p", CreateMode::Persistent));
+    servers.compare_request(ALICE, OpCode::Create, create_body("/p/e", CreateMode::Ephemeral));
     for path in paths {
         for op in [OpCode::GetData, OpCode::Exists, OpCode::GetChildren, OpCode::GetChildren2] {
-            servers.ask(ALICE, op, Body::Read(GetDataRequest { path: path.clone(), watch: true }));
+            servers.compare_request(ALICE, op, Body::Read(GetDataRequest { path: path.clone(), watch: true }));
         }
         for op in [OpCode::GetAcl, OpCode::GetAllChildrenNumber, OpCode::GetEphemerals, OpCode::Sync] {
-            servers.ask(ALICE, op, Body::Path(GetAclRequest { path: path.clone() }));
+            servers.compare_request(ALICE, op, Body::Path(GetAclRequest { path: path.clone() }));
         }
         for mode in [CreateMode::Persistent, CreateMode::PersistentSequential] {
             let request = CreateRequest { path: path.clone(), ..create("", "", mode) };
-            servers.ask(ALICE, OpCode::Create, Body::Create(request));
+            servers.compare_request(ALICE, OpCode::Create, Body::Create(request));
         }
-        servers.ask(ALICE, OpCode::SetData, Body::SetData(path.clone(), None, Version::Any));
-        servers.ask(ALICE, OpCode::SetAcl, Body::SetAcl(path.clone(), Some(Acl::open()), Version::Any));
-        servers.ask(ALICE, OpCode::Delete, Body::Versioned(path, Version::Any));
+        servers.compare_request(ALICE, OpCode::SetData, Body::SetData(path.clone(), None, Version::Any));
+        servers.compare_request(ALICE, OpCode::SetAcl, Body::SetAcl(path.clone(), Some(Acl::open()), Version::Any));
+        servers.compare_request(ALICE, OpCode::Delete, Body::Versioned(path, Version::Any));
     }
 }
 
@@ -88,7 +92,7 @@ fn modes(servers: &mut ServerPair) {
     let mut creates = Vec::new();
     for mode in [-1, 0, 1, 2, 3, 4, 5, 6, 7, 100].map(CreateMode::from) {
         for op in [OpCode::Create, OpCode::Create2, OpCode::CreateContainer] {
-            creates.push((op, node("/mode", mode)));
+            creates.push((op, create_body("/mode", mode)));
         }
         // Real servers never recover from a negative TTL with a mode that has none.
         for ttl in [-1, 0, 1_000_000, (1 << 40) - 1, 1 << 40].into_iter().filter(|ttl| *ttl >= 0 || mode.has_ttl()) {
@@ -99,16 +103,16 @@ fn modes(servers: &mut ServerPair) {
     let delete = |path| (OpCode::Delete, Body::Versioned(text(path), Version::Any));
     for part in creates {
         for (op, body) in [part.clone(), (OpCode::Multi, Body::Multi(vec![part]))] {
-            servers.ask(ALICE, op, body);
-            servers.ask(ALICE, OpCode::Exists, Body::Read(read("/mode", false)));
-            servers.ask(ALICE, OpCode::Multi, Body::Multi(vec![delete("/mode")]));
+            servers.compare_request(ALICE, op, body);
+            servers.compare_request(ALICE, OpCode::Exists, Body::Read(read_request("/mode", false)));
+            servers.compare_request(ALICE, OpCode::Multi, Body::Multi(vec![delete("/mode")]));
         }
     }
 
     // Later operations of a multi see the sequence numbers of earlier ones.
-    let child = || (OpCode::Create, node("/m/x-", CreateMode::PersistentSequential));
+    let child = || (OpCode::Create, create_body("/m/x-", CreateMode::PersistentSequential));
     let parts = vec![
-        (OpCode::Create, node("/m", CreateMode::Persistent)),
+        (OpCode::Create, create_body("/m", CreateMode::Persistent)),
         child(),
         child(),
         delete("/m/x-0000000000"),
@@ -117,27 +121,26 @@ fn modes(servers: &mut ServerPair) {
         delete("/m/x-0000000002"),
         delete("/m"),
     ];
-    servers.ask(ALICE, OpCode::Multi, Body::Multi(parts));
+    servers.compare_request(ALICE, OpCode::Multi, Body::Multi(parts));
 }
 
 fn credentials(servers: &mut ServerPair) {
-    for (client, scheme, secret) in [
-        (ALICE, "digest", "alice:secret"),
-        (ALICE, "digest", "alice:secret"),
-        (ALICE, "digest", ""),
-        (ALICE, "digest", "ümlaut:pä:ss"),
-        (SUPER_USER, "digest", "super:test"),
-        (OFFENDER, "super", "super:test"),
-        (OFFENDER, "", ""),
-    ] {
-        servers.ask(client, OpCode::Auth, Body::Auth(auth_packet(scheme, secret.as_bytes())));
-        servers.ask(client, OpCode::WhoAmI, Body::Nothing);
-    }
-    servers.ask(SUPER_USER, OpCode::SetData, Body::SetData(text("/zookeeper/config"), None, Version::Any));
+    let mut authenticate = |client, scheme: &str, secret: &str| {
+        servers.compare_request(client, OpCode::Auth, Body::Auth(auth_packet(scheme, secret.as_bytes())));
+        servers.compare_request(client, OpCode::WhoAmI, Body::Nothing);
+    };
+    authenticate(ALICE, "digest", "alice:secret");
+    authenticate(ALICE, "digest", "alice:secret");
+    authenticate(ALICE, "digest", "");
+    authenticate(ALICE, "digest", "ümlaut:pä:ss");
+    authenticate(SUPER_USER, "digest", "super:test");
+    authenticate(OFFENDER, "super", "super:test");
+    authenticate(OFFENDER, "", "");
+    servers.compare_request(SUPER_USER, OpCode::SetData, Body::SetData(text("/zookeeper/config"), None, Version::Any));
 }
 
 /// Creates nodes with valid and invalid ids of each scheme, and reads them as each client.
-fn access_lists(servers: &mut ServerPair) {
+fn acls(servers: &mut ServerPair) {
     let ids: [(&str, &[&str]); 9] = [
         ("world", &["anyone", "someone", ""]),
         ("auth", &["", "ignored"]),
@@ -154,32 +157,32 @@ fn access_lists(servers: &mut ServerPair) {
         id: Id { scheme: scheme.map(Text::from), id: id.map(Text::from) },
     };
     let anyone = Acl::anyone(Perms::READ);
-    let mut lists = vec![vec![], [Acl::creator_all(), vec![anyone.clone(), anyone]].concat()];
+    let mut acls = vec![vec![], [Acl::creator_all(), vec![anyone.clone(), anyone]].concat()];
     for (scheme, ids) in ids {
-        lists.extend(ids.iter().map(|id| vec![Acl::new(Perms::READ, scheme, id)]));
+        acls.extend(ids.iter().map(|id| vec![Acl::new(Perms::READ, scheme, id)]));
     }
-    // The 3.9 in memory is 3.9.3, and later ones accept IPv6 (ZOOKEEPER-4240).
+    // The in-memory server imitates 3.9.3, and later releases accept IPv6 (ZOOKEEPER-4240).
     if servers.memory.options().version < zk_testing::server::Version::V3_9 {
-        lists.push(vec![Acl::ip(Perms::READ, "::1")]);
+        acls.push(vec![Acl::ip(Perms::READ, "::1")]);
     }
-    lists.push(vec![entry(Perms::ALL, None, Some("x"))]);
+    acls.push(vec![entry(Perms::ALL, None, Some("x"))]);
     for scheme in [None, Some("world"), Some("digest"), Some("ip"), Some("nosuch"), Some("auth")] {
-        lists.push(vec![entry(Perms::ALL, scheme, None)]);
+        acls.push(vec![entry(Perms::ALL, scheme, None)]);
         // A server looks for duplicates first, and fails if it compares an entry with a null.
         for perms in [Perms::READ, Perms::WRITE] {
-            lists.push(vec![Acl::new(Perms::READ, "world", "nobody"), entry(perms, scheme, None)]);
+            acls.push(vec![Acl::new(Perms::READ, "world", "nobody"), entry(perms, scheme, None)]);
         }
     }
 
-    for (number, list) in lists.into_iter().enumerate() {
+    for (number, acl) in acls.into_iter().enumerate() {
         let path = format!("/acl{number}");
-        for client in [STRANGER, ALICE] {
-            let request = CreateRequest { acl: Some(list.clone()), ..create(&path, "", CreateMode::Persistent) };
-            servers.ask(client, OpCode::Create, Body::Create(request));
+        for client in [ANONYMOUS, ALICE] {
+            let request = CreateRequest { acl: Some(acl.clone()), ..create(&path, "", CreateMode::Persistent) };
+            servers.compare_request(client, OpCode::Create, Body::Create(request));
         }
-        for client in [ALICE, STRANGER, SUPER_USER] {
-            servers.ask(client, OpCode::GetAcl, Body::Path(GetAclRequest { path: text(&path) }));
-            servers.ask(client, OpCode::GetData, Body::Read(read(&path, false)));
+        for client in [ALICE, ANONYMOUS, SUPER_USER] {
+            servers.compare_request(client, OpCode::GetAcl, Body::Path(GetAclRequest { path: text(&path) }));
+            servers.compare_request(client, OpCode::GetData, Body::Read(read_request(&path, false)));
         }
     }
 }
@@ -188,13 +191,15 @@ fn access_lists(servers: &mut ServerPair) {
 fn handshakes(servers: &mut ServerPair) {
     let timeouts = [i32::MIN, -1, 0, 1, 39_999, 40_000, 40_001, 60_000_000, 60_000_001, i32::MAX];
     let timeouts = timeouts.map(|timeout_ms| Handshake { timeout_ms, ..Handshake::new_session() });
-    let other_version = Handshake { protocol_version: 77, ahead: Some(-1_000_000), ..Handshake::new_session() };
+    let other_version = Handshake { protocol_version: 77, zxids_ahead: Some(-1_000_000), ..Handshake::new_session() };
 
-    servers.ask(OFFENDER, OpCode::CloseSession, Body::Nothing);
+    servers.compare_request(OFFENDER, OpCode::CloseSession, Body::Nothing);
     for handshake in timeouts.into_iter().chain([other_version]) {
-        servers.act(OFFENDER, Action::Connect(handshake));
+        servers.compare_action(OFFENDER, Action::Connect(handshake));
         // The end of the session must not overtake the request before it.
-        for (op, body) in [(OpCode::Exists, Body::Read(read("/", false))), (OpCode::CloseSession, Body::Nothing)] {
+        for (op, body) in
+            [(OpCode::Exists, Body::Read(read_request("/", false))), (OpCode::CloseSession, Body::Nothing)]
+        {
             let action = Action::Call { op, body, damage: Damage::None };
             servers.perform(&Step { client: OFFENDER, action, runs_alone: false }).expect("nothing is sent yet");
         }
@@ -205,14 +210,15 @@ fn handshakes(servers: &mut ServerPair) {
 fn malformed_requests(servers: &mut ServerPair) {
     use OpCode::{Auth, Check, CloseSession, Create, CreateSession, DeleteContainer, Multi, MultiRead, Sasl};
     let mut send = |op, bytes: &[u8]| {
-        servers.act(OFFENDER, Action::Connect(Handshake::new_session()));
-        servers.act(OFFENDER, Action::Call { op, body: Body::Nothing, damage: Damage::Append(bytes.to_vec()) });
+        servers.compare_action(OFFENDER, Action::Connect(Handshake::new_session()));
+        servers
+            .compare_action(OFFENDER, Action::Call { op, body: Body::Nothing, damage: Damage::Append(bytes.to_vec()) });
     };
 
     for op in [10, 23, 108, 1000, i32::MIN, i32::MAX].map(OpCode::from).into_iter().chain([CreateSession, Check]) {
         send(op, &[]);
     }
-    // The server in memory refuses `deleteContainer` on purpose.
+    // The in-memory server refuses `deleteContainer` on purpose.
     let special = [DeleteContainer, Auth, Sasl, CloseSession, Check, CreateSession];
     for op in OpCode::NAMED.iter().filter(|op| !special.contains(op)) {
         for body in
@@ -233,21 +239,24 @@ fn malformed_requests(servers: &mut ServerPair) {
     }
 }
 
-/// Sends the longest frame, frames that are none, and four-letter words that are not allowed.
+/// Sends the longest frame, invalid frames, and four-letter words that are not allowed.
 fn frames(servers: &mut ServerPair) {
     // The header and the body of the request take 14 bytes.
     let damage = Damage::Append(vec![0; servers.memory.options().jute_max_buffer - 14]);
-    servers.act(ALICE, Action::Call { op: OpCode::GetData, body: Body::Read(read("/", false)), damage });
+    servers.compare_action(
+        ALICE,
+        Action::Call { op: OpCode::GetData, body: Body::Read(read_request("/", false)), damage },
+    );
 
     for bytes in [&b"\xFF\xFF\xFF\xFF"[..], b"\0\x10\0\0", b"\0\0\0\x04\0\0\0\x01", b"ruok", b"stat", b"isro", b"nono"]
     {
-        servers.act(OFFENDER, Action::Connect(Handshake::new_session()));
-        servers.act(OFFENDER, Action::InvalidFrame(bytes.to_vec()));
+        servers.compare_action(OFFENDER, Action::Connect(Handshake::new_session()));
+        servers.compare_action(OFFENDER, Action::InvalidFrame(bytes.to_vec()));
         let [memory, real] = servers.answers_without_session(bytes);
         assert_eq!(memory, real, "{bytes:02x?}");
     }
 }
 
-pub(super) fn node(path: &str, mode: CreateMode) -> Body {
+pub(super) fn create_body(path: &str, mode: CreateMode) -> Body {
     Body::Create(create(path, "data", mode))
 }

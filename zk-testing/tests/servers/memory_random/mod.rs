@@ -1,8 +1,8 @@
-//! Sends the same random operations to a server in memory and to a real one, and compares every
+//! Sends the same random operations to an in-memory server and to a real one, and compares every
 //! field of every reply and every event.
 //!
 //! `ZOOKEEPER_CLASSPATH` selects the real server; otherwise the harness uses the one from packages.
-//! The server in memory imitates its release. A full run has 20,000 operations on a few new pairs
+//! The in-memory server imitates its release. A full run has 20,000 operations on a few new pairs
 //! of servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` sets that of a
 //! second run, and `ZOOKEEPER_RANDOM_OPERATIONS` the length of both.
 //!
@@ -11,7 +11,8 @@
 //! quorum. If the servers differ, the test looks for a short sequence that shows the difference,
 //! and prints it.
 //!
-//! [`edge_cases`] and [`timers_and_words`] compare by scripts what a random run does not reach.
+//! [`edge_cases`] and [`timers_and_words`] use fixed sequences for what a random run does not
+//! reach.
 
 #![cfg(unix)]
 
@@ -55,8 +56,8 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server() {
         return;
     }
     let operations =
-        number("ZOOKEEPER_RANDOM_OPERATIONS").map_or(sized(2_000, OPERATIONS), |number| number.try_into().unwrap());
-    for seed in [Some(SEED), number("ZOOKEEPER_RANDOM_SEED")].into_iter().flatten() {
+        env_number("ZOOKEEPER_RANDOM_OPERATIONS").map_or(sized(2_000, OPERATIONS), |number| number.try_into().unwrap());
+    for seed in [Some(SEED), env_number("ZOOKEEPER_RANDOM_SEED")].into_iter().flatten() {
         run(seed, operations);
     }
 }
@@ -73,10 +74,10 @@ fn run(seed: u64, operations: usize) {
     for (number, settings) in all_settings.iter().enumerate() {
         let seed = seed.wrapping_add(u64::try_from(number).unwrap() << 32);
         let start = std::time::Instant::now();
-        let (of_settings, of_server) = compare_servers(settings, seed, operations / all_settings.len());
+        let (run_coverage, server_version) = compare_servers(settings, seed, operations / all_settings.len());
         println!("{settings:?}: {:?}", start.elapsed());
-        coverage.add(of_settings);
-        version = of_server;
+        coverage.add(run_coverage);
+        version = server_version;
     }
     println!("{coverage}");
     let rare = coverage::rare(&coverage, version);
@@ -121,7 +122,7 @@ fn report(settings: &Settings, seed: u64, steps: &[Step], difference: &Differenc
     panic!("servers differ with {settings:?}, seed {seed}, at step {step}: {difference:#?}");
 }
 
-fn number(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     let value = env::var(variable).ok()?;
     Some(value.parse().unwrap_or_else(|_| panic!("{variable} is no number: {value}")))
 }

@@ -21,7 +21,9 @@ pub(crate) const EVENT_XID: i32 = -1;
 pub(crate) struct Normalizer {
     /// The number of transactions of this server that the other one did not have.
     zxid_offset: i64,
+    /// The number of each session, by its id.
     sessions: HashMap<i64, usize>,
+    /// The time of each transaction, by its zxid.
     times: HashMap<i64, i64>,
 }
 
@@ -75,12 +77,12 @@ impl Normalizer {
         line
     }
 
-    /// Returns the number of a transaction relative to the base. −1 and 0 mean none.
+    /// Returns a zxid of this server without its offset. −1 and 0 mean none.
     fn normalized_zxid(&self, zxid: i64) -> i64 {
         if zxid > self.zxid_offset { zxid - self.zxid_offset } else { zxid }
     }
 
-    /// Returns the number of a transaction on this server.
+    /// Returns this server's zxid for a normalized one.
     pub(crate) fn server_zxid(&self, zxid: i64) -> i64 {
         self.zxid_offset + zxid
     }
@@ -140,10 +142,10 @@ impl Normalizer {
 /// connection in a hash set.
 fn sort_digests(entries: &mut [String]) {
     let perms = |entry: &String| entry.split(" id: ").next().map(str::to_owned);
-    let is_one = |one: &String, next: &String| {
+    let is_same_group = |one: &String, next: &String| {
         [one, next].iter().all(|entry| entry.contains("digest")) && perms(one) == perms(next)
     };
-    for run in entries.chunk_by_mut(is_one) {
+    for run in entries.chunk_by_mut(is_same_group) {
         run.sort();
     }
 }

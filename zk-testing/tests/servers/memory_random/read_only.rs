@@ -1,4 +1,4 @@
-//! Compares a member of an ensemble that has lost its quorum with a server in memory that imitates
+//! Compares a member of an ensemble that has lost its quorum with an in-memory server that imitates
 //! such a member.
 
 use std::time::Duration;
@@ -20,9 +20,9 @@ use crate::{
     memory_random::{
         REPLY_TIMEOUT, SEED,
         coverage::{HANDSHAKES, OPERATIONS},
-        edge_cases::node,
+        edge_cases::create_body,
         server_pair::ServerPair,
-        settings::{LONG_MS, Settings},
+        settings::{LONG_TIMEOUT_MS, Settings},
         step::{Body, Version},
         step_generator::StepGenerator,
     },
@@ -73,27 +73,27 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     let builder = builder.property("localSessionsEnabled", has_local_sessions.to_string());
     let ensemble = builder.start_ensemble(3).expect("an ensemble starts");
     let real = ensemble.server(0);
-    // A failed write changes nothing, but shows the number of its transaction.
-    let mut counter =
-        Client::handshake(real.address(), &connect_request(LONG_MS)).expect("a server takes new sessions");
+    // A failed write changes nothing, but shows its zxid.
+    let mut probe =
+        Client::handshake(real.address(), &connect_request(LONG_TIMEOUT_MS)).expect("a server takes new sessions");
     let request = DeleteRequest { path: text("/none"), version: -1 };
-    let Zxid(counted) = counter.call(OpCode::Delete, &request).header.zxid;
-    // The next session is a transaction on the server in memory, and on a real one unless it is
+    let Zxid(last_zxid) = probe.call(OpCode::Delete, &request).header.zxid;
+    // The next session is a transaction on the in-memory server, and on a real one unless it is
     // local.
-    let base = if has_local_sessions { counted - 1 } else { counted };
+    let zxid_offset = if has_local_sessions { last_zxid - 1 } else { last_zxid };
     let memory = Server::new(Settings::Default.options(real), 0);
-    let mut servers = ServerPair::new(memory, real.address(), base, REPLY_TIMEOUT);
+    let mut servers = ServerPair::new(memory, real.address(), zxid_offset, REPLY_TIMEOUT);
     for path in ["/a", "/a/a", "/a/b", "/b", "/b/a", "/c", "/q"] {
-        servers.ask(0, OpCode::Create, node(path, CreateMode::Persistent));
+        servers.compare_request(0, OpCode::Create, create_body(path, CreateMode::Persistent));
     }
-    for (path, list) in [("/c", vec![Acl::anyone(Perms::WRITE)]), ("/b/a", Acl::read_only())] {
-        servers.ask(0, OpCode::SetAcl, Body::SetAcl(text(path), Some(list), Version::Any));
+    for (path, acl) in [("/c", vec![Acl::anyone(Perms::WRITE)]), ("/b/a", Acl::read_only())] {
+        servers.compare_request(0, OpCode::SetAcl, Body::SetAcl(text(path), Some(acl), Version::Any));
     }
 
     for other in [1, 2] {
         ensemble.server(other).kill().expect("the other servers run");
     }
-    real.wait_mode(Mode::ReadOnly, QUORUM_LOSS_TIMEOUT).expect("a lone server goes on, read-only");
+    real.wait_mode(Mode::ReadOnly, QUORUM_LOSS_TIMEOUT).expect("the remaining server becomes read-only");
     servers.lose_quorum(kind).expect("both servers hang up");
 
     let mut generator = StepGenerator::new(SEED);
@@ -110,6 +110,6 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
             );
         }
     }
-    servers.synchronize_all().expect("nothing is left to hear");
+    servers.synchronize_all().expect("both servers have sent the same events");
     servers
 }

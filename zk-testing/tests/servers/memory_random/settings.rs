@@ -1,4 +1,5 @@
-//! The settings with which the servers are compared.
+//! The server settings under which the in-memory server is compared with a real one, and how to
+//! apply them to each.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const LONG_TICK: Duration = Duration::from_secs(20);
 const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60_000);
 
 /// A session timeout in milliseconds that no run reaches, however busy the machine is.
-pub(crate) const LONG_MS: i32 = 30_000_000;
+pub(crate) const LONG_TIMEOUT_MS: i32 = 30_000_000;
 
 /// The super user's password is `test`.
 const SUPER: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
@@ -108,7 +109,7 @@ impl Settings {
 
 /// Returns the minor version and the patch of a real server.
 fn release(real: &ensemble::Server) -> (u8, u8) {
-    let status = real.four_letter("srvr").expect("a real server tells its version");
+    let status = real.four_letter("srvr").expect("a real server reports its version");
     let version = status.strip_prefix("Zookeeper version: 3.").unwrap_or_default();
     let mut numbers = version.split(['.', '-', ',']).map_while(|number| number.parse().ok());
     (numbers.next().unwrap_or(9), numbers.next().unwrap_or(0))

@@ -1,4 +1,4 @@
-//! Shortens a sequence of steps that shows a difference.
+//! Shrinks a sequence of steps on which the in-memory server and a real one differ.
 
 use std::time::{Duration, Instant};
 
@@ -16,28 +16,29 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) fn shorter(settings: &Settings, steps: &[Step], kind: &str) -> (Vec<Step>, Option<Difference>) {
     let deadline = Instant::now() + TIME_LIMIT;
     let mut steps_left = steps.to_vec();
-    let mut shown = None;
-    let mut part = steps_left.len().div_ceil(2);
-    while part > 0 && Instant::now() < deadline {
+    let mut last_difference = None;
+    let mut chunk_len = steps_left.len().div_ceil(2);
+    while chunk_len > 0 && Instant::now() < deadline {
         let mut start = 0;
         let mut is_shorter = false;
         while start < steps_left.len() && Instant::now() < deadline {
             let mut attempt = steps_left.clone();
-            attempt.drain(start..(start + part).min(steps_left.len()));
+            attempt.drain(start..(start + chunk_len).min(steps_left.len()));
             match replay(*settings, &attempt, kind) {
                 Some((len, difference)) => {
                     attempt.truncate(len);
                     steps_left = attempt;
-                    shown = Some(difference);
+                    last_difference = Some(difference);
                     is_shorter = true;
                 }
-                None => start += part,
+                None => start += chunk_len,
             }
         }
-        part = if is_shorter { part.min(steps_left.len()) } else { part / 2 };
+        chunk_len = if is_shorter { chunk_len.min(steps_left.len()) } else { chunk_len / 2 };
     }
-    let shown = shown.or_else(|| replay(*settings, &steps_left, kind).map(|(_, difference)| difference));
-    (steps_left, shown)
+    let last_difference =
+        last_difference.or_else(|| replay(*settings, &steps_left, kind).map(|(_, difference)| difference));
+    (steps_left, last_difference)
 }
 
 /// Returns the difference of this kind that a sequence shows, and after how many steps.

@@ -1,4 +1,5 @@
-//! A step of a run: an action of a client.
+//! A step of the comparison between the in-memory server and a real one: one action of one client,
+//! and its encoding.
 //!
 //! Versions are relative to the node, so that most of them stay right when a run is repeated
 //! without some of its steps.
@@ -12,7 +13,7 @@ use zk_proto::{
 };
 use zk_testing::Server;
 
-use crate::memory_random::settings::LONG_MS;
+use crate::memory_random::settings::LONG_TIMEOUT_MS;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
@@ -41,14 +42,14 @@ pub(crate) struct Handshake {
     pub(crate) timeout_ms: i32,
     pub(crate) read_only: Option<bool>,
     /// The number of transactions that the client claims to have seen beyond the server's last one.
-    pub(crate) ahead: Option<i64>,
+    pub(crate) zxids_ahead: Option<i64>,
 }
 
 impl Handshake {
     /// Asks for a session that does not expire during a run.
     pub(crate) fn new_session() -> Self {
         let session = RequestedSession::New(Some(vec![0; 16]));
-        Self { protocol_version: 0, session, timeout_ms: LONG_MS, read_only: Some(false), ahead: None }
+        Self { protocol_version: 0, session, timeout_ms: LONG_TIMEOUT_MS, read_only: Some(false), zxids_ahead: None }
     }
 }
 
@@ -110,33 +111,33 @@ pub(crate) enum Damage {
 
 impl Body {
     /// Encodes the body for a server in the same state as `server`, but with zxids that are higher
-    /// by `ahead`.
-    pub(crate) fn encoded(&self, op: OpCode, damage: &Damage, server: &Server, ahead: i64) -> BytesMut {
+    /// by `zxids_ahead`.
+    pub(crate) fn encoded(&self, op: OpCode, damage: &Damage, server: &Server, zxids_ahead: i64) -> BytesMut {
         let mut bytes = BytesMut::new();
         let out = &mut Encoder::new(&mut bytes);
-        let later = |zxid: Zxid| Zxid(zxid.0 + ahead);
+        let shifted = |zxid: Zxid| Zxid(zxid.0 + zxids_ahead);
         match self {
             Self::SetWatches(request) => {
-                out.put(&SetWatches { relative_zxid: later(request.relative_zxid), ..request.clone() });
+                out.put(&SetWatches { relative_zxid: shifted(request.relative_zxid), ..request.clone() });
             }
             Self::SetWatches2(request) => {
-                out.put(&SetWatches2 { relative_zxid: later(request.relative_zxid), ..request.clone() });
+                out.put(&SetWatches2 { relative_zxid: shifted(request.relative_zxid), ..request.clone() });
             }
             _ => self.encode(out, server),
         }
         match damage {
             Damage::None => {}
             Damage::Truncate(left) => bytes.truncate(bytes.len() * left / 1000),
-            Damage::FlipBits(place, bits) => {
-                let whole = bytes.clone();
-                let place = bytes.len() * place / 1000;
-                if let Some(byte) = bytes.get_mut(place) {
+            Damage::FlipBits(position, bits) => {
+                let undamaged = bytes.clone();
+                let position = bytes.len() * position / 1000;
+                if let Some(byte) = bytes.get_mut(position) {
                     *byte ^= bits;
                 }
-                // The server in memory refuses lists with a length below −1, and real servers take
+                // The in-memory server refuses lists with a length below −1, and real servers take
                 // them for empty.
                 if has_negative_length(op, bytes.clone().freeze()) {
-                    bytes = whole;
+                    bytes = undamaged;
                 }
             }
             Damage::Append(more) => bytes.extend_from_slice(more),
@@ -197,14 +198,14 @@ impl Body {
     /// server then acts as if the operations before the failed one were applied, which later
     /// requests can notice.
     pub(crate) fn may_fail_midway(&self) -> bool {
-        let is_whole =
+        let has_no_nulls =
             |acl: &Option<Vec<Acl>>| acl.as_ref().is_some_and(|acl| acl.iter().all(|acl| acl.id.id.is_some()));
-        let stumbles = |part: &Self| {
+        let may_fail = |part: &Self| {
             part.has_null_path()
-                || matches!(part, Self::Create(request) if !is_whole(&request.acl) || request.mode.has_ttl())
-                || matches!(part, Self::CreateTtl(request) if !is_whole(&request.acl))
+                || matches!(part, Self::Create(request) if !has_no_nulls(&request.acl) || request.mode.has_ttl())
+                || matches!(part, Self::CreateTtl(request) if !has_no_nulls(&request.acl))
         };
-        matches!(self, Self::Multi(parts) if parts.iter().any(|(_, part)| stumbles(part)))
+        matches!(self, Self::Multi(parts) if parts.iter().any(|(_, part)| may_fail(part)))
     }
 
     /// Returns whether it is a `createContainer` with the mode of an ephemeral node. Later requests
@@ -229,13 +230,13 @@ impl Body {
 }
 
 impl Version {
-    fn number(self, path: &Option<Text>, server: &Server, of: impl Fn(&Stat) -> i32) -> i32 {
+    fn number(self, path: &Option<Text>, server: &Server, version_of: impl Fn(&Stat) -> i32) -> i32 {
         match self {
             Self::Any => -1,
             Self::Absolute(version) => version,
             Self::Relative(more) => {
                 let node = path.as_ref().and_then(|path| server.node(path));
-                node.map_or(0, |node| of(&node.stat)).wrapping_add(more)
+                node.map_or(0, |node| version_of(&node.stat)).wrapping_add(more)
             }
         }
     }

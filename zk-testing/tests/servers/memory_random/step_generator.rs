@@ -1,4 +1,4 @@
-//! Draws the next step: any step, but mostly one that can succeed.
+//! Generates random steps for the comparison of the in-memory server with a real one.
 //!
 //! There are few paths and few clients, so that they interfere. Versions are mostly right and nodes
 //! mostly exist, so that requests succeed about as often as they fail.
@@ -19,7 +19,7 @@ use zk_testing::{
 use crate::memory_random::{
     choices::{self, Choose},
     server_pair::{CLIENTS, ServerPair},
-    settings::LONG_MS,
+    settings::LONG_TIMEOUT_MS,
     step::{Action, Body, Damage, Handshake, RequestedSession, Step, Version, auth_packet, zxid_before},
 };
 
@@ -108,10 +108,11 @@ impl StepGenerator {
             67..70 => RequestedSession::New(self.rng.pick(&[None, Some(vec![]), Some(vec![7; 40])])),
             _ => RequestedSession::New(Some(vec![0; 16])),
         };
-        let timeout_ms = if self.rng.chance(70) { LONG_MS } else { self.rng.pick(&[40_000_000, 59_999_999, i32::MAX]) };
+        let timeout_ms =
+            if self.rng.chance(70) { LONG_TIMEOUT_MS } else { self.rng.pick(&[40_000_000, 59_999_999, i32::MAX]) };
         let read_only = self.rng.pick(&[None, Some(false), Some(true)]);
-        let ahead = self.rng.weighted(&[(80, None), (15, Some(0)), (5, Some(1))]);
-        Handshake { protocol_version: 0, session, timeout_ms, read_only, ahead }
+        let zxids_ahead = self.rng.weighted(&[(80, None), (15, Some(0)), (5, Some(1))]);
+        Handshake { protocol_version: 0, session, timeout_ms, read_only, zxids_ahead }
     }
 
     /// Draws a frame that every server refuses.
@@ -204,6 +205,7 @@ impl StepGenerator {
                 Body::Path(GetAclRequest { path: self.path(server) })
             }
             OpCode::AddWatch => {
+                // Only modes 0 and 1 are valid.
                 let mode = if self.rng.chance(95) { self.rng.below(2) } else { self.rng.below(5) + 2 };
                 let mode = AddWatchMode::from(i32::try_from(mode).unwrap_or_default());
                 Body::AddWatch(AddWatchRequest { path: self.path(server).or(valid_path()), mode })
@@ -268,21 +270,49 @@ impl StepGenerator {
     }
 
     fn create(&mut self, op: OpCode, server: &Server) -> CreateRequest {
+        use CreateMode::*;
         let mode = match op {
-            OpCode::CreateContainer => {
-                self.rng.weighted(&[(80, 4), (5, 0), (5, 1), (4, 2), (2, 3), (2, 5), (2, 6), (1, 7), (1, -1)])
-            }
-            _ => self.rng.weighted(&[(45, 0), (20, 1), (15, 2), (10, 3), (4, 4), (2, 5), (1, 6), (1, 7), (1, -1)]),
+            OpCode::CreateContainer => self.rng.weighted(&[
+                (80, Container),
+                (5, Persistent),
+                (5, Ephemeral),
+                (4, PersistentSequential),
+                (2, EphemeralSequential),
+                (2, PersistentWithTtl),
+                (2, PersistentSequentialWithTtl),
+                (1, Unknown(7)),
+                (1, Unknown(-1)),
+            ]),
+            _ => self.rng.weighted(&[
+                (45, Persistent),
+                (20, Ephemeral),
+                (15, PersistentSequential),
+                (10, EphemeralSequential),
+                (4, Container),
+                (2, PersistentWithTtl),
+                (1, PersistentSequentialWithTtl),
+                (1, Unknown(7)),
+                (1, Unknown(-1)),
+            ]),
         };
         let path = self.path(server);
         let data = self.data(&path);
-        CreateRequest { path, data, acl: choices::random_acl(&mut self.rng), mode: CreateMode::from(mode) }
+        CreateRequest { path, data, acl: choices::random_acl(&mut self.rng), mode }
     }
 
     fn create_ttl(&mut self, server: &Server) -> CreateTtlRequest {
+        use CreateMode::*;
         let path = self.path(server);
         let data = self.data(&path);
-        let mode = CreateMode::from(self.rng.weighted(&[(60, 5), (30, 6), (2, 0), (2, 1), (2, 2), (2, 4), (2, 7)]));
+        let mode = self.rng.weighted(&[
+            (60, PersistentWithTtl),
+            (30, PersistentSequentialWithTtl),
+            (2, Persistent),
+            (2, Ephemeral),
+            (2, PersistentSequential),
+            (2, Container),
+            (2, Unknown(7)),
+        ]);
         let ttl = self.rng.weighted(&[
             (80, 1_000_000),
             (5, 0),
@@ -299,24 +329,34 @@ impl StepGenerator {
 
     /// Draws a request to check or remove watches, mostly those of a session.
     fn watches(&mut self, server: &Server, session: Option<SessionId>) -> Body {
+        use WatcherType::*;
         let mut watches = server.watches();
         if self.rng.chance(60) {
             watches.retain(|watch| Some(watch.session) == session);
         }
-        let any = self.rng.weighted(&[(30, 3), (20, 1), (20, 2), (15, 4), (15, 5), (1, 0), (1, 6), (1, -1)]);
+        let random_kind = self.rng.weighted(&[
+            (30, Any),
+            (20, Children),
+            (20, Data),
+            (15, Persistent),
+            (15, PersistentRecursive),
+            (1, Unknown(0)),
+            (1, Unknown(6)),
+            (1, Unknown(-1)),
+        ]);
         let (path, kind) = if watches.is_empty() || self.rng.chance(20) {
-            (self.path(server), any)
+            (self.path(server), random_kind)
         } else {
             let watch = self.rng.pick(&watches);
             let kind = match (watch.mode, watch.list) {
-                (WatchMode::OneShot, WatchList::Children) => 1,
-                (WatchMode::OneShot, WatchList::Data) => 2,
-                (WatchMode::Persistent, _) => 4,
-                (WatchMode::PersistentRecursive, _) => 5,
+                (WatchMode::OneShot, WatchList::Children) => Children,
+                (WatchMode::OneShot, WatchList::Data) => Data,
+                (WatchMode::Persistent, _) => Persistent,
+                (WatchMode::PersistentRecursive, _) => PersistentRecursive,
             };
-            (Some(Text::from(watch.path.as_str())), if self.rng.chance(40) { kind } else { any })
+            (Some(Text::from(watch.path.as_str())), if self.rng.chance(40) { kind } else { random_kind })
         };
-        Body::Watches(CheckWatchesRequest { path, watcher_type: WatcherType::from(kind) })
+        Body::Watches(CheckWatchesRequest { path, watcher_type: kind })
     }
 
     fn set_watches(&mut self, server: &Server) -> SetWatches2 {
@@ -395,7 +435,7 @@ fn runs_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, cl
     // Requests that end the connection, or are answered out of order.
     let ends_or_reorders =
         matches!(op, Auth | Sasl | CloseSession | CreateSession | Notification | Error | Unknown(_) | Check);
-    // Real servers check access lists and quotas before earlier requests are applied.
+    // Real servers check ACLs and quotas before earlier requests are applied.
     let is_checked_early = op == SetAcl || options.enforce_quota && may_affect_quota(body, damage);
     let is_refused = !options.required_auth.is_empty() && !servers.has_auth(client);
     let is_too_long = body.encoded(op, damage, &servers.memory, 0).len() + HEADER_BYTES > options.jute_max_buffer;
@@ -412,7 +452,7 @@ fn may_affect_quota(body: &Body, damage: &Damage) -> bool {
 }
 
 /// Draws the writes of a multi, and rarely another operation among them.
-fn multi_writes(draw: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)> {
+fn multi_writes(generator: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)> {
     let weights = [
         (20, OpCode::Create),
         (20, OpCode::Create2),
@@ -423,7 +463,7 @@ fn multi_writes(draw: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)
         (20, OpCode::Check),
     ];
     let invalid_ops = [OpCode::GetData, OpCode::SetAcl, OpCode::Exists, OpCode::Sync, OpCode::GetAcl];
-    let mut parts = parts(draw, server, &weights, &invalid_ops);
+    let mut parts = parts(generator, server, &weights, &invalid_ops);
     // 3.8 fails half-way at a null path, and leaves a gap in the transaction numbers.
     if server.options().version == server::Version::V3_8 {
         parts.retain(|(_, part)| !part.has_null_path());
@@ -435,21 +475,22 @@ fn multi_writes(draw: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)
 }
 
 /// Draws the reads of a multiRead, and rarely another operation among them.
-fn multi_reads(draw: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)> {
+fn multi_reads(generator: &mut StepGenerator, server: &Server) -> Vec<(OpCode, Body)> {
     let weights = [(20, OpCode::GetData), (20, OpCode::GetChildren)];
-    parts(draw, server, &weights, &[OpCode::SetData, OpCode::GetChildren2, OpCode::Exists, OpCode::Check])
+    parts(generator, server, &weights, &[OpCode::SetData, OpCode::GetChildren2, OpCode::Exists, OpCode::Check])
 }
 
 fn parts(
-    draw: &mut StepGenerator,
+    generator: &mut StepGenerator,
     server: &Server,
     weights: &[(usize, OpCode)],
     invalid_ops: &[OpCode],
 ) -> Vec<(OpCode, Body)> {
-    let len = draw.rng.weighted(&[(3, 0), (40, 1), (30, 2), (20, 3), (10, 5), (2, 9)]);
-    let part = |draw: &mut StepGenerator| {
-        let op = if draw.rng.chance(1) { draw.rng.pick(invalid_ops) } else { draw.rng.weighted(weights) };
-        (op, draw.body(op, server))
+    let len = generator.rng.weighted(&[(3, 0), (40, 1), (30, 2), (20, 3), (10, 5), (2, 9)]);
+    let part = |generator: &mut StepGenerator| {
+        let op =
+            if generator.rng.chance(1) { generator.rng.pick(invalid_ops) } else { generator.rng.weighted(weights) };
+        (op, generator.body(op, server))
     };
-    (0..len).map(|_| part(draw)).collect()
+    (0..len).map(|_| part(generator)).collect()
 }

@@ -1,4 +1,5 @@
-//! Connect requests: both servers are asked for the same session, by the id that it has on each.
+//! Sends a connect request to the in-memory server and to the real one, and compares their
+//! responses. A session has a different id and password on each.
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::{
@@ -19,24 +20,24 @@ use crate::{
 
 impl ServerPair {
     pub(super) fn handshake(&mut self, client: usize, handshake: &Handshake) -> Result<(), Difference> {
-        let zero = || Secret::from(vec![0; 16]);
+        let zero_password = || Secret::from(vec![0; 16]);
         let session = match &handshake.session {
             RequestedSession::Existing { number, .. } => self.sessions.get(number % self.sessions.len().max(1)),
             RequestedSession::New(_) | RequestedSession::Unknown(_) => None,
         };
-        let request = |of: fn(&Session) -> &Credentials, zxid: i64| {
-            let (session_id, passwd) = match (&handshake.session, session.map(of)) {
+        let request = |credentials_of: fn(&Session) -> &Credentials, zxid: i64| {
+            let (session_id, passwd) = match (&handshake.session, session.map(credentials_of)) {
                 (RequestedSession::New(passwd), _) => (SessionId(0), passwd.clone().map_or(Secret(None), Secret::from)),
-                (RequestedSession::Unknown(id), _) => (SessionId(*id), zero()),
+                (RequestedSession::Unknown(id), _) => (SessionId(*id), zero_password()),
                 (RequestedSession::Existing { has_password: true, .. }, Some(known)) => {
                     (known.id, known.passwd.clone())
                 }
                 (RequestedSession::Existing { has_password: false, .. }, Some(known)) => {
                     (known.id, Secret::from(vec![1; 16]))
                 }
-                (RequestedSession::Existing { .. }, None) => (SessionId(0), zero()),
+                (RequestedSession::Existing { .. }, None) => (SessionId(0), zero_password()),
             };
-            let last_zxid_seen = Zxid(handshake.ahead.map_or(0, |ahead| zxid + ahead));
+            let last_zxid_seen = Zxid(handshake.zxids_ahead.map_or(0, |zxids_ahead| zxid + zxids_ahead));
             let Handshake { protocol_version, timeout_ms, read_only, .. } = *handshake;
             let request =
                 ConnectRequest { protocol_version, last_zxid_seen, timeout_ms, session_id, passwd, read_only };
@@ -58,10 +59,9 @@ impl ServerPair {
         };
         self.coverage.count_handshake(memory.as_ref());
         self.number_new_session(memory.as_ref(), real.as_ref());
-        let lines = [(memory.as_ref(), &self.memory_normalizer), (real.as_ref(), &self.real_normalizer)]
-            .map(|(frame, normalizer)| describe(frame, normalizer));
-        let [memory_normalizer, real_normalizer] = lines;
-        expect_same(client, memory_normalizer, real_normalizer)?;
+        let memory_line = describe(memory.as_ref(), &self.memory_normalizer);
+        let real_line = describe(real.as_ref(), &self.real_normalizer);
+        expect_same(client, memory_line, real_line)?;
         let accepted = memory.as_ref().and_then(decoded).filter(|answer| answer.session_id.0 != 0);
         if let Some(ConnectResponse { session_id, .. }) = accepted {
             self.clients[client].connection = Some(OpenConnection { memory_id, stream, session_id, has_auth: false });
@@ -78,7 +78,7 @@ impl ServerPair {
         self.flush()
     }
 
-    /// Sends bytes instead of a connect request. Returns what the server in memory and the real one
+    /// Sends bytes instead of a connect request. Returns what the in-memory server and the real one
     /// answer before they close the connection.
     pub(crate) fn answers_without_session(&mut self, bytes: &[u8]) -> [String; 2] {
         let (memory_id, stream) = self.dial(bytes, bytes);
@@ -97,7 +97,7 @@ impl ServerPair {
         (memory_id, stream)
     }
 
-    /// Numbers a new session.
+    /// If both responses open a new session, gives it one number by which it is compared.
     fn number_new_session(&mut self, memory: Option<&Bytes>, real: Option<&Bytes>) {
         let (Some(memory), Some(real)) = (memory.and_then(decoded), real.and_then(decoded)) else { return };
         let number = self.session_count;
@@ -122,6 +122,7 @@ fn decoded(answer: &Bytes) -> Option<ConnectResponse> {
 /// Returns a connect response as a line.
 fn describe(answer: Option<&Bytes>, normalizer: &Normalizer) -> String {
     let Some(answer) = answer else { return "handshake: hung up".into() };
+    // A refusal is a reply header, whose error code begins at byte 12.
     let Some(answer) = decoded(answer) else { return format!("handshake: {:02x?}", &answer[12..]) };
     let ConnectResponse { protocol_version, timeout_ms, session_id, passwd, read_only } = answer;
     let session = normalizer.session(session_id.0);

@@ -1,10 +1,10 @@
-//! A server in memory and a real one that get the same input.
+//! An in-memory server and a real one that get the same input.
 //!
-//! The server in memory handles each step first, and its frames are stored as the expected ones.
+//! The in-memory server handles each step first, and its frames are stored as the expected ones.
 //! Then the requests of one connection are sent to the real server together, and its frames are
-//! compared one by one, because their order within a connection is exact. Another connection has
-//! its turn only when all replies have arrived. So both servers handle the requests in the same
-//! order, and the test need not wait for events: they come before the next reply.
+//! compared one by one, because their order within a connection is exact. Another connection sends
+//! only when all replies have arrived. So both servers handle the requests in the same order, and
+//! the test need not wait for events: they come before the next reply.
 
 mod handshake;
 
@@ -23,7 +23,7 @@ use zk_testing::{
 };
 
 use crate::{
-    memory_client::{FRAME_LIMIT, Frame, FrameStream, encoded, framed},
+    memory_client::{FRAME_LIMIT, Frame, FrameStream, PING_XID, encoded, framed},
     memory_random::{
         coverage::Coverage,
         normalize::{EVENT_XID, Normalizer},
@@ -31,13 +31,15 @@ use crate::{
     },
 };
 
+const AUTH_XID: i32 = -4;
+
 /// The number of clients.
 pub(crate) const CLIENTS: usize = 6;
 
 /// The most requests in flight.
 const MAX_BATCH: usize = 64;
 
-/// The clock of the server in memory advances by this with each step: enough to be seen, and too
+/// The clock of the in-memory server advances by this with each step: enough to be seen, and too
 /// little for any expiry.
 const CLOCK_STEP: Duration = Duration::from_micros(100);
 
@@ -65,11 +67,11 @@ struct Client {
 }
 
 struct OpenConnection {
-    /// The connection to the server in memory.
+    /// The connection to the in-memory server.
     memory_id: ConnectionId,
     /// The connection to the real server.
     stream: FrameStream,
-    /// Its id on the server in memory.
+    /// Its id on the in-memory server.
     session_id: SessionId,
     has_auth: bool,
 }
@@ -84,6 +86,7 @@ struct Credentials {
     passwd: Secret,
 }
 
+/// What the in-memory server did, and the real one must do too.
 enum Expected {
     Frame {
         line: String,
@@ -126,7 +129,7 @@ impl Difference {
 }
 
 impl ServerPair {
-    /// Creates a pair of a server in memory and a real one that has had this many more
+    /// Creates a pair of an in-memory server and a real one that has had this many more
     /// transactions. A reply of the real one that takes longer than `reply_timeout` counts as
     /// missing.
     pub(crate) fn new(memory: Server, address: SocketAddr, zxid_offset: i64, reply_timeout: Duration) -> Self {
@@ -150,7 +153,7 @@ impl ServerPair {
         self.clients[client].connection.is_some()
     }
 
-    /// Returns the session of a connected client, as the server in memory knows it.
+    /// Returns the session of a connected client, as the in-memory server knows it.
     pub(crate) fn session_id(&self, client: usize) -> Option<SessionId> {
         self.clients[client].connection.as_ref().map(|connection| connection.session_id)
     }
@@ -202,16 +205,17 @@ impl ServerPair {
         if step.runs_alone { self.flush() } else { Ok(()) }
     }
 
-    /// Performs a step of a script, and panics if the servers differ.
-    pub(crate) fn act(&mut self, client: usize, action: Action) {
+    /// Performs an action on both servers, and panics if the servers differ.
+    pub(crate) fn compare_action(&mut self, client: usize, action: Action) {
         let step = Step { client, action, runs_alone: true };
         self.perform(&step).unwrap_or_else(|difference| panic!("{difference:#?} at {step:?}"));
     }
 
-    /// Sends a request of a script, in a new session if the client has no connection.
-    pub(crate) fn ask(&mut self, client: usize, op: OpCode, body: Body) {
-        self.act(client, Action::Connect(Handshake::new_session()));
-        self.act(client, Action::Call { op, body, damage: Damage::None });
+    /// Sends a request to both servers, and panics if they differ. Opens a new session if the
+    /// client has no connection.
+    pub(crate) fn compare_request(&mut self, client: usize, op: OpCode, body: Body) {
+        self.compare_action(client, Action::Connect(Handshake::new_session()));
+        self.compare_action(client, Action::Call { op, body, damage: Damage::None });
     }
 
     /// Lets time pass in memory, and waits until the real server has sent the same frames.
@@ -222,7 +226,7 @@ impl ServerPair {
         (0..CLIENTS).try_for_each(|client| self.compare_expected(client))
     }
 
-    /// Cuts the server in memory off from its quorum, like the real one.
+    /// Cuts the in-memory server off from its quorum, like the real one.
     pub(crate) fn lose_quorum(&mut self, kind: ReadOnly) -> Result<(), Difference> {
         self.memory.set_read_only(Some(kind), self.now);
         // The server forgets local sessions.
@@ -253,13 +257,13 @@ impl ServerPair {
     fn call(&mut self, client: usize, op: OpCode, body: &Body, damage: &Damage) {
         self.clients[client].last_xid += 1;
         let xid = match op {
-            OpCode::Ping => -2,
-            OpCode::Auth => -4,
+            OpCode::Ping => PING_XID,
+            OpCode::Auth => AUTH_XID,
             _ => self.clients[client].last_xid,
         };
-        let frame = |ahead| {
+        let frame = |zxids_ahead| {
             let mut frame = encoded(&RequestHeader { xid, op });
-            frame.unsplit(body.encoded(op, damage, &self.memory, ahead));
+            frame.unsplit(body.encoded(op, damage, &self.memory, zxids_ahead));
             framed(&frame)
         };
         let for_memory = frame(0);
@@ -271,7 +275,7 @@ impl ServerPair {
         self.count_events(op, &watches, &events);
     }
 
-    /// Passes bytes to the server in memory, and stores those for the real one.
+    /// Passes bytes to the in-memory server, and stores those for the real one.
     fn send(&mut self, client: usize, for_memory: &[u8], for_real: &[u8]) {
         let Some(connection) = &self.clients[client].connection else { return };
         self.memory.handle_input(connection.memory_id, &mut BytesMut::from(for_memory), self.now);
@@ -280,12 +284,13 @@ impl ServerPair {
         self.batch.bytes.extend_from_slice(for_real);
     }
 
-    /// Takes the output of the server in memory. Returns the events, with their clients.
+    /// Takes the output of the in-memory server. Returns the events, with their clients.
     fn collect_expected(&mut self, client: usize, call: Option<(OpCode, &Body)>) -> Vec<(usize, Frame)> {
         let mut events = Vec::new();
         while let Some(connection) = self.memory.poll_ready() {
-            let is_it = |other: &Client| other.connection.as_ref().is_some_and(|open| open.memory_id == connection);
-            let Some(to) = self.clients.iter().position(is_it) else {
+            let owns_connection =
+                |other: &Client| other.connection.as_ref().is_some_and(|open| open.memory_id == connection);
+            let Some(recipient) = self.clients.iter().position(owns_connection) else {
                 // The server closed a connection without a session.
                 self.memory.handle_disconnected(connection);
                 continue;
@@ -293,11 +298,12 @@ impl ServerPair {
             let mut output = self.memory_output(connection);
             while let Some(frame) = split_frame(&mut output, FRAME_LIMIT).expect("a server sends no huge frames") {
                 let frame = Frame::parse(frame);
-                let op = call.map(|(op, _)| op).filter(|_| frame.header.xid != EVENT_XID && to == client);
+                let op = call.map(|(op, _)| op).filter(|_| frame.header.xid != EVENT_XID && recipient == client);
                 let line = self.memory_normalizer.line(&frame, op);
-                let unordered =
-                    (call.map(|(op, _)| op) == Some(OpCode::CloseSession) && op.is_none()).then_some(self.steps);
-                self.clients[to].expected.push_back(Expected::Frame { line, op, unordered });
+                // The events for the ephemeral nodes of a closed session come in no defined order.
+                let is_closing = matches!(call, Some((OpCode::CloseSession, _)));
+                let unordered = (is_closing && op.is_none()).then_some(self.steps);
+                self.clients[recipient].expected.push_back(Expected::Frame { line, op, unordered });
                 match (op, call) {
                     (Some(_), Some((op, body))) => {
                         self.coverage.count_reply(op, body, &frame);
@@ -305,12 +311,12 @@ impl ServerPair {
                             self.record_auth(client, body);
                         }
                     }
-                    _ => events.push((to, frame)),
+                    _ => events.push((recipient, frame)),
                 }
             }
             if self.memory.wants_close(connection) {
                 self.memory.handle_disconnected(connection);
-                self.clients[to].expected.push_back(Expected::Closed);
+                self.clients[recipient].expected.push_back(Expected::Closed);
             }
         }
         events

@@ -1,4 +1,8 @@
-//! Ranges of seeds, and properties of all worlds.
+//! Runs the simulator on ranges of seeds, and tests the simulator itself: that it is deterministic,
+//! and that its checks detect misbehaving clients.
+//!
+//! A *workload* is what the simulated clients do. A run's [`Coverage`] counts what occurred, by
+//! class and name.
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
@@ -18,17 +22,17 @@ fn run_all(seeds: Range<u64>, config: &Config, workload: &dyn Workload) -> Cover
 }
 
 #[test]
-fn a_fixed_share_of_seeds_is_well() {
+fn a_fixed_seed_range_passes_and_covers_every_fault() {
     let coverage = run_all(0..sized(20, 300), &Config::default(), &Mixed);
 
     assert!(!coverage.has_undecided(), "{coverage}");
     let names = Fault::ALL.map(Fault::name).into_iter().chain(Refusal::ALL.iter().map(|refusal| refusal.name()));
     let unseen = coverage.missing(names.map(|name| ("fault", name)));
-    assert!(unseen.is_empty(), "a tame world: {unseen:?}");
+    assert!(unseen.is_empty(), "faults that never occurred: {unseen:?}");
 }
 
 #[test]
-fn the_rotating_share_of_seeds_is_well() {
+fn the_rotating_seed_range_passes() {
     let Ok(rotation) = std::env::var("ZK_TEST_ROTATION") else {
         return println!("skipped: ZK_TEST_ROTATION is not set");
     };
@@ -39,16 +43,17 @@ fn the_rotating_share_of_seeds_is_well() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_world_to_the_bit() {
+fn the_same_seed_gives_an_identical_run() {
     let mut config = Config::default();
     config.trace = true;
     for seed in 0..sized(2, 12) {
-        let [first, second] = [(); 2].map(|()| sim::run(seed, &config, &Mixed).expect("the seed is well"));
+        let [first, second] = [(); 2].map(|()| sim::run(seed, &config, &Mixed).expect("the run passes"));
 
         assert!(first.trace.len() > 100, "there is something to compare");
         let differs = first.trace.iter().zip(&second.trace).find(|(first, second)| first != second);
         assert_eq!(differs, None, "seed {seed}");
-        assert_eq!((first.trace.len(), first.digest), (second.trace.len(), second.digest), "seed {seed}");
+        assert_eq!(first.trace.len(), second.trace.len(), "seed {seed}");
+        assert_eq!(first.digest, second.digest, "seed {seed}");
     }
 }
 
@@ -85,7 +90,7 @@ fn the_digest_changes_with_one_byte_of_a_request_and_with_its_time() {
     config.faults = Faults::NONE;
     let digest = |micros, path| {
         let workload = OneRead { delay: Duration::from_micros(micros), path };
-        sim::run(0, &config, &workload).expect("it is well").digest
+        sim::run(0, &config, &workload).expect("the run passes").digest
     };
 
     assert_eq!(digest(500_000, "/a"), digest(500_000, "/a"));
@@ -94,22 +99,24 @@ fn the_digest_changes_with_one_byte_of_a_request_and_with_its_time() {
 }
 
 #[test]
-fn a_record_changes_nothing_but_is_kept() {
+fn tracing_does_not_change_a_run() {
     let mut traced = Config::default();
     traced.trace = true;
 
-    let [with, without] = [&traced, &Config::default()].map(|config| sim::run(3, config, &Mixed).expect("it is well"));
+    let [with, without] =
+        [&traced, &Config::default()].map(|config| sim::run(3, config, &Mixed).expect("the run passes"));
 
-    assert_eq!((with.digest, with.coverage), (without.digest, without.coverage));
+    assert_eq!(with.digest, without.digest);
+    assert_eq!(with.coverage, without.coverage);
     assert!(without.trace.is_empty());
 }
 
 #[test]
-fn a_world_without_faults_has_none() {
+fn no_fault_is_injected_when_all_are_disabled() {
     let mut config = Config::default();
     config.faults = Faults::NONE;
 
-    let report = sim::run(5, &config, &Mixed).expect("it is well");
+    let report = sim::run(5, &config, &Mixed).expect("the run passes");
 
     assert_eq!(report.coverage.iter().find(|(class, ..)| *class == "fault"), None);
     assert_eq!(report.coverage.get("link", "Dialing to Offline"), 0);
@@ -130,7 +137,7 @@ fn a_run_fails_when_a_reply_or_a_transaction_exceeds_the_budget() {
 }
 
 #[test]
-fn clients_get_on_with_servers_that_take_only_small_requests() {
+fn clients_work_with_a_small_jute_max_buffer() {
     let mut config = Config::default();
     config.jute_max_buffer = 2_000;
 
@@ -156,29 +163,32 @@ fn recipes_allow_for_a_write_that_lands_after_a_sync() {
 }
 
 /// A workload whose clients get other settings.
-struct Reconfigured<T>(T, fn(Builder) -> Builder);
+struct Reconfigured<T> {
+    inner: T,
+    configure: fn(Builder) -> Builder,
+}
 
 impl<T: Workload> Workload for Reconfigured<T> {
     fn name(&self) -> &'static str {
-        self.0.name()
+        self.inner.name()
     }
 
     fn is_load_test(&self) -> bool {
-        self.0.is_load_test()
+        self.inner.is_load_test()
     }
 
     fn begin(&self, rng: Rng) -> Box<dyn Application> {
-        Box::new(Reconfigured(self.0.begin(rng), self.1))
+        Box::new(Reconfigured { inner: self.inner.begin(rng), configure: self.configure })
     }
 }
 
 impl Application for Reconfigured<Box<dyn Application>> {
     fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
-        self.1(self.0.configure(process, builder))
+        (self.configure)(self.inner.configure(process, builder))
     }
 
     fn start(&mut self, process: Process, client: Client) {
-        self.0.start(process, client);
+        self.inner.start(process, client);
     }
 }
 
@@ -188,12 +198,15 @@ fn failed_checks(seeds: Range<u64>, workload: &dyn Workload) -> BTreeSet<&'stati
 }
 
 #[test]
-fn without_the_window_load_costs_guards_and_fills_servers() {
-    let unlimited = Reconfigured(sim::Load, |builder| {
-        let mut limits = Limits::default();
-        limits.min_in_flight_requests = usize::MAX;
-        builder.limits(limits)
-    });
+fn the_load_workload_fails_without_an_in_flight_limit() {
+    let unlimited = Reconfigured {
+        inner: sim::Load,
+        configure: |builder| {
+            let mut limits = Limits::default();
+            limits.min_in_flight_requests = usize::MAX;
+            builder.limits(limits)
+        },
+    };
 
     assert_eq!(failed_checks(0..16, &unlimited), ["held replies", "progress"].into());
     run_all(0..sized(2, 8), &Config::default(), &sim::Load);
@@ -208,7 +221,7 @@ fn a_holder_whose_writes_fill_the_socket_keeps_its_lock() {
 
 #[test]
 fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
-    let defaults = Reconfigured(sim::Load, |builder| builder.limits(Limits::default()));
+    let defaults = Reconfigured { inner: sim::Load, configure: |builder| builder.limits(Limits::default()) };
 
     for seed in [189, 729, 886] {
         let coverage = run_all(seed..seed + 1, &Config::default(), &defaults);
@@ -229,8 +242,9 @@ fn most_runs_of_load_use_only_the_default_limits() {
 }
 
 #[test]
-fn a_client_that_stays_away_after_the_last_fault_is_noticed() {
-    let impatient = Reconfigured(sim::Holders, |builder| builder.link_timeout(Duration::from_millis(1)));
+fn a_client_that_never_reconnects_fails_the_run() {
+    let short_timeout =
+        Reconfigured { inner: sim::Holders, configure: |builder| builder.link_timeout(Duration::from_millis(1)) };
 
-    assert!(failed_checks(0..8, &impatient).contains("back"));
+    assert!(failed_checks(0..8, &short_timeout).contains("back"));
 }
